@@ -31,7 +31,8 @@ const ORDER: [&str; 14] = [
 ];
 
 /// They may know everything, and everything may know them.
-const SHARED: [&str; 7] = ["mod", "events", "own", "effect", "settings", "planted", "tests"];
+const SHARED: [&str; 7] =
+    ["mod", "events", "own", "effect", "settings", "fault_injection", "tests"];
 
 /// The part of the engine that a file belongs to.
 fn part(file: &Path) -> String {
@@ -60,7 +61,7 @@ fn code(text: &str) -> Vec<(usize, &str)> {
     let mut code = Vec::new();
     while let Some((number, line)) = lines.next() {
         let line = line.split("//").next().unwrap_or_default();
-        if line.contains("planted-faults") {
+        if line.contains("fault-injection") {
             lines.next();
         } else {
             code.push((number, line));

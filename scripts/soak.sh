@@ -24,7 +24,7 @@
 # - A proxy that is replaced under the load of 1,000 clients, none of which may get an error.
 #
 # `scripts/soak.sh faults`, `simulation`, `moves`, `differential`, `epoll`, `servers`, `check`,
-# `planted`, `clients`, `page` or `upgrade` runs a single part.
+# `injection`, `clients`, `page` or `upgrade` runs a single part.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -79,14 +79,14 @@ check() {
         -- --nocapture nothing_is_lost
 }
 
-planted() {
+injection() {
     scripts/install.sh redis-server=redis-server
     cargo build --locked --release --workspace --bins
     # In a separate directory, so that no other run uses this faulty proxy.
-    local folder=${CARGO_TARGET_DIR:-target}/planted
-    cargo build --locked --release -p codis-proxy --features planted-faults --bin codis-proxy --target-dir "$folder"
-    CODIS_PLANTED_PROXY=$(realpath "$folder/release/codis-proxy") cargo test --locked --release -p codis-loadtest \
-        --test program -- --nocapture --ignored --test-threads 1 planted::
+    local folder=${CARGO_TARGET_DIR:-target}/injection
+    cargo build --locked --release -p codis-proxy --features fault-injection --bin codis-proxy --target-dir "$folder"
+    CODIS_FAULTY_PROXY=$(realpath "$folder/release/codis-proxy") cargo test --locked --release -p codis-loadtest \
+        --test program -- --nocapture --ignored --test-threads 1 fault_injection::
 }
 
 page() {
@@ -112,18 +112,18 @@ differential) differential ;;
 epoll) epoll ;;
 servers) servers ;;
 check) check ;;
-planted) planted ;;
+injection) injection ;;
 clients) scripts/clients.sh ;;
 page) page ;;
 upgrade) upgrade ;;
 all)
     # Each part is a process of its own: in `a && b`, bash ignores `set -e` within the function `a`.
-    for part in faults simulation moves differential epoll servers check planted clients page upgrade; do
+    for part in faults simulation moves differential epoll servers check injection clients page upgrade; do
         scripts/soak.sh "$part"
     done
     ;;
 *)
-    echo "usage: scripts/soak.sh [faults|simulation|moves|differential|epoll|servers|check|planted|clients|page|upgrade]" >&2
+    echo "usage: scripts/soak.sh [faults|simulation|moves|differential|epoll|servers|check|injection|clients|page|upgrade]" >&2
     exit 2
     ;;
 esac

@@ -101,7 +101,7 @@ pub(crate) struct Applier {
     /// Commands whose keys only the source can determine.
     unclear: Vec<(u64, Vec<Vec<u8>>)>,
     /// Commands without a key, for all servers.
-    everywhere: Vec<Vec<Vec<u8>>>,
+    fan_outs: Vec<Vec<Vec<u8>>>,
     /// Keys whose copy is newer than the stream, with the offset that the copy includes.
     ahead: HashMap<Place, u64>,
     /// How many batches have been applied since old copies were last removed from `ahead`.
@@ -130,7 +130,7 @@ impl Applier {
             gathered: (0, 0),
             again: BTreeMap::new(),
             unclear: Vec::new(),
-            everywhere: Vec::new(),
+            fan_outs: Vec::new(),
             ahead: HashMap::new(),
             batches_since: 0,
             uncertain_until: 0,
@@ -175,8 +175,8 @@ impl Applier {
         match meaning {
             Meaning::Nothing | Meaning::Select(_) => {}
             Meaning::Keys(places) => self.keys(command, &places),
-            Meaning::Everywhere => {
-                self.everywhere.push(command.args().map(<[u8]>::to_vec).collect());
+            Meaning::FanOut => {
+                self.fan_outs.push(command.args().map(<[u8]>::to_vec).collect());
             }
             Meaning::Changed(keys) => self.copy_again(keys, command.offset, &name()),
             Meaning::Ask => {
@@ -244,7 +244,7 @@ impl Applier {
         let Some(only) = self.only else { return true };
         let names = |arg: &[u8]| std::str::from_utf8(arg).is_ok_and(|arg| arg.parse() == Ok(only));
         match meaning {
-            Meaning::Changed(_) | Meaning::Everywhere => true,
+            Meaning::Changed(_) | Meaning::FanOut => true,
             Meaning::Database if command.is("FLUSHALL") => true,
             Meaning::Database if command.is("SWAPDB") => command.args().skip(1).any(names),
             _ => only == self.database,
@@ -360,7 +360,7 @@ impl Applier {
                 self.refused(database, &batch, &replies, &why);
             }
         }
-        self.run_everywhere().await?;
+        self.run_fan_outs().await?;
         for (database, args) in mem::take(&mut self.unclear) {
             let name = args[0].escape_ascii().to_string().to_ascii_uppercase();
             let keys = match &mut origin {
@@ -387,8 +387,8 @@ impl Applier {
         }
     }
 
-    async fn run_everywhere(&mut self) -> Result<(), ImportError> {
-        for args in mem::take(&mut self.everywhere) {
+    async fn run_fan_outs(&mut self) -> Result<(), ImportError> {
+        for args in mem::take(&mut self.fan_outs) {
             let shared = self.shared.clone();
             let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
             functions::run(self.lane(0), &shared, &args).await?;

@@ -31,7 +31,7 @@ pub(crate) enum Meaning {
     /// Pass it on. Its keys are the arguments at these positions.
     Keys(Vec<usize>),
     /// Pass it on. It has no key, because it loads a function library.
-    Everywhere,
+    FanOut,
     /// Copy these keys again, which it has changed. Each has its database.
     Changed(Vec<(u64, Vec<u8>)>),
     /// Ask the source for its keys, and copy those again.
@@ -89,7 +89,7 @@ impl Commands {
             b"flushall" | b"flushdb" | b"swapdb" => return Meaning::Database,
             // The target may have libraries from elsewhere.
             b"function" if arg(1).eq_ignore_ascii_case(b"flush") => return Meaning::Nothing,
-            b"script" | b"function" => return Meaning::Everywhere,
+            b"script" | b"function" => return Meaning::FanOut,
             b"move" => {
                 let key = || arg(1).to_vec();
                 return number(2).map_or(Meaning::Unknown, |to| {
@@ -293,7 +293,7 @@ mod tests {
             ("FLUSHALL ASYNC", Meaning::Database),
             ("EVAL return 0", Meaning::Unknown),
             ("EVALSHA abc 0 k", Meaning::Unknown),
-            ("FUNCTION LOAD x", Meaning::Everywhere),
+            ("FUNCTION LOAD x", Meaning::FanOut),
             ("NO.SUCH a", Meaning::Unknown),
             ("TIME", Meaning::Unknown),
         ] {

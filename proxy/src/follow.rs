@@ -5,7 +5,7 @@
 use crate::config::ProxyConfig;
 use crate::control::{Begin, FIRST_WAIT, Facts, Kept, Link, LinkConfig, Signals};
 use crate::member::Member;
-use crate::saved::{DataDir, SavedTopology};
+use crate::persisted::{DataDir, PersistedTopology};
 use crate::successor::Inside;
 use crate::topology::Topology;
 use codis_meta::config::MetaConfig;
@@ -41,7 +41,7 @@ pub fn begin(
     let dir = DataDir::open(Path::new(&config.data_dir), &facts.token.get());
     let dir = dir.map_err(|error| error.to_string())?;
     facts.token.set(dir.token());
-    let topology = saved_topology(&dir, &config.product_name);
+    let topology = persisted_topology(&dir, &config.product_name);
     let dir = Arc::new(dir);
     let kept = Kept { dir: Arc::clone(&dir), topology };
     let meta = config.meta_config();
@@ -71,20 +71,20 @@ fn start_member(config: MetaConfig) -> Result<Member, String> {
     Member::start(move |shutdown| codis_meta::daemon::run(config, ready, shutdown))
 }
 
-/// The topology saved in `dir`, if it is intact and belongs to this product.
-fn saved_topology(dir: &DataDir, product: &str) -> Option<SavedTopology> {
+/// The topology persisted in `dir`, if it is intact and belongs to this product.
+fn persisted_topology(dir: &DataDir, product: &str) -> Option<PersistedTopology> {
     match dir.load() {
-        Ok(Some(saved)) if saved.product != product => {
+        Ok(Some(persisted)) if persisted.product != product => {
             warn!(
-                "ignoring the saved topology in {}: it belongs to product {:?}, not {product:?}",
+                "ignoring the topology in {}: it belongs to product {:?}, not {product:?}",
                 dir.topology_path().display(),
-                saved.product
+                persisted.product
             );
             None
         }
-        Ok(saved) => saved,
+        Ok(persisted) => persisted,
         Err(error) => {
-            warn!("ignoring the saved topology until the group sends a new one: {error}");
+            warn!("ignoring the persisted topology until the group sends a new one: {error}");
             None
         }
     }
@@ -181,19 +181,19 @@ mod tests {
     }
 
     #[test]
-    fn a_saved_topology_of_another_product_is_left_aside() {
+    fn a_persisted_topology_of_another_product_is_left_aside() {
         let temp = tempfile::TempDir::new().expect("a directory");
         let dir = DataDir::open(temp.path(), &"0".repeat(32)).expect("it opens");
-        let saved = SavedTopology {
+        let persisted = PersistedTopology {
             cluster: 1,
             product: "one".into(),
-            saved_unix_ms: 1,
+            persisted_unix_ms: 1,
             topology: codis_state::State::new().topology().clone(),
         };
-        dir.save(saved.clone()).expect("it is written");
-        assert_eq!(saved_topology(&dir, "one"), Some(saved));
-        assert_eq!(saved_topology(&dir, "other"), None);
+        dir.save(persisted.clone()).expect("it is written");
+        assert_eq!(persisted_topology(&dir, "one"), Some(persisted));
+        assert_eq!(persisted_topology(&dir, "other"), None);
         std::fs::write(dir.topology_path(), "damaged").expect("written");
-        assert_eq!(saved_topology(&dir, "one"), None);
+        assert_eq!(persisted_topology(&dir, "one"), None);
     }
 }

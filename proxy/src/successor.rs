@@ -13,7 +13,7 @@
 //! the running process takes back what it released and continues as before.
 
 use crate::member::Member;
-use crate::saved::DataDir;
+use crate::persisted::DataDir;
 use rustix::cmsg_space;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::net::{
@@ -170,7 +170,7 @@ impl Estate {
 
     fn take_back(&mut self) {
         if let Some(Err(error)) = self.dir.as_ref().map(|dir| dir.take_back()) {
-            error!("the topology is no longer saved to disk: {error}");
+            error!("the topology is no longer persisted to disk: {error}");
         }
         if let Some(inside) = &mut self.member {
             match (inside.start)() {

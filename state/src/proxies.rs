@@ -92,14 +92,14 @@ fn check_product(data: &pb::State, change: &pb::ProxyRegister) -> Result<(), Ref
     })?;
     let foreign = change.cluster != 0 && change.cluster != data.cluster;
     Refusal::unless(!foreign, Code::ProductMismatch, || {
-        "the proxy's saved topology is from another metadata group of the same product name: \
-         correct the group's address; restore that group's backup; or delete the saved \
+        "the proxy's persisted topology is from another metadata group of the same product name: \
+         correct the group's address; restore that group's backup; or delete the persisted \
          topology to join this group"
             .into()
     })?;
     Refusal::unless(change.epoch <= data.epoch, Code::EpochConflict, || {
         format!(
-            "the proxy has applied epoch {}, but this group is only at epoch {}: delete its saved \
+            "the proxy has applied epoch {}, but this group is only at epoch {}: delete its persisted \
              topology and restart it",
             change.epoch, data.epoch
         )

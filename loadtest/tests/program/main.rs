@@ -6,6 +6,6 @@
 
 mod check;
 mod cluster;
-mod planted;
+mod fault_injection;
 mod program;
 mod run;

@@ -5,7 +5,7 @@
 //!   to shutdown.
 //! - `admin`: the operators' calls. `link`: the proxies' streams. `http`: pages for people, health
 //!   probes and Prometheus.
-//! - `door`: the member service, which the transport implements.
+//! - `member_service`: the calls between members, which the transport implements.
 //! - `forward`: passes calls that only the leader can answer on to it. `refused`: maps refusals to
 //!   gRPC statuses.
 //! - `discovery`: lists the proxies that clients should connect to, also through DNS.
@@ -21,11 +21,11 @@ mod accept;
 mod admin;
 mod deadline;
 mod discovery;
-mod door;
 mod forward;
 mod health;
 mod http;
 mod link;
+mod member_service;
 mod refused;
 mod serving;
 mod tls;
@@ -141,7 +141,7 @@ fn routes(services: &Services) -> Result<(Routes, HealthReporter), ServeError> {
         .max_decoding_message_size(REQUEST_BYTES_MAX);
     let link = LinkServer::new(link::LinkService::new(services.clone()))
         .max_decoding_message_size(REQUEST_BYTES_MAX);
-    let member = MemberServer::new(door::Door::new(services.clone()))
+    let member = MemberServer::new(member_service::StoppableMemberService::new(services.clone()))
         .max_decoding_message_size(REQUEST_BYTES_MAX);
     let reporter = HealthReporter::new();
     let health = health::Health::new(&reporter, services.guard());

@@ -64,9 +64,9 @@ pub(crate) const PUBLISHED: &[(&str, &str)] = &[
 const KEYSPACE: &str =
     "keyspace notifications come from all masters; the servers need `notify-keyspace-events`";
 
-/// Sent to the masters of all groups: the command, its `Everywhere` variant, and how the reply
+/// Sent to the masters of all groups: the command, its `FanOut` variant, and how the reply
 /// differs from that of a Redis server (empty: not at all).
-pub(crate) const EVERYWHERE: &[(&str, &str, &str)] = &[
+pub(crate) const FAN_OUT: &[(&str, &str, &str)] = &[
     (
         "scan",
         "Scan",

@@ -1,7 +1,7 @@
 //! Merges the server's facts with the proxy's classes and writes the generated files.
 
 use crate::classes::{
-    BLOCKING, DIFFERENCES, EVERYWHERE, FORWARDED, LOCAL, PUBLISHED, SPLIT, UNSUPPORTED, WIDENED,
+    BLOCKING, DIFFERENCES, FAN_OUT, FORWARDED, LOCAL, PUBLISHED, SPLIT, UNSUPPORTED, WIDENED,
 };
 use crate::facts::Fact;
 use crate::hash;
@@ -98,8 +98,8 @@ fn classes(facts: &[Fact]) -> Result<BTreeMap<&'static str, Class>, String> {
     for (name, note) in PUBLISHED {
         all.push((name, Class::new("Route::Publish", note)));
     }
-    for (name, how, note) in EVERYWHERE {
-        all.push((name, Class::new(&format!("Route::Everywhere(Everywhere::{how})"), note)));
+    for (name, how, note) in FAN_OUT {
+        all.push((name, Class::new(&format!("Route::FanOut(FanOut::{how})"), note)));
     }
     for (name, local, note) in LOCAL {
         all.push((name, Class::new(&format!("Route::Local(Local::{local})"), note)));
@@ -160,7 +160,7 @@ fn table(version: &str, names: &str, rows: &[Row]) -> Result<String, String> {
         "//! The commands of Redis and the proxy's own. Generated, do not edit:\n//! `cargo run -p \
          codis-proxy --example gen_commands -- HOST:PORT ...` asks servers and merges\n//! their \
          answers with `examples/gen_commands/classes.rs`.\n\nuse super::{{\n    Begin as B, \
-         Command, CommandId, Everywhere, Find as W, Flags as F, KeyFlags as K, KeySpec, Local, \
+         Command, CommandId, FanOut, Find as W, Flags as F, KeyFlags as K, KeySpec, Local, \
          Route, Split,\n}};\n\n/// The version of the server that the table was generated \
          from.\npub const REDIS_VERSION: &str = \"{version}\";\n\n/// That server, and those that \
          added newer commands.\npub const SERVERS: &str = \"{names}\";\n\n"

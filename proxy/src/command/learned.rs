@@ -7,9 +7,7 @@
 //! number is limited to [`LEARNED_MAX`].
 
 use super::modules::{self, ANY_USE, Rule};
-use super::{
-    Begin, COMMANDS, Command, CommandId, Everywhere, Find, Flags, KeyFlags, KeySpec, Route,
-};
+use super::{Begin, COMMANDS, Command, CommandId, FanOut, Find, Flags, KeyFlags, KeySpec, Route};
 use crate::resp::read;
 use std::sync::OnceLock;
 
@@ -86,9 +84,7 @@ impl From<Description> for Learned {
     fn from(description: Description) -> Self {
         let (route, specs, why) = match &description.keys {
             Keys::At(specs) => (Route::Keys, specs.clone(), ""),
-            Keys::OneGroup => {
-                (Route::Everywhere(Everywhere::Single), Vec::new(), modules::NEEDS_ONE_GROUP)
-            }
+            Keys::OneGroup => (Route::FanOut(FanOut::Single), Vec::new(), modules::NEEDS_ONE_GROUP),
             Keys::Refused(why) => (Route::Unsupported, Vec::new(), *why),
         };
         let command = Command {

@@ -113,7 +113,7 @@ pub enum Route {
     /// Answered by the proxy.
     Local(Local),
     /// To the masters of all groups, or to some of them chosen by another rule than a key's slot.
-    Everywhere(Everywhere),
+    FanOut(FanOut),
     /// Refused; see [`refusal`].
     Unsupported,
     /// To the master of the slot of the channel at argument 1.
@@ -284,7 +284,7 @@ pub enum Local {
 
 /// How to run a command that concerns every server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Everywhere {
+pub enum FanOut {
     /// `SCAN`: one group after the other.
     Scan,
     /// `KEYS`: the keys of all groups.

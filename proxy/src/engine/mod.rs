@@ -30,12 +30,12 @@ mod connections;
 mod effect;
 mod events;
 mod fanout;
+#[cfg(feature = "fault-injection")]
+mod fault_injection;
 mod flow;
 mod inspect;
 mod lending;
 mod own;
-#[cfg(feature = "planted-faults")]
-mod planted;
 mod pubsub;
 mod routing;
 mod servers;
@@ -169,8 +169,8 @@ pub struct Engine {
     caching: Option<bool>,
     /// The request being run was queued in a transaction, where nothing blocks.
     runs_queued: bool,
-    #[cfg(feature = "planted-faults")]
-    planted: planted::Planted,
+    #[cfg(feature = "fault-injection")]
+    injected: fault_injection::InjectedFault,
 }
 
 impl Engine {
@@ -230,8 +230,8 @@ impl Engine {
             caching: None,
             runs_queued: false,
             settings,
-            #[cfg(feature = "planted-faults")]
-            planted: planted::Planted::from_environment(),
+            #[cfg(feature = "fault-injection")]
+            injected: fault_injection::InjectedFault::from_environment(),
         }
     }
 

@@ -3,7 +3,7 @@
 mod cache;
 mod cross_slot;
 mod drain;
-mod everywhere;
+mod fanout;
 mod fault;
 mod fence;
 mod gone;

@@ -191,8 +191,7 @@ impl User {
             return Err(Denied::Command(command.name));
         }
         // Such a command reads all data of a server.
-        if id.is_learned() && matches!(command.route, Route::Everywhere(_)) && !self.has_all_keys()
-        {
+        if id.is_learned() && matches!(command.route, Route::FanOut(_)) && !self.has_all_keys() {
             return Err(Denied::Key(b"*".to_vec()));
         }
         for (at, flags) in command::key_accesses(id, request) {

@@ -22,7 +22,7 @@ pub enum Fault {
 }
 
 /// The faults that are possible on loopback interfaces and the machine's own disks.
-const EVERYWHERE: [Fault; 2] = [Fault::Killed, Fault::Frozen];
+const WITHOUT_SANDBOX: [Fault; 2] = [Fault::Killed, Fault::Frozen];
 
 /// The faults that are possible in a sandbox.
 const IN_SANDBOX: [Fault; 6] = [
@@ -77,7 +77,7 @@ impl<'a> Nemesis<'a> {
     fn deal(&mut self) -> Fault {
         if self.deck.is_empty() {
             let sandboxed = self.machines[0].member.host().is_some();
-            let all: &[Fault] = if sandboxed { &IN_SANDBOX } else { &EVERYWHERE };
+            let all: &[Fault] = if sandboxed { &IN_SANDBOX } else { &WITHOUT_SANDBOX };
             self.deck = all.to_vec();
             self.rng.shuffle(&mut self.deck);
         }

@@ -92,7 +92,7 @@ fn a_seed_runs_the_same_way_each_time() {
 }
 
 #[test]
-fn every_planted_bug_is_found() {
+fn every_injected_bug_is_found() {
     std::panic::set_hook(Box::new(|_| {}));
     let found = |bug: Bug| {
         let why = |seed| Some((seed, checked(seed, Mode::Chaos, bug).err()?));

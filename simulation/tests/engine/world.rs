@@ -284,7 +284,7 @@ impl World {
         let end = self.now + HEALED_US_MAX;
         self.run_until(end, |world| world.clients.iter().all(|client| client.session.is_none()))?;
         let nothing = self.operator.nothing();
-        self.install_everywhere(nothing);
+        self.install_on_all_shards(nothing);
         let end = self.now + HEALED_US_MAX;
         self.run_until(end, |world| {
             world
@@ -459,10 +459,10 @@ impl World {
     /// Creates a topology, and sends it to every engine.
     fn publish(&mut self) {
         let topology = self.operator.publish();
-        self.install_everywhere(topology);
+        self.install_on_all_shards(topology);
     }
 
-    fn install_everywhere(&mut self, topology: std::sync::Arc<codis_proxy::topology::Topology>) {
+    fn install_on_all_shards(&mut self, topology: std::sync::Arc<codis_proxy::topology::Topology>) {
         let epoch = topology.epoch as usize;
         assert_eq!(self.ledger.topologies.len(), epoch, "epochs follow each other");
         self.ledger.topologies.push(topology);

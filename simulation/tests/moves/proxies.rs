@@ -28,7 +28,7 @@ pub(crate) struct Proxy {
     /// The newest epoch that it has received.
     pub(crate) received: u64,
     /// The newest epoch on its disk.
-    saved: u64,
+    persisted: u64,
     /// The newest epoch that it has acknowledged.
     acked: u64,
     /// When it last continued after a freeze.
@@ -60,7 +60,7 @@ impl Proxy {
             alive: false,
             frozen: false,
             received: 0,
-            saved: 0,
+            persisted: 0,
             acked: 0,
             thawed_us: 0,
         }
@@ -82,13 +82,13 @@ impl World {
             return;
         }
         if is_copy {
-            target.saved = newest;
+            target.persisted = newest;
         }
         target.life += 1;
         target.alive = true;
-        target.received = target.saved;
-        target.acked = target.saved;
-        let (life, saved, token) = (target.life, target.saved, target.token.clone());
+        target.received = target.persisted;
+        target.acked = target.persisted;
+        let (life, persisted, token) = (target.life, target.persisted, target.token.clone());
         let mut settings = self.plan.settings.clone();
         settings.bearer = connection::bearer(&token, process_of(proxy, life));
         let (first, shards) = (proxy * self.plan.shards, self.plan.shards);
@@ -96,8 +96,8 @@ impl World {
             let seed = self.plan.seed ^ (node as u64) ^ (life << 8);
             let mut engine = Engine::new(settings.clone(), node - first, 0, seed);
             engine.set_now(self.now);
-            if saved > 0 {
-                engine.on_topology(&self.topology(saved));
+            if persisted > 0 {
+                engine.on_topology(&self.topology(persisted));
             }
             let fresh = Node {
                 engine,
@@ -151,7 +151,7 @@ impl World {
             return self.at(self.now + 2_000, Event::Topology { proxy, life, epoch });
         }
         target.received = epoch;
-        target.saved = epoch;
+        target.persisted = epoch;
         self.tell(|| format!("proxy {proxy} gets epoch {epoch}"));
         let topology = self.topology(epoch);
         let first = proxy * self.plan.shards;

@@ -120,14 +120,14 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             }
             self.step().await?;
         }
-        self.settle_everywhere().await
+        self.settle_all_targets().await
     }
 
     /// The last step before the handover: gives large keys their times to live, and checks that no
     /// server has lost keys. If the handover fails after this, the copies of these keys start over.
     pub(super) async fn conclude(&mut self) -> Result<(), Trouble> {
         if self.copy_times_to_live().await? {
-            self.settle_everywhere().await?;
+            self.settle_all_targets().await?;
         }
         self.check_counts().await?;
         // An answer proves that this is still the run whose writes were followed.
@@ -136,7 +136,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     }
 
     /// Like [`Self::settle`], but fails if a target cannot take the copies.
-    async fn settle_everywhere(&mut self) -> Result<(), Trouble> {
+    async fn settle_all_targets(&mut self) -> Result<(), Trouble> {
         self.settle().await?;
         match self.take_blocked().into_values().next() {
             Some(why) => Err(Trouble::Unfit(why)),

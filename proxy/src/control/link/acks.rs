@@ -19,19 +19,19 @@ struct Progress {
     /// The epoch that each shard has settled on.
     settled: Vec<u64>,
     /// The epoch of the topology on the disk.
-    saved: u64,
+    persisted: u64,
 }
 
 impl Progress {
     fn epoch(&self) -> u64 {
-        self.settled.iter().copied().min().unwrap_or(0).min(self.saved)
+        self.settled.iter().copied().min().unwrap_or(0).min(self.persisted)
     }
 }
 
 impl Acks {
     /// For a proxy with `epoch` on its disk. Its shards will not start with an older one.
     pub(super) fn new(shards: usize, epoch: u64) -> Self {
-        let progress = Progress { settled: vec![epoch; shards], saved: epoch };
+        let progress = Progress { settled: vec![epoch; shards], persisted: epoch };
         Self { epoch: watch::Sender::new(epoch), progress: Mutex::new(progress) }
     }
 
@@ -50,8 +50,8 @@ impl Acks {
     }
 
     /// Records that the topology of `epoch` is on disk.
-    pub(super) fn saved(&self, epoch: u64) {
-        self.note(|progress| progress.saved = epoch.max(progress.saved));
+    pub(super) fn persisted(&self, epoch: u64) {
+        self.note(|progress| progress.persisted = epoch.max(progress.persisted));
     }
 
     fn note(&self, change: impl FnOnce(&mut Progress)) {
@@ -74,7 +74,7 @@ mod tests {
         let mut epoch = acks.epoch();
         assert_eq!(*epoch.borrow_and_update(), 3);
         acks.settled(0, 5);
-        acks.saved(5);
+        acks.persisted(5);
         assert!(!epoch.has_changed().expect("it is there"), "shard 1 has not settled");
         acks.settled(1, 4);
         assert_eq!(
@@ -87,7 +87,7 @@ mod tests {
         acks.settled(0, 6);
         acks.settled(1, 6);
         assert!(!epoch.has_changed().expect("it is there"), "the disk has not got it");
-        acks.saved(7);
+        acks.persisted(7);
         assert_eq!(*epoch.borrow_and_update(), 6);
     }
 
@@ -95,9 +95,9 @@ mod tests {
     fn what_comes_late_takes_nothing_back() {
         let acks = Acks::new(1, 0);
         acks.settled(0, 5);
-        acks.saved(5);
+        acks.persisted(5);
         acks.settled(0, 4);
-        acks.saved(3);
+        acks.persisted(3);
         acks.settled(9, 1);
         assert_eq!(*acks.epoch().borrow(), 5);
     }
@@ -111,7 +111,7 @@ mod tests {
             let (mut known, mut before) = ([2_u64; 4], 2);
             for (who, epoch) in steps {
                 // Index 3 is the disk.
-                if who == 3 { acks.saved(epoch) } else { acks.settled(who, epoch) }
+                if who == 3 { acks.persisted(epoch) } else { acks.settled(who, epoch) }
                 known[who] = known[who].max(epoch);
                 let now = *acks.epoch().borrow();
                 prop_assert!(now >= before && known.iter().all(|epoch| now <= *epoch));

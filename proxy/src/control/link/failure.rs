@@ -107,7 +107,7 @@ impl Failure {
         )
     }
 
-    /// Whether the group is another one than that of the proxy's saved topology.
+    /// Whether the group is another one than that of the proxy's persisted topology.
     pub(super) fn is_of_another_group(&self) -> bool {
         matches!(self, Self::Refused { rule: Some(Rule::ProductMismatch), .. })
     }

@@ -90,7 +90,7 @@ impl Follower {
                 }
                 Err(failure) => failure,
             };
-            self.judge_saved(&failure);
+            self.judge_persisted(&failure);
             if self.must_end(&failure) {
                 let reason =
                     format!("the metadata group refuses this proxy: {failure} (from {address})");
@@ -200,11 +200,11 @@ impl Follower {
         }
     }
 
-    /// Records whether the proxy may start with its saved topology.
+    /// Records whether the proxy may start with its persisted topology.
     ///
     /// It may not while another group refuses it: that group may have assigned the slots to other
     /// servers. After a round of all members without a leader, the group counts as unreachable.
-    fn judge_saved(&mut self, failure: &Failure) {
+    fn judge_persisted(&mut self, failure: &Failure) {
         if failure.is_of_another_group() {
             self.silent = 0;
             self.shared.barred.send_replace(Some(failure.to_string()));
@@ -225,7 +225,8 @@ impl Follower {
         } else {
             self.soon_since = None;
         }
-        let serves = self.shared.received.borrow().is_some() || *self.shared.serves_saved.borrow();
+        let serves =
+            self.shared.received.borrow().is_some() || *self.shared.serves_persisted.borrow();
         let awaits_backup = self.me.awaits_backup && failure.is_of_another_group();
         failure.is_final() && !serves && !awaits_backup
     }

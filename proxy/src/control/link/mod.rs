@@ -44,7 +44,7 @@ pub use start::{Begin, FIRST_WAIT};
 use super::state::State;
 use super::{Facts, Signals};
 use crate::config::ProxyConfig;
-use crate::saved::{DataDir, SavedTopology};
+use crate::persisted::{DataDir, PersistedTopology};
 use crate::topology::Topology;
 use acks::Acks;
 use codis_meta::auth::Token;
@@ -82,7 +82,7 @@ pub struct Kept {
     /// The directory.
     pub dir: Arc<DataDir>,
     /// The topology in it, if there is one and it is intact.
-    pub topology: Option<SavedTopology>,
+    pub topology: Option<PersistedTopology>,
 }
 
 /// The state of the link, as INFO and the admin pages show it.
@@ -142,9 +142,9 @@ struct Shared {
     orders: mpsc::UnboundedSender<wire::Order>,
     /// The outcomes of orders, to be sent on this stream or the next one.
     done: mpsc::UnboundedSender<wire::Done>,
-    /// Clients are served with the saved topology. From then on, no refusal ends the process.
-    serves_saved: watch::Sender<bool>,
-    /// Why the saved topology must not be used: the refusal of another group.
+    /// Clients are served with the persisted topology. From then on, no refusal ends the process.
+    serves_persisted: watch::Sender<bool>,
+    /// Why the persisted topology must not be used: the refusal of another group.
     barred: watch::Sender<Option<String>>,
 }
 
@@ -152,8 +152,8 @@ struct Shared {
 pub struct Link {
     shared: Arc<Shared>,
     follower: JoinHandle<()>,
-    /// The saved topology, until it is used.
-    saved: Option<SavedTopology>,
+    /// The persisted topology, until it is used.
+    persisted: Option<PersistedTopology>,
     datacenter: String,
     /// The orders, until [`Self::attach`] starts the task that carries them out.
     orders: Option<mpsc::UnboundedReceiver<wire::Order>>,
@@ -211,9 +211,9 @@ impl Link {
             Token::new(config.product_auth.expose()).map_err(|error| error.to_string())?;
         let Kept { dir, topology } = kept;
         // A topology without groups is as good as none.
-        let saved = topology.filter(|saved| !saved.topology.groups.is_empty());
-        let epoch = saved.as_ref().map_or(0, |saved| saved.topology.epoch);
-        let cluster = saved.as_ref().map_or(0, |saved| saved.cluster);
+        let persisted = topology.filter(|persisted| !persisted.topology.groups.is_empty());
+        let epoch = persisted.as_ref().map_or(0, |persisted| persisted.topology.epoch);
+        let cluster = persisted.as_ref().map_or(0, |persisted| persisted.cluster);
         let (sender, orders) = mpsc::unbounded_channel();
         let (done, outcomes) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared {
@@ -231,7 +231,7 @@ impl Link {
             registered: watch::Sender::new(Place::default()),
             orders: sender,
             done,
-            serves_saved: watch::Sender::new(false),
+            serves_persisted: watch::Sender::new(false),
             barred: watch::Sender::new(None),
         });
         let saving = save::keep(Arc::clone(&dir), config.product_name.clone(), Arc::clone(&shared));
@@ -241,7 +241,7 @@ impl Link {
         let datacenter = config.proxy_datacenter.clone();
         let me = session::Me {
             registration,
-            saved_cluster: cluster,
+            persisted_cluster: cluster,
             awaits_backup: config.meta.embedded && cluster != 0 && !link.is_successor,
             datacenter: datacenter.clone(),
             token: facts.token.clone(),
@@ -249,7 +249,7 @@ impl Link {
         };
         let follower = Follower::new(Arc::clone(&shared), link.addresses, (dialer, me), outcomes);
         let follower = tokio::spawn(follower.run());
-        Ok(Self { shared, follower, saved, datacenter, orders: Some(orders) })
+        Ok(Self { shared, follower, persisted, datacenter, orders: Some(orders) })
     }
 
     /// Starts the tasks that need the shards: installing topologies, collecting counters for the

@@ -1,7 +1,7 @@
 //! The task that saves the newest topology to disk.
 
 use super::{Received, Shared};
-use crate::saved::{DataDir, SavedError, SavedTopology};
+use crate::persisted::{DataDir, PersistedError, PersistedTopology};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::task::spawn_blocking;
@@ -10,7 +10,7 @@ use tracing::{error, info};
 /// How long to wait before a failed write is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Saves each new topology, and reports the saved epoch so that it can be acknowledged.
+/// Saves each new topology, and reports the persisted epoch so that it can be acknowledged.
 pub(super) async fn keep(dir: Arc<DataDir>, product: String, shared: Arc<Shared>) {
     let mut received = shared.received.subscribe();
     let mut failing = String::new();
@@ -19,16 +19,16 @@ pub(super) async fn keep(dir: Arc<DataDir>, product: String, shared: Arc<Shared>
         let epoch = newest.topology.epoch;
         match write(Arc::clone(&dir), product.clone(), newest).await {
             Ok(()) => {
-                shared.acks.saved(epoch);
+                shared.acks.persisted(epoch);
                 if !std::mem::take(&mut failing).is_empty() {
-                    info!("the topology is saved again, at epoch {epoch}");
+                    info!("the topology is persisted again, at epoch {epoch}");
                 }
             }
             Err(error) => {
                 if failing != error {
                     error!(
-                        "the topology of epoch {epoch} cannot be saved: {error}. The proxy uses \
-                         it, but slot migrations and failovers wait until it is saved: free some \
+                        "the topology of epoch {epoch} cannot be persisted: {error}. The proxy uses \
+                         it, but slot migrations and failovers wait until it is persisted: free some \
                          space in {}, or make it writable",
                         dir.topology_path().display()
                     );
@@ -43,12 +43,12 @@ pub(super) async fn keep(dir: Arc<DataDir>, product: String, shared: Arc<Shared>
 
 async fn write(dir: Arc<DataDir>, product: String, newest: Received) -> Result<(), String> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let saved = SavedTopology {
+    let persisted = PersistedTopology {
         cluster: newest.cluster,
         product,
-        saved_unix_ms: u64::try_from(now.as_millis()).unwrap_or(u64::MAX),
+        persisted_unix_ms: u64::try_from(now.as_millis()).unwrap_or(u64::MAX),
         topology: Arc::unwrap_or_clone(newest.sent),
     };
-    let written = spawn_blocking(move || dir.save(saved)).await;
-    written.map_err(|ended| ended.to_string())?.map_err(|error: SavedError| error.to_string())
+    let written = spawn_blocking(move || dir.save(persisted)).await;
+    written.map_err(|ended| ended.to_string())?.map_err(|error: PersistedError| error.to_string())
 }

@@ -5,7 +5,7 @@ use super::super::SharedToken;
 use super::failure::Failure;
 use super::open::{Opened, decode, message, next};
 use super::{Place, Received, Shared};
-use crate::saved::DataDir;
+use crate::persisted::DataDir;
 use crate::topology::from_group;
 use codis_proto::link::v1 as wire;
 use codis_proto::meta::v1 as pb;
@@ -29,13 +29,13 @@ pub(super) struct Me {
     /// The registration, without the fields that [`Self::registration`] fills in.
     pub(super) registration: pb::ProxyRegister,
     /// The id of the group that the topology on disk came from at start; 0 for none.
-    pub(super) saved_cluster: u64,
-    /// Whether the process goes on if another group than that of the saved topology refuses it. The
-    /// member inside is needed to restore the backup of the proxy's own group there.
+    pub(super) persisted_cluster: u64,
+    /// Whether the process goes on if another group than that of the persisted topology refuses it.
+    /// The member inside is needed to restore the backup of the proxy's own group there.
     pub(super) awaits_backup: bool,
     /// The proxy's data center.
     pub(super) datacenter: String,
-    /// The token that the whole process shares, and the directory where it is saved.
+    /// The token that the whole process shares, and the directory where it is persisted.
     pub(super) token: SharedToken,
     pub(super) dir: Arc<DataDir>,
 }
@@ -53,7 +53,9 @@ impl Me {
         let (dir, kept) = (Arc::clone(&self.dir), new.clone());
         let kept = spawn_blocking(move || dir.keep_token(&kept)).await;
         if let Ok(Err(error)) = kept {
-            error!("the new token cannot be saved, and will change again after a restart: {error}");
+            error!(
+                "the new token cannot be persisted, and will change again after a restart: {error}"
+            );
         }
         self.token.set(&new);
         shared.place.send_modify(|place| place.token.clone_from(&new));
@@ -65,7 +67,7 @@ impl Me {
         let received = shared.received.borrow();
         // A topology without groups does not tie the proxy to its group, where a backup with
         // another id may have been restored.
-        let cluster = received.as_ref().map_or(self.saved_cluster, |received| {
+        let cluster = received.as_ref().map_or(self.persisted_cluster, |received| {
             if received.sent.groups.is_empty() { 0 } else { received.cluster }
         });
         // A topology that is not acknowledged yet may be lost in a restart, so its epoch does not

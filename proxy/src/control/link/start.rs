@@ -24,7 +24,7 @@ pub enum Begin {
 
 impl Signals {
     /// Waits for the group's topology, for at most `patience`. If there is none, the proxy starts
-    /// with the saved one, or with every slot offline; both are logged as warnings. `failed`
+    /// with the persisted one, or with every slot offline; both are logged as warnings. `failed`
     /// completes if waiting is pointless, with the reason.
     pub fn first_topology(
         &mut self,
@@ -82,31 +82,31 @@ impl Link {
         }
         let reason = self.shared.status.borrow().last_refusal.clone();
         let reason = if reason.is_empty() { "no member has answered".into() } else { reason };
-        if let Some(topology) = self.take_saved(patience, &reason) {
-            self.shared.serves_saved.send_replace(true);
+        if let Some(topology) = self.take_persisted(patience, &reason) {
+            self.shared.serves_persisted.send_replace(true);
             return topology;
         }
         warn!(
             "the metadata group did not answer within {patience:?} ({reason}) and no topology is \
-             saved: EVERY SLOT IS OFFLINE until it answers"
+             persisted: EVERY SLOT IS OFFLINE until it answers"
         );
         Arc::new(Topology::offline())
     }
 
-    fn take_saved(&mut self, patience: Duration, reason: &str) -> Option<Arc<Topology>> {
-        let saved = self.saved.take()?;
-        match from_group(&saved.topology, &self.datacenter) {
+    fn take_persisted(&mut self, patience: Duration, reason: &str) -> Option<Arc<Topology>> {
+        let persisted = self.persisted.take()?;
+        match from_group(&persisted.topology, &self.datacenter) {
             Ok(topology) => {
                 warn!(
                     "the metadata group did not answer within {patience:?} ({reason}): SERVING BY \
-                     THE SAVED TOPOLOGY of epoch {}, which is {} old, until it answers",
+                     THE PERSISTED TOPOLOGY of epoch {}, which is {} old, until it answers",
                     topology.epoch,
-                    age(saved.saved_unix_ms)
+                    age(persisted.persisted_unix_ms)
                 );
                 Some(Arc::new(topology))
             }
             Err(wrong) => {
-                error!("the saved topology is invalid: {wrong}");
+                error!("the persisted topology is invalid: {wrong}");
                 None
             }
         }

@@ -1,7 +1,7 @@
 //! A member played by a test: it accepts streams of proxies, and sends what the test says.
 
 use super::*;
-use crate::saved::DataDir;
+use crate::persisted::DataDir;
 use crate::slots::SLOT_COUNT;
 use codis_state::delta;
 use prost::Message;
@@ -174,9 +174,14 @@ pub(super) fn topology(epoch: u64, slots: usize) -> pb::Topology {
     pb::Topology { epoch, groups: vec![group], slots: all, ..Default::default() }
 }
 
-/// A saved copy of `topology`.
-pub(super) fn saved(topology: pb::Topology) -> SavedTopology {
-    SavedTopology { cluster: CLUSTER, product: "codis-demo".into(), saved_unix_ms: 1, topology }
+/// A persisted copy of `topology`.
+pub(super) fn persisted(topology: pb::Topology) -> PersistedTopology {
+    PersistedTopology {
+        cluster: CLUSTER,
+        product: "codis-demo".into(),
+        persisted_unix_ms: 1,
+        topology,
+    }
 }
 
 /// The configuration of a link to `members`.
@@ -195,13 +200,13 @@ pub(super) struct Proxy {
 
 impl Proxy {
     /// A proxy with the group's addresses `members`, and `topology` on its disk.
-    pub(super) fn start(members: &[&str], topology: Option<SavedTopology>) -> Self {
+    pub(super) fn start(members: &[&str], topology: Option<PersistedTopology>) -> Self {
         Self::start_with(link_to(members), topology, ProxyConfig::default())
     }
 
     pub(super) fn start_with(
         link: LinkConfig,
-        topology: Option<SavedTopology>,
+        topology: Option<PersistedTopology>,
         config: ProxyConfig,
     ) -> Self {
         let path = TempDir::new().expect("a directory");

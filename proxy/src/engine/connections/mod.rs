@@ -6,10 +6,10 @@
 pub(super) mod acting;
 pub(super) mod answers;
 pub(super) mod backend;
-mod early;
 pub(super) mod flags;
 pub(super) mod in_flight;
 pub(super) mod lane;
 pub(super) mod output;
+mod reorder;
 pub(super) mod session;
 mod timeouts;

@@ -1,7 +1,7 @@
 //! Bytes on their way out of the engine: one queue per connection, and the pool that their buffers
 //! come from and return to.
 
-use super::early::Early;
+use super::reorder::ReorderBuffer;
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::rc::Rc;
@@ -17,10 +17,10 @@ const SEGMENT_BYTES_MIN: usize = 4 * 1024;
 const POOL_BYTES_MAX: usize = 4 << 20;
 
 /// How many idle reorder buffers a shard keeps...
-const EARLY_MAX: usize = 64;
+const REORDER_BUFFERS_MAX: usize = 64;
 
 /// ...and how large each may be.
-const EARLY_BYTES_MAX: usize = 16 * 1024;
+const REORDER_BYTES_MAX: usize = 16 * 1024;
 
 /// Bytes to send. The driver owns a segment while it is being sent.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ pub(in crate::engine) struct Pool {
     buffers: Vec<Vec<u8>>,
     bytes: usize,
     #[expect(clippy::vec_box, reason = "the box is what sessions hold")]
-    early: Vec<Box<Early>>,
+    reorder: Vec<Box<ReorderBuffer>>,
 }
 
 impl Pool {
@@ -77,21 +77,21 @@ impl Pool {
     }
 
     /// A reorder buffer, from the pool if there is one.
-    pub(in crate::engine) fn take_early(&mut self) -> Box<Early> {
-        self.early.pop().unwrap_or_default()
+    pub(in crate::engine) fn take_reorder_buffer(&mut self) -> Box<ReorderBuffer> {
+        self.reorder.pop().unwrap_or_default()
     }
 
     /// Returns a reorder buffer to the pool.
-    pub(in crate::engine) fn put_early(&mut self, mut early: Box<Early>) {
-        if self.early.len() < EARLY_MAX && early.capacity() <= EARLY_BYTES_MAX {
-            early.clear();
-            self.early.push(early);
+    pub(in crate::engine) fn put_reorder_buffer(&mut self, mut reorder: Box<ReorderBuffer>) {
+        if self.reorder.len() < REORDER_BUFFERS_MAX && reorder.capacity() <= REORDER_BYTES_MAX {
+            reorder.clear();
+            self.reorder.push(reorder);
         }
     }
 
     /// Returns idle memory to the allocator.
     pub(in crate::engine) fn shrink(&mut self) {
-        self.early = Vec::new();
+        self.reorder = Vec::new();
         self.buffers = Vec::new();
         self.bytes = 0;
     }

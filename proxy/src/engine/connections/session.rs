@@ -1,10 +1,10 @@
 //! One client's connection: its input, its requests in order and its output.
 
-use super::early::Early;
 use super::flags::Flags;
 use super::in_flight::{InFlight, Kind, since_us};
 use super::lane::Row;
 use super::output::{Output, Pool};
+use super::reorder::ReorderBuffer;
 use crate::command::{CommandId, ids};
 use crate::engine::own::Own;
 use crate::ids::SessionId;
@@ -102,7 +102,7 @@ pub(in crate::engine) struct Session {
     pub(in crate::engine) partial: Option<Box<Progress>>,
     /// Replies.
     pub(in crate::engine) output: Output,
-    early: Option<Box<Early>>,
+    reorder: Option<Box<ReorderBuffer>>,
     /// The sequence of the oldest request without a reply.
     pub(in crate::engine) head: u32,
     /// The sequence of the next request.
@@ -143,7 +143,7 @@ impl Session {
             run: 0,
             partial: None,
             output: Output::default(),
-            early: None,
+            reorder: None,
             head: 0,
             next: 0,
             window: Window::default(),
@@ -236,12 +236,12 @@ impl Session {
     /// Bytes of replies that are buffered for this session.
     #[inline]
     pub(in crate::engine) fn reply_bytes(&self) -> usize {
-        self.output.unsent() + self.early.as_ref().map_or(0, |early| early.bytes())
+        self.output.unsent() + self.reorder.as_ref().map_or(0, |reorder| reorder.bytes())
     }
 
     /// Replies that arrived before their turn.
-    pub(in crate::engine) fn early_replies(&self) -> usize {
-        self.early.as_ref().map_or(0, |early| early.replies())
+    pub(in crate::engine) fn held_replies(&self) -> usize {
+        self.reorder.as_ref().map_or(0, |reorder| reorder.replies())
     }
 
     /// Takes a whole reply. It is sent if it is its turn. Otherwise it waits in the reorder buffer.
@@ -251,12 +251,12 @@ impl Session {
         if sequence == self.head {
             self.output.write(pool, reply);
             self.head = self.head.wrapping_add(1);
-            if self.early.is_some() {
-                self.release_early(pool);
+            if self.reorder.is_some() {
+                self.release_held(pool);
             }
         } else {
             let place = sequence.wrapping_sub(self.head) as usize;
-            self.early.get_or_insert_with(|| pool.take_early()).hold(place, reply);
+            self.reorder.get_or_insert_with(|| pool.take_reorder_buffer()).hold(place, reply);
         }
     }
 
@@ -308,8 +308,8 @@ impl Session {
             Some(last) => last.wrapping_sub(self.head) as usize + 1,
             None => 0,
         };
-        let early = self.early.as_ref();
-        let come = early.map_or(0, |early| early.replies_before_push(self.head));
+        let reorder = self.reorder.as_ref();
+        let come = reorder.map_or(0, |reorder| reorder.replies_before_push(self.head));
         come.max(to_last).max(usize::from(self.flags.has(Flags::HALF_OUT)))
     }
 
@@ -319,7 +319,9 @@ impl Session {
             None => self.output.write(pool, bytes),
             Some(place) => {
                 let after = self.head.wrapping_add(place as u32);
-                self.early.get_or_insert_with(|| pool.take_early()).hold_push(after, bytes);
+                self.reorder
+                    .get_or_insert_with(|| pool.take_reorder_buffer())
+                    .hold_push(after, bytes);
             }
         }
     }
@@ -327,24 +329,24 @@ impl Session {
     /// Sends the replies after the oldest one that have already arrived. The head has just moved on
     /// by one.
     #[inline(never)]
-    fn release_early(&mut self, pool: &mut Pool) {
-        let Some(early) = &mut self.early else { return };
-        early.pass();
-        if early.has_pushes() {
-            release_pushes(early, &mut self.output, pool, self.head);
+    fn release_held(&mut self, pool: &mut Pool) {
+        let Some(reorder) = &mut self.reorder else { return };
+        reorder.pass();
+        if reorder.has_pushes() {
+            release_pushes(reorder, &mut self.output, pool, self.head);
         }
-        while let Some(reply) = early.next() {
+        while let Some(reply) = reorder.next() {
             self.output.write(pool, reply);
             self.head = self.head.wrapping_add(1);
-            early.pass();
-            if early.has_pushes() {
-                release_pushes(early, &mut self.output, pool, self.head);
+            reorder.pass();
+            if reorder.has_pushes() {
+                release_pushes(reorder, &mut self.output, pool, self.head);
             }
         }
-        if early.is_empty()
-            && let Some(early) = self.early.take()
+        if reorder.is_empty()
+            && let Some(reorder) = self.reorder.take()
         {
-            pool.put_early(early);
+            pool.put_reorder_buffer(reorder);
         }
     }
 
@@ -415,7 +417,7 @@ impl Session {
     pub(in crate::engine) fn release(&mut self, pool: &mut Pool) {
         (self.input, self.run) = (Vec::new(), 0);
         self.partial = None;
-        self.early = None;
+        self.reorder = None;
         self.output.clear(pool);
     }
 }
@@ -429,8 +431,8 @@ impl Default for Session {
 
 /// Sends the push messages that no longer have to wait for a reply.
 #[cold]
-fn release_pushes(early: &mut Early, output: &mut Output, pool: &mut Pool, head: u32) {
-    while let Some(push) = early.next_push(head) {
+fn release_pushes(reorder: &mut ReorderBuffer, output: &mut Output, pool: &mut Pool, head: u32) {
+    while let Some(push) = reorder.next_push(head) {
         output.write(pool, &push);
     }
 }
@@ -486,7 +488,7 @@ mod tests {
         assert_eq!(session.reply_bytes(), "0 ".len() + "2 push 3 another ".len());
         session.reply(&mut pool, first.wrapping_add(1), b"1 ");
         assert_eq!(taken(&mut session), "1 2 push 3 another ");
-        assert!(session.early.is_none());
+        assert!(session.reorder.is_none());
     }
 
     #[test]
@@ -540,7 +542,7 @@ mod tests {
             }
             assert_eq!(String::from_utf8(got).expect("text"), expected);
             assert_eq!(session.in_flight(), 0);
-            assert!(session.early.is_none());
+            assert!(session.reorder.is_none());
         }
     }
 }

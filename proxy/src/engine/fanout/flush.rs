@@ -2,7 +2,7 @@
 
 use super::Work;
 use super::merge::Rule;
-use crate::command::{CommandId, Everywhere};
+use crate::command::{CommandId, FanOut};
 use crate::engine::Engine;
 use crate::engine::connections::session::Flow;
 use crate::engine::servers::flush::flush_request;
@@ -15,7 +15,7 @@ impl Engine {
         &mut self,
         session: SessionId,
         id: CommandId,
-        what: Everywhere,
+        what: FanOut,
         request: &Request<'_>,
     ) -> Flow {
         match flush_request(self.sessions[session].database, what, request) {

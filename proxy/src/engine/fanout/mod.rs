@@ -32,7 +32,7 @@ pub(super) use history::History;
 pub(super) use keys::guests;
 
 use crate::clients::CutReason;
-use crate::command::{CommandId, Everywhere};
+use crate::command::{CommandId, FanOut};
 use crate::engine::Engine;
 use crate::engine::connections::backend::Body;
 use crate::engine::connections::backend::busy_refusal;
@@ -157,11 +157,11 @@ impl Fans {
 
 impl Engine {
     /// Runs a command that concerns every server.
-    pub(super) fn everywhere(
+    pub(super) fn fan_out(
         &mut self,
         session: SessionId,
         id: CommandId,
-        what: Everywhere,
+        what: FanOut,
         request: &Request<'_>,
     ) -> Flow {
         if let Some(flow) = self.wait_until_quiet(session) {
@@ -171,69 +171,55 @@ impl Engine {
             return self.no_route(session, id, slot, NoRoute::Parked);
         }
         match what {
-            Everywhere::Scan => self.scan(session, id, request),
-            Everywhere::Keys => {
+            FanOut::Scan => self.scan(session, id, request),
+            FanOut::Keys => {
                 let work = Work::Keys(Arc::clone(&self.routes.topology));
                 self.ask_all(session, id, work, &[request.bytes])
             }
-            Everywhere::DbSize => self.size(session, id, Work::Size(Sizes::default())),
-            Everywhere::RandomKey => self.size(session, id, Work::Draw(Draw::default())),
-            Everywhere::FlushDb | Everywhere::FlushAll => self.flush(session, id, what, request),
-            Everywhere::ScriptLoad => {
+            FanOut::DbSize => self.size(session, id, Work::Size(Sizes::default())),
+            FanOut::RandomKey => self.size(session, id, Work::Draw(Draw::default())),
+            FanOut::FlushDb | FanOut::FlushAll => self.flush(session, id, what, request),
+            FanOut::ScriptLoad => {
                 let work = Work::ScriptLoad(request.arg(2).to_vec());
                 self.ask_all(session, id, work, &[request.bytes])
             }
-            Everywhere::ScriptExists => {
+            FanOut::ScriptExists => {
                 let names = (2..request.len()).map(|i| request.arg(i).to_ascii_lowercase());
                 let work = Work::ScriptExists(names.collect());
                 self.ask_all(session, id, work, &[request.bytes])
             }
-            Everywhere::ScriptFlush => {
+            FanOut::ScriptFlush => {
                 self.forget_scripts();
                 self.effects.push(Effect::Scripts { loaded: None });
                 self.ask_all(session, id, Work::Merge(Rule::Alike), &[request.bytes])
             }
-            Everywhere::Kill => self.kill_scripts(session, id, request),
-            Everywhere::Running => self.ask_controllers(session, id, Rule::Running, request),
-            Everywhere::Alike => {
-                self.ask_all(session, id, Work::Merge(Rule::Alike), &[request.bytes])
-            }
-            Everywhere::Sum => self.ask_all(session, id, Work::Merge(Rule::Sum), &[request.bytes]),
-            Everywhere::Least => {
-                self.ask_all(session, id, Work::Merge(Rule::Least), &[request.bytes])
-            }
-            Everywhere::Text => {
-                self.ask_all(session, id, Work::Merge(Rule::Text), &[request.bytes])
-            }
-            Everywhere::List => {
-                self.ask_all(session, id, Work::Merge(Rule::List), &[request.bytes])
-            }
-            Everywhere::Names => {
-                self.ask_all(session, id, Work::Merge(Rule::Names), &[request.bytes])
-            }
-            Everywhere::Counts => {
+            FanOut::Kill => self.kill_scripts(session, id, request),
+            FanOut::Running => self.ask_controllers(session, id, Rule::Running, request),
+            FanOut::Alike => self.ask_all(session, id, Work::Merge(Rule::Alike), &[request.bytes]),
+            FanOut::Sum => self.ask_all(session, id, Work::Merge(Rule::Sum), &[request.bytes]),
+            FanOut::Least => self.ask_all(session, id, Work::Merge(Rule::Least), &[request.bytes]),
+            FanOut::Text => self.ask_all(session, id, Work::Merge(Rule::Text), &[request.bytes]),
+            FanOut::List => self.ask_all(session, id, Work::Merge(Rule::List), &[request.bytes]),
+            FanOut::Names => self.ask_all(session, id, Work::Merge(Rule::Names), &[request.bytes]),
+            FanOut::Counts => {
                 let notes = ask_for_notes(id, request);
                 self.ask_all(session, id, Work::Merge(Rule::Counts), &[request.bytes, &notes])
             }
-            Everywhere::Most => {
-                self.ask_all(session, id, Work::Merge(Rule::Most), &[request.bytes])
-            }
-            Everywhere::First => self.ask_first(session, id, request),
-            Everywhere::Single => self.ask_single(session, id, request),
-            Everywhere::Acks => self.wait_for_acks(session, id, request),
-            Everywhere::Server => self.on_server(session, id, request),
-            Everywhere::Debug => self.debug(session, id, request),
+            FanOut::Most => self.ask_all(session, id, Work::Merge(Rule::Most), &[request.bytes]),
+            FanOut::First => self.ask_first(session, id, request),
+            FanOut::Single => self.ask_single(session, id, request),
+            FanOut::Acks => self.wait_for_acks(session, id, request),
+            FanOut::Server => self.on_server(session, id, request),
+            FanOut::Debug => self.debug(session, id, request),
         }
     }
 
     /// A slot for which the command has to wait: it is moving between servers or locked, so no
     /// server has the final set of its keys.
-    fn held_back(&self, id: CommandId, what: Everywhere) -> Option<u16> {
+    fn held_back(&self, id: CommandId, what: FanOut) -> Option<u16> {
         let writes = match what {
-            Everywhere::Scan | Everywhere::Keys | Everywhere::DbSize | Everywhere::RandomKey => {
-                false
-            }
-            Everywhere::FlushDb | Everywhere::FlushAll => true,
+            FanOut::Scan | FanOut::Keys | FanOut::DbSize | FanOut::RandomKey => false,
+            FanOut::FlushDb | FanOut::FlushAll => true,
             // FUNCTION LOAD, for example.
             _ if id.command().flags.any(crate::command::Flags::WRITE) => true,
             _ => return None,

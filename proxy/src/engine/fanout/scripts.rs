@@ -88,17 +88,17 @@ impl Engine {
     /// Handles the replies of all masters to SCRIPT EXISTS. A script exists if all masters have it,
     /// or if this shard can load it on those that do not.
     pub(super) fn on_scripts_exist(&self, names: &[Vec<u8>], parts: &[Part]) -> Vec<u8> {
-        let mut everywhere = vec![true; names.len()];
+        let mut on_all_masters = vec![true; names.len()];
         for part in parts {
             let Some(elements) = read::elements(&part.reply) else { return part.reply.clone() };
-            for (everywhere, element) in everywhere.iter_mut().zip(elements) {
-                *everywhere &= read::integer(element) == Some(1);
+            for (on_all_masters, element) in on_all_masters.iter_mut().zip(elements) {
+                *on_all_masters &= read::integer(element) == Some(1);
             }
         }
         let mut out = Vec::new();
         write::array(&mut out, names.len());
-        for (name, everywhere) in names.iter().zip(everywhere) {
-            write::integer(&mut out, i64::from(everywhere || self.scripts.has(name)));
+        for (name, on_all_masters) in names.iter().zip(on_all_masters) {
+            write::integer(&mut out, i64::from(on_all_masters || self.scripts.has(name)));
         }
         out
     }

@@ -30,8 +30,8 @@ impl Engine {
         if !target.flags.are_ordinary() {
             return self.dispatch_special(session, id, request);
         }
-        #[cfg(feature = "planted-faults")]
-        if let Some(flow) = self.plant(session, id, request) {
+        #[cfg(feature = "fault-injection")]
+        if let Some(flow) = self.inject_fault(session, id, request) {
             return flow;
         }
         if command.route == Route::Key {
@@ -69,7 +69,7 @@ impl Engine {
             Route::Keys => self.forward_keys(session, id, request),
             Route::Split(split) => self.split(session, id, split, request),
             Route::Publish => self.publish(session, id, request),
-            Route::Everywhere(what) => self.everywhere(session, id, what, request),
+            Route::FanOut(what) => self.fan_out(session, id, what, request),
             Route::Blocking => match self.block(session, id, request) {
                 Some(flow) => flow,
                 None => self.forward_keys(session, id, request),

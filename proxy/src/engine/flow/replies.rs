@@ -81,8 +81,8 @@ impl Engine {
             && let Some(&entry) = source.in_flight.front()
             && let Kind::Reply { session, sequence } = entry.kind
         {
-            #[cfg(feature = "planted-faults")]
-            self.planted.saw(&source.address, source.sent_bytes(entry.offset), bytes);
+            #[cfg(feature = "fault-injection")]
+            self.injected.saw(&source.address, source.sent_bytes(entry.offset), bytes);
             source.in_flight.pop_front();
             self.record_latency(entry.command, entry.since_us, backend, &entry);
             return self.deliver_inline(session, sequence, bytes);

@@ -195,7 +195,7 @@ impl Engine {
         named: &BTreeMap<SessionId, usize>,
     ) -> usize {
         named.get(&id).copied().unwrap_or(0)
-            + session.early_replies()
+            + session.held_replies()
             + usize::from(session.flags.has(Flags::ASKS))
             + session.subscriptions().map_or(0, Subscriptions::requests)
     }

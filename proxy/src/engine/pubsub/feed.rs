@@ -17,7 +17,7 @@ impl Engine {
     /// The indexes of the servers on which a topic is subscribed. The one that has the channel now
     /// is first.
     pub(super) fn servers_of(&self, topic: &Topic) -> Vec<u16> {
-        if topic.everywhere {
+        if topic.on_all_masters {
             return self.routes.masters().collect();
         }
         let mut servers: Vec<u16> = self.routes.masters_of(topic.slot).collect();

@@ -122,7 +122,7 @@ impl Engine {
         for session in waiting {
             let target = &mut self.sessions[session];
             let message = forms.get(target.protocol, bytes);
-            if target.subscriptions_mut().keep_early(topic, message)
+            if target.subscriptions_mut().hold_until_confirmed(topic, message)
                 > self.settings.output_bytes_hard
             {
                 self.cut(session, CutReason::Output);

@@ -97,7 +97,7 @@ impl Engine {
             self.tell_servers(topic);
             let target = self.sessions[session].subscriptions_mut();
             let is_last = arg + 1 == request.len();
-            target.pending.push_back(Pending { topic, is_last, early: Vec::new() });
+            target.pending.push_back(Pending { topic, is_last, held: Vec::new() });
         }
         let target = &mut self.sessions[session];
         target.sequence();
@@ -126,7 +126,7 @@ impl Engine {
                 return;
             }
             let taken = self.sessions[session].subscriptions_mut().take_pending();
-            let Some(Pending { is_last, early, .. }) = taken else { return };
+            let Some(Pending { is_last, held, .. }) = taken else { return };
             self.hub.topics[topic as usize].end_wait(session);
             match standing {
                 Standing::Refused(text) => {
@@ -135,8 +135,8 @@ impl Engine {
                 }
                 _ => {
                     self.join(session, topic);
-                    self.hub.counters.delivered += early.len() as u64;
-                    early.iter().for_each(|message| self.push_shared_to_session(session, message));
+                    self.hub.counters.delivered += held.len() as u64;
+                    held.iter().for_each(|message| self.push_shared_to_session(session, message));
                 }
             }
             if is_last {
@@ -215,14 +215,14 @@ impl Engine {
                 _ if self.backends[backend].takes_requests() => return Standing::Waits,
                 // Publishing to a server that is down fails, so no message is missed there. The
                 // first server is different, because PUBLISH goes there.
-                _ if target.everywhere || place > 0 => down = Some(backend),
+                _ if target.on_all_masters || place > 0 => down = Some(backend),
                 _ => return Standing::Refused(self.down_text(backend)),
             }
         }
         match down {
             _ if confirmed > 0 => Standing::On,
             Some(backend) => Standing::Refused(self.down_text(backend)),
-            None => Standing::Refused(match target.everywhere {
+            None => Standing::Refused(match target.on_all_masters {
                 true => "ERR no group serves any slot".into(),
                 false => format!("ERR slot {} is offline: no group serves it", target.slot),
             }),

@@ -17,7 +17,7 @@ pub(in crate::engine) struct Subscriptions {
     /// The confirmations that have not been sent, in order.
     pub(super) pending: VecDeque<Pending>,
     /// The size in bytes of all messages that wait for confirmations.
-    early_bytes: usize,
+    held_bytes: usize,
 }
 
 /// A confirmation that a session is waiting for.
@@ -27,7 +27,7 @@ pub(super) struct Pending {
     /// It is the last one of its request.
     pub(super) is_last: bool,
     /// Messages that have already arrived. They are sent after the confirmation.
-    pub(super) early: Vec<Rc<Vec<u8>>>,
+    pub(super) held: Vec<Rc<Vec<u8>>>,
 }
 
 /// Topics in the order of their subscription, as Redis keeps patterns.
@@ -71,18 +71,18 @@ impl Subscriptions {
 
     /// Buffers a message of a topic until its confirmation has been sent. Returns how many bytes
     /// are buffered.
-    pub(super) fn keep_early(&mut self, topic: u32, message: Rc<Vec<u8>>) -> usize {
+    pub(super) fn hold_until_confirmed(&mut self, topic: u32, message: Rc<Vec<u8>>) -> usize {
         if let Some(pending) = self.pending.iter_mut().find(|pending| pending.topic == topic) {
-            self.early_bytes += message.len();
-            pending.early.push(message);
+            self.held_bytes += message.len();
+            pending.held.push(message);
         }
-        self.early_bytes
+        self.held_bytes
     }
 
     /// Removes and returns the first pending confirmation.
     pub(super) fn take_pending(&mut self) -> Option<Pending> {
         let taken = self.pending.pop_front()?;
-        self.early_bytes -= taken.early.iter().map(|message| message.len()).sum::<usize>();
+        self.held_bytes -= taken.held.iter().map(|message| message.len()).sum::<usize>();
         Some(taken)
     }
 

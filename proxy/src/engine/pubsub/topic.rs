@@ -38,7 +38,7 @@ pub(super) struct Topic {
     pub(super) form: Form,
     pub(super) name: Rc<[u8]>,
     /// Whether it is subscribed on every master.
-    pub(super) everywhere: bool,
+    pub(super) on_all_masters: bool,
     pub(super) slot: u16,
     /// Sessions with a confirmed subscription.
     pub(super) subscribers: BTreeSet<SessionId>,
@@ -56,7 +56,8 @@ impl Topic {
     pub(super) fn new(form: Form, name: Rc<[u8]>) -> Self {
         Self {
             form,
-            everywhere: form == Form::Pattern || (form == Form::Channel && is_of_keyspace(&name)),
+            on_all_masters: form == Form::Pattern
+                || (form == Form::Channel && is_of_keyspace(&name)),
             slot: slots::slot(&name),
             name,
             subscribers: BTreeSet::new(),

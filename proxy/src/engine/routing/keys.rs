@@ -4,7 +4,7 @@
 //! are. This is always so for a product with one group.
 
 use super::route::{NoRoute, Route, Routes, is_reserved};
-use crate::command::{self, CommandId, Everywhere};
+use crate::command::{self, CommandId, FanOut};
 use crate::engine::Engine;
 use crate::engine::connections::session::Flow;
 use crate::engine::servers::scripts::runs_script;
@@ -72,7 +72,7 @@ impl Engine {
     ) -> Option<String> {
         let command = id.command();
         let has_several_groups = self.routes.topology.groups.len() > 1;
-        if command.route == command::Route::Everywhere(Everywhere::Single) {
+        if command.route == command::Route::FanOut(FanOut::Single) {
             let is_refused = has_several_groups && !command.why.is_empty();
             return is_refused.then(|| {
                 format!("ERR '{}' is not supported by this proxy: {}", command.name, command.why)

@@ -5,7 +5,7 @@
 //! must never be missing, not even for a moment. So each master flushes by a script that restores
 //! them in the same atomic step, on the master and on its replicas.
 
-use crate::command::Everywhere;
+use crate::command::FanOut;
 use crate::resp::{Request, write};
 use codis_conventions::reserved::KEPT_KEYS;
 
@@ -52,7 +52,7 @@ fn flush_by_script(out: &mut Vec<u8>, scope: &[u8], mode: &[u8]) {
 /// database. `None` if its syntax is wrong.
 pub(in crate::engine) fn flush_request(
     database: u16,
-    what: Everywhere,
+    what: FanOut,
     request: &Request<'_>,
 ) -> Option<Vec<u8>> {
     let mode: &[u8] = match request.len() {
@@ -62,12 +62,12 @@ pub(in crate::engine) fn flush_request(
         _ => return None,
     };
     let mut bytes = Vec::new();
-    if what == Everywhere::FlushDb && database != 0 {
+    if what == FanOut::FlushDb && database != 0 {
         // This database has no reserved keys.
         let words: &[&[u8]] = if mode.is_empty() { &[b"FLUSHDB"] } else { &[b"FLUSHDB", mode] };
         write::request(&mut bytes, words);
     } else {
-        let scope: &[u8] = if what == Everywhere::FlushAll { b"ALL" } else { b"ONE" };
+        let scope: &[u8] = if what == FanOut::FlushAll { b"ALL" } else { b"ONE" };
         flush_by_script(&mut bytes, scope, mode);
     }
     Some(bytes)

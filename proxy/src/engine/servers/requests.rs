@@ -69,8 +69,8 @@ impl Engine {
             server.dirty = true;
             self.dirty_backends.push(backend);
         }
-        #[cfg(feature = "planted-faults")]
-        self.plant_swap(backend);
+        #[cfg(feature = "fault-injection")]
+        self.inject_swap(backend);
         Flow::Next
     }
 

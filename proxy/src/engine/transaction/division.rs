@@ -214,7 +214,7 @@ impl Engine {
         };
         let all = self.slots_of_queued(database, command, request);
         match (place(all), command.command().route) {
-            (Err(Indivisible::Apart(..)), Route::Everywhere(_)) => {
+            (Err(Indivisible::Apart(..)), Route::FanOut(_)) => {
                 all.iter().try_for_each(|slot| place(SlotSet::of(slot)).map(drop))?;
                 Ok(Runner::All)
             }

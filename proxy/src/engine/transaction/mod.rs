@@ -111,7 +111,7 @@ enum Step {
 
 /// Whether a request is queued for every server.
 fn concerns_all(command: CommandId) -> bool {
-    matches!(command.command().route, Route::Everywhere(_))
+    matches!(command.command().route, Route::FanOut(_))
 }
 
 impl Replay {

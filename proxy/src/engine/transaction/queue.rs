@@ -1,7 +1,7 @@
 //! Requests between MULTI and EXEC.
 
 use super::{Item, Queued, Transaction, concerns_all};
-use crate::command::{self, CommandId, Everywhere, Flags, Local, Route, ids};
+use crate::command::{self, CommandId, FanOut, Flags, Local, Route, ids};
 use crate::engine::Engine;
 use crate::engine::connections::flags::Flags as SessionFlags;
 use crate::engine::connections::session::Flow;
@@ -56,10 +56,10 @@ impl Engine {
                 self.queue_by_keys(session, id, request)
             }
             Route::Local(Local::Select) => self.queue_select(session, id, request),
-            Route::Everywhere(what) if command.flags.any(Flags::WRITE) => {
-                self.queue_everywhere(session, id, what, request)
+            Route::FanOut(what) if command.flags.any(Flags::WRITE) => {
+                self.queue_fan_out(session, id, what, request)
             }
-            Route::Local(_) | Route::Publish | Route::Everywhere(_) | Route::Unsupported => {
+            Route::Local(_) | Route::Publish | Route::FanOut(_) | Route::Unsupported => {
                 self.queue_after(session, id, request)
             }
         })
@@ -149,11 +149,11 @@ impl Engine {
     }
 
     /// Queues a write that concerns every server.
-    fn queue_everywhere(
+    fn queue_fan_out(
         &mut self,
         session: SessionId,
         id: CommandId,
-        what: Everywhere,
+        what: FanOut,
         request: &Request<'_>,
     ) -> Flow {
         // Servers run a transaction with the permissions of such a user, who may not see the
@@ -162,7 +162,7 @@ impl Engine {
         let database = self.next_database(session);
         let bytes = match what {
             _ if acts => None,
-            Everywhere::FlushDb | Everywhere::FlushAll => flush_request(database, what, request),
+            FanOut::FlushDb | FanOut::FlushAll => flush_request(database, what, request),
             _ => Some(request.bytes.to_vec()),
         };
         let Some(bytes) = bytes else {

@@ -33,11 +33,11 @@ fn serves(begin: Begin) -> Arc<Topology> {
 }
 
 #[test]
-fn a_proxy_begins_with_the_groups_topology_and_not_with_the_saved_one() {
+fn a_proxy_begins_with_the_groups_topology_and_not_with_the_persisted_one() {
     let mut thread = thread();
     let mut proxy = thread.runtime.block_on(async {
         let mut member = Member::start().await;
-        let proxy = Proxy::start(&[&member.address], Some(saved(topology(3, 1))));
+        let proxy = Proxy::start(&[&member.address], Some(persisted(topology(3, 1))));
         tokio::spawn(async move {
             let _open = member.welcome(&topology(4, 2)).await;
             pending::<()>().await;
@@ -49,10 +49,10 @@ fn a_proxy_begins_with_the_groups_topology_and_not_with_the_saved_one() {
 }
 
 #[test]
-fn a_proxy_whose_group_is_away_begins_with_the_saved_topology_and_is_not_ended_any_more() {
+fn a_proxy_whose_group_is_away_begins_with_the_persisted_topology_and_is_not_ended_any_more() {
     let mut thread = thread();
     let member = nobody();
-    let kept = Some(saved(topology(3, 1)));
+    let kept = Some(persisted(topology(3, 1)));
     let mut proxy = thread.runtime.block_on(async { Proxy::start(&[&member], kept) });
     let begun = serves(thread.first_topology(&mut proxy.link, SHORT, pending()));
     assert_eq!(begun.epoch, 3);
@@ -68,7 +68,7 @@ fn a_proxy_whose_group_is_away_begins_with_the_saved_topology_and_is_not_ended_a
 }
 
 #[test]
-fn a_proxy_without_group_and_saved_topology_begins_with_every_slot_offline() {
+fn a_proxy_without_group_and_persisted_topology_begins_with_every_slot_offline() {
     let mut thread = thread();
     let mut proxy = thread.runtime.block_on(async { Proxy::start(&[&nobody()], None) });
     let begun = serves(thread.first_topology(&mut proxy.link, SHORT, pending()));
@@ -80,7 +80,7 @@ fn a_proxy_that_is_refused_does_not_begin() {
     let mut thread = thread();
     let mut proxy = thread.runtime.block_on(async {
         let mut member = Member::start().await;
-        let proxy = Proxy::start(&[&member.address], Some(saved(topology(3, 1))));
+        let proxy = Proxy::start(&[&member.address], Some(persisted(topology(3, 1))));
         tokio::spawn(async move {
             member.call().await.refuse(Rpc::unauthenticated("the token is wrong"));
             pending::<()>().await;
@@ -99,11 +99,11 @@ fn refused_by(rule: &'static str) -> Rpc {
     status
 }
 
-/// A proxy with a member inside and a saved topology.
+/// A proxy with a member inside and a persisted topology.
 fn with_member_inside(link: LinkConfig) -> Proxy {
     let meta = Embedded { embedded: true, ..Embedded::default() };
     let config = ProxyConfig { meta, ..ProxyConfig::default() };
-    Proxy::start_with(link, Some(saved(topology(3, 1))), config)
+    Proxy::start_with(link, Some(persisted(topology(3, 1))), config)
 }
 
 #[test]
@@ -125,8 +125,7 @@ fn a_proxy_with_a_member_inside_waits_offline_for_the_backup_of_its_group() {
 }
 
 #[test]
-fn a_proxy_with_a_member_inside_begins_with_the_saved_topology_if_a_group_that_refused_it_is_away()
-{
+fn an_embedded_proxy_starts_with_the_persisted_topology_if_a_group_that_refused_it_is_down() {
     let mut thread = thread();
     let mut proxy = thread.runtime.block_on(async {
         let mut member = Member::start().await;

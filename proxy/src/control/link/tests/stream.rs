@@ -54,7 +54,7 @@ async fn an_epoch_is_acknowledged_when_every_shard_has_settled_and_it_is_on_disk
 }
 
 #[tokio::test]
-async fn a_topology_that_cannot_be_saved_is_worked_by_and_acknowledged_once_it_can() {
+async fn a_topology_that_cannot_be_persisted_is_worked_by_and_acknowledged_once_it_can() {
     let mut member = Member::start().await;
     let proxy = Proxy::start(&[&member.address], None);
     // A directory in place of the temporary file makes every write fail.
@@ -123,9 +123,9 @@ async fn a_proxy_that_an_operator_has_removed_does_not_come_back_by_itself() {
 }
 
 #[tokio::test]
-async fn the_saved_topology_is_what_a_restarted_proxy_registers_with() {
+async fn the_persisted_topology_is_what_a_restarted_proxy_registers_with() {
     let mut member = Member::start().await;
-    let _proxy = Proxy::start(&[&member.address], Some(saved(topology(9, 1))));
+    let _proxy = Proxy::start(&[&member.address], Some(persisted(topology(9, 1))));
     let (register, _stream) = member.call().await.accept().await;
     assert_eq!((register.epoch, register.cluster), (9, CLUSTER));
 }

@@ -1,7 +1,7 @@
 //! Deliberate faults, to show that `codis-loadtest check` finds them.
 //!
-//! This is compiled only with the feature `planted-faults`, which is off by default.
-//! `CODIS_PLANTED_FAULT` selects a fault: `drop-writes`, `swap-replies` or `stale-after-move`.
+//! This is compiled only with the feature `fault-injection`, which is off by default.
+//! `CODIS_INJECT_FAULT` selects a fault: `drop-writes`, `swap-replies` or `stale-after-move`.
 //! Never use such a proxy for anything else.
 
 use crate::command::CommandId;
@@ -32,16 +32,16 @@ enum Fault {
 
 /// The fault of a shard, and its state.
 #[derive(Debug, Default)]
-pub(super) struct Planted {
+pub(super) struct InjectedFault {
     fault: Option<Fault>,
     count: u64,
     /// The first reply to GET for each key, and its server.
     stale: AHashMap<Vec<u8>, (Address, Vec<u8>)>,
 }
 
-impl Planted {
+impl InjectedFault {
     pub(super) fn from_environment() -> Self {
-        let fault = match std::env::var("CODIS_PLANTED_FAULT").as_deref() {
+        let fault = match std::env::var("CODIS_INJECT_FAULT").as_deref() {
             Ok("drop-writes") => Some(Fault::DropWrites),
             Ok("swap-replies") => Some(Fault::SwapReplies),
             Ok("stale-after-move") => Some(Fault::StaleAfterMove),
@@ -79,17 +79,17 @@ impl Planted {
 
 impl Engine {
     /// Sends a wrong reply to a request if one is due.
-    pub(super) fn plant(
+    pub(super) fn inject_fault(
         &mut self,
         session: SessionId,
         id: CommandId,
         request: &Request<'_>,
     ) -> Option<Flow> {
         let reply: Vec<u8> = match (id.command().name, request.args.len()) {
-            ("set", 3) if self.planted.is_due(Fault::DropWrites, DROPPED_EVERY) => {
+            ("set", 3) if self.injected.is_due(Fault::DropWrites, DROPPED_EVERY) => {
                 b"+OK\r\n".to_vec()
             }
-            ("hset", 4) | ("sadd", 3) if self.planted.is_due(Fault::DropWrites, DROPPED_EVERY) => {
+            ("hset", 4) | ("sadd", 3) if self.injected.is_due(Fault::DropWrites, DROPPED_EVERY) => {
                 b":1\r\n".to_vec()
             }
             ("get", 2) => self.stale_copy(request.arg(1))?,
@@ -100,7 +100,7 @@ impl Engine {
     }
 
     fn stale_copy(&mut self, key: &[u8]) -> Option<Vec<u8>> {
-        let (server, _) = self.planted.stale.get(key)?;
+        let (server, _) = self.injected.stale.get(key)?;
         let Route::Server { master, .. } = self.routes.slots[usize::from(self.routes.slot(0, key))]
         else {
             return None;
@@ -108,15 +108,15 @@ impl Engine {
         if *server == self.routes.address(master) {
             return None;
         }
-        self.planted.stale.remove(key).map(|(_, reply)| reply)
+        self.injected.stale.remove(key).map(|(_, reply)| reply)
     }
 
     /// Swaps the replies to the last two requests on a backend if that is due.
-    pub(super) fn plant_swap(&mut self, backend: BackendId) {
+    pub(super) fn inject_swap(&mut self, backend: BackendId) {
         let entries = &mut self.backends[backend].in_flight;
         let [.., one, other] = entries.make_contiguous() else { return };
         if matches!((one.kind, other.kind), (Kind::Reply { .. }, Kind::Reply { .. }))
-            && self.planted.is_due(Fault::SwapReplies, SWAPPED_EVERY)
+            && self.injected.is_due(Fault::SwapReplies, SWAPPED_EVERY)
         {
             std::mem::swap(&mut one.kind, &mut other.kind);
         }

@@ -1,18 +1,18 @@
 //! Checks that faults built into a proxy are detected.
 //!
-//! `CODIS_PLANTED_PROXY` is the path of a proxy built with the feature `planted-faults`.
-//! `scripts/soak.sh planted` builds it and runs these tests.
+//! `CODIS_FAULTY_PROXY` is the path of a proxy built with the feature `fault-injection`.
+//! `scripts/soak.sh injection` builds it and runs these tests.
 
 use crate::program::{PROGRAM, errors};
 use codis_testbed::beside;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-const ASKED_FOR: &str = "needs a proxy with planted faults: scripts/soak.sh planted";
+const ASKED_FOR: &str = "needs a proxy with injected faults: scripts/soak.sh injection";
 
 /// A folder with the programs. codis-meta and codis-admin are from this build.
 fn programs() -> (tempfile::TempDir, PathBuf) {
-    let proxy = std::env::var_os("CODIS_PLANTED_PROXY").expect(ASKED_FOR);
+    let proxy = std::env::var_os("CODIS_FAULTY_PROXY").expect(ASKED_FOR);
     let folder = tempfile::tempdir().expect("a temporary folder can be made");
     let link = |program: &Path, name: &str| {
         let program = program.canonicalize().expect("the program is there");
@@ -34,7 +34,7 @@ fn check(fault: &str, more: &[&str]) -> Output {
         .arg("--bin-dir")
         .arg(programs)
         .args(more)
-        .env("CODIS_PLANTED_FAULT", fault)
+        .env("CODIS_INJECT_FAULT", fault)
         .output()
         .unwrap_or_else(|error| panic!("cannot run {PROGRAM}: {error}"))
 }
@@ -48,19 +48,19 @@ fn is_found(output: &Output) {
 }
 
 #[test]
-#[ignore = "needs a proxy with planted faults: scripts/soak.sh planted"]
+#[ignore = "needs a proxy with injected faults: scripts/soak.sh injection"]
 fn one_write_in_a_hundred_thousand_that_is_dropped_is_found() {
     is_found(&check("drop-writes", &[]));
 }
 
 #[test]
-#[ignore = "needs a proxy with planted faults: scripts/soak.sh planted"]
+#[ignore = "needs a proxy with injected faults: scripts/soak.sh injection"]
 fn two_replies_that_are_swapped_are_found() {
     is_found(&check("swap-replies", &[]));
 }
 
 #[test]
-#[ignore = "needs a proxy with planted faults: scripts/soak.sh planted"]
+#[ignore = "needs a proxy with injected faults: scripts/soak.sh injection"]
 fn a_stale_copy_after_a_move_is_found() {
     let folder = tempfile::tempdir().expect("a temporary folder can be made");
     let path = folder.path().join("faults").display().to_string();
@@ -69,7 +69,7 @@ fn a_stale_copy_after_a_move_is_found() {
 }
 
 #[test]
-#[ignore = "needs a proxy with planted faults: scripts/soak.sh planted"]
+#[ignore = "needs a proxy with injected faults: scripts/soak.sh injection"]
 fn the_same_proxy_without_a_fault_passes() {
     let output = check("none", &[]);
     assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stdout));

@@ -12,14 +12,14 @@
 //! the same file system has the same one. If this check fails, the group notices two processes with
 //! one token. No data depends on it, because the group tells processes apart by separate ids.
 //!
-//! The proxy has acknowledged the saved topology, so the file is replaced as a whole or not at all.
-//! Calls block. Nothing here knows about the group or the shards.
+//! The proxy has acknowledged the persisted topology, so the file is replaced as a whole or not at
+//! all. Calls block. Nothing here knows about the group or the shards.
 
 mod file;
 #[cfg(test)]
 mod tests;
 
-pub use file::{Damage, SavedTopology};
+pub use file::{Damage, PersistedTopology};
 
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
@@ -38,7 +38,7 @@ const TOKEN_DIGITS: usize = 32;
 
 /// Why the directory or a file in it cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum SavedError {
+pub enum PersistedError {
     /// Another process uses it.
     #[error("{} is in use by another process: set data_dir to a separate directory for this \
              proxy", .0.display())]
@@ -73,7 +73,7 @@ pub struct DataDir {
     /// Whether the directory is left to the process that replaces this one.
     lent: AtomicBool,
     /// The newest topology that was not written for that reason.
-    skipped: Mutex<Option<SavedTopology>>,
+    skipped: Mutex<Option<PersistedTopology>>,
 }
 
 impl DataDir {
@@ -82,7 +82,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Another process uses the directory, or the system refuses access.
-    pub fn open(path: &Path, fresh_token: &str) -> Result<Self, SavedError> {
+    pub fn open(path: &Path, fresh_token: &str) -> Result<Self, PersistedError> {
         fs::create_dir_all(path).map_err(io_error("make the directory", path))?;
         let lock = lock(path)?;
         let token = match read_token(path)? {
@@ -121,12 +121,12 @@ impl DataDir {
     ///
     /// # Errors
     /// Another process still uses it, or the system refuses the lock or the topology.
-    pub fn take_back(&self) -> Result<(), SavedError> {
+    pub fn take_back(&self) -> Result<(), PersistedError> {
         lock_file(&self.lock, &self.path)?;
         self.lent.store(false, Ordering::Relaxed);
         let skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(skipped) = skipped else { return Ok(()) };
-        // The other process may have saved a newer one.
+        // The other process may have persisted a newer one.
         match self.load() {
             Ok(Some(known)) if known.topology.epoch >= skipped.topology.epoch => Ok(()),
             _ => self.save(skipped),
@@ -137,7 +137,7 @@ impl DataDir {
     ///
     /// # Errors
     /// The system refuses. The old token stays in place.
-    pub fn keep_token(&self, token: &str) -> Result<(), SavedError> {
+    pub fn keep_token(&self, token: &str) -> Result<(), PersistedError> {
         if self.lent.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -150,45 +150,46 @@ impl DataDir {
         &self.token
     }
 
-    /// The path of the saved topology, for messages.
+    /// The path of the persisted topology, for messages.
     #[must_use]
     pub fn topology_path(&self) -> PathBuf {
         self.path.join(TOPOLOGY)
     }
 
-    /// The saved topology; `None` if none has been saved yet.
+    /// The persisted topology; `None` if none has been persisted yet.
     ///
     /// # Errors
     /// It cannot be read, or is damaged.
-    pub fn load(&self) -> Result<Option<SavedTopology>, SavedError> {
+    pub fn load(&self) -> Result<Option<PersistedTopology>, PersistedError> {
         let path = self.topology_path();
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(io_error("read", &path)(error)),
         };
-        let saved = file::decode(&bytes);
-        saved.map(Some).map_err(|damage| SavedError::Damaged { path, damage })
+        let persisted = file::decode(&bytes);
+        persisted.map(Some).map_err(|damage| PersistedError::Damaged { path, damage })
     }
 
-    /// Replaces the saved topology. Once this returns, the new one survives a crash of the machine.
+    /// Replaces the persisted topology. Once this returns, the new one survives a crash of the
+    /// machine.
     ///
     /// # Errors
     /// The system refuses. The old topology stays in place.
-    pub fn save(&self, saved: SavedTopology) -> Result<(), SavedError> {
+    pub fn save(&self, persisted: PersistedTopology) -> Result<(), PersistedError> {
         if self.lent.load(Ordering::Relaxed) {
-            *self.skipped.lock().unwrap_or_else(PoisonError::into_inner) = Some(saved);
+            *self.skipped.lock().unwrap_or_else(PoisonError::into_inner) = Some(persisted);
             return Ok(());
         }
-        replace(&self.path, TOPOLOGY, |_| Ok(file::encode(saved)))
+        replace(&self.path, TOPOLOGY, |_| Ok(file::encode(persisted)))
     }
 }
 
-fn io_error(what: &'static str, path: &Path) -> impl Fn(io::Error) -> SavedError {
-    move |error| SavedError::Io { what, path: path.to_path_buf(), error }
+fn io_error(what: &'static str, path: &Path) -> impl Fn(io::Error) -> PersistedError {
+    move |error| PersistedError::Io { what, path: path.to_path_buf(), error }
 }
 
-fn lock(dir: &Path) -> Result<File, SavedError> {
+fn lock(dir: &Path) -> Result<File, PersistedError> {
     let path = dir.join(LOCK);
     let file = File::options().create(true).truncate(false).write(true).open(&path);
     let file = file.map_err(io_error("open", &path))?;
@@ -196,10 +197,10 @@ fn lock(dir: &Path) -> Result<File, SavedError> {
     Ok(file)
 }
 
-fn lock_file(file: &File, dir: &Path) -> Result<(), SavedError> {
+fn lock_file(file: &File, dir: &Path) -> Result<(), PersistedError> {
     match flock(file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(()),
-        Err(rustix::io::Errno::WOULDBLOCK) => Err(SavedError::InUse(dir.to_path_buf())),
+        Err(rustix::io::Errno::WOULDBLOCK) => Err(PersistedError::InUse(dir.to_path_buf())),
         Err(errno) => Err(io_error("lock", &dir.join(LOCK))(errno.into())),
     }
 }
@@ -215,7 +216,7 @@ enum Found {
     Copied(String),
 }
 
-fn read_token(dir: &Path) -> Result<Found, SavedError> {
+fn read_token(dir: &Path) -> Result<Found, PersistedError> {
     let path = dir.join(TOKEN);
     let read = || -> io::Result<(u64, String)> {
         let mut file = File::open(&path)?;
@@ -246,7 +247,7 @@ fn read_token(dir: &Path) -> Result<Found, SavedError> {
 }
 
 /// Saves the token with the inode number of its file, and returns the token.
-fn write_token(dir: &Path, token: String) -> Result<String, SavedError> {
+fn write_token(dir: &Path, token: String) -> Result<String, PersistedError> {
     replace(dir, TOKEN, |file| Ok(format!("{token} {}\n", file.metadata()?.ino()).into_bytes()))?;
     Ok(token)
 }
@@ -256,7 +257,7 @@ fn replace(
     dir: &Path,
     name: &str,
     content: impl FnOnce(&File) -> io::Result<Vec<u8>>,
-) -> Result<(), SavedError> {
+) -> Result<(), PersistedError> {
     let beside = dir.join(format!("{name}.new"));
     let path = dir.join(name);
     let written = write_synced(&beside, content).map_err(io_error("write", &beside));

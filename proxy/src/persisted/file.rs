@@ -1,4 +1,4 @@
-//! The bytes of a saved topology.
+//! The bytes of a persisted topology.
 //!
 //! ```text
 //! 8 bytes   "CODTOPO1", whose last byte is the format version
@@ -15,22 +15,22 @@ const HEAD_BYTES: usize = MAGIC.len() + size_of::<u32>();
 
 /// A topology of the metadata group, with its origin.
 #[derive(Debug, Clone, PartialEq)]
-pub struct SavedTopology {
+pub struct PersistedTopology {
     /// The id of the metadata group that it came from.
     pub cluster: u64,
     /// The product that the metadata group manages.
     pub product: String,
-    /// When it was saved, in milliseconds since 1970.
-    pub saved_unix_ms: u64,
+    /// When it was persisted, in milliseconds since 1970.
+    pub persisted_unix_ms: u64,
     /// The topology as the group sent it.
     pub topology: pb::Topology,
 }
 
-/// Why a file is not a saved topology.
+/// Why a file is not a persisted topology.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
     /// It does not start with the magic bytes.
-    #[error("it is not a saved topology, or it has the format of another release")]
+    #[error("it is not a persisted topology, or it has the format of another release")]
     Format,
     /// Its checksum is wrong.
     #[error("it is truncated or damaged")]
@@ -51,15 +51,16 @@ struct Body {
     #[prost(string, tag = "2")]
     product: String,
     #[prost(uint64, tag = "3")]
-    saved_unix_ms: u64,
+    persisted_unix_ms: u64,
     #[prost(message, optional, tag = "4")]
     topology: Option<pb::Topology>,
 }
 
 /// Encodes a topology.
-pub(super) fn encode(saved: SavedTopology) -> Vec<u8> {
-    let SavedTopology { cluster, product, saved_unix_ms, topology } = saved;
-    let body = Body { cluster, product, saved_unix_ms, topology: Some(topology) }.encode_to_vec();
+pub(super) fn encode(persisted: PersistedTopology) -> Vec<u8> {
+    let PersistedTopology { cluster, product, persisted_unix_ms, topology } = persisted;
+    let body =
+        Body { cluster, product, persisted_unix_ms, topology: Some(topology) }.encode_to_vec();
     let crc = crc32fast::hash(&body).to_le_bytes();
     [MAGIC, &crc[..], &body].concat()
 }
@@ -67,8 +68,8 @@ pub(super) fn encode(saved: SavedTopology) -> Vec<u8> {
 /// Decodes the output of [`encode`].
 ///
 /// # Errors
-/// The bytes are not a saved topology, or are damaged.
-pub(super) fn decode(bytes: &[u8]) -> Result<SavedTopology, Damage> {
+/// The bytes are not a persisted topology, or are damaged.
+pub(super) fn decode(bytes: &[u8]) -> Result<PersistedTopology, Damage> {
     let body = bytes.get(HEAD_BYTES..).ok_or(Damage::Format)?;
     let (magic, crc) = bytes[..HEAD_BYTES].split_at(MAGIC.len());
     if magic != MAGIC {
@@ -78,8 +79,8 @@ pub(super) fn decode(bytes: &[u8]) -> Result<SavedTopology, Damage> {
         return Err(Damage::Checksum);
     }
     let body = Body::decode(body).map_err(|error| Damage::Body(error.to_string()))?;
-    let Body { cluster, product, saved_unix_ms, topology } = body;
+    let Body { cluster, product, persisted_unix_ms, topology } = body;
     let topology = topology.ok_or_else(|| Damage::Body("it holds no topology".into()))?;
     from_group(&topology, "")?;
-    Ok(SavedTopology { cluster, product, saved_unix_ms, topology })
+    Ok(PersistedTopology { cluster, product, persisted_unix_ms, topology })
 }

@@ -26,7 +26,7 @@ struct Push {
 /// Replies that arrived before their turn, in the order of their requests, and the push messages
 /// between them.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Early {
+pub(in crate::engine) struct ReorderBuffer {
     /// Entries from the session's oldest request on.
     places: VecDeque<Held>,
     store: Vec<u8>,
@@ -36,7 +36,7 @@ pub(in crate::engine) struct Early {
     bytes: usize,
 }
 
-impl Early {
+impl ReorderBuffer {
     /// Stores the reply to the request at this position, counted from the session's oldest one.
     #[inline(never)]
     pub(in crate::engine) fn hold(&mut self, place: usize, reply: &[u8]) {
@@ -152,15 +152,15 @@ mod tests {
 
     #[test]
     fn a_pipeline_that_never_pauses_does_not_make_the_store_grow() {
-        let mut early = Early::default();
+        let mut reorder = ReorderBuffer::default();
         let reply = |number: u32| number.to_le_bytes().repeat(250);
-        early.hold(1, &reply(0));
+        reorder.hold(1, &reply(0));
         for number in 1..10_000 {
-            early.hold(2, &reply(number));
-            early.pass();
-            assert_eq!(early.next(), Some(&reply(number - 1)[..]));
+            reorder.hold(2, &reply(number));
+            reorder.pass();
+            assert_eq!(reorder.next(), Some(&reply(number - 1)[..]));
         }
-        assert!(early.store.capacity() <= 2 * COMPACT_BYTES, "{}", early.store.capacity());
-        assert_eq!(early.bytes(), 2000);
+        assert!(reorder.store.capacity() <= 2 * COMPACT_BYTES, "{}", reorder.store.capacity());
+        assert_eq!(reorder.bytes(), 2000);
     }
 }

@@ -11,12 +11,12 @@ use crate::transport::MemberService;
 
 /// The transport's service, with streams that end when the port is about to close. Other members
 /// keep their streams open for as long as they can, and the port would wait for them.
-pub(super) struct Door {
+pub(super) struct StoppableMemberService {
     member: MemberService,
     services: Services,
 }
 
-impl Door {
+impl StoppableMemberService {
     pub(super) fn new(services: Services) -> Self {
         Self { member: services.member(), services }
     }
@@ -31,7 +31,7 @@ impl Services {
 }
 
 #[tonic::async_trait]
-impl Member for Door {
+impl Member for StoppableMemberService {
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
         self.member.hello(request).await
     }

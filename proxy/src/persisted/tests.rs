@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 const FRESH: &str = "0123456789abcdef0123456789abcdef";
 
-fn saved(epoch: u64) -> SavedTopology {
+fn persisted(epoch: u64) -> PersistedTopology {
     let group = pb::TopologyGroup { id: 1, master: "10.0.0.1:6379".into(), ..Default::default() };
     let slot = pb::TopologySlot { kind: pb::SlotKind::Stable.into(), to: 1, ..Default::default() };
     let topology = pb::Topology {
@@ -16,7 +16,7 @@ fn saved(epoch: u64) -> SavedTopology {
         slots: vec![slot; SLOT_COUNT],
         ..Default::default()
     };
-    SavedTopology { cluster: 77, product: "demo".into(), saved_unix_ms: 1234, topology }
+    PersistedTopology { cluster: 77, product: "demo".into(), persisted_unix_ms: 1234, topology }
 }
 
 fn open() -> (TempDir, DataDir) {
@@ -102,12 +102,12 @@ fn a_directory_that_cannot_be_made_is_named() {
 }
 
 #[test]
-fn a_topology_reads_back_as_it_was_saved_last() {
+fn a_topology_reads_back_as_it_was_persisted_last() {
     let (_temp, dir) = open();
     assert_eq!(dir.load().expect("nothing is no failure"), None);
-    dir.save(saved(5)).expect("it is written");
-    dir.save(saved(6)).expect("it is replaced");
-    assert_eq!(dir.load().expect("it is whole"), Some(saved(6)));
+    dir.save(persisted(5)).expect("it is written");
+    dir.save(persisted(6)).expect("it is replaced");
+    assert_eq!(dir.load().expect("it is whole"), Some(persisted(6)));
     let mut names: Vec<_> = fs::read_dir(&dir.path)
         .expect("a directory")
         .map(|entry| entry.expect("an entry").file_name().into_string().expect("a name"))
@@ -118,7 +118,7 @@ fn a_topology_reads_back_as_it_was_saved_last() {
 
 #[test]
 fn a_file_that_is_cut_at_any_byte_is_refused() {
-    let whole = file::encode(saved(5));
+    let whole = file::encode(persisted(5));
     for length in 0..whole.len() {
         let damage = file::decode(&whole[..length]).expect_err("half a file");
         assert!(matches!(damage, Damage::Format | Damage::Checksum), "{length}: {damage}");
@@ -127,7 +127,7 @@ fn a_file_that_is_cut_at_any_byte_is_refused() {
 
 #[test]
 fn a_file_with_any_byte_changed_is_refused() {
-    let whole = file::encode(saved(5));
+    let whole = file::encode(persisted(5));
     for place in 0..whole.len() {
         for change in [1_u8, 0x80, 0xff] {
             let mut bytes = whole.clone();
@@ -139,7 +139,7 @@ fn a_file_with_any_byte_changed_is_refused() {
 
 #[test]
 fn a_topology_that_contradicts_itself_is_refused_though_its_checksum_is_right() {
-    let mut wrong = saved(5);
+    let mut wrong = persisted(5);
     wrong.topology.groups.clear();
     let damage = file::decode(&file::encode(wrong)).expect_err("no such group");
     assert_eq!(
@@ -159,22 +159,23 @@ fn a_damaged_file_is_named() {
 #[test]
 fn a_full_disk_leaves_the_old_topology_in_place() {
     let (_temp, dir) = open();
-    dir.save(saved(5)).expect("it is written");
+    dir.save(persisted(5)).expect("it is written");
     std::os::unix::fs::symlink("/dev/full", dir.path.join("topology.new")).expect("a link");
-    let error = dir.save(saved(6)).expect_err("the disk is full").to_string();
+    let error = dir.save(persisted(6)).expect_err("the disk is full").to_string();
     assert!(error.contains("No space left on device"), "{error}");
-    assert_eq!(dir.load().expect("it is whole"), Some(saved(5)));
-    dir.save(saved(6)).expect("what was half written is out of the way");
-    assert_eq!(dir.load().expect("it is whole"), Some(saved(6)));
+    assert_eq!(dir.load().expect("it is whole"), Some(persisted(5)));
+    dir.save(persisted(6)).expect("what was half written is out of the way");
+    assert_eq!(dir.load().expect("it is whole"), Some(persisted(6)));
 }
 
 #[test]
 fn a_topology_that_came_while_the_directory_was_lent_is_written_afterwards() {
     let (_temp, dir) = open();
-    let epoch = |dir: &DataDir| dir.load().expect("sound").map(|saved| saved.topology.epoch);
-    dir.save(saved(3)).expect("there is room");
+    let epoch =
+        |dir: &DataDir| dir.load().expect("sound").map(|persisted| persisted.topology.epoch);
+    dir.save(persisted(3)).expect("there is room");
     dir.lend();
-    dir.save(saved(4)).expect("it is kept");
+    dir.save(persisted(4)).expect("it is kept");
     assert_eq!(epoch(&dir), Some(3));
     dir.take_back().expect("nobody uses it");
     assert_eq!(epoch(&dir), Some(4));
