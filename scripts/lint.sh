@@ -14,6 +14,8 @@ checks() {
 checks engine-order
 mapfile -t sources < <(git ls-files '*.md' '*.rs' | grep -v -e generated/ -e command/table.rs)
 checks line-width "${sources[@]}"
+mapfile -t pages < <(git ls-files '*.md')
+checks links "${pages[@]}"
 
 cargo clippy --locked --workspace --all-targets -- -D warnings
 if command -v shellcheck >/dev/null; then

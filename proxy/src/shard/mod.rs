@@ -3,8 +3,8 @@
 //!
 //! In one turn it waits for events, passes them to the engine, takes messages from the mailbox,
 //! runs due timers, and performs the engine's effects. Then it sends once on every connection that
-//! has output. With io_uring, the next wait submits all of this with one system call. See DESIGN
-//! section 3.
+//! has output. With io_uring, the next wait submits all of this with one system call. README.md
+//! in this folder has the steps.
 //!
 //! The loop is a task of a glommio executor. The loop blocks in its wait for
 //! events, so it is the executor's only task. Everything else that a shard has to do arrives

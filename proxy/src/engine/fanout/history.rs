@@ -2,7 +2,7 @@
 //!
 //! A SCAN takes many requests, and slots may change their servers between them. At its end, SCAN
 //! has to know which slots did, so that it can search where their keys are now. See
-//! docs/design.md for the argument.
+//! README.md in this folder for the argument.
 
 use crate::slots::SLOT_COUNT;
 use crate::topology::{Address, SlotState, Topology};
