@@ -15,11 +15,11 @@
 //!
 //! [`failover`] finds masters that are down and replaces them. [`let_in`] keeps replicas and
 //! proxies off a master that was restarted. [`promotion`], [`sync`], [`fence`] and [`moves`] are
-//! the operations that the leader drives. [`poll`] queries every server. [`check`] examines a
-//! server before it is added, [`identity`] and [`release`] before it loses its data. [`server`] and
-//! [`member`] are traits for the two sides that the driver connects. [`redis`] is
-//! the client for servers, [`wire`] what they are asked, [`marks`] what is written to them, and
-//! [`info`] parses their INFO.
+//! the operations that the leader drives. [`poll`] queries every server, and [`steps`] tracks which
+//! replicas keep up. [`check`] examines a server before it is added, [`identity`] and [`release`]
+//! before it loses its data. [`server`] and [`member`] are traits for the two sides that the driver
+//! connects. [`redis`] is the client for servers, [`wire`] what they are asked, [`marks`] what is
+//! written to them, and [`info`] parses their INFO.
 
 mod barriers;
 mod check;
@@ -39,6 +39,7 @@ mod redis;
 mod release;
 mod sentinels;
 mod server;
+mod steps;
 mod sync;
 mod take_over;
 #[cfg(test)]

@@ -21,9 +21,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::Context;
 use super::condition;
-use super::failover::{Step, Steps};
 use super::member::{Lost, Member};
 use super::server::{Marks, Seen, ServerError, Servers};
+use super::steps::{Step, Steps};
 use super::troubles::About;
 
 /// How often every server is polled. A round never begins before the previous one has ended.
@@ -54,7 +54,7 @@ struct Wanted {
     epoch: u64,
     /// The run id that the state knows.
     run_id: String,
-    /// See `failover/steps.rs`.
+    /// See `steps.rs`.
     in_step: bool,
     restarted: bool,
     /// It is the previous master in a failover.

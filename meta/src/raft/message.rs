@@ -6,7 +6,7 @@
 use protobuf::Message as _;
 use raft::eraftpb::Message;
 
-use super::member::{Change, Refusal};
+use super::proposal::{Change, Refusal};
 
 /// The version of the encoding. A member refuses other versions, so that the encoding can change.
 const VERSION: u8 = 1;

@@ -9,7 +9,7 @@
 //!   proposals and reads. It returns messages to send, answers and notices. Its only side effects
 //!   go through one [`LogStore`].
 //! - [`message`]: the messages between members, and their encoding. The caller provides the
-//!   sockets.
+//!   sockets. [`proposal`] has the types that both the member and its messages use.
 //! - [`store`]: what a member needs from its disk, as a trait.
 //! - [`disk`]: that trait on a real directory: `raft-engine` for the log, one file per snapshot, a
 //!   lock and an identity file. This is the only module that does I/O.
@@ -26,6 +26,7 @@ pub mod log;
 pub mod machine;
 pub mod member;
 pub mod message;
+pub mod proposal;
 pub mod store;
 
 #[cfg(test)]
@@ -34,8 +35,9 @@ mod sim;
 pub use disk::{DiskStore, Founding, Identity, OpenError};
 pub use machine::{RestoreError, StateMachine};
 pub use member::{
-    Answer, AnswerKind, Change, Config, Fault, Member, Notice, Output, Progress, ReceiveError,
-    Refusal, Role, StartError, Status, Ticket,
+    Answer, AnswerKind, Config, Fault, Member, Notice, Output, Progress, ReceiveError, Role,
+    StartError, Status, Ticket,
 };
 pub use message::{Body, DecodeError, Envelope};
+pub use proposal::{Change, Refusal};
 pub use store::{Image, Loaded, LogStore, StoreError, Write};

@@ -6,7 +6,8 @@ use codis_proto::member::v1::member_server::Member;
 use codis_proto::member::v1::{Delivered, HelloReply, HelloRequest, Packet};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::serving::{Services, stopping};
+use super::refused::stopping;
+use super::serving::Services;
 use crate::transport::MemberService;
 
 /// The transport's service, with streams that end when the port is about to close. Other members

@@ -1,17 +1,27 @@
 //! Everything on a member's one port: gRPC for operators, proxies and other members, and the HTTP
 //! pages.
 //!
-//! - [`serving`](self): the state behind the port, from process start, before the member has begun,
-//!   to shutdown.
-//! - `admin`: the operators' calls. `link`: the proxies' streams. `http`: pages for people, health
-//!   probes and Prometheus.
-//! - `member_service`: the calls between members, which the transport implements.
-//! - `forward`: passes calls that only the leader can answer on to it. `refused`: maps refusals to
-//!   gRPC statuses.
+//! There are three layers, and each uses only those below it.
+//!
+//! **The services** answer calls.
+//!
+//! - `admin`: the operators' calls. `http`: pages for people, health probes and Prometheus.
+//! - `link_service`: the calls of proxies. `member_service`: the calls between members, which the
+//!   transport implements.
 //! - `discovery`: lists the proxies that clients should connect to, also through DNS.
-//! - `accept`: accepts connections and limits unauthenticated ones. `deadline`: how long a call may
-//!   take.
-//! - `health`: the standard gRPC health service. [`Tls`]: the certificate of the port.
+//! - `health`: the standard gRPC health service.
+//! - `forward`: passes calls that only the leader can answer on to it.
+//!
+//! **`serving`** holds the state behind the port, from process start to shutdown.
+//!
+//! **Its parts** know nothing of it.
+//!
+//! - `link`: the proxies' streams. `live`: the content of open web pages.
+//! - `counters`: events, for the metrics. `finder`: the latest list of proxies. `tries`: wrong
+//!   passwords. `votes`: gives new members their vote.
+//! - `accept`: accepts connections and limits unauthenticated ones. [`Tls`]: the certificate of the
+//!   port.
+//! - `deadline`: how long a call may take. `refused`: maps refusals to gRPC statuses.
 //!
 //! The member itself is [`crate::node`], and [`crate::transport`] reaches the other members.
 //! Nothing here decides which changes are allowed. The caller supplies the implementation that
@@ -19,16 +29,23 @@
 
 mod accept;
 mod admin;
+mod counters;
 mod deadline;
 mod discovery;
+mod finder;
 mod forward;
 mod health;
 mod http;
 mod link;
+mod link_service;
+mod live;
 mod member_service;
 mod refused;
+mod servers;
 mod serving;
 mod tls;
+mod tries;
+mod votes;
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -46,7 +63,8 @@ use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::HealthReporter;
 
 pub use discovery::dns;
-pub use serving::{About, Parts, Servers, Services};
+pub use servers::Servers;
+pub use serving::{About, Parts, Services};
 pub use tls::{Tls, TlsError};
 
 use crate::transport::reasons;
@@ -139,7 +157,7 @@ fn routes(services: &Services) -> Result<(Routes, HealthReporter), ServeError> {
     let guard = accept::Welcome(services.guard());
     let admin = AdminServer::new(admin::AdminService::new(services.clone()))
         .max_decoding_message_size(REQUEST_BYTES_MAX);
-    let link = LinkServer::new(link::LinkService::new(services.clone()))
+    let link = LinkServer::new(link_service::LinkService::new(services.clone()))
         .max_decoding_message_size(REQUEST_BYTES_MAX);
     let member = MemberServer::new(member_service::StoppableMemberService::new(services.clone()))
         .max_decoding_message_size(REQUEST_BYTES_MAX);

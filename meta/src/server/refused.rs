@@ -78,6 +78,11 @@ impl From<ChangeError> for Status {
     }
 }
 
+/// The status for calls that are cut off because the process is shutting down.
+pub(super) fn stopping() -> Status {
+    Status::unavailable("this member is shutting down: ask another one")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,103 +4,25 @@
 //! a group. Until then, every other call fails with an error that says what this member is waiting
 //! for.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use codis_proto::admin::v1::{self as api, ServerFacts};
-use codis_proto::link::v1::Silence;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::admin::votes;
-use super::discovery::Finder;
-use super::http::{Counters, Live, Tries};
+use super::counters::Counters;
+use super::finder::Finder;
 use super::link::Links;
+use super::live::Live;
+use super::refused::stopping;
+use super::servers::Servers;
+use super::tries::Tries;
+use super::votes;
 use crate::auth::{Guard, Token};
 use crate::config::HttpCompat;
-use crate::drive::{Fit, KeySample, Lost, SentinelSeen, SlotWeight};
 use crate::node::Node;
 use crate::transport::{Hall, MemberService, Peers};
-
-/// The Redis servers, as the leader talks to them.
-#[tonic::async_trait]
-pub trait Servers: Send + Sync + 'static {
-    /// Checks whether a server may be added to a group.
-    ///
-    /// # Errors
-    /// Why it may not.
-    async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit, String>;
-
-    /// Queries every server now, and records in the state what has to be recorded there.
-    ///
-    /// # Errors
-    /// This member is no longer the leader.
-    async fn ask_all(&self) -> Result<(), Lost>;
-
-    /// Reports what another metadata group has left on a server. With `confirm`, takes the server
-    /// over for this group.
-    ///
-    /// # Errors
-    /// Why it could not be done.
-    async fn take_over(&self, addr: &str, confirm: bool) -> Result<api::TakenOver, String>;
-
-    /// Writes the fence on a master that is about to receive slots.
-    ///
-    /// # Errors
-    /// Why the master does not hold the fence.
-    async fn prepare_master(&self, addr: &str) -> Result<(), String>;
-
-    /// What each server last reported about itself, by address. Empty on a member that is not the
-    /// leader.
-    fn facts(&self) -> Arc<BTreeMap<String, ServerFacts>>;
-
-    /// The progress of the slot moves. The list `moves` itself is empty.
-    fn moves(&self) -> api::Moves;
-
-    /// Takes a proxy's report of the masters that do not answer it.
-    fn heard(&self, _proxy: &str, _silences: Vec<Silence>) {}
-
-    /// Counts the keys and bytes of each slot on a master.
-    ///
-    /// # Errors
-    /// Why its keys could not be scanned.
-    async fn weigh(&self, addr: &str) -> Result<Vec<SlotWeight>, String>;
-
-    /// Reads a sample of a master's keys, from each of its databases, large enough to be
-    /// representative.
-    ///
-    /// # Errors
-    /// Why they could not be read.
-    async fn sample(&self, addr: &str) -> Result<Vec<KeySample>, String>;
-
-    /// What each sentinel monitors, by the sentinel's address. Empty on a member that is not the
-    /// leader.
-    fn sentinels(&self) -> Arc<BTreeMap<String, api::Sentinel>> {
-        Arc::default()
-    }
-
-    /// Queries a sentinel now about itself and the masters of the product. Any member can do this.
-    ///
-    /// # Errors
-    /// Why it did not answer.
-    async fn look_at_sentinel(&self, sentinel: &str) -> Result<SentinelSeen, String> {
-        Err(format!("{sentinel} cannot be asked"))
-    }
-
-    /// Makes a sentinel forget the masters of the product.
-    ///
-    /// # Errors
-    /// Why it did not forget them.
-    async fn forget_masters(&self, _sentinel: &str) -> Result<(), String> {
-        Ok(())
-    }
-
-    /// Problems with the servers: what failed there, or is not as it should be. One sentence per
-    /// problem.
-    fn troubles(&self) -> Vec<String>;
-}
 
 /// What this member's pages show about it.
 #[derive(Debug, Clone)]
@@ -280,9 +202,4 @@ impl Services {
     pub(super) fn guard(&self) -> Guard {
         self.token.guard()
     }
-}
-
-/// The status for calls that are cut off because the process is shutting down.
-pub(super) fn stopping() -> Status {
-    Status::unavailable("this member is shutting down: ask another one")
 }

@@ -6,7 +6,6 @@
 //!   must get no answer.
 //! - [`choice`]: which replica has the most data, and whether a restarted master has less than one
 //!   of them.
-//! - [`steps`]: which replicas keep up with their masters.
 //! - [`lineage`]: how much of a common history two servers have, by their replication ids and
 //!   offsets.
 //!
@@ -43,10 +42,8 @@ mod judge;
 mod lineage;
 mod reports;
 mod returns;
-mod steps;
 mod view;
 mod watch;
 
 pub(super) use reports::Reports;
-pub(super) use steps::{Step, Steps};
 pub(super) use watch::{follow, run};

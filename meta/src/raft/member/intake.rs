@@ -9,9 +9,10 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::super::machine::StateMachine;
 use super::super::message::{Body, Chunk, Envelope, Forward, ProposalId};
+use super::super::proposal::Refusal;
 use super::super::store::LogStore;
 use super::check::{self, Known, Nonsense, Verdict};
-use super::outcome::{AnswerKind, Notice, Refusal, Ticket};
+use super::outcome::{AnswerKind, Notice, Ticket};
 use super::transfer::{Assembled, Received};
 use super::{Member, image};
 

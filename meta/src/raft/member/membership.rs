@@ -8,36 +8,15 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 
 use super::super::message::{DecodeError, Decoder, Encoder};
+use super::super::proposal::{Change, Refusal};
 use super::image::Addresses;
-use super::outcome::{Progress, Refusal};
+use super::outcome::Progress;
 
 /// The maximum number of members of a group, and of changes in one proposal.
 const MEMBERS_MAX: usize = 64;
 
 /// The maximum length of a member's address, in bytes.
 const ADDRESS_BYTES_MAX: usize = 256;
-
-/// One change of the group's members.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
-    /// Adds a member that receives the log but has no vote.
-    AddLearner {
-        /// Its id, which must be unused.
-        id: u64,
-        /// The address at which the others reach it.
-        address: String,
-    },
-    /// Gives a learner a vote.
-    Promote {
-        /// Its id.
-        id: u64,
-    },
-    /// Removes a member, voter or learner.
-    Remove {
-        /// Its id.
-        id: u64,
-    },
-}
 
 /// What the leader knows when it checks a change.
 pub(super) struct Situation<'a> {

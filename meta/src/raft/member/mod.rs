@@ -32,14 +32,12 @@ use std::collections::BTreeMap;
 use raft::{RawNode, StateRole};
 
 pub use intake::ReceiveError;
-pub use membership::Change;
-pub use outcome::{
-    Answer, AnswerKind, Fault, Notice, Output, Progress, Refusal, Role, Status, Ticket,
-};
+pub use outcome::{Answer, AnswerKind, Fault, Notice, Output, Progress, Role, Status, Ticket};
 
 use super::log::MemLog;
 use super::machine::{RestoreError, StateMachine};
 use super::message::{Body, Envelope, Forward, ProposalId, Request};
+use super::proposal::{Change, Refusal};
 use super::store::{Loaded, LogStore};
 use image::Addresses;
 

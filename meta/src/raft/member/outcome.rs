@@ -1,8 +1,9 @@
-//! The results of a member: answers, refusals, notices and its status.
+//! The results of a member: answers, notices and its status.
 
 use std::collections::BTreeMap;
 
 use super::super::message::Envelope;
+use super::super::proposal::Refusal;
 
 /// Identifies a proposal or a read until it is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,42 +38,6 @@ pub enum AnswerKind {
     /// It is unknown whether it was or will be applied. A retry must use the same request id, so
     /// that the state machine recognizes it.
     Unknown,
-}
-
-/// Why a member did not accept a proposal or a read.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    /// No leader is known: there is an election, or no majority is reachable.
-    #[error(
-        "the group has no leader at the moment: try again, and if this persists, check which \
-         members are down"
-    )]
-    NoLeader,
-    /// The member is not the leader, or no longer.
-    #[error("leadership moved{}: try again", match leader { 0 => String::new(), id => format!(" to \
-        member {id}") })]
-    NotLeader {
-        /// The current leader; 0 if it is unknown.
-        leader: u64,
-    },
-    /// Too many proposals are waiting to be committed.
-    #[error("too many changes are waiting to be committed: try again later")]
-    Busy,
-    /// The command exceeds the maximum length of a log entry.
-    #[error("the command is longer than {limit_bytes} bytes")]
-    TooLarge {
-        /// The limit.
-        limit_bytes: usize,
-    },
-    /// A transfer of leadership is in progress.
-    #[error("a transfer of leadership is in progress: try again")]
-    Transferring,
-    /// This member's store does not accept writes.
-    #[error("this member cannot write its log ({0}): ask another one")]
-    Storage(String),
-    /// The change of members is not possible at present.
-    #[error("{0}")]
-    Membership(String),
 }
 
 /// The current role of a member.

@@ -1,6 +1,6 @@
 //! Injects faults into the simulated group, and ends them.
 
-use super::super::member::Change;
+use super::super::proposal::Change;
 use super::super::store::Loaded;
 use super::disk::Doom;
 use super::{Network, World};

@@ -2,8 +2,9 @@
 
 use raft::eraftpb::{Message, MessageType};
 
-use super::super::member::{Change, Refusal, Role};
+use super::super::member::Role;
 use super::super::message::{Body, Envelope};
+use super::super::proposal::{Change, Refusal};
 use super::super::store::Loaded;
 use super::disk::Doom;
 use super::{Network, TICK, World, for_each_seed};

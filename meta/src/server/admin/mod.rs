@@ -26,7 +26,6 @@ mod slots;
 pub(super) mod status;
 pub(super) mod sync;
 mod view;
-pub(super) mod votes;
 pub(super) mod waiting;
 mod warnings;
 mod watch;

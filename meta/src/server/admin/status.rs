@@ -8,11 +8,8 @@ use codis_state::identity;
 use tonic::{Request, Status};
 
 use super::{groups, members, view, warnings};
+use crate::server::live::INFO_FIELDS;
 use crate::server::serving::Serving;
-
-/// The fields of a server's INFO that the brief status includes.
-pub(in crate::server) const INFO_FIELDS: [&str; 4] =
-    ["instantaneous_ops_per_sec", "connected_clients", "keyspace_hits", "keyspace_misses"];
 
 pub(in crate::server) async fn get(
     serving: &Serving,

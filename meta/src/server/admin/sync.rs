@@ -21,8 +21,8 @@ use super::{change, groups};
 use crate::node::{ChangeError, Event};
 use crate::raft::Refusal;
 use crate::server::deadline;
-use crate::server::refused;
-use crate::server::serving::{Serving, stopping};
+use crate::server::refused::{self, stopping};
+use crate::server::serving::Serving;
 
 /// How often the progress is reported, if it has changed.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);

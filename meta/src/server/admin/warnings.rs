@@ -392,7 +392,7 @@ mod tests {
             let replaced = api::Server { addr: "b:1".into(), deposed, ..Default::default() };
             groups.groups[0].servers.push(replaced);
         }
-        // See `http/counters.rs`.
+        // See `server/counters.rs`.
         let failover = "the failover of group 1 to a:1 began at 1970-01-01T00:00:00Z (still \
                         running). Its old master: no answer";
         let found = of(&status, Vec::new(), Vec::new(), None, vec![failover.to_owned()]);

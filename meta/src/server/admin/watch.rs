@@ -12,7 +12,8 @@ use tonic::{Request, Status};
 
 use super::{BoxStream, history};
 use crate::node::{Accepted, Event, Gone, Node};
-use crate::server::serving::{Serving, stopping};
+use crate::server::refused::stopping;
+use crate::server::serving::Serving;
 
 /// How many events are buffered per watcher. Further ones wait in the member's event channel, which
 /// is bounded too.

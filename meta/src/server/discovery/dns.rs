@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, warn};
 
-use super::is_loopback;
+use super::{find, is_loopback};
 use crate::server::Services;
 
 /// What the name of a proxy's host for TLS begins with, before the token.
@@ -251,7 +251,7 @@ impl Dns {
             };
         };
         let found = match self.services.begun() {
-            Ok(serving) => serving.finder.find(&serving).await,
+            Ok(serving) => find(&serving).await,
             Err(status) => Err(status),
         };
         let Ok(found) = found else { return RCODE::ServerFailure };

@@ -12,7 +12,7 @@
 pub mod dns;
 
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -24,15 +24,11 @@ use codis_proto::link::v1::Stats;
 use codis_proto::meta::v1::{Presence, Proxy};
 use codis_service::address::host_port;
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Status};
 
 use super::forward::{self, Route};
 use super::serving::{Services, Serving};
-
-/// How long a list is used before the leader is asked again.
-const FRESH: Duration = Duration::from_secs(1);
 
 /// How long the leader may take to answer.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,57 +36,9 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long this member may take to read its state. While its disk hangs, it cannot.
 const STATE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a new leader waits for the reports of proxies. After that, it lists the silent ones by
-/// what the state has.
-const REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Finds proxies for all clients of this member.
-#[derive(Default)]
-pub(super) struct Finder {
-    latest: Mutex<Option<Latest>>,
-    /// The last term in which this member was asked as the leader, and when it first was.
-    led: std::sync::Mutex<Option<(u64, Instant)>>,
-}
-
-/// The latest list.
-struct Latest {
-    made: Instant,
-    found: Arc<FoundProxies>,
-    /// Whether a leader made it, and not this member from its replicated state.
-    of_leader: bool,
-}
-
-impl Finder {
-    /// The proxies that clients should connect to.
-    pub(super) async fn find(&self, serving: &Serving) -> Result<Arc<FoundProxies>, Status> {
-        let mut latest = self.latest.lock().await;
-        if let Some(last) = &*latest
-            && last.made.elapsed() < FRESH
-        {
-            return Ok(Arc::clone(&last.found));
-        }
-        let last = latest.as_ref().filter(|last| last.of_leader);
-        let (found, of_leader) = match (ask(serving).await, last) {
-            (Ok(found), _) => (Arc::new(found), true),
-            (Err(_), Some(last)) => (Arc::clone(&last.found), true),
-            (Err(why), None) => match look(serving).await? {
-                // There are proxies, but it is not known yet how to reach them.
-                (found, Some(_)) if found.proxies.is_empty() => return Err(why),
-                (found, _) => (Arc::new(found), false),
-            },
-        };
-        *latest = Some(Latest { made: Instant::now(), found: Arc::clone(&found), of_leader });
-        Ok(found)
-    }
-
-    /// Whether the leader of `term` is so new that proxies may not have reported to it yet.
-    fn is_new(&self, term: u64, now: Instant) -> bool {
-        // A panic cannot leave the pair inconsistent.
-        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
-        let (_, since) = led.filter(|(known, _)| *known == term).unwrap_or((term, now));
-        *led = Some((term, since));
-        now.duration_since(since) < REPORTS_TIMEOUT
-    }
+/// The proxies that clients should connect to.
+async fn find(serving: &Serving) -> Result<Arc<FoundProxies>, Status> {
+    serving.finder.find(ask(serving), look(serving)).await
 }
 
 async fn ask(serving: &Serving) -> Result<FoundProxies, Status> {
@@ -162,7 +110,7 @@ fn is_loopback(host: &str) -> bool {
 /// `GET /discovery`: the list as JSON.
 pub(super) async fn page(State(services): State<Services>) -> Result<Json<Value>, Unavailable> {
     let serving = services.begun().map_err(Unavailable)?;
-    let found = serving.finder.find(&serving).await.map_err(Unavailable)?;
+    let found = find(&serving).await.map_err(Unavailable)?;
     let one = |proxy: &FoundProxy| {
         json!({
             "token": proxy.token,
@@ -202,13 +150,5 @@ mod tests {
         }
         assert_eq!(found("10.0.0.1:1", None).as_deref(), Some(""));
         assert_eq!(found("10.0.0.1:1", Some(Stats { draining: true, ..tls })), None);
-    }
-
-    #[test]
-    fn each_new_leader_waits_for_reports_but_not_for_long() {
-        let (finder, began) = (Finder::default(), Instant::now());
-        let is_new = |term, seconds| finder.is_new(term, began + Duration::from_secs(seconds));
-        assert_eq!([is_new(1, 0), is_new(1, 4), is_new(1, 5)], [true, true, false]);
-        assert_eq!([is_new(3, 60), is_new(3, 64), is_new(3, 65)], [true, true, false]);
     }
 }

@@ -6,10 +6,7 @@
 //! stored. The cookie contains the hour in which it was made, as counted by the group, and a seal
 //! that only someone with the password can create. So every member accepts it, whatever its clock.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -17,63 +14,15 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use tokio::time::Instant;
 
 use crate::auth::Guard;
 use crate::server::accept;
+use crate::server::live::MEMBER_HEADER;
 use crate::server::serving::Services;
-
-/// Marks requests from other members. Scripts in a browser cannot set a header with this prefix.
-pub(super) const MEMBER_HEADER: &str = "sec-codis-member";
+use crate::server::tries::Verdict;
 
 /// How many hours a session is valid.
 const SESSION_HOURS: u64 = 12;
-
-/// How many wrong passwords an address may send per period. Further attempts are refused without a
-/// check.
-const TRIES_MAX: u32 = 20;
-const TRIES_PERIOD: Duration = Duration::from_secs(60);
-
-/// How many addresses with wrong passwords are tracked.
-const ADDRESSES_MAX: usize = 1024;
-
-/// Wrong passwords per client address: how many, and when the first one came.
-#[derive(Debug, Default)]
-pub(in crate::server) struct Tries(Mutex<BTreeMap<IpAddr, (u32, Instant)>>);
-
-/// The result of a password check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// The password is correct.
-    Right,
-    /// The password is wrong.
-    Wrong,
-    /// Not checked, because the address has sent too many wrong passwords.
-    TooMany,
-}
-
-impl Tries {
-    /// Checks a password that came from `from`.
-    pub(super) fn judge(&self, guard: &Guard, password: &[u8], from: IpAddr) -> Verdict {
-        let now = Instant::now();
-        // No operation on the map can panic half-way, so a poisoned lock is safe to use.
-        let mut wrong = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        wrong.retain(|_, (_, since)| now - *since < TRIES_PERIOD);
-        if wrong.get(&from).is_some_and(|(count, _)| *count >= TRIES_MAX) {
-            return Verdict::TooMany;
-        }
-        if guard.knows(password) {
-            return Verdict::Right;
-        }
-        if wrong.len() >= ADDRESSES_MAX && !wrong.contains_key(&from) {
-            return Verdict::TooMany;
-        }
-        let (count, _) = wrong.entry(from).or_insert((0, now));
-        *count += 1;
-        tracing::warn!("a client at {from} sent a wrong password over HTTP");
-        Verdict::Wrong
-    }
-}
 
 /// Whether a request carries the product's password, or a session that was opened with it. Without
 /// a password, every request is allowed.
@@ -300,19 +249,6 @@ mod tests {
         let longer = pair.replace("=100", "=900");
         headers.insert("cookie", longer.parse().expect("a header"));
         assert!(!has_session(&guard("secret"), &headers, 100), "its hour is under the seal");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_address_that_guesses_is_not_listened_to_for_a_while() {
-        let (tries, guard) = (Tries::default(), guard("secret"));
-        let (guesses, other) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
-        for _ in 0..TRIES_MAX {
-            assert_eq!(tries.judge(&guard, b"guess", guesses), Verdict::Wrong);
-        }
-        assert_eq!(tries.judge(&guard, b"secret", guesses), Verdict::TooMany);
-        assert_eq!(tries.judge(&guard, b"secret", other), Verdict::Right);
-        tokio::time::advance(TRIES_PERIOD).await;
-        assert_eq!(tries.judge(&guard, b"secret", guesses), Verdict::Right);
     }
 
     #[test]

@@ -5,13 +5,11 @@
 //!   open, as with Codis.
 //! - `topom`: Codis's routes. `shapes`, `mapped` and `sentinels` build their replies, and `changes`
 //!   handles the routes that change something. `compat` decides who may use those.
-//! - `metrics`: the page for Prometheus, written by `exposition`. `counters` and `process` supply
-//!   numbers for it.
+//! - `metrics`: the page for Prometheus. `move_metrics` adds the moves of slots.
 
 mod access;
 mod changes;
 mod compat;
-mod counters;
 mod mapped;
 mod metrics;
 mod move_metrics;
@@ -31,10 +29,6 @@ use codis_service::pages::Pages;
 
 use super::serving::Services;
 use super::{discovery, health};
-
-pub(super) use access::Tries;
-pub(super) use counters::Counters;
-pub(super) use page::Live;
 
 /// The list of pages, for clients that ask for `/` or for an unknown page.
 const PAGES: &str = "\
@@ -82,7 +76,7 @@ async fn index(State(services): State<Services>, request: Request) -> Response {
     let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
     if accepted.is_some_and(|accepted| accepted.contains("text/html")) {
         if access::is_allowed(&services, &request) {
-            Live::prepare(&services);
+            page::prepare(&services);
         }
         let others = services.begun().map(|serving| serving.peers.members()).unwrap_or_default();
         return page::index(headers, &others);

@@ -13,11 +13,9 @@ mod presence;
 mod registry;
 mod stream;
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use codis_proto::link::v1::link_server::Link;
 use codis_proto::link::v1::{
     CrossSlot, Former, MemberMessage, ProxyMessage, Stats, member_message, order, proxy_message,
 };
@@ -28,12 +26,12 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Status, Streaming};
 
-use super::serving::{Servers, Services, stopping};
+use super::refused::stopping;
+use super::servers::Servers;
 use crate::node::Node;
 use acks::Acks;
 use feed::Feed;
@@ -240,7 +238,10 @@ impl Links {
     }
 
     /// Registers a proxy and starts its stream.
-    async fn admit(self: Arc<Self>, mut inbox: Streaming<ProxyMessage>) -> Result<Outbox, Status> {
+    pub(super) async fn admit(
+        self: Arc<Self>,
+        mut inbox: Streaming<ProxyMessage>,
+    ) -> Result<Outbox, Status> {
         let mut stand = self.stand.subscribe();
         if !matches!(*stand.borrow_and_update(), Stand::Leads(_)) {
             return Err(self.redirect());
@@ -283,7 +284,7 @@ impl Links {
     }
 }
 
-type Outbox = ReceiverStream<Result<MemberMessage, Status>>;
+pub(super) type Outbox = ReceiverStream<Result<MemberMessage, Status>>;
 
 /// Reads the registration, which must be the first message, and the former tokens of the process.
 async fn first_message(
@@ -300,30 +301,5 @@ async fn first_message(
             Ok((register, former))
         }
         _ => Err(Status::invalid_argument("a proxy's stream begins with its registration")),
-    }
-}
-
-/// The gRPC service for proxies.
-pub(super) struct LinkService {
-    services: Services,
-}
-
-impl LinkService {
-    pub(super) fn new(services: Services) -> Self {
-        Self { services }
-    }
-}
-
-#[tonic::async_trait]
-impl Link for LinkService {
-    type FollowStream = Pin<Box<dyn Stream<Item = Result<MemberMessage, Status>> + Send + 'static>>;
-
-    async fn follow(
-        &self,
-        request: Request<Streaming<ProxyMessage>>,
-    ) -> Result<Response<Self::FollowStream>, Status> {
-        let links = Arc::clone(&self.services.begun()?.links);
-        let outbox = links.admit(request.into_inner()).await?;
-        Ok(Response::new(Box::pin(outbox)))
     }
 }

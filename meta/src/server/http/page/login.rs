@@ -8,8 +8,9 @@ use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::super::access::{self, Verdict};
+use super::super::access;
 use crate::server::serving::Services;
+use crate::server::tries::Verdict;
 
 /// The longest body with a password.
 const BODY_BYTES_MAX: usize = 64 << 10;

@@ -5,9 +5,7 @@
 //!   without a build step.
 //! - `bridge`: every call of the operators' gRPC service as JSON, so that the page can do what
 //!   codis-admin can.
-//! - `live`: one stream per open page. Its content is computed once for all pages: `document` is
-//!   what they show, `hour` keeps the last hour, and `patch` computes what has changed.
-//! - `leader`: requests from other members to the leader.
+//! - `stream`: one stream per open page. [`live`] computes its content once for all pages.
 //! - `login`: the password form.
 //!
 //! [`access`](super::access) decides who may do what. The service behind the bridge decides what
@@ -15,30 +13,27 @@
 
 mod assets;
 mod bridge;
-mod document;
-mod hour;
-mod leader;
-mod live;
 mod login;
-mod patch;
+mod stream;
 
 use axum::Router;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
 
 use super::access;
+use crate::server::live;
 use crate::server::serving::Services;
 
 pub(super) use assets::index;
-pub(in crate::server) use live::Live;
+pub(super) use stream::prepare;
 
 /// The routes that the page uses.
 pub(super) fn routes(services: &Services) -> Router<Services> {
     let with_password = Router::new()
         .route("/api/admin/{method}", post(bridge::call))
-        .route("/api/live", get(live::stream))
-        .route(leader::FRAME_PATH, get(live::frame))
-        .route(leader::HOUR_PATH, get(live::hour))
+        .route("/api/live", get(stream::open))
+        .route(live::FRAME_PATH, get(stream::frame))
+        .route(live::HOUR_PATH, get(stream::hour))
         .layer(from_fn_with_state(services.clone(), access::with_password));
     Router::new()
         .route("/api/session", post(login::open).delete(login::close))

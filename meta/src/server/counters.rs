@@ -15,7 +15,7 @@ use crate::node::{Event, Node};
 
 /// Changes of the state since this process started.
 #[derive(Debug, Default)]
-pub(in crate::server) struct Counters {
+pub(super) struct Counters {
     /// All changes.
     pub(super) changes: AtomicU64,
     /// Those that record proxies' acknowledgements.
@@ -63,7 +63,7 @@ impl Failover {
 
 impl Counters {
     /// Counts until `tasks` is dropped.
-    pub(in crate::server) fn start(node: &Node, tasks: &mut JoinSet<()>) -> Arc<Self> {
+    pub(super) fn start(node: &Node, tasks: &mut JoinSet<()>) -> Arc<Self> {
         let counters = Arc::new(Self::default());
         let (counting, mut events) = (Arc::clone(&counters), node.events());
         tasks.spawn(async move {
@@ -118,7 +118,7 @@ impl Counters {
     }
 
     /// The failovers of the last hour, one sentence each.
-    pub(in crate::server) fn news(&self) -> Vec<String> {
+    pub(super) fn news(&self) -> Vec<String> {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let news = latest.iter().filter(|(_, failover)| failover.heard.elapsed() < NEWS);
         news.map(|(group, failover)| failover.words(*group)).collect()

@@ -9,15 +9,17 @@ use tonic::Status;
 use tonic::service::Interceptor as _;
 use tower::ServiceExt as _;
 
-use super::super::access::MEMBER_HEADER;
 use crate::node::Node;
 use crate::server::ANSWER_BYTES_MAX;
 use crate::transport::Peers;
 
+/// Marks requests from other members. Scripts in a browser cannot set a header with this prefix.
+pub(in crate::server) const MEMBER_HEADER: &str = "sec-codis-member";
+
 /// The leader's next frame for web pages, after the frame with this number.
-pub(super) const FRAME_PATH: &str = "/api/live/frame/{after}";
+pub(in crate::server) const FRAME_PATH: &str = "/api/live/frame/{after}";
 /// Samples of the last hour, after this time.
-pub(super) const HOUR_PATH: &str = "/api/live/hour/{after}";
+pub(in crate::server) const HOUR_PATH: &str = "/api/live/hour/{after}";
 
 /// How long the leader may take to answer. It replies when there is news, which can take about a
 /// second.

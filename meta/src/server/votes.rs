@@ -15,7 +15,7 @@ use crate::raft::{Change, Refusal};
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Gives votes for as long as the member runs.
-pub(in crate::server) async fn give(node: Node) {
+pub(super) async fn give(node: Node) {
     let mut look = interval(LOOK_INTERVAL);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -15,25 +15,25 @@ const AWAY_MAX: Duration = Duration::from_secs(30);
 
 /// A server and its latest observations.
 #[derive(Debug, Clone, Default)]
-pub(in crate::drive) struct Step {
-    pub(in crate::drive) group: u32,
-    pub(in crate::drive) address: String,
-    pub(in crate::drive) is_master: bool,
+pub(super) struct Step {
+    pub(super) group: u32,
+    pub(super) address: String,
+    pub(super) is_master: bool,
     /// The current value in the state.
-    pub(in crate::drive) in_step: bool,
+    pub(super) in_step: bool,
     /// Whether it was restarted since it was last in step.
-    pub(in crate::drive) restarted: bool,
+    pub(super) restarted: bool,
     /// Its tick, if it has answered. 0 for a replica that is being filled, and for a master that is
     /// not let in.
-    pub(in crate::drive) tick: Option<u64>,
+    pub(super) tick: Option<u64>,
     /// For a master, the number of replicas that it reports. For a replica, 1 if it has a link to
     /// its master.
-    pub(in crate::drive) links: usize,
+    pub(super) links: usize,
 }
 
 /// What a leader remembers about replicas.
 #[derive(Debug, Default)]
-pub(in crate::drive) struct Steps {
+pub(super) struct Steps {
     /// Since when each replica has not answered, or has been far behind after a restart.
     away: BTreeMap<String, Instant>,
     /// For each restarted replica that follows again: its tick, and the master's when it began to.
@@ -57,7 +57,7 @@ impl Steps {
 
     /// The replicas whose `in_step` changes, or that follow again after a restart, with the value.
     /// It stays as it is while their master does not answer.
-    pub(in crate::drive) fn changes(&mut self, servers: &[Step]) -> BTreeMap<String, bool> {
+    pub(super) fn changes(&mut self, servers: &[Step]) -> BTreeMap<String, bool> {
         let now = Instant::now();
         let masters = servers.iter().filter(|server| server.is_master);
         let ticks = masters.filter_map(|master| Some((master.group, master.tick?)));

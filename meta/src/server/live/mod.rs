@@ -1,4 +1,4 @@
-//! `GET /api/live`: the content of an open page, updated with server-sent events.
+//! The content of open web pages, as server-sent events. `http/page/stream.rs` sends them.
 //!
 //! Updates are computed once a second, or when the topology changes, and shared by all open pages.
 //! The first page that requests the next update computes it, while the others wait for the result.
@@ -7,21 +7,24 @@
 //!
 //! Other members get the updates from the leader. If the leader is gone, pages show that, and
 //! continue with the next leader.
+//!
+//! - `document` is what the pages show, and `patch` computes what has changed.
+//! - `hour` keeps the load of the last hour.
+//! - `leader` sends the requests of other members to the leader.
+
+mod document;
+mod hour;
+mod leader;
+mod patch;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 
-use axum::Json;
-use axum::body::{Body, Bytes};
-use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::body::Bytes;
+use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::Topology;
 use flate2::{Compress, Compression, FlushCompress};
-use futures_util::stream::unfold;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{Mutex, watch};
@@ -29,17 +32,15 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
-use super::assets::takes_gzip;
-use super::document;
-use super::hour::{Hour, Sources};
-use super::leader;
-use super::patch;
 use crate::load::Meter;
 use crate::node::{Node, unix_ms};
-use crate::server::admin;
 use crate::server::link::Links;
-use crate::server::serving::{Servers, Services, Serving};
+use crate::server::servers::Servers;
 use crate::transport::Peers;
+use hour::{Hour, Sources};
+
+pub(super) use document::INFO_FIELDS;
+pub(super) use leader::{FRAME_PATH, HOUR_PATH, MEMBER_HEADER};
 
 /// The interval between updates, and the minimum interval if the topology changes.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -52,10 +53,10 @@ const REST_OF_CHANGE: u32 = 20;
 const PERIOD_MAX: Duration = Duration::from_secs(5);
 
 /// The header of a gzip stream without a name and a time.
-const GZIP_HEAD: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255];
+pub(super) const GZIP_HEAD: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255];
 
 /// The content of open pages.
-pub(in crate::server) struct Live {
+pub(super) struct Live {
     hour: Arc<Hour>,
     /// Locked by the page that waits for the next update, or computes it.
     latest: Mutex<Latest>,
@@ -65,6 +66,8 @@ pub(in crate::server) struct Live {
 
 /// The latest update, and what is needed to compute the next one.
 struct Latest {
+    node: Node,
+    peers: Peers,
     frame: Arc<Frame>,
     /// When the frame was made, when the next one is due, and when it is if the topology changes.
     made: Instant,
@@ -80,9 +83,9 @@ struct Latest {
 
 /// The content of the pages at one point in time. Everything else is computed when the first page
 /// needs it.
-struct Frame {
+pub(super) struct Frame {
     /// Starts at a random number in each process, then increases by one.
-    number: u64,
+    pub(super) number: u64,
     document: Arc<Value>,
     /// The document of the previous frame.
     before: Arc<Value>,
@@ -94,7 +97,7 @@ struct Frame {
 
 /// A frame, in the form that members send to each other.
 #[derive(Serialize, Deserialize)]
-struct Told {
+pub(super) struct Told {
     number: u64,
     /// Whether `document` is the whole document, not a patch.
     full: bool,
@@ -102,10 +105,10 @@ struct Told {
 }
 
 /// A server-sent event.
-struct Event {
-    plain: Bytes,
+pub(super) struct Event {
+    pub(super) plain: Bytes,
     /// A piece of a deflate stream that does not depend on earlier pieces.
-    packed: Bytes,
+    pub(super) packed: Bytes,
 }
 
 impl Event {
@@ -153,13 +156,13 @@ impl Frame {
     }
 
     /// Whether a page that has seen the frame `seen` needs the whole document.
-    fn is_new_to(&self, seen: u64) -> bool {
+    pub(super) fn is_new_to(&self, seen: u64) -> bool {
         seen.wrapping_add(1) != self.number
     }
 
     /// The event that updates a page which has seen the frame `seen`. If the frame is new to the
     /// page, [`Self::details`] has to follow.
-    fn event(&self, seen: u64) -> &Event {
+    pub(super) fn event(&self, seen: u64) -> &Event {
         match self.is_new_to(seen) {
             true => {
                 self.overview_event.get_or_init(|| Event::new("full", &overview(&self.document)))
@@ -169,12 +172,12 @@ impl Frame {
     }
 
     /// The event with the details of groups and proxies.
-    fn details(&self) -> &Event {
+    pub(super) fn details(&self) -> &Event {
         self.details_event.get_or_init(|| Event::new("patch", &details(&self.document)))
     }
 
     /// The same update for another member.
-    fn tell(&self, seen: u64) -> Told {
+    pub(super) fn tell(&self, seen: u64) -> Told {
         let full = self.is_new_to(seen);
         let document = if full { &*self.document } else { self.patch() };
         Told { number: self.number, full, document: document.clone() }
@@ -208,7 +211,7 @@ fn details(document: &Value) -> BTreeMap<&str, &Value> {
 
 impl Live {
     /// Starts to collect the samples of the last hour, until `tasks` is dropped.
-    pub(in crate::server) fn start(
+    pub(super) fn start(
         node: &Node,
         peers: &Peers,
         servers: &Arc<dyn Servers>,
@@ -216,15 +219,17 @@ impl Live {
         tasks: &mut JoinSet<()>,
     ) -> Arc<Self> {
         let hour = Arc::new(Hour::default());
-        let (node, peers) = (node.clone(), peers.clone());
         let topology = node.topology();
         let (servers, links) = (Arc::clone(servers), Arc::clone(links));
-        tasks.spawn(Arc::clone(&hour).keep(Sources { node, peers, servers, links }));
+        let sources = Sources { node: node.clone(), peers: peers.clone(), servers, links };
+        tasks.spawn(Arc::clone(&hour).keep(sources));
         let first = Frame::new(fastrand::u64(1..1 << 52), Value::Null, Arc::default());
         let (frame, now) = (Arc::new(first), Instant::now());
         let meter = Meter::default();
         let current = std::sync::Mutex::new((Arc::clone(&frame), now));
         let latest = Latest {
+            node: node.clone(),
+            peers: peers.clone(),
             frame,
             made: now,
             due: now,
@@ -237,17 +242,23 @@ impl Live {
         Arc::new(Self { hour, latest: Mutex::new(latest), current })
     }
 
-    /// Starts computing the frame for a page that is about to open, unless a frame exists or is
-    /// already being computed.
-    pub(in crate::server::http) fn prepare(services: &Services) {
-        let Ok(serving) = services.begun() else { return };
-        if serving.live.news(0).is_none() && serving.live.latest.try_lock().is_ok() {
-            tokio::spawn(async move { serving.live.next(&serving, 0).await });
-        }
+    /// Whether a page that opens now would find no frame, and none is being computed.
+    pub(super) fn is_idle(&self) -> bool {
+        self.news(0).is_none() && self.latest.try_lock().is_ok()
     }
 
-    /// The frame after `seen`, as soon as it is due.
-    async fn next(&self, serving: &Serving, seen: u64) -> Arc<Frame> {
+    /// The samples of the last hour after a point in time.
+    pub(super) fn hour_after(&self, after: u64) -> BTreeMap<u64, hour::Sample> {
+        self.hour.after(after)
+    }
+
+    /// The frame after `seen`, as soon as it is due. `status` gets the product's status. It runs
+    /// only if this call has to compute the frame on the leader.
+    pub(super) async fn next(
+        &self,
+        seen: u64,
+        status: impl Future<Output = Result<api::Status, Status>>,
+    ) -> Arc<Frame> {
         if let Some(frame) = self.news(seen) {
             return frame;
         }
@@ -257,7 +268,7 @@ impl Live {
             return frame;
         }
         latest.wait().await;
-        latest.make(serving, &self.hour).await;
+        latest.make(status, &self.hour).await;
         let frame = Arc::clone(&latest.frame);
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) =
             (Arc::clone(&frame), latest.made + PERIOD_MAX + PERIOD);
@@ -282,12 +293,16 @@ impl Latest {
         }
     }
 
-    async fn make(&mut self, serving: &Serving, hour: &Hour) {
+    async fn make(
+        &mut self,
+        status: impl Future<Output = Result<api::Status, Status>>,
+        hour: &Hour,
+    ) {
         self.topology.mark_unchanged();
-        let leads = serving.node.standing().borrow().leads;
+        let leads = self.node.standing().borrow().leads;
         let made = match leads {
-            true => self.look(serving, hour).await,
-            false => self.ask_leader(serving).await,
+            true => self.look(status, hour).await,
+            false => self.ask_leader().await,
         };
         // Nothing below waits, so the elapsed time is a part of the update's cost.
         let started = Instant::now();
@@ -298,8 +313,8 @@ impl Latest {
         if !document.is_object() {
             document = Value::Object(serde_json::Map::new());
         }
-        document["me"] = serving.node.id().into();
-        document["asks_password"] = (!serving.peers.token().guard().is_open()).into();
+        document["me"] = self.node.id().into();
+        document["asks_password"] = (!self.peers.token().guard().is_open()).into();
         let is_well = trouble.is_none();
         if let Some(trouble) = trouble {
             // The document still has the data from before the failure.
@@ -321,8 +336,12 @@ impl Latest {
     }
 
     /// Builds the document on the leader, from its own data.
-    async fn look(&mut self, serving: &Serving, hour: &Hour) -> Result<Value, Status> {
-        let status = admin::status::brief(serving).await?;
+    async fn look(
+        &mut self,
+        status: impl Future<Output = Result<api::Status, Status>>,
+        hour: &Hour,
+    ) -> Result<Value, Status> {
+        let status = status.await?;
         let started = Instant::now();
         let is_first_reading = self.meter.is_new();
         let proxies = status.proxies.iter().flat_map(|proxies| &proxies.proxies);
@@ -336,16 +355,16 @@ impl Latest {
         }
         let hour = serde_json::to_value(hour);
         document["hour"] = hour.map_err(|error| Status::internal(error.to_string()))?;
-        let history = serving.node.history(0);
+        let history = self.node.history(0);
         document["at"] = (unix_ms() / 1000).into();
         document["changes"] = history.last().map_or(0, |change| change.index).into();
         (self.of_leader, self.took) = (0, started.elapsed());
         Ok(document)
     }
 
-    async fn ask_leader(&mut self, serving: &Serving) -> Result<Value, Status> {
-        let (node, peers) = (&serving.node, &serving.peers);
-        let answer = leader::ask(node, peers, leader::FRAME_PATH, self.of_leader).await?;
+    async fn ask_leader(&mut self) -> Result<Value, Status> {
+        let (node, peers) = (&self.node, &self.peers);
+        let answer = leader::ask(node, peers, FRAME_PATH, self.of_leader).await?;
         let told: Told = serde_json::from_slice(&answer).map_err(|error| {
             Status::unavailable(format!("the leader's answer cannot be read: {error}"))
         })?;
@@ -360,87 +379,6 @@ impl Latest {
         patch::apply(&mut document, told.document);
         Ok(document)
     }
-}
-
-/// The stream of an open page.
-struct Page {
-    serving: Arc<Serving>,
-    stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
-    packed: bool,
-    /// The number of the last frame that was sent; 0 before the first one.
-    seen: u64,
-    /// The frame whose details have to be sent.
-    unfinished: Option<Arc<Frame>>,
-}
-
-impl Page {
-    fn bytes_of(&self, event: &Event) -> Bytes {
-        if self.packed { &event.packed } else { &event.plain }.clone()
-    }
-
-    /// The next bytes, or none if the port is closing.
-    async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
-        if let Some(frame) = self.unfinished.take() {
-            return Some((Ok(self.bytes_of(frame.details())), self));
-        }
-        let frame = tokio::select! {
-            frame = self.serving.live.next(&self.serving, self.seen) => frame,
-            () = &mut self.stopped => return None,
-        };
-        let mut bytes = self.bytes_of(frame.event(self.seen));
-        if self.packed && self.seen == 0 {
-            bytes = [&GZIP_HEAD[..], &bytes].concat().into();
-        }
-        self.unfinished = frame.is_new_to(self.seen).then(|| Arc::clone(&frame));
-        self.seen = frame.number;
-        Some((Ok(bytes), self))
-    }
-}
-
-/// `GET /api/live`
-pub(super) async fn stream(State(services): State<Services>, headers: HeaderMap) -> Response {
-    let serving = match services.begun() {
-        Ok(serving) => serving,
-        Err(status) => return refused(&status),
-    };
-    let stopped = Box::pin(serving.links.stopped());
-    let packed = takes_gzip(&headers);
-    let page = Page { serving, stopped, packed, seen: 0, unfinished: None };
-    let head = [
-        (header::CONTENT_TYPE, "text/event-stream"),
-        (header::CACHE_CONTROL, "no-store"),
-        // Tells nginx not to buffer the stream.
-        (header::HeaderName::from_static("x-accel-buffering"), "no"),
-    ];
-    let events = Body::from_stream(unfold(page, Page::next));
-    match packed {
-        true => (head, [(header::CONTENT_ENCODING, "gzip")], events).into_response(),
-        false => (head, events).into_response(),
-    }
-}
-
-/// The frame after `seen`, for another member.
-pub(super) async fn frame(State(services): State<Services>, Path(seen): Path<u64>) -> Response {
-    match services.begun() {
-        Ok(serving) if serving.node.standing().borrow().leads => {
-            Json(serving.live.next(&serving, seen).await.tell(seen)).into_response()
-        }
-        Ok(_) => refused(&Status::unavailable("this member is not the leader")),
-        Err(status) => refused(&status),
-    }
-}
-
-/// The samples of the last hour after a point in time, for another member.
-pub(super) async fn hour(State(services): State<Services>, Path(after): Path<u64>) -> Response {
-    match services.begun() {
-        Ok(serving) => Json(serving.live.hour.after(after)).into_response(),
-        Err(status) => refused(&status),
-    }
-}
-
-fn refused(status: &Status) -> Response {
-    let error = serde_json::json!({ "error": status.message() });
-    (StatusCode::SERVICE_UNAVAILABLE, Json(error)).into_response()
 }
 
 #[cfg(test)]

@@ -12,7 +12,10 @@ use serde_json::{Map, Value, json};
 
 use super::hour;
 use crate::load::{self, Meter, Rates};
-use crate::server::admin::status::INFO_FIELDS;
+
+/// The fields of a server's INFO that the brief status includes.
+pub(in crate::server) const INFO_FIELDS: [&str; 4] =
+    ["instantaneous_ops_per_sec", "connected_clients", "keyspace_hits", "keyspace_misses"];
 
 /// How many slow requests are shown, of all proxies together.
 const SLOW_MAX: usize = 30;

@@ -15,7 +15,7 @@ use super::leader;
 use crate::load::{Meter, Rates};
 use crate::node::{Gone, Node, unix_ms};
 use crate::server::link::Links;
-use crate::server::serving::Servers;
+use crate::server::servers::Servers;
 use crate::transport::Peers;
 
 /// How often a sample is taken, and how long it is kept.
@@ -24,7 +24,7 @@ const KEPT: Duration = Duration::from_secs(3600);
 
 /// Requests and errors per second; median and 99th percentile of the latency, in microseconds;
 /// clients; bytes and keys of all masters.
-pub(super) type Sample = [u64; 7];
+pub(in crate::server) type Sample = [u64; 7];
 
 /// Samples by the time when they were taken, in seconds since 1970.
 type Samples = BTreeMap<u64, Sample>;

@@ -1,0 +1,36 @@
+//! The gRPC service for proxies. It passes each stream to [`link`](super::link).
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use codis_proto::link::v1::link_server::Link;
+use codis_proto::link::v1::{MemberMessage, ProxyMessage};
+use tokio_stream::Stream;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::serving::Services;
+
+/// The gRPC service for proxies.
+pub(super) struct LinkService {
+    services: Services,
+}
+
+impl LinkService {
+    pub(super) fn new(services: Services) -> Self {
+        Self { services }
+    }
+}
+
+#[tonic::async_trait]
+impl Link for LinkService {
+    type FollowStream = Pin<Box<dyn Stream<Item = Result<MemberMessage, Status>> + Send + 'static>>;
+
+    async fn follow(
+        &self,
+        request: Request<Streaming<ProxyMessage>>,
+    ) -> Result<Response<Self::FollowStream>, Status> {
+        let links = Arc::clone(&self.services.begun()?.links);
+        let outbox = links.admit(request.into_inner()).await?;
+        Ok(Response::new(Box::pin(outbox)))
+    }
+}
