@@ -5,16 +5,10 @@ use codis_state::identity;
 
 use super::Context;
 use super::identity::same_run;
+use super::kind;
 use super::member::Member;
 use super::poll::{self, foreign};
-use super::release::{self, release};
 use super::server::{Marks, Seen, Servers};
-
-/// The oldest supported release of Redis.
-const VERSION_MIN: (u32, u32) = (5, 0);
-
-/// The oldest supported release of Codis's own servers, on which the scripts that move keys work.
-const VERSION_CODIS_MIN: (u32, u32) = (3, 2);
 
 /// The default number of databases of a server.
 const DATABASES: u32 = 16;
@@ -73,55 +67,11 @@ fn place(state: &pb::State, gid: u32, addr: &str) -> Option<Place> {
 }
 
 fn refuse_unfit(addr: &str, seen: &Seen) -> Result<(), String> {
-    let mode = seen.info("redis_mode");
-    if mode == "sentinel" {
-        return Err(format!("{addr} is a sentinel, not a server: give the address of a server"));
-    }
-    if mode == "cluster" || seen.info("cluster_enabled") == "1" {
-        return Err(format!(
-            "{addr} runs in cluster mode, and would redirect clients: start it with \
-             `cluster-enabled no`"
-        ));
-    }
-    if !seen.info("codis_version").is_empty() {
-        return Err(format!("{addr} is a proxy of Codis: give the address of a Redis server"));
-    }
-    refuse_old(addr, seen)?;
+    kind::refuse_unsupported(addr, seen)?;
     if seen.info("loading") == "1" || seen.marks.is_none() {
         return Err(format!("{addr} is still loading its data: add it when it has finished"));
     }
     seen.without_client(addr).map_or(Ok(()), Err)
-}
-
-fn refuse_old(addr: &str, seen: &Seen) -> Result<(), String> {
-    if !seen.info("pika_version").is_empty() {
-        return Err(format!(
-            "{addr} is a Pika, which runs no scripts: it can neither be fenced nor move keys \
-             safely. Copy its data to a Redis server"
-        ));
-    }
-    let version = &seen.facts.version;
-    let least = if seen.codis { VERSION_CODIS_MIN } else { VERSION_MIN };
-    if release(version).is_some_and(|release| release >= least) {
-        return Ok(());
-    }
-    let (major, minor) = VERSION_MIN;
-    Err(format!(
-        "{addr} runs version {version:?}: Redis {major}.{minor} or newer, Valkey, or a server of \
-         Codis 3.1 or newer is needed; upgrade it"
-    ))
-}
-
-/// A warning about a server that is older than all others.
-fn note_of_age(addr: &str, seen: &Seen) -> Option<String> {
-    let version = &seen.facts.version;
-    let old = release(version).is_none_or(|release| release < VERSION_MIN);
-    old.then(|| {
-        format!(
-            "{addr} is a Codis server based on Redis {version}: newer commands fail there, and \
-             keys can move to it only from servers as old as it is"
-        )
-    })
 }
 
 /// Refuses a server that is already in a group under another address. All known servers are polled
@@ -155,7 +105,7 @@ fn first(
     if let Some(why) = foreign(addr, seen.marks.unwrap_or_default(), epoch) {
         return Err(why);
     }
-    let mut notes: Vec<String> = note_of_age(addr, seen).into_iter().collect();
+    let mut notes: Vec<String> = kind::note_of_age(addr, seen).into_iter().collect();
     if let Some(count) = databases.filter(|count| *count < DATABASES) {
         notes.push(format!(
             "{addr} has only {count} databases: clients cannot SELECT those above {}",
@@ -174,7 +124,7 @@ async fn further<M: Member, S: Servers>(
 ) -> Result<Vec<String>, String> {
     // The master may be down, which may be the reason why a server is added.
     let of = context.servers.look(master).await.ok();
-    let unreadable = |of: &Seen| release::unreadable((addr, &seen.facts), (master, &of.facts));
+    let unreadable = |of: &Seen| kind::unreadable((addr, &seen.facts), (master, &of.facts));
     if let Some(why) = of.as_ref().and_then(unreadable) {
         return Err(format!("{why}. Upgrade it first"));
     }
@@ -241,37 +191,5 @@ pub(super) async fn prepare_master<M: Member, S: Servers>(
     match context.servers.raise(addr, marks).await {
         Ok(_) => Ok(()),
         Err(error) => Err(format!("cannot fence {addr}: {error}; retrying every second")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::drive::info::parse;
-
-    #[test]
-    fn old_servers_are_taken_where_they_are_those_of_codis_and_pika_is_not() {
-        for (info, codis, words) in [
-            ("redis_version:5.0.0", false, None),
-            ("redis_version:4.0.14", false, Some("5.0 or newer")),
-            ("redis_version:3.2.11", false, Some("Codis 3.1")),
-            ("redis_version:3.2.11", true, None),
-            ("redis_version:2.8.21", true, Some("Codis 3.1")),
-            ("redis_version:8.0.2", true, None),
-            ("", true, Some("upgrade it")),
-            ("pika_version:3.5.5\r\nredis_version:7.0.0", true, Some("Pika")),
-        ] {
-            let seen = Seen { facts: parse(info), codis, ..Seen::default() };
-            let refusal = refuse_old("10.0.0.1:6379", &seen).err();
-            assert_eq!(refusal.is_some(), words.is_some(), "{info:?} {codis}: {refusal:?}");
-            assert!(
-                words.is_none_or(|words| refusal.unwrap_or_default().contains(words)),
-                "{info}"
-            );
-        }
-        let old = Seen { facts: parse("redis_version:3.2.11"), codis: true, ..Seen::default() };
-        assert!(note_of_age("a:1", &old).is_some_and(|note| note.contains("3.2.11")));
-        let new = Seen { facts: parse("redis_version:7.0.0"), ..Seen::default() };
-        assert_eq!(note_of_age("a:1", &new), None);
     }
 }

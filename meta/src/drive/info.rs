@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use codis_proto::admin::v1::ServerFacts;
 
+use super::kind;
 use crate::node::unix_ms;
 
 /// Parses the text of INFO. Missing fields stay empty, because older servers report less.
@@ -20,7 +21,7 @@ pub(super) fn parse(text: &str) -> ServerFacts {
     ServerFacts {
         unix_ms: unix_ms(),
         error: String::new(),
-        version: version(&info).to_owned(),
+        version: kind::version(&info).to_owned(),
         master_addr: if follows {
             address(text("master_host"), text("master_port"))
         } else {
@@ -40,12 +41,6 @@ pub(super) fn parse(text: &str) -> ServerFacts {
         // The lag and the other fields need the answers of several servers.
         ..ServerFacts::default()
     }
-}
-
-/// Valkey reports a Redis version for old clients, and its own version beside it.
-fn version(info: &BTreeMap<String, String>) -> &str {
-    let own = info.get("valkey_version").or_else(|| info.get("redis_version"));
-    own.map_or("", String::as_str)
 }
 
 /// `host:port` in the notation of this product.

@@ -16,7 +16,7 @@
 //! [`failover`] finds masters that are down and replaces them. [`let_in`] keeps replicas and
 //! proxies off a master that was restarted. [`promotion`], [`sync`], [`fence`] and [`moves`] are
 //! the operations that the leader drives. [`poll`] queries every server, and [`steps`] tracks which
-//! replicas keep up. [`check`] examines a server before it is added, [`identity`] and [`release`]
+//! replicas keep up. [`check`] examines a server before it is added, [`identity`] and [`kind`]
 //! before it loses its data. [`server`] and [`member`] are traits for the two sides that the driver
 //! connects. [`redis`] is the client for servers, [`wire`] what they are asked, [`marks`] what is
 //! written to them, and [`info`] parses their INFO.
@@ -29,6 +29,7 @@ mod fence;
 mod hours;
 mod identity;
 mod info;
+mod kind;
 mod let_in;
 mod marks;
 mod member;
@@ -36,7 +37,6 @@ pub mod moves;
 mod poll;
 mod promotion;
 mod redis;
-mod release;
 mod sentinels;
 mod server;
 mod steps;

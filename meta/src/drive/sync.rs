@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep};
 
 use super::Context;
 use super::identity::{self, Doubt};
+use super::kind;
 use super::member::{Lost, Member};
 use super::poll::foreign;
 use super::promotion::follow::replication_address;
-use super::release;
 use super::server::{Guard, Marks, Seen, ServerError, Servers};
 
 /// How often to check a server that is being filled.
@@ -224,7 +224,7 @@ async fn go_on<M: Member, S: Servers>(
     if seen.is_linked_to(&of) {
         return Ok(());
     }
-    if let Some(why) = release::unreadable((address, &seen.facts), (master, &of.facts)) {
+    if let Some(why) = kind::unreadable((address, &seen.facts), (master, &of.facts)) {
         return Err(Unfinished::Hopeless(format!("{why}. Upgrade it, then sync it again")));
     }
     if !of.let_in {

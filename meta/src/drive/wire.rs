@@ -16,7 +16,7 @@ use super::moves::{client_field, older_mover};
 use super::redis::servers::{CALL_MAX, RedisServers, in_time};
 use super::redis::{CallError, CallResult, Client, Request, Value, request};
 use super::server::{Guard, Marks, Processes, Seen, ServerError, Servers};
-use super::{info, let_in, release};
+use super::{info, kind, let_in};
 
 /// What other groups have left on a server, and their proxies that still use it.
 #[derive(Debug, Default)]
@@ -54,8 +54,8 @@ impl RedisServers {
                 return Err(CallError::Refused(text));
             }
             let mut facts = info::parse(&info.into_text());
-            if let Some(format) = dump.into_bytes().as_deref().and_then(release::format_of) {
-                facts.info.insert(release::FORMAT.to_owned(), format.to_string());
+            if let Some(format) = dump.into_bytes().as_deref().and_then(kind::format_of) {
+                facts.info.insert(kind::FORMAT.to_owned(), format.to_string());
             }
             let has_reason = |(_, field, reason): &(&str, &str, &str)| {
                 facts.info.get(*field).is_some_and(|said| reason.is_empty() || said == reason)

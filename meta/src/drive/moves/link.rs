@@ -18,6 +18,7 @@ use codis_conventions::reserved::{FENCE_KEY, MOVER_KEY};
 
 use super::abilities::Abilities;
 use super::trouble::Trouble;
+use crate::drive::kind;
 use crate::drive::marks::raise_sealed;
 use crate::drive::redis::{Connection, Net, Request, Value, request, resp};
 
@@ -507,7 +508,7 @@ pub(super) fn field<'a>(info: &'a str, name: &str) -> &'a str {
 
 /// The release version in INFO; equal for servers of the same release.
 pub(super) fn release(info: &str) -> String {
-    ["redis_version", "valkey_version"].map(|name| field(info, name)).join(" ")
+    kind::version_fields().map(|name| field(info, name)).join(" ")
 }
 
 /// The connection id in a line of CLIENT LIST, if the connection belongs to a leader before `term`.

@@ -11,7 +11,7 @@ use super::view::View;
 use crate::drive::identity::Doubt;
 use crate::drive::member::{Lost, Member};
 use crate::drive::server::{Guard, Seen, ServerError, Servers};
-use crate::drive::{Context, identity, release};
+use crate::drive::{Context, identity, kind};
 
 /// How often a server is told to follow before it is left to the operator.
 const ATTEMPTS_MAX: usize = 3;
@@ -135,7 +135,7 @@ async fn try_one<M: Member, S: Servers>(
     refuse_own_data(view, server, &seen)?;
     let target = context.servers.look(&view.target).await.map_err(|_| Unled::Silent)?;
     let (of, to) = ((server, &seen.facts), (view.target.as_str(), &target.facts));
-    if let Some(why) = release::unreadable(of, to) {
+    if let Some(why) = kind::unreadable(of, to) {
         return Err(Unled::Other(format!(
             "{why}. It was not changed: upgrade it, then `codis-admin group sync --addr {server}`"
         )));
