@@ -38,6 +38,18 @@ fn a_member_alone_serves_with_the_defaults_and_ends_with_0_when_it_is_told_to() 
 }
 
 #[test]
+fn a_member_logs_where_its_data_is_and_whether_it_continues_with_it() {
+    let mut member = Member::start(MemberOptions::alone(binary()));
+    let dir = member.data_dir().display().to_string();
+    let printed = |member: &Member, line: &str| member.process().printed().contains(line);
+    eventually("it serves", || printed(&member, &format!("admin_addr={}", member.address())));
+    assert!(printed(&member, &format!("starts without data, and keeps its data in {dir}")));
+    member.restart();
+    let line = format!("the member continues with its existing data in {dir}");
+    eventually("it reports its data", || printed(&member, &line));
+}
+
+#[test]
 fn a_member_that_cannot_listen_ends_with_1_and_says_why_on_stderr_and_in_the_log() {
     let directory = tempfile::tempdir().expect("a directory");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -79,6 +79,7 @@ pub async fn run_plan(
     let (listener, address) = listen(&plan).await?;
     let whose = DiskStore::identity(&plan.data_dir).map_err(|error| error.to_string())?;
     let founders = founders(&plan, whose)?;
+    codis_service::data_dir::announce("member", &plan.data_dir, whose.is_some());
     let hall = Hall { id: founders.me, product: plan.product.clone(), group: founders.group };
     let token = Token::new(plan.product_auth.expose()).map_err(|error| error.to_string())?;
     let services = Services::new(hall, token.clone()).with_http_compat(plan.http_compat);

@@ -85,7 +85,9 @@ impl DataDir {
     pub fn open(path: &Path, fresh_token: &str) -> Result<Self, PersistedError> {
         fs::create_dir_all(path).map_err(io_error("make the directory", path))?;
         let lock = lock(path)?;
-        let token = match read_token(path)? {
+        let found = read_token(path)?;
+        codis_service::data_dir::announce("proxy", path, !matches!(found, Found::Nothing));
+        let token = match found {
             Found::Own(token) => token,
             Found::Unmarked(token) => write_token(path, token)?,
             Found::Nothing => write_token(path, fresh_token.to_owned())?,

@@ -31,6 +31,9 @@ fn a_killed_proxy_starts_from_its_last_topology_while_the_group_is_gone() {
     bed.group.members[0].kill();
     bed.proxies[0].restart();
     assert_eq!(bed.proxies[0].client().call(&["GET", &key]), Value::bulk("kept"));
+    let dir = bed.proxies[0].folder().join("data");
+    let line = format!("the proxy continues with its existing data in {}", dir.display());
+    eventually("it reports its data", || bed.proxies[0].process().printed().contains(&line));
     // The proxy follows the group as soon as the group is available.
     bed.group.members[0].restart();
     bed.admin.run("slots offline --beg 700 --end 700 --confirm");
