@@ -117,7 +117,7 @@ clients) scripts/clients.sh ;;
 page) page ;;
 upgrade) upgrade ;;
 all)
-    # Each part is a process of its own: in `a && b`, bash ignores `set -e` within the function `a`.
+    # Each part is a separate process: in `a && b`, bash ignores `set -e` within the function `a`.
     for part in faults simulation moves differential epoll servers check injection clients page upgrade; do
         scripts/soak.sh "$part"
     done

@@ -146,7 +146,7 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn a_version_is_found_in_what_programs_print_of_themselves() {
+    fn the_version_is_found_in_a_programs_output() {
         for (text, version) in [
             ("This is nutcracker-0.5.0\n", Some("0.5.0")),
             ("\nenvoy  version: 9e55/1.40.0/Clean/RELEASE/BoringSSL", Some("1.40.0")),
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn every_adapter_names_its_servers_and_leaves_nothing_to_fill_in() {
+    fn every_adapter_names_its_servers_and_leaves_no_placeholder() {
         let all = ["/peers", "/peers/tls"].map(|folder| {
             let folder = format!("{}{folder}", env!("CARGO_MANIFEST_DIR"));
             adapters(Path::new(&folder)).expect("all can be read")

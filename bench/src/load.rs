@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_median_is_taken_of_each_number_on_its_own() {
+    fn the_median_is_taken_separately_for_each_figure() {
         let sample = |user_us, p50_ms| Sample { user_us, p50_ms, ..Sample::default() };
         let middle = median(&[sample(3.0, 1.0), sample(1.0, 2.0), sample(2.0, 9.0)]);
         assert!((middle.user_us - 2.0).abs() < 1e-9 && (middle.p50_ms - 2.0).abs() < 1e-9);

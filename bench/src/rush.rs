@@ -130,7 +130,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn clients_with_a_value_are_counted_and_the_others_tell_what_they_got() {
+    fn clients_that_got_a_value_are_counted_and_the_others_report_their_reply() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
         let server = listener.local_addr().expect("it is bound");
         let answer = |number: usize| {

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_tells_the_proxy_and_the_epoch() {
+    fn a_connection_name_contains_the_proxy_and_the_epoch() {
         let named = name(&bearer("b.c-1", u64::MAX - 1), 7);
         assert_eq!(named, "codis-proxy:b.c-1:fffffffffffffffe:7");
         let told = Named { token: "b.c-1", process: u64::MAX - 1, epoch: 7 };

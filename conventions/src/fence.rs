@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fence_is_read_only_with_the_seal_of_all_its_parts() {
+    fn a_fence_is_accepted_only_if_its_seal_covers_all_its_parts() {
         let secret = secret_of("password");
         let fence = |run, group| Fence { epoch: 7, run, group };
         for fence in [fence("", 0), fence("1f", 3)] {

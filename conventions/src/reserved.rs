@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reserved_keys_are_told_from_those_of_clients() {
+    fn reserved_keys_are_distinguished_from_client_keys() {
         for key in RESERVED_KEYS {
             assert!(is_reserved(key.as_bytes()), "{key}");
         }

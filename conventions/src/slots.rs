@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tag_is_what_stands_between_the_first_brace_and_the_next_closing_one() {
+    fn the_tag_is_the_text_between_the_first_brace_and_the_next_closing_one() {
         assert_eq!(tag(b"plain"), b"plain");
         assert_eq!(tag(b"user:{42}:name"), b"42");
         assert_eq!(tag(b"a{b{c}d}"), b"b{c");
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn short_keys_hash_as_long_ones_do() {
+    fn short_keys_hash_like_long_ones() {
         let mut random = fastrand::Rng::with_seed(5);
         for len in 0..=SHORT_KEY_BYTES_MAX {
             let bytes: Vec<u8> = (0..len).map(|_| random.u8(..)).collect();
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_brace_is_found_wherever_it_stands_in_a_short_key() {
+    fn a_brace_is_found_at_any_position_in_a_short_key() {
         for len in 1..=SHORT_KEY_BYTES_MAX {
             let mut key = vec![b'z'; len];
             assert!(!has_open_brace(&key));

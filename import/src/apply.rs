@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_whose_time_is_past_does_not_hold_up_its_hash() {
+    fn an_expired_counter_does_not_delay_its_hash() {
         let mut applier = applier("a:1", "HINCRBY");
         let (mut bytes, mut expiries) = (Vec::new(), Expiries::default());
         request(&mut bytes, &[b"HPEXPIREAT", b"h", b"5", b"FIELDS", b"1", b"f"]);

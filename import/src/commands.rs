@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_stand_where_the_server_says() {
+    fn keys_are_found_at_the_positions_that_the_server_reports() {
         assert_eq!(read("SET k v"), Meaning::Keys(vec![1]));
         assert_eq!(read("mset a 1 b 2"), Meaning::Keys(vec![1, 3]));
         assert_eq!(read("BITOP AND d a b"), Meaning::Keys(vec![2, 3, 4]));
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_repeated_is_known_by_what_it_changed() {
+    fn a_command_that_cannot_be_repeated_is_identified_by_the_keys_it_changed() {
         let changed = |keys: &[(u64, &str)]| {
             Meaning::Changed(
                 keys.iter().map(|(database, key)| (*database, key.as_bytes().to_vec())).collect(),
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn times_that_count_from_now_are_told_from_points_in_time() {
+    fn relative_times_are_distinguished_from_absolute_ones() {
         for (line, expected) in [
             ("EXPIRE k 100", true),
             ("setex k 100 v", true),
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_key_is_told_apart() {
+    fn commands_without_keys_are_recognized() {
         for (line, meaning) in [
             ("PING", Meaning::Nothing),
             ("SELECT 3", Meaning::Select(3)),

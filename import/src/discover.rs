@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_master_is_where_its_cluster_says() {
+    fn a_master_is_found_at_the_address_that_its_cluster_reports() {
         let node = |host: &str| {
             let host = Reply::Bulk(Some(host.into()));
             let node =

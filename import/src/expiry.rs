@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_that_goes_on_from_a_field_which_the_target_has_deleted_is_noticed() {
+    fn an_increment_of_a_field_that_the_target_has_deleted_is_noticed() {
         let mut expiries = Expiries::default();
         let mut lacks = |line: &str| {
             let mut bytes = Vec::new();

@@ -252,7 +252,7 @@ mod tests {
     use codis_testbed::{Redis, Relay};
 
     #[tokio::test]
-    async fn a_lost_link_goes_on_although_nobody_has_read_the_snapshot() {
+    async fn a_lost_link_resumes_even_if_the_snapshot_has_not_been_read() {
         let source = Redis::start();
         source.client().run("CONFIG SET repl-diskless-sync-delay 0");
         source.client().run("SET a 1");

@@ -248,7 +248,7 @@ mod tests {
     use codis_testbed::{Redis, Value};
 
     #[test]
-    fn a_manifest_that_a_full_disk_has_cut_is_ignored() {
+    fn a_manifest_truncated_by_a_full_disk_is_ignored() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = |name: &str| folder.path().join(name);
         std::fs::write(path("temp-appendonly.aof.manifest"), "").expect("there is room");

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_proxy_with_too_many_clients_is_not_one_without_the_database() {
+    async fn too_many_clients_is_not_mistaken_for_a_missing_database() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound").to_string();
         tokio::spawn(async move {

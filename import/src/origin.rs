@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_is_told_not_to_wait_if_it_can_be_told_silently() {
+    fn the_snapshot_delay_of_a_source_is_removed_only_if_its_release_supports_that() {
         let of =
             |text: &str| without_delay(&text.split(' ').map(str::to_owned).collect::<Vec<_>>());
         let old = "repl-diskless-sync yes repl-diskless-sync-delay 5";

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_are_those_of_keys() {
+    fn patterns_match_like_those_of_the_keys_command() {
         for (pattern, key) in [
             ("user:*", &b"user:1"[..]),
             ("*", b"\xff\n"),
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_a_metadata_group_stay_where_they_are() {
+    fn keys_of_a_metadata_group_are_not_copied() {
         let all = Scope::new(Vec::new(), BTreeMap::new()).expect("no pattern");
         assert!(!all.takes(b"__codis_fence__"));
         assert!(all.takes(b"__codis") && all.takes(b""));

@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn bytes_come_in_their_order_whether_they_were_in_memory_or_in_the_file() {
+    async fn bytes_keep_their_order_whether_they_were_in_memory_or_in_the_file() {
         let spool = Spool::with_memory(std::env::temp_dir(), 100);
         let (mut put, mut got) = (0_u8, 0_u8);
         // The writer is ahead at first, and then the reader catches up, and so on.
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_disk_that_takes_nothing_makes_the_writer_wait() {
+    async fn a_full_disk_makes_the_writer_wait() {
         let spool = std::sync::Arc::new(Spool::with_memory("/proc".into(), 10));
         spool.push(vec![1; 10]).await;
         let writer = tokio::spawn({

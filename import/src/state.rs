@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_is_continued_by_its_own_import_and_not_overwritten_by_others() {
+    fn a_state_file_is_resumed_by_its_import_and_not_overwritten_by_others() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("state");
         let start =

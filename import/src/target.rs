@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_must_not_belong_to_the_target_nor_be_copied_to_it_already() {
+    fn a_source_must_not_be_part_of_the_target_or_already_copied_to_it() {
         let target = Target::new("00000000000000ff11".to_owned(), Some("shop".to_owned()));
         let import = "id=7 addr=10.0.0.9:5 name=codis-import:shop db=0\n";
         let name = target.name_at(&Server::at("a:1"));

@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_that_pass_are_told_from_those_that_stay() {
+    fn temporary_errors_are_distinguished_from_permanent_ones() {
         for (error, expected) in [
             ("BUSYKEY Target key name already exists.", Fate::Conflict),
             ("ERR DUMP payload version or checksum are wrong", Fate::Encoding),
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_has_what_the_source_said_of_the_key() {
+    fn a_restore_carries_the_metadata_that_the_source_reported_for_the_key() {
         let mut item = Item {
             name: b"k".to_vec(),
             payload: Some(b"v".to_vec()),

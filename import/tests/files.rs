@@ -36,7 +36,7 @@ fn rdb(name: &str) -> PathBuf {
 }
 
 #[test]
-fn files_of_every_release_are_read_and_what_the_target_lacks_is_named() {
+fn files_of_every_release_are_read_and_features_missing_at_the_target_are_named() {
     for name in [
         "redis-2.8",
         "redis-3.2",
@@ -113,7 +113,7 @@ fn write(client: &mut Client) {
 }
 
 #[test]
-fn an_append_only_file_is_read_with_its_base_and_what_followed() {
+fn an_append_only_file_is_read_with_its_base_and_its_increments() {
     let folder = tempfile::tempdir().expect("a folder");
     let dir = folder.path().display().to_string();
     // While the disk is busy with an fsync, Redis delays writes.
@@ -205,7 +205,7 @@ fn a_file_with_timestamps_is_not_damaged() {
 }
 
 #[test]
-fn the_one_file_of_older_servers_may_end_in_the_middle_of_a_command() {
+fn the_single_file_of_older_servers_may_end_in_the_middle_of_a_command() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("appendonly.aof");
     let whole = codis_testbed::encode(&["SET", "a", "1"]);

@@ -222,7 +222,7 @@ fn a_source_under_writes_and_its_copy_are_equal_in_the_end() {
 }
 
 #[test]
-fn keys_that_are_there_already_stop_the_import_or_stay_or_are_replaced() {
+fn existing_keys_stop_the_import_or_are_kept_or_replaced() {
     for on_conflict in [OnConflict::Stop, OnConflict::Skip, OnConflict::Replace] {
         let mut bench = Bench::new();
         bench.settings.on_conflict = on_conflict;
@@ -247,7 +247,7 @@ fn keys_that_are_there_already_stop_the_import_or_stay_or_are_replaced() {
 }
 
 #[test]
-fn only_the_keys_that_were_asked_for_are_copied_and_databases_go_where_they_are_sent() {
+fn only_the_requested_keys_are_copied_and_databases_are_mapped_as_configured() {
     let mut bench = Bench::new();
     bench.settings.scope =
         Scope::new(vec!["user:*".into()], [(0, 5), (1, 0)].into()).expect("good");
@@ -271,7 +271,7 @@ fn only_the_keys_that_were_asked_for_are_copied_and_databases_go_where_they_are_
 }
 
 #[test]
-fn an_import_goes_on_where_it_was_however_it_ended() {
+fn an_import_resumes_where_it_stopped_however_it_ended() {
     let bench = Bench::new();
     let (mut source, _) = bench.clients();
     fill(&mut source);
@@ -295,7 +295,7 @@ fn an_import_goes_on_where_it_was_however_it_ended() {
 }
 
 #[test]
-fn lost_connections_lose_and_double_nothing() {
+fn lost_connections_neither_lose_nor_duplicate_data() {
     let mut bench = Bench::new();
     let (mut source, _) = bench.clients();
     fill(&mut source);
@@ -362,7 +362,7 @@ fn a_comparison_names_what_differs_and_how() {
 }
 
 #[test]
-fn keys_that_expire_are_no_sign_of_a_client() {
+fn expiring_keys_are_not_mistaken_for_client_writes() {
     let bench = Bench::new();
     let (mut source, mut target) = bench.clients();
     let running = bench.start_live();
@@ -395,7 +395,7 @@ fn clients_that_write_other_keys_do_not_prevent_the_end() {
 }
 
 #[test]
-fn a_comparison_looks_at_the_databases_that_an_import_writes_to() {
+fn a_comparison_checks_the_databases_that_an_import_writes_to() {
     let mut bench = Bench::new();
     bench.settings.scope = Scope::new(Vec::new(), [(0, 3)].into()).expect("good");
     let mut target = bench.target.client();
@@ -407,7 +407,7 @@ fn a_comparison_looks_at_the_databases_that_an_import_writes_to() {
 }
 
 #[test]
-fn keys_that_were_renewed_in_time_are_complete_however_late_that_arrives() {
+fn keys_renewed_in_time_are_complete_however_late_the_renewal_arrives() {
     let bench = Bench::new();
     let (mut source, mut target) = bench.clients();
     let running = bench.start_live();
@@ -452,7 +452,7 @@ fn a_function_library_that_the_target_has_too_is_no_problem() {
 }
 
 #[test]
-fn an_import_that_goes_on_still_names_what_was_not_copied() {
+fn a_resumed_import_still_names_the_keys_that_were_not_copied() {
     let bench = Bench::new();
     let (mut source, mut target) = bench.clients();
     load_library(&mut source, "library", 1);

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_that_is_not_of_its_content_is_refused() {
+    fn a_header_that_does_not_match_the_content_is_refused() {
         let other = Backup { epoch: 8, ..backup() };
         assert_eq!(other.into_state(), Err(BackupError::Content));
     }

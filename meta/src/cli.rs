@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn an_impossible_flag_is_named() {
+    fn an_invalid_flag_is_named() {
         let error = cli(&["--host-admin=18080"]).settings().expect_err("no host");
         assert_eq!(
             error.to_string(),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_that_lost_their_meaning_are_warned_of_and_hidden() {
+    fn obsolete_flags_cause_a_warning_and_are_hidden() {
         let given = cli(&["--zookeeper=10.0.0.1:2181", "--remove-lock"]);
         assert_eq!(
             given.settings().expect("good settings").warnings,

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_has_the_names_of_the_proto_files_and_numbers_that_are_numbers() {
+    fn json_uses_the_names_of_the_proto_files_and_unquoted_numbers() {
         let changed = api::Changed { index: 5, epoch: 1 << 40, ..api::Changed::default() };
         let value = of("codis.admin.v1.Changed", &changed).expect("it can be JSON");
         assert_eq!(value["epoch"], 1_u64 << 40);

@@ -14,7 +14,7 @@ fn run(args: &[&str]) -> Output {
     Command::new(binary()).args(args).output().expect("the program runs")
 }
 
-fn said(output: &Output) -> String {
+fn stderr_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
@@ -27,7 +27,7 @@ fn logged(directory: &Path) -> String {
 }
 
 #[test]
-fn a_member_alone_serves_with_the_defaults_and_ends_with_0_when_it_is_told_to() {
+fn a_single_member_serves_with_the_defaults_and_exits_with_0_on_sigterm() {
     let mut member = Member::start(MemberOptions::alone(binary()));
     eventually("it says that it serves", || {
         member.process().printed().contains(&format!("admin_addr={}", member.address()))
@@ -50,7 +50,7 @@ fn a_member_logs_where_its_data_is_and_whether_it_continues_with_it() {
 }
 
 #[test]
-fn a_member_that_cannot_listen_ends_with_1_and_says_why_on_stderr_and_in_the_log() {
+fn a_member_that_cannot_listen_exits_with_1_and_says_why_on_stderr_and_in_the_log() {
     let directory = tempfile::tempdir().expect("a directory");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("an address");
@@ -62,12 +62,16 @@ fn a_member_that_cannot_listen_ends_with_1_and_says_why_on_stderr_and_in_the_log
     let output = run(&["-c", &config.display().to_string(), &log]);
     assert_eq!(output.status.code(), Some(1));
     let why = format!("cannot listen on {address}");
-    assert!(said(&output).starts_with(&format!("codis-meta: {why}")), "{}", said(&output));
+    assert!(
+        stderr_of(&output).starts_with(&format!("codis-meta: {why}")),
+        "{}",
+        stderr_of(&output)
+    );
     assert!(logged(directory.path()).contains(&format!("the member shuts down: {why}")));
 }
 
 #[test]
-fn the_log_is_opened_anew_after_sighup_and_the_pidfile_lasts_as_long_as_the_process() {
+fn the_log_is_reopened_after_sighup_and_the_pidfile_lasts_as_long_as_the_process() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name);
     let options = MemberOptions::alone(binary());
@@ -105,7 +109,7 @@ fn a_configuration_that_is_wrong_is_refused_with_every_problem() {
     let output = run(&["-c", &name]);
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(
-        said(&output),
+        stderr_of(&output),
         format!(
             "codis-meta: {name}:1: member: unknown key; the nearest known one is \
              members\n{name}:2: election_timeout: \"soon\" is not a time; write it as \"30m\", \
@@ -118,7 +122,7 @@ fn a_configuration_that_is_wrong_is_refused_with_every_problem() {
 fn a_member_needs_at_least_one_core() {
     let output = run(&["--ncpu=0"]);
     assert_eq!(output.status.code(), Some(1));
-    assert!(said(&output).starts_with("codis-meta: --ncpu=0 leaves no core"));
+    assert!(stderr_of(&output).starts_with("codis-meta: --ncpu=0 leaves no core"));
 }
 
 #[test]

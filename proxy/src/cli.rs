@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn an_impossible_flag_is_named() {
+    fn an_invalid_flag_is_named() {
         let error = cli(&["--product_name=a b"]).settings().expect_err("a bad name");
         assert_eq!(
             error.to_string(),
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_that_lost_their_meaning_are_warned_of_and_hidden() {
+    fn obsolete_flags_cause_a_warning_and_are_hidden() {
         let given = cli(&["--max-ncpu=8", "--zookeeper=10.0.0.1:2181"]);
         assert_eq!(
             given.settings().expect("good settings").warnings,
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_that_does_not_exist_is_refused_with_those_that_do() {
+    fn an_unknown_log_level_is_refused_with_the_valid_ones() {
         let message = refused(&["--log-level=loud"]);
         assert!(message.contains("NONE, DEBUG, INFO, WARN, ERROR, PANIC"), "{message}");
     }

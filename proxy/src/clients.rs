@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv4_client_of_a_socket_for_both_families_is_named_as_any_other() {
+    fn an_ipv4_client_of_a_dual_stack_socket_is_shown_like_any_other() {
         let mapped = "[::ffff:127.0.0.1]:52972";
         assert_eq!(canonical(mapped.parse().expect("an address")).to_string(), "127.0.0.1:52972");
         assert_eq!(named_address(mapped), "127.0.0.1:52972");
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_means_a_client_only_when_each_of_its_conditions_holds() {
+    fn a_filter_matches_a_client_only_if_all_its_conditions_hold() {
         let client = client();
         let all = KillFilter {
             id: Some(7),

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_lowered_with_a_warning() {
+    fn limits_that_do_not_fit_are_lowered_with_a_warning() {
         let mut config = ProxyConfig::default();
         assert_eq!(fit_in(524_288, &mut config, 4), None);
         assert_eq!(

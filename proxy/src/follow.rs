@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn the_member_inside_is_asked_first() {
+    fn the_embedded_member_is_asked_first() {
         let addresses = addresses_of(
             "meta_addr = [\"far:1\", \"10.0.0.2:18080\"]\n[meta]\nembedded = true\nadmin_addr = \
              \"10.0.0.1:18080\"\nmembers = [\"1@10.0.0.1:18080\", \"2@10.0.0.2:18080\", \
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_member_inside_the_listed_ones_are_asked() {
+    fn without_an_embedded_member_the_listed_ones_are_asked() {
         assert_eq!(addresses_of("meta_addr = [\"a:1\", \"b:2\", \"a:1\"]\n"), ["a:1", "b:2"]);
     }
 
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_persisted_topology_of_another_product_is_left_aside() {
+    fn a_persisted_topology_of_another_product_is_ignored() {
         let temp = tempfile::TempDir::new().expect("a directory");
         let dir = DataDir::open(temp.path(), &"0".repeat(32)).expect("it opens");
         let persisted = PersistedTopology {

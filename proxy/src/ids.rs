@@ -326,7 +326,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_outlives_what_it_named_finds_nothing_and_not_the_next_owner_of_the_place() {
+    fn a_stale_id_finds_nothing_even_if_its_place_is_reused() {
         let mut arena = Arena::<OfSession, String>::default();
         let first = arena.insert("first".into());
         assert_eq!(arena.remove(first), Some("first".into()));
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_is_given_twice_though_the_memory_was_given_back() {
+    fn no_id_is_issued_twice_even_after_memory_was_released() {
         let mut arena = Arena::<OfBackend, u8>::default();
         let first = arena.insert(1);
         arena.shrink_if_empty();
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_keeps_to_the_names_of_the_arena() {
+    fn a_table_follows_the_ids_of_the_arena() {
         let (mut arena, mut table) = (Arena::<OfBackend, u8>::default(), Table::default());
         let ids = [arena.insert(1), arena.insert(2)];
         table.insert(ids[1], "b");
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_goes_through_a_number_with_a_bit_to_spare() {
+    fn an_id_converts_to_a_number_and_back_with_a_bit_to_spare() {
         let mut arena = Arena::<OfSession, u8>::default();
         for _ in 0..3 {
             let id = arena.insert(0);

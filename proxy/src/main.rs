@@ -158,7 +158,7 @@ fn serve(
     // If this process is a successor, the process that it replaces notifies the service manager.
     match inheritance.is_successor() {
         true => std::mem::take(inheritance).say_ready(&facts.token.get()),
-        false => control::tell_service_manager(&[NotifyState::Ready]),
+        false => control::notify_service_manager(&[NotifyState::Ready]),
     }
     let boxed = |shard: ShardSender| Box::new(shard) as Box<dyn ShardMailbox>;
     let plane = Control {

@@ -93,7 +93,7 @@ mod tests {
     use std::future::ready;
 
     #[test]
-    fn a_member_runs_until_the_proxy_lets_go_of_it() {
+    fn a_member_runs_until_the_proxy_drops_it() {
         let (sender, receiver) = mpsc::channel();
         let run = move |shutdown: Shutdown| async move {
             let name = std::thread::current().name().map(str::to_owned);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn why_a_member_fails_is_told_to_the_one_who_waits() {
+    async fn the_reason_why_a_member_fails_reaches_the_waiting_caller() {
         let run = |_| ready(Err("its log is damaged".to_string()));
         let mut member = Member::start(run).expect("it starts");
         assert_eq!(member.failed().await, "its log is damaged");

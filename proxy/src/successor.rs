@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slots_that_were_left_last_are_passed_on() {
+    fn the_latest_slots_are_passed_on() {
         let (one, other) = UnixStream::pair().expect("a pair");
         let mut estate = Estate::default();
         for slots in ["old", "new"] {

@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_goes_on_behind_its_offset() {
+    fn a_link_resumes_after_its_offset() {
         let start = || Start::Behind { id: "old".into(), offset: 99 };
         // Redis 2.8 does not support capabilities, and returns no id.
         for (answer, id) in [("+CONTINUE new\r\n", "new"), ("+CONTINUE\r\n", "old")] {
@@ -547,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_master_refuses_is_said_in_its_words() {
+    fn a_masters_refusal_is_reported_with_its_error() {
         let link = |password: Option<&str>| {
             Link::new(
                 Login { user: None, password: password.map(Into::into) },

@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_come_in_order_each_with_the_offset_behind_it() {
+    fn commands_come_in_order_each_with_its_end_offset() {
         let commands = whole(1000);
         let names: Vec<_> =
             commands.iter().map(|(args, _)| String::from_utf8_lossy(&args[0])).collect();
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_master_sends_is_an_error_that_stays() {
+    fn an_invalid_stream_is_a_permanent_error() {
         for (bytes, expected) in [
             (&b"PING\r\n"[..], "the number of a command's arguments"),
             (b"*x\r\n", "the number of a command's arguments"),

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_an_address_is_refused_with_the_reason() {
+    fn an_invalid_address_is_refused_with_the_reason() {
         for (text, reason) in [
             ("6379", "give host:port, such as 127.0.0.1:6379"),
             ("", "give host:port, such as 127.0.0.1:6379"),

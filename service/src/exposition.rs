@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_family_has_its_head_once_and_its_values_escaped() {
+    fn a_family_has_one_header_and_escaped_values() {
         let mut page = Page::default();
         page.single(Kind::Counter, "a_total", "All of a.", 3);
         let label = |value: &str| vec![("who", value.to_owned()), ("n", "1".to_owned())];

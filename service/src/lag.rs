@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_has_the_data_of_the_last_moment_whose_offset_it_has_come_up_to() {
+    fn a_replicas_data_is_as_new_as_the_last_offset_that_it_has_reached() {
         let mut master = Offsets::default();
         for second in 0..100 {
             master.note(Duration::from_secs(second), "a", second * 10, Duration::from_secs(16));

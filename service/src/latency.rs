@@ -28,7 +28,7 @@ mod tests {
     use super::percentile_us;
 
     #[test]
-    fn a_percentile_lies_in_the_place_that_holds_it() {
+    fn a_percentile_lies_in_its_bucket() {
         assert_eq!(percentile_us(&[0; 28], 50.0), 0.0);
         let mut counts = [0; 28];
         (counts[7], counts[12]) = (3, 1);
@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_last_place_has_no_bound() {
+    fn the_last_bucket_has_no_upper_bound() {
         assert!(percentile_us(&[0, 0, 0, 5], 100.0) >= 4.0);
     }
 }

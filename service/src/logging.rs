@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn an_existing_file_is_added_to() {
+    fn an_existing_file_is_appended_to() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("log.2026-11-22");
         fs::write(&path, "old\n").expect("written");

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_shared_page_is_made_once_for_all_who_ask_at_the_same_time() {
+    async fn a_shared_page_is_built_once_for_all_concurrent_requests() {
         assert_eq!(
             asked("/shared", 500).await,
             (2, 500),

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_found_behind_a_name_with_brackets_and_spaces() {
+    fn fields_are_found_after_a_name_with_brackets_and_spaces() {
         let stat = "4242 (codis) (x y) S 1 4242 4242 0 -1 4194560 900 0 0 0 250 125 3 4 20 0 7 0 \
                     9000 1719013376 45020 18446744073709551615 1 1";
         let process = Process::parse(stat, "VmPeak:\t 9 kB\nVmHWM:\t  200000 kB\n", 100, 4096);

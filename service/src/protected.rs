@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_without_a_password_is_served_to_this_machine_alone() {
+    fn a_port_without_a_password_serves_only_this_machine() {
         for (asked, served) in [
             (&["0.0.0.0:7"][..], &["127.0.0.1:7"][..]),
             (&["[::]:7"], &["[::1]:7"]),
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_a_network_without_a_password_is_refused_with_what_to_set() {
+    fn a_network_address_without_a_password_is_refused_with_advice() {
         assert_eq!(
             protected(&["10.0.0.1:7"]),
             Err("admin_addr 10.0.0.1:7 can be reached by other machines, but no password is set: \

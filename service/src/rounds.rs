@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn all_who_ask_during_a_round_share_the_next_one() {
+    async fn all_callers_during_a_round_share_the_next_one() {
         let (rounds, count) = (Rounds::default(), Cell::new(0));
         let gather = async || {
             count.set(count.get() + 1);
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_round_is_followed_by_as_long_a_rest() {
+    async fn a_round_is_followed_by_a_pause_of_the_same_length() {
         let rounds = Rounds::default();
         let gather = async || tokio::time::sleep(Duration::from_millis(20)).await;
         let started = Instant::now();
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_gives_up_leaves_the_round_to_the_next() {
+    async fn a_caller_that_gives_up_leaves_the_round_to_the_next() {
         let rounds = Rounds::default();
         let asked = rounds.ask(std::future::pending());
         assert!(tokio::time::timeout(Duration::from_millis(5), asked).await.is_err());

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_holds_the_most_connections_loses_the_oldest_of_them() {
+    fn the_address_with_the_most_connections_loses_its_oldest_one() {
         let mut strangers = Strangers::new(4, 10);
         strangers.come(ip("10.0.0.1"), "operator");
         for name in ["flood 1", "flood 2", "flood 3"] {
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_has_a_limit_of_its_own() {
+    fn each_address_has_its_own_limit() {
         let mut strangers = Strangers::new(100, 2);
         let (first, _) = strangers.come(ip("10.0.0.1"), 1);
         strangers.come(ip("10.0.0.1"), 2);
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_no_stranger_any_more_is_never_ended() {
+    fn an_authenticated_connection_is_never_closed() {
         let mut strangers = Strangers::new(1, 1);
         let (known, _) = strangers.come(ip("10.0.0.1"), "known");
         assert_eq!(strangers.forget(known), Some("known"));

@@ -73,7 +73,7 @@ fn replies_end_at_the_same_places_however_a_stream_is_cut() {
 }
 
 #[test]
-fn any_order_of_events_leaves_the_engine_whole() {
+fn any_order_of_events_leaves_the_engine_consistent() {
     let mut rng = fastrand::Rng::with_seed(3);
     for _ in 0..8_000 {
         engine::run(&random(&mut rng, 600));

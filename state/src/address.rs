@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_an_address_is_refused_with_the_reason() {
+    fn an_invalid_address_is_refused_with_the_reason() {
         let long = format!("{}:1", "a".repeat(300));
         for (text, reason) in [
             ("", "give host:port"),

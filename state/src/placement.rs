@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_that_fits_decides_and_a_database_can_have_rules_of_its_own() {
+    fn the_first_matching_rule_decides_and_a_database_can_have_its_own_rules() {
         let rules = placement(&[
             rule(Some(1), "a:<id>", "one:<id>"),
             rule(Some(1), "", "all"),
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_rule_is_refused_with_the_reason() {
+    fn an_invalid_rule_is_refused_with_the_reason() {
         for (wrong, reason) in [
             (rule(None, "", "t"), "needs a database"),
             (rule(Some(1), "", ""), "needs a hash tag"),

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_brings_back_the_same_memory() {
+    fn remembered_requests_survive_a_round_trip_through_a_list() {
         let mut retries = Retries::default();
         retries.push(entry(7));
         retries.push(entry(3));

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_has_letters_digits_and_three_signs() {
+    fn a_name_has_letters_digits_and_three_punctuation_marks() {
         assert_eq!(check_name("token", "a-B_9.x"), Ok(()));
         let long = "a".repeat(NAME_BYTES_MAX + 1);
         for name in ["", "a b", "a:b", "\u{e9}", long.as_str()] {

@@ -248,7 +248,7 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn founders_name_each_other_in_the_same_words() {
+    fn founders_have_identical_member_lists() {
         let founders = MemberOptions::founders(Path::new("codis-meta"), 3);
         let expected: Vec<String> =
             (0..3).map(|i| format!("{}@{}", i + 1, founders[i].address)).collect();

@@ -167,8 +167,8 @@ mod tests {
     }
 
     #[test]
-    fn hosts_lose_what_goes_between_them_and_reach_others() {
-        let name = "network::tests::hosts_lose_what_goes_between_them_and_reach_others";
+    fn two_hosts_that_are_cut_off_from_each_other_still_reach_others() {
+        let name = "network::tests::two_hosts_that_are_cut_off_from_each_other_still_reach_others";
         if Sandbox::enter(name) != Sandbox::Entered {
             return;
         }

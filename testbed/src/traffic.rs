@@ -317,7 +317,7 @@ mod tests {
     use crate::{Redis, eventually};
 
     #[test]
-    fn traffic_that_is_answered_well_ends_well() {
+    fn traffic_with_correct_replies_passes() {
         let redis = Redis::start();
         let traffic = Traffic::start(vec![(redis.client(), vec!["a".to_owned()])]);
         eventually("commands are answered", || traffic.answered() > 10);
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_that_may_be_is_counted() {
+    fn an_allowed_error_is_counted() {
         let redis = Redis::start_with_password("secret");
         let traffic = Traffic::start_that_may_fail(vec![(
             crate::Client::connect(redis.address()),

@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn what_redis_would_not_write_is_refused() {
+    fn replies_that_redis_would_not_write_are_refused() {
         for bytes in [&b":01\r\n"[..], b":+1\r\n", b"+OK\n", b"?\r\n", b"$1\r\nab\r\n", b"$-2\r\n"]
         {
             assert_eq!(read(bytes), Err(ErrorKind::InvalidData), "{bytes:?}");
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_connection_is_told_from_garbage() {
+    fn a_closed_connection_is_distinguished_from_garbage() {
         assert_eq!(read(b""), Err(ErrorKind::UnexpectedEof));
     }
 }

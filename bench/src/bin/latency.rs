@@ -361,7 +361,7 @@ mod tests {
     use super::Lower;
 
     #[test]
-    fn a_difference_shows_when_chance_would_not_bring_so_many_rounds() {
+    fn a_difference_counts_only_if_chance_cannot_explain_it() {
         assert_eq!(Lower::of(114, 201), Lower::NotShown);
         assert_eq!(Lower::of(115, 201), Lower::Yes);
         assert_eq!(Lower::of(87, 201), Lower::NotShown);

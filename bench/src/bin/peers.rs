@@ -66,7 +66,7 @@ fn main() {
     println!("{}.\n", describe_machine(&kinds));
     println!(
         "50 clients, values of 64 bytes, two Redis servers behind each proxy; medians of {} \
-         interleaved rounds; CPU is that of the proxy's process, in microseconds a request.\n",
+         interleaved rounds; CPU is that of the proxy's process, in microseconds per request.\n",
         options.rounds
     );
     println!(

@@ -36,7 +36,7 @@ struct Options {
 const LOADS: [(&str, u32, u64, &[&str]); 3] = [
     ("GET, P=1", 1, 100_000, &["--tls", "--insecure"]),
     ("GET, P=16", 16, 500_000, &["--tls", "--insecure"]),
-    // Each request has a connection of its own.
+    // Each request has its own connection.
     ("connection and GET", 1, 10_000, &["--tls", "--insecure", "-k", "0"]),
 ];
 

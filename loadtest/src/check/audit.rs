@@ -170,7 +170,7 @@ mod tests {
     use codis_testbed::Value;
 
     #[test]
-    fn what_containers_hold_is_read() {
+    fn the_contents_of_containers_are_read() {
         let bulks = |texts: &[&str]| Value::Array(texts.iter().map(Value::bulk).collect());
         assert_eq!(fields(Kind::Set, &bulks(&["m2", "m0"])), Ok(vec![(2, 1), (0, 1)]));
         assert_eq!(fields(Kind::Hash, &bulks(&["f1", "77"])), Ok(vec![(1, 77)]));

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_of_another_kind_does_not_fit() {
+    fn a_reply_of_the_wrong_type_is_rejected() {
         let mut rng = fastrand::Rng::with_seed(1);
         for kind in KINDS {
             for _ in 0..50 {
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_answer_says_is_filled_in() {
+    fn the_result_of_a_reply_is_recorded() {
         let mut read = Request::many("r", &[object(Kind::Register), object(Kind::Register)], None);
         let answer = Value::Array(vec![Value::bulk("12"), Value::NullBulk]);
         assert_eq!(read.understand(&answer), Ok(()));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_a_stream_order_as_their_names_do() {
+    fn stream_entries_are_ordered_by_their_ids() {
         let ids = ["5-1", "5-2", "6-0", "1764054000000-0"];
         let numbers: Vec<u64> =
             ids.iter().filter_map(|id| entry_number(id.as_bytes()).ok()).collect();

@@ -272,7 +272,7 @@ mod tests {
     use crate::cluster::ProxyAddress;
 
     #[test]
-    fn a_port_that_was_taken_is_named_with_the_one_in_its_place() {
+    fn a_port_in_use_is_reported_with_its_replacement() {
         let proxy = ProxyAddress {
             address: "127.0.0.1:20000".to_owned(),
             admin: "127.0.0.1:11080".to_owned(),

@@ -84,7 +84,7 @@ mod tests {
     use super::{ClusterError, Folder};
 
     #[test]
-    fn a_folder_goes_with_its_owner_unless_it_is_kept() {
+    fn a_folder_is_removed_with_its_owner_unless_it_is_kept() {
         let outer = tempfile::tempdir().expect("a temporary folder can be made");
         let (gone, kept) = (outer.path().join("gone"), outer.path().join("kept"));
         for (path, keep) in [(&gone, false), (&kept, true)] {

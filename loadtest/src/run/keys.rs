@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn sequential_keys_come_one_after_another_and_threads_begin_apart() {
+    fn sequential_keys_are_consecutive_and_threads_start_at_different_keys() {
         let mut rng = fastrand::Rng::with_seed(1);
         let mut keys = Keys::new(&KeyDistribution::Sequential, 10, 1, 2);
         let drawn: Vec<u64> = (0..7).map(|_| keys.next(&mut rng)).collect();
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_distribution_is_refused() {
+    fn an_invalid_distribution_is_refused() {
         for text in ["", "zip", "zipf", "zipf:-1", "zipf:nan", "hot:2:0.5", "hot:0.1", "uniform:1"]
         {
             assert!(text.parse::<KeyDistribution>().is_err(), "{text}");

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_come_as_often_as_their_weights_say() {
+    fn commands_are_chosen_in_proportion_to_their_weights() {
         let mix = mix("get=80,set=15,touch=5").expect("the mix is good");
         let mut rng = fastrand::Rng::with_seed(3);
         let mut counts = [0; 3];
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_mix_is_refused_in_words() {
+    fn an_invalid_mix_is_refused_with_a_message() {
         assert!(matches!(mix("get=x"), Err(BadMix::Form(_))));
         assert!(matches!(mix("=3"), Err(BadMix::Form(_))));
         assert!(matches!(mix("gte=3"), Err(BadMix::Unknown { .. })));

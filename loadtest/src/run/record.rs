@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn cleared_counts_are_as_new_ones() {
+    fn cleared_counts_equal_new_ones() {
         let (mut one, new) = (Counts::new(2), Counts::new(2));
         one.commands[1].saturating_record(1000);
         one.lag.saturating_record(1000);
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_without_end_do_not_fill_the_memory() {
+    fn endless_errors_do_not_fill_the_memory() {
         let mut counts = Counts::new(1);
         (0..1000).for_each(|n| counts.error(&format!("ERR number {n}")));
         assert!(counts.errors.len() <= ERRORS_MAX + 1);

@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_reply_is_refused() {
+    fn an_invalid_reply_is_refused() {
         for bytes in [&b"HTTP/1.1 200 OK\r\n"[..], b"$x\r\n", b"*-2\r\n", b"*1\r\n\r\n"] {
             assert!(matches!(Scanner::default().scan(bytes), Err(BadReply(_))), "{bytes:?}");
         }

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_filled_and_their_lengths_are_right() {
+    fn placeholders_are_filled_and_their_lengths_are_right() {
         let text = write("SET {key} {value}");
         let head = "*3\r\n$3\r\nSET\r\n$16\r\nkey:000000000000\r\n$3\r\n";
         assert!(text.starts_with(head) && text.len() == head.len() + 5, "{text:?}");
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_template_is_refused_in_words() {
+    fn an_invalid_template_is_refused_with_a_message() {
         let refused = |text: &str| Template::compile(text, "").expect_err("it is no template");
         assert_eq!(refused(" "), BadTemplate::Empty);
         assert_eq!(refused("GET {kex}"), BadTemplate::UnknownPlace("kex".to_owned()));

@@ -90,7 +90,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     #[test]
-    fn a_timer_is_exact_at_low_rates_and_keeps_its_distance_at_high_ones() {
+    fn a_timer_is_exact_at_low_rates_and_keeps_a_minimum_interval_at_high_ones() {
         let start = Instant::now();
         let us = |us| start + Duration::from_micros(us);
         let step = Duration::from_micros(100);

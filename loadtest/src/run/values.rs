@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_is_refused() {
+    fn an_invalid_size_is_refused() {
         for text in ["", "x", "-1", "9-1", "1:0", "1:", "normal:10", "normal:10:99", "999999999999"]
         {
             assert!(text.parse::<ValueSizes>().is_err(), "{text}");

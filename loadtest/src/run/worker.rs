@@ -201,7 +201,7 @@ impl Worker {
             }
             if now >= second {
                 self.reconnect(now);
-                self.tell_counts();
+                self.report_counts();
                 while second <= now {
                     second += Duration::from_secs(1);
                 }
@@ -213,7 +213,7 @@ impl Worker {
         Ok(self.finish(&phases, cpu_ns))
     }
 
-    fn tell_counts(&mut self) {
+    fn report_counts(&mut self) {
         let empty = self.emptied.try_recv();
         let empty = empty.unwrap_or_else(|_| Box::new(Counts::new(self.plan.mix.count())));
         let counts = std::mem::replace(&mut self.counts, empty);

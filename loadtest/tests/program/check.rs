@@ -74,7 +74,7 @@ fn nothing_is_lost_through_kills_freezes_cuts_moves_and_promotions() {
 }
 
 #[test]
-fn a_server_that_forgets_is_found_out_with_a_history_that_shows_it() {
+fn a_server_that_loses_writes_is_detected_with_a_history_that_shows_it() {
     let redis = Redis::start();
     let child = start(&["check", "-t", &redis.address(), "--duration", "3s", "--rate", "5000"]);
     eventually("clients write", || redis.client().run("DBSIZE").integer() > 100);
@@ -87,7 +87,7 @@ fn a_server_that_forgets_is_found_out_with_a_history_that_shows_it() {
 }
 
 #[test]
-fn a_server_that_does_well_passes() {
+fn a_correct_server_passes() {
     let redis = Redis::start();
     let report = json(&run(&["check", "-t", &redis.address(), "--duration", "2s", "--json"]));
     assert_eq!(report["violations"], serde_json::json!([]), "{report}");
@@ -97,7 +97,7 @@ fn a_server_that_does_well_passes() {
 }
 
 #[test]
-fn a_script_that_cannot_be_is_refused_with_its_line() {
+fn an_invalid_fault_script_is_refused_with_its_line() {
     let folder = tempfile::tempdir().expect("a temporary folder can be made");
     let path = folder.path().join("faults").display().to_string();
     for (script, part) in

@@ -83,7 +83,7 @@ fn a_cluster_whose_program_is_killed_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_process_that_dies_is_named_and_ends_all_of_it() {
+fn a_process_that_dies_is_reported_and_ends_the_cluster() {
     let (child, addresses) = cluster();
     let process = addresses.pointer("/proxies/1/process").and_then(Json::as_u64);
     let process = process.expect("it has a process").to_string();

@@ -62,7 +62,7 @@ fn every_named_command_is_answered_without_an_error_in_both_protocols() {
 }
 
 #[test]
-fn an_open_loop_counts_what_a_frozen_server_made_late() {
+fn an_open_loop_counts_the_delay_caused_by_a_frozen_server() {
     const FROZEN: Duration = Duration::from_secs(1);
     let redis = Redis::start();
     let args =
@@ -100,7 +100,7 @@ fn lost_connections_are_counted_and_opened_again_or_end_the_run() {
 }
 
 #[test]
-fn a_password_a_database_and_the_third_protocol_are_used() {
+fn a_password_a_database_and_resp3_are_used() {
     let redis = Redis::start_with_password("secret");
     let address = redis.address();
     let common =
@@ -118,7 +118,7 @@ fn a_password_a_database_and_the_third_protocol_are_used() {
 }
 
 #[test]
-fn a_server_in_cipher_is_loaded_when_its_certificate_is_trusted() {
+fn a_tls_server_is_loaded_if_its_certificate_is_trusted() {
     let folder = tempfile::tempdir().expect("a temporary folder can be made");
     let names = vec!["127.0.0.1".to_owned()];
     let pair = rcgen::generate_simple_self_signed(names).expect("a certificate can be made");
@@ -150,7 +150,7 @@ fn a_server_in_cipher_is_loaded_when_its_certificate_is_trusted() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_in_a_sentence() {
+fn invalid_options_are_refused_with_a_message() {
     let nobody = format!("127.0.0.1:{}", free_port());
     for (args, code, part) in [
         (&["run", "-t", &nobody][..], 1, "cannot connect"),

@@ -69,7 +69,7 @@ fn serve(cli: &Cli, config: MetaConfig, ncpu: usize, logging: &Logging) -> Resul
         .build()
         .map_err(|error| format!("cannot start {ncpu} threads: {error}"))?;
     // Before the port opens, because until then SIGHUP would kill the process.
-    let told_to_end = watch_signals(&runtime, logging.control())
+    let shutdown_requested = watch_signals(&runtime, logging.control())
         .map_err(|error| format!("cannot watch signals: {error}"))?;
     let pidfile = cli.pidfile.as_deref().map(Pidfile::write).transpose();
     // Clients matter more than scripts that look for the process.
@@ -79,7 +79,7 @@ fn serve(cli: &Cli, config: MetaConfig, ncpu: usize, logging: &Logging) -> Resul
         let version = env!("CARGO_PKG_VERSION");
         tracing::info!(%admin_addr, ncpu, product, "codis-meta {version} serves");
     };
-    let result = runtime.block_on(daemon::run(config, ready, told_to_end));
+    let result = runtime.block_on(daemon::run(config, ready, shutdown_requested));
     // A DNS lookup without an answer blocks a thread. Do not wait for it.
     runtime.shutdown_background();
     result
@@ -100,10 +100,10 @@ fn watch_signals(
             tracing::info!("SIGHUP: the log was reopened");
         }
     });
-    Ok(told_to_end(terminate, interrupt))
+    Ok(shutdown_requested(terminate, interrupt))
 }
 
-async fn told_to_end(mut terminate: Signal, mut interrupt: Signal) {
+async fn shutdown_requested(mut terminate: Signal, mut interrupt: Signal) {
     let name = tokio::select! {
         _ = terminate.recv() => "SIGTERM",
         _ = interrupt.recv() => "SIGINT",

@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_member_has_answered_is_not_hidden_by_a_lost_reply() {
+    fn an_error_from_a_member_is_not_hidden_by_a_lost_reply() {
         let mut tried = Unreachable::default();
         tried.note("a:1", "the group has no leader".into(), false);
         tried.note("a:1", "it did not answer in time".into(), true);

@@ -184,7 +184,7 @@ impl Client {
                     Verdict::Final => return Err(unreachable.refusal(status)),
                     verdict => {
                         let lost = verdict == Verdict::Lost;
-                        let said = said(&status, self.answered);
+                        let said = message_of(&status, self.answered);
                         unreachable.note(&self.members[self.current], said, lost);
                         self.next_member();
                     }
@@ -258,7 +258,7 @@ fn trust(path: &Path) -> Result<ClientTlsConfig, ClientError> {
 }
 
 /// The message of a status, with its causes. `answered` says whether the member has replied before.
-fn said(status: &Status, answered: bool) -> String {
+fn message_of(status: &Status, answered: bool) -> String {
     let said = match status.source() {
         Some(source) => format!("{}: {}", status.message(), reasons(source)),
         None => status.message().to_owned(),

@@ -64,7 +64,7 @@ fn client(members: Vec<String>, patience: Duration) -> Client {
 }
 
 #[tokio::test]
-async fn a_call_is_repeated_under_the_same_id_until_a_member_takes_it() {
+async fn a_call_is_repeated_under_the_same_id_until_a_member_accepts_it() {
     let member = scripted([
         Err(Status::unavailable("no leader")),
         Err(Status::deadline_exceeded("not known")),
@@ -92,7 +92,7 @@ async fn two_changes_have_different_ids() {
 }
 
 #[tokio::test]
-async fn a_refusal_ends_the_call_with_the_members_sentence() {
+async fn a_refusal_ends_the_call_with_the_members_message() {
     let member = scripted([Err(Status::already_exists("group 1 exists already"))]);
     let address = serve(member.clone()).await;
     let error = create(&mut client(vec![address], Duration::from_secs(60))).await;
@@ -103,7 +103,7 @@ async fn a_refusal_ends_the_call_with_the_members_sentence() {
 }
 
 #[tokio::test]
-async fn a_member_that_does_not_run_is_passed_over() {
+async fn a_member_that_is_down_is_skipped() {
     let nobody = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let dead = nobody.local_addr().expect("it is bound").to_string();
     drop(nobody);

@@ -41,17 +41,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_that_does_not_take_a_call_has_not_run_it() {
+    fn a_member_that_does_not_accept_a_call_has_not_run_it() {
         assert_eq!(Verdict::of(&Status::unavailable("no leader")), Verdict::NotTaken);
     }
 
     #[test]
-    fn a_passed_deadline_may_be_that_of_a_call_that_ran() {
+    fn a_call_may_have_run_although_its_deadline_passed() {
         assert_eq!(Verdict::of(&Status::deadline_exceeded("not known")), Verdict::Lost);
     }
 
     #[test]
-    fn a_lost_connection_is_known_by_its_source_whatever_its_code() {
+    fn a_lost_connection_is_recognized_by_its_source_whatever_its_code() {
         for code in [Code::Unknown, Code::Internal, Code::Unavailable] {
             let broken = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
             let mut status = Status::new(code, "");

@@ -59,7 +59,7 @@ fn a_new_product_starts_with_those_settings_of_the_file_that_differ_from_the_def
 }
 
 #[test]
-fn every_first_setting_of_the_product_reaches_it_under_its_own_name() {
+fn every_initial_setting_reaches_the_product_under_the_same_name() {
     let default = MetaConfig::default();
     let named = |name: &str| default.rows().iter().any(|(key, _)| key.name == name);
     let in_file: Vec<_> = SPECS.iter().filter(|spec| named(spec.name)).collect();
@@ -89,7 +89,7 @@ fn the_default_file_reads_back_to_the_defaults_without_a_warning() {
 }
 
 #[test]
-fn an_empty_file_gives_the_defaults_and_they_are_possible() {
+fn an_empty_file_gives_the_defaults_and_they_are_valid() {
     assert_eq!(read(""), MetaConfig::default());
     assert_eq!(MetaConfig::default().check(), Vec::new());
 }
@@ -236,7 +236,7 @@ fn times_are_counted_in_ticks_of_half_a_heartbeat() {
 }
 
 #[test]
-fn a_member_alone_is_number_one_under_the_first_address_that_others_can_use() {
+fn a_single_member_has_id_1_and_the_first_address_that_others_can_reach() {
     let (own, none) = (&MACHINE, &["127.0.0.1", "169.254.1.1"]);
     assert_eq!(member("", own), Ok((1, "10.0.0.2:18080".into())));
     assert_eq!(member("admin_addr = \":7\"", own), Ok((1, "10.0.0.2:7".into())));
@@ -260,7 +260,7 @@ fn a_member_finds_itself_in_the_list_by_number_or_by_address() {
 }
 
 #[test]
-fn a_member_that_cannot_tell_which_it_is_says_what_to_set() {
+fn a_member_that_cannot_identify_itself_says_what_to_set() {
     assert_eq!(
         member(&format!("admin_addr = \"0.0.0.0:7\"\n{THREE}"), &MACHINE),
         Err("none of members is this member: none is 0.0.0.0:7, and none has port 7 and an address \
@@ -278,7 +278,7 @@ fn a_member_that_cannot_tell_which_it_is_says_what_to_set() {
 }
 
 #[test]
-fn this_machine_has_an_address_for_a_member_alone() {
+fn this_machine_has_an_address_for_a_single_member() {
     let (id, address) = MetaConfig::default().own_member().expect("a member");
     assert_eq!(id, 1);
     assert!(address.ends_with(":18080") && !address.starts_with("0.0.0.0"), "{address}");
@@ -294,13 +294,13 @@ fn founding_members_have_one_spelling_whatever_the_order_of_the_list() {
 }
 
 #[test]
-fn an_address_without_a_host_is_listened_on_everywhere() {
+fn an_address_without_a_host_listens_on_all_interfaces() {
     assert_eq!(read("admin_addr = \":7\"").listen_addr(), "0.0.0.0:7");
     assert_eq!(read("admin_addr = \"[::1]:7\"").listen_addr(), "[::1]:7");
 }
 
 #[test]
-fn every_key_is_on_the_page_for_operators_with_its_default() {
+fn every_key_is_documented_with_its_default() {
     let page = include_str!("../../../docs/meta-configuration.md");
     let defaults = MetaConfig::default();
     for (key, setting) in defaults.rows() {

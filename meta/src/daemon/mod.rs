@@ -110,7 +110,7 @@ pub async fn run_plan(
     let result = tokio::select! {
         reason = duties::attend(&plan, &node) => Err(reason),
         reason = port.ended() => Err(reason),
-        () = services.told_to_end() => Ok(()),
+        () = services.shutdown_requested() => Ok(()),
         () = shutdown => Ok(()),
     };
     drop(beside);

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_answers_and_yet_serves_badly_is_told_from_one_that_is_well() {
+    fn a_degraded_server_is_distinguished_from_a_healthy_one() {
         let full = "role:master used_memory:120 maxmemory:100 maxmemory_policy:noeviction";
         for (info, words) in [
             ("role:master loading:1 loading_loaded_perc:41.75", "is loading its data (41 %)"),

@@ -59,7 +59,7 @@ mod tests {
     use super::parse;
 
     #[test]
-    fn a_replica_that_is_filled_tells_its_master_and_its_progress() {
+    fn a_syncing_replica_reports_its_master_and_its_progress() {
         let facts = parse(
             "# Server\r\nredis_version:7.0.15\r\n\r\n# Replication\r\nrole:slave\r\nmaster_host:::1\r\n\
              master_port:6379\r\nmaster_link_status:down\r\nmaster_sync_in_progress:1\r\n\
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_tells_its_keys_in_all_databases_and_follows_no_one() {
+    fn a_master_reports_its_keys_in_all_databases_and_follows_no_one() {
         let facts = parse(
             "role:master\r\nmaster_repl_offset:9\r\nused_memory:5\r\nmaxmemory:8\r\ndbsize:3\r\n\
              db0:keys=2,expires=0,avg_ttl=0\r\ndb11:keys=40,expires=1,avg_ttl=0\r\n",

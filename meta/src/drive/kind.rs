@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_that_is_newer_than_the_tables_is_known_by_its_dumps() {
+    fn a_release_newer_than_the_tables_is_recognized_by_its_dumps() {
         let newer = |dumps: u16| {
             let value = [&b"\0\x017"[..], &dumps.to_le_bytes(), &[0; 8]].concat();
             let format = format_of(&value).expect("it is long enough");
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_against_following_is_said_with_both_releases() {
+    fn the_refusal_to_follow_names_both_releases() {
         let why = unreadable(("a:1", &facts("7.0.15")), ("b:2", &facts("v8.1.0")));
         let why = why.expect("it cannot be read");
         assert!(why.contains("a:1 runs Redis 7.0") && why.contains("b:2 (Valkey 8.1)"), "{why}");
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn old_servers_are_taken_where_they_are_those_of_codis_and_pika_is_not() {
+    fn old_codis_servers_are_accepted_but_other_old_servers_and_pika_are_not() {
         for (info, codis, words) in [
             ("redis_version:5.0.0", false, None),
             ("redis_version:4.0.14", false, Some("5.0 or newer")),

@@ -266,7 +266,8 @@ async fn round<M: Member>(
         };
         for (address, answer) in wanted.sentinels.iter().zip(&answers) {
             let Ok(watched) = answer else { continue };
-            let told = tell(sentinels, (address, watched), wanted, (group, master), password).await;
+            let told =
+                configure(sentinels, (address, watched), wanted, (group, master), password).await;
             if let (Err(why), Some(shown)) = (told, shown.get_mut(address)) {
                 shown.trouble = why;
             }
@@ -336,7 +337,7 @@ async fn follow_switch<M: Member>(
 }
 
 /// Makes a sentinel watch the master of a group with the wanted options.
-async fn tell(
+async fn configure(
     sentinels: &RedisServers,
     (sentinel, watched): (&str, &BTreeMap<String, Watched>),
     wanted: &Wanted,
@@ -531,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_has_changed_is_set_anew() {
+    fn only_changed_settings_are_set_again() {
         let watched = [("quorum", "2"), ("parallel-syncs", "1")];
         let watched = watched.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let options = [("parallel-syncs", "3".to_owned()), ("notification-script", String::new())];

@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_told_by_the_replication_id_and_where_there_is_none_by_what_both_say() {
+    fn a_link_is_recognized_by_the_replication_id_or_else_by_what_both_servers_report() {
         let new = seen("role:master tcp_port:1 run_id:a master_replid:b");
         let old = seen(
             "role:master tcp_port:1 run_id:a slave0:ip=10.0.0.2,port=2,state=online,offset=1,lag=0",

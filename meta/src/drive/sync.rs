@@ -197,7 +197,7 @@ async fn turn<M: Member, S: Servers>(
     running: &Running,
     attempt: &mut Attempt,
 ) -> Option<String> {
-    match go_on(context, running, attempt).await {
+    match proceed(context, running, attempt).await {
         Ok(()) => return Some(String::new()),
         Err(Unfinished::Hopeless(failure)) => return Some(failure),
         Err(Unfinished::Trouble(failure)) => attempt.failure = failure,
@@ -208,7 +208,7 @@ async fn turn<M: Member, S: Servers>(
     stuck.then(|| format!("no progress for {patience:?}: {}", attempt.failure))
 }
 
-async fn go_on<M: Member, S: Servers>(
+async fn proceed<M: Member, S: Servers>(
     context: &Context<M, S>,
     running: &Running,
     attempt: &mut Attempt,

@@ -380,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_taken_apart_as_a_server_wants_it() {
+    fn an_address_is_split_into_host_and_port_as_a_server_expects() {
         assert_eq!(host_and_port("[::1]:6379"), Some(("::1", 6379)));
         assert_eq!(host_and_port("redis-1:1"), Some(("redis-1", 1)));
         assert_eq!(host_and_port("/run/redis.sock"), None);

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_what_counters_rose_by_in_the_time_between() {
+    fn a_rate_is_the_increase_of_a_counter_over_the_elapsed_time() {
         let mut meter = Meter::default();
         meter.read([("a", 1000, &stats(100, 0)), ("b", 1000, &stats(0, 0))]);
         assert_eq!(meter.all().ops, 0.0, "one reading says nothing");

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_that_several_report_is_listed_once() {
+    fn a_key_that_several_proxies_report_is_listed_once() {
         let hot = |key: &str, ops_per_s| HotKey {
             key: key.into(),
             ops_per_s,

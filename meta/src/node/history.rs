@@ -33,7 +33,7 @@ struct Kept {
 impl History {
     /// Records a change, if it is of a kind that interests operators.
     pub(super) fn note(&self, accepted: &Arc<Accepted>) {
-        if !is_told(&accepted.command) {
+        if !is_for_history(&accepted.command) {
             return;
         }
         let accepted = match &accepted.command.change {
@@ -69,7 +69,7 @@ impl History {
 
 /// Whether a change interests operators. The steps by which a leader carries out another change do
 /// not.
-fn is_told(command: &pb::Command) -> bool {
+fn is_for_history(command: &pb::Command) -> bool {
     match &command.change {
         Some(Change::SlotActionAdvance(step)) => step.step() == SlotStep::GiveUp,
         Some(
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn large_changes_do_not_take_more_memory_than_there_is_for_them() {
+    fn large_changes_stay_within_the_memory_limit() {
         let history = History::default();
         let moves = vec![pb::SlotMove { slot: 1000, from: 1000, target: 2000 }; 100_000];
         for index in 1..=20 {

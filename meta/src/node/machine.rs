@@ -43,7 +43,7 @@ impl Machine {
         Self { state: State::new(), news }
     }
 
-    fn tell(&self, news: News) {
+    fn publish(&self, news: News) {
         // The receiver belongs to the thread that owns this machine, and both are dropped together.
         let _ = self.news.send(news);
     }
@@ -60,7 +60,11 @@ impl StateMachine for Machine {
         let outcome = pb::Outcome::decode(bytes.as_slice()).unwrap_or_default();
         let ran = outcome.index == index && matches!(outcome.result, Some(Answer::Accepted(_)));
         if ran && let Ok(command) = pb::Command::decode(command) {
-            self.tell(News::Accepted(Arc::new(Accepted { index, epoch: outcome.epoch, command })));
+            self.publish(News::Accepted(Arc::new(Accepted {
+                index,
+                epoch: outcome.epoch,
+                command,
+            })));
         }
         bytes
     }
@@ -74,7 +78,7 @@ impl StateMachine for Machine {
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
-        self.tell(News::Replaced);
+        self.publish(News::Replaced);
         self.state.restore(snapshot).map_err(unfit)
     }
 }

@@ -1,4 +1,4 @@
-//! A running member: the Raft member in a thread of its own, and the handle that the rest of the
+//! A running member: the Raft member on its own thread, and the handle that the rest of the
 //! process uses.
 //!
 //! The thread takes all waiting jobs from a queue, and then drives the member once. So requests

@@ -99,7 +99,7 @@ mod tests {
     use crate::raft::Config;
 
     #[test]
-    fn a_thread_hangs_only_after_the_others_have_elected_another_leader() {
+    fn a_thread_counts_as_hung_only_after_the_others_have_elected_another_leader() {
         let patience = |tick| patience(&NodeConfig { raft: Config::new(1, 7, 1), tick });
         assert_eq!(patience(Duration::from_millis(10)), PATIENCE_MIN);
         assert_eq!(patience(Duration::from_secs(1)), Duration::from_secs(30));

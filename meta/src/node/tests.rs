@@ -56,7 +56,7 @@ fn create(group: u32) -> Change {
 }
 
 #[tokio::test]
-async fn changes_made_at_the_same_time_all_run_each_at_an_index_of_its_own() {
+async fn concurrent_changes_all_run_and_each_gets_its_own_index() {
     let alone = alone().await;
     let mut changes = JoinSet::new();
     for group in 1..=200 {
@@ -84,7 +84,7 @@ async fn a_retry_under_the_same_id_is_given_the_first_outcome() {
 }
 
 #[tokio::test]
-async fn events_tell_each_accepted_change_once_and_in_the_logs_order() {
+async fn events_report_each_accepted_change_once_and_in_log_order() {
     let alone = alone().await;
     let mut events = alone.node.events();
     let id = Some(RequestId { client: 5, request: 1 });
@@ -105,7 +105,7 @@ async fn events_tell_each_accepted_change_once_and_in_the_logs_order() {
 }
 
 #[tokio::test]
-async fn whoever_got_an_answer_finds_its_change_in_the_standing_and_the_topology() {
+async fn an_answered_change_is_visible_in_the_standing_and_the_topology() {
     let alone = alone().await;
     let address = "10.0.0.1:6379".to_owned();
     alone.node.step(create(1)).await.expect("it is accepted");
@@ -169,7 +169,7 @@ async fn a_leader_whose_disk_hangs_does_not_lead_until_the_disk_answers() {
 }
 
 #[test]
-fn leadership_goes_round_all_members() {
+fn leadership_can_be_passed_to_each_member_in_turn() {
     let next = |own| next_in_turn([1, 2, 5].into_iter().filter(|id| *id != own), own);
     assert_eq!([next(1), next(2), next(5)], [Some(2), Some(5), Some(1)]);
     assert_eq!(next_in_turn([].into_iter(), 1), None);

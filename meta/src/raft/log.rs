@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_cut_at_the_size_asked_for_but_never_to_none() {
+    fn entries_are_limited_to_the_requested_size_but_at_least_one_is_returned() {
         let log = log_of(1..=10);
         let get = |max: u64| {
             log.entries(2, 6, max, GetEntriesContext::empty(false)).map(|found| found.len())

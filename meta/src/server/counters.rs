@@ -131,7 +131,7 @@ mod tests {
     use crate::node::Accepted;
 
     #[test]
-    fn each_step_of_a_failover_is_told_with_its_time() {
+    fn each_step_of_a_failover_is_reported_with_its_time() {
         let counters = Counters::default();
         let happens = |time_unix_ms, change| {
             let change = Some(change);

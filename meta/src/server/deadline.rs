@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_to_be_taken_sooner_than_its_call_ends() {
+    fn the_deadline_of_a_change_is_earlier_than_that_of_its_call() {
         let mut metadata = MetadataMap::new();
         metadata.insert("grpc-timeout", "99999S".parse().expect("a value"));
         assert!(of_change(&metadata) > Instant::now() + Duration::from_secs(9999));

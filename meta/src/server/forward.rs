@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_leader_says_is_passed_on() {
+    fn the_leaders_error_is_passed_on() {
         for code in [Code::Internal, Code::FailedPrecondition, Code::DeadlineExceeded] {
             assert_eq!(failed(Status::new(code, "")).code(), code);
         }

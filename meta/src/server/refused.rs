@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_retry_may_mend_is_unavailable() {
+    fn an_error_that_a_retry_may_fix_has_the_status_unavailable() {
         for refusal in [
             raft::Refusal::NoLeader,
             raft::Refusal::NotLeader { leader: 2 },

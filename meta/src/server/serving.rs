@@ -109,7 +109,7 @@ impl Services {
     }
 
     /// Waits until an operator tells this member to shut down.
-    pub async fn told_to_end(&self) {
+    pub async fn shutdown_requested(&self) {
         self.ending.notified().await;
     }
 

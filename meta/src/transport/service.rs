@@ -70,7 +70,12 @@ impl MemberService {
 }
 
 /// Fills in what a running member knows about `asker` and about itself.
-async fn tell(node: &Node, peers: &Peers, asker: u64, reply: &mut HelloReply) -> Result<(), Gone> {
+async fn fill_in(
+    node: &Node,
+    peers: &Peers,
+    asker: u64,
+    reply: &mut HelloReply,
+) -> Result<(), Gone> {
     (reply.begun, reply.group) = (true, peers.me().group);
     let known = move |state: &State| state.data().members_seen.contains_key(&asker);
     let led = node.standing().borrow().leader != 0;
@@ -98,7 +103,7 @@ impl Member for MemberService {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let mut reply = HelloReply { id, product, version, group, ..HelloReply::default() };
         if let Some((node, peers)) = self.running.get() {
-            tell(node, peers, asker, &mut reply).await.map_err(gone)?;
+            fill_in(node, peers, asker, &mut reply).await.map_err(gone)?;
         }
         Ok(Response::new(reply))
     }

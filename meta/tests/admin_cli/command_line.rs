@@ -11,7 +11,7 @@ use crate::fake::{BACKUP, Fake};
 use crate::{admin, at, command, finished};
 
 #[test]
-fn a_wrong_command_line_ends_with_2() {
+fn a_wrong_command_line_exits_with_2() {
     for line in [
         "",
         "nothing",
@@ -28,7 +28,7 @@ fn a_wrong_command_line_ends_with_2() {
 }
 
 #[test]
-fn a_flag_of_codis_is_answered_with_the_command_of_today() {
+fn a_codis_flag_is_answered_with_the_current_command() {
     let ended = admin(&["--dashboard=127.0.0.1:18080", "--create-group", "--gid=1"]);
     assert!(ended.stderr.contains("codis-admin group create --gid N"), "{ended:?}");
 }
@@ -58,7 +58,7 @@ fn every_address_is_named_when_none_can_be_reached() {
 }
 
 #[test]
-fn an_error_in_json_names_the_rule_that_stands_against_it() {
+fn an_error_in_json_names_the_violated_rule() {
     let fake = Fake::default();
     let served = fake.serve();
     let ended = at(&served.address, "--json group add --gid 9 --addr 10.0.0.1:6379").failed();
@@ -91,7 +91,7 @@ fn the_token_comes_from_a_flag_the_environment_or_a_file() {
 }
 
 #[test]
-fn a_token_that_is_given_counts_more_than_the_environments() {
+fn a_token_on_the_command_line_overrides_the_environment() {
     let fake = Fake::default();
     let served = fake.serve();
     fake.held().token = Some("secret".into());
@@ -109,7 +109,7 @@ fn a_token_that_is_given_counts_more_than_the_environments() {
 }
 
 #[test]
-fn tls_is_spoken_where_an_authority_is_given() {
+fn tls_is_used_if_a_ca_is_given() {
     let CertifiedKey { cert, signing_key } =
         generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
     let directory = tempfile::tempdir().expect("a directory");
@@ -127,7 +127,7 @@ fn tls_is_spoken_where_an_authority_is_given() {
 }
 
 #[test]
-fn nothing_destructive_is_done_without_a_word() {
+fn nothing_destructive_is_done_without_confirmation() {
     let fake = Fake::default();
     let served = fake.serve();
     fake.held().groups.insert(2, Vec::new());
@@ -158,7 +158,7 @@ fn nothing_destructive_is_done_without_a_word() {
 }
 
 #[test]
-fn a_server_is_taken_over_only_after_it_was_shown_what_is_on_it() {
+fn a_server_is_taken_over_only_after_its_contents_were_shown() {
     let fake = Fake::default();
     let served = fake.serve();
     fake.add_server(1, "10.0.0.1:6379", "master", 0);
@@ -180,7 +180,7 @@ fn a_server_is_taken_over_only_after_it_was_shown_what_is_on_it() {
 }
 
 #[test]
-fn a_sync_of_a_server_without_keys_asks_nothing() {
+fn a_sync_of_a_server_without_keys_needs_no_confirmation() {
     let fake = Fake::default();
     let served = fake.serve();
     fake.add_server(1, "10.0.0.1:6379", "master", 0);
@@ -234,7 +234,7 @@ fn every_list_is_a_table_or_one_json_document() {
 }
 
 #[test]
-fn a_status_that_is_checked_fails_where_something_is_wrong() {
+fn a_status_check_fails_if_there_is_a_problem() {
     let fake = Fake::default();
     let served = fake.serve();
     at(&served.address, "status --check").done();
@@ -279,7 +279,7 @@ fn a_backup_may_go_to_the_standard_output() {
 }
 
 #[test]
-fn watching_goes_on_when_a_stream_ends() {
+fn watching_continues_when_a_stream_ends() {
     let fake = Fake::default();
     let served = fake.serve();
     let meta = format!("--meta={}", served.address);
@@ -298,7 +298,7 @@ fn watching_goes_on_when_a_stream_ends() {
 }
 
 #[test]
-fn a_reader_that_goes_away_is_no_error() {
+fn a_closed_pipe_is_not_an_error() {
     let fake = Fake::default();
     let served = fake.serve();
     let meta = format!("--meta={}", served.address);

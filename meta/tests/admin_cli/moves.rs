@@ -50,7 +50,7 @@ fn moves_are_paused_and_resumed() {
 }
 
 #[test]
-fn the_queue_is_shown_with_what_is_in_its_way() {
+fn the_queue_is_shown_with_whatever_blocks_it() {
     let fake = two_groups();
     let served = fake.serve();
     fake.held().moves_wait = true;
@@ -87,7 +87,7 @@ fn a_plan_is_only_shown_until_it_is_confirmed() {
 }
 
 #[test]
-fn groups_that_are_even_need_no_confirmation() {
+fn balanced_groups_need_no_confirmation() {
     let fake = Fake::default();
     fake.has_groups(1);
     let served = fake.serve();
@@ -98,7 +98,7 @@ fn groups_that_are_even_need_no_confirmation() {
 }
 
 #[test]
-fn whoever_waits_sees_the_slots_move_to_the_last() {
+fn waiting_shows_progress_until_the_last_slot_has_moved() {
     let fake = two_groups();
     let served = fake.serve();
     let ended = at(&served.address, "slots migrate --beg 0 --end 1 --gid 2 --wait").done();
@@ -112,7 +112,7 @@ fn whoever_waits_sees_the_slots_move_to_the_last() {
 }
 
 #[test]
-fn whoever_waits_is_told_what_is_in_the_way_and_when_a_move_was_cancelled() {
+fn waiting_reports_obstacles_and_cancelled_moves() {
     let fake = two_groups();
     let served = fake.serve();
     fake.held().moves_wait = true;
@@ -132,7 +132,7 @@ fn whoever_waits_is_told_what_is_in_the_way_and_when_a_move_was_cancelled() {
 }
 
 #[test]
-fn an_interrupt_ends_the_waiting_and_no_move() {
+fn an_interrupt_ends_the_wait_but_not_the_moves() {
     let fake = two_groups();
     let served = fake.serve();
     fake.held().moves_wait = true;
@@ -153,7 +153,7 @@ fn an_interrupt_ends_the_waiting_and_no_move() {
 }
 
 #[test]
-fn rules_are_added_as_typed_or_by_a_program_s_name_and_removed_by_their_keys() {
+fn rules_are_added_as_typed_or_by_program_name_and_removed_by_their_keys() {
     let fake = two_groups();
     let served = fake.serve();
     at(&served.address, "placement add --db 1 --tag jobs").done();
@@ -189,7 +189,7 @@ fn suggest(fake: &Fake) {
 }
 
 #[test]
-fn moves_that_part_what_clients_use_together_are_made_on_request_only() {
+fn moves_that_separate_keys_used_together_are_made_only_on_request() {
     let fake = two_groups();
     let served = fake.serve();
     suggest(&fake);

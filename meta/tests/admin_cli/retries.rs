@@ -7,7 +7,7 @@ use crate::at;
 use crate::fake::{Fake, Step};
 
 #[test]
-fn a_change_goes_through_an_election() {
+fn a_change_survives_an_election() {
     let fake = Fake::default();
     let served = fake.serve();
     fake.next([Step::Away; 5]);
@@ -48,7 +48,7 @@ fn a_change_is_finished_at_another_member_when_the_connection_is_cut() {
 }
 
 #[test]
-fn dead_and_frozen_members_are_passed_over() {
+fn dead_and_frozen_members_are_skipped() {
     let fake = Fake::default();
     let served = fake.serve();
     let frozen = Relay::to(&served.address);
@@ -70,7 +70,7 @@ fn a_refusal_comes_at_once() {
 }
 
 #[test]
-fn a_group_that_stays_away_is_told_from_one_that_may_have_made_the_change() {
+fn an_unreachable_group_is_distinguished_from_one_that_may_have_made_the_change() {
     let fake = Fake::default();
     let served = fake.serve();
     fake.held().without_leader = true;
@@ -139,7 +139,7 @@ fn moves_are_queued_once_and_waited_for_under_the_next_leader() {
 }
 
 #[test]
-fn a_long_call_gives_a_group_that_is_away_up_as_soon_as_a_short_one() {
+fn a_long_call_gives_up_on_an_unreachable_group_as_soon_as_a_short_one() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("backup");
     let fake = Fake::default();
@@ -153,7 +153,7 @@ fn a_long_call_gives_a_group_that_is_away_up_as_soon_as_a_short_one() {
 }
 
 #[test]
-fn a_sync_goes_on_at_another_member() {
+fn a_sync_continues_at_another_member() {
     let fake = Fake::default();
     let (one, two) = (fake.serve(), fake.serve());
     fake.add_server(1, "10.0.0.2:6379", "master", 0);

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use crate::running::{Group, begin};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_members_found_a_group_and_every_one_of_them_takes_changes() {
+async fn three_members_found_a_group_and_each_of_them_accepts_changes() {
     let group = Group::running(3).await;
     for (id, gid) in [(1, 1), (2, 2), (3, 3)] {
         group.create(id, gid).await;
@@ -18,7 +18,7 @@ async fn three_members_found_a_group_and_every_one_of_them_takes_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_alone_is_a_group_and_is_the_same_one_after_a_restart() {
+async fn a_single_member_is_a_group_and_remains_the_same_one_after_a_restart() {
     let mut group = Group::of(1);
     let alone = |group: &Group| {
         let mut plan = group.plan(1);
@@ -38,7 +38,7 @@ async fn a_member_alone_is_a_group_and_is_the_same_one_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_member_begins_before_all_of_the_list_have_answered() {
+async fn no_member_starts_before_all_listed_members_have_answered() {
     let mut group = Group::of(3);
     let mut first = begin(group.plan(1));
     let mut second = begin(group.plan(2));

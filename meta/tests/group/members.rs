@@ -140,7 +140,7 @@ async fn a_member_that_lost_its_disk_is_refused_whoever_answers_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_is_told_to_end_over_its_port_ends_and_the_others_go_on() {
+async fn a_member_that_is_shut_down_through_its_port_exits_and_the_others_continue() {
     let mut group = Group::running(3).await;
     let told = group.leader().await;
     let address = group.founders[&told].clone();

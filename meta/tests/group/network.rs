@@ -35,7 +35,7 @@ async fn connections_that_are_cut_again_and_again_lose_no_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_hears_nothing_is_left_behind_and_catches_up() {
+async fn a_member_that_receives_nothing_falls_behind_and_catches_up() {
     let (group, relays) = relayed().await;
     let deaf = group.follower().await;
     let leader = group.leader().await;

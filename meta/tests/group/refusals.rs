@@ -27,7 +27,7 @@ async fn a_member_with_another_token_does_not_get_in() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_of_another_product_ends_with_a_sentence() {
+async fn a_member_of_another_product_exits_with_a_message() {
     let mut group = Group::running(3).await;
     let id = group.follower().await;
     group.stop(id).await;
@@ -69,7 +69,7 @@ async fn deliver(address: &str, from: &str, envelope: Vec<u8>) -> Status {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_that_are_not_for_this_member_end_the_stream_with_a_sentence() {
+async fn messages_for_another_member_end_the_stream_with_an_error() {
     let group = Group::running(1).await;
     let address = &group.founders[&1];
     let own = group.node(1).status().await.unwrap().group;

@@ -16,7 +16,7 @@ async fn status(member: &Member) -> api::Status {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_status_has_everything_in_one_look() {
+async fn one_status_call_returns_everything() {
     let member = Member::alone().await;
     member.make_group(1, &["a:1", "b:1"]).await;
     let slots = Some(pb::SlotRange { first: 0, last: 1023 });
@@ -35,7 +35,7 @@ async fn the_status_has_everything_in_one_look() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_status_warns_of_what_is_wrong() {
+async fn the_status_warns_of_problems() {
     let member = Member::alone().await;
     member.make_group(1, &["a:1"]).await;
     let error = "connection refused".to_owned();
@@ -63,7 +63,7 @@ async fn a_new_leader_asks_the_servers_before_it_judges_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_tells_its_own_log_and_version() {
+async fn a_member_reports_its_own_log_and_version() {
     let member = Member::alone().await;
     let started = pb::MemberStarted { id: 1, version: "9.9".to_owned(), start_unix_ms: 1 };
     member.make(Change::MemberStarted(started)).await;

@@ -33,7 +33,7 @@ fn register(token: &str, epoch: u64) -> Change {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_servers_and_slots_are_made_and_taken_away_again() {
+async fn groups_servers_and_slots_are_created_and_removed() {
     let member = Member::alone().await;
     let mut admin = member.admin();
     let create = request(Change::GroupCreate(pb::GroupCreate { group: 1 }));
@@ -195,7 +195,7 @@ async fn slots_go_to_a_master_only_when_it_holds_the_fence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_waits_until_online_proxies_work_by_it() {
+async fn a_change_waits_until_online_proxies_have_applied_it() {
     let member = Member::alone().await;
     member.make_group(1, &["a:1"]).await;
     let epoch = member.epoch().await;
@@ -224,7 +224,7 @@ async fn a_change_waits_until_online_proxies_work_by_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_callers_deadline_ends_the_waiting_for_proxies() {
+async fn the_callers_deadline_ends_the_wait_for_proxies() {
     let member = Member::alone().await;
     member.make_group(1, &["a:1"]).await;
     member.make(register("p", 0)).await;
@@ -236,7 +236,7 @@ async fn the_callers_deadline_ends_the_waiting_for_proxies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_proxy_removed_by_force_is_said_to_be_shut_out() {
+async fn a_proxy_removed_by_force_is_reported_as_shut_out() {
     let member = Member::alone().await;
     member.make(register("p", 0)).await;
     let remove = |force| api::RemoveProxyRequest { call: None, token: "p".into(), force };
@@ -250,7 +250,7 @@ async fn a_proxy_removed_by_force_is_said_to_be_shut_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_are_listed_with_what_they_can_be_and_set_together() {
+async fn settings_are_listed_with_their_allowed_values_and_set_together() {
     let member = Member::alone().await;
     let mut admin = member.admin();
     let set = |name: &str, value: &str| {

@@ -141,7 +141,7 @@ const STEPS: &[Step] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_change_of_the_dashboard_is_made_as_codiss_tools_ask_for_it() {
+async fn every_change_of_the_dashboard_is_made_as_codis_tools_ask_for_it() {
     let member = Member::alone().await;
     for (path, body, holds) in STEPS {
         let before = state(&member).await;
@@ -158,7 +158,7 @@ async fn every_change_of_the_dashboard_is_made_as_codiss_tools_ask_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_page_of_the_dashboard_is_there_as_codiss_tools_ask_for_it() {
+async fn every_page_of_the_dashboard_is_there_as_codis_tools_ask_for_it() {
     let member = Member::alone().await;
     member.make_group(1, &["a:1"]).await;
     // With the query string that codis-fe adds.
@@ -181,7 +181,7 @@ async fn every_page_of_the_dashboard_is_there_as_codiss_tools_ask_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_history_names_who_made_a_change_with_codiss_tools() {
+async fn the_history_names_who_made_a_change_with_codis_tools() {
     let member = Member::alone().await;
     const FORWARDED: Headers = &[("X-Forwarded-For", "10.0.0.7")];
     let answer = send(&member, "PUT", "/api/topom/group/create/X/1", FORWARDED, "").await;
@@ -192,7 +192,7 @@ async fn the_history_names_who_made_a_change_with_codiss_tools() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_that_is_refused_has_codiss_status_and_the_reason() {
+async fn a_change_that_is_refused_has_codis_status_and_the_reason() {
     let member = Member::alone().await;
     let answer = put(&member, "slots/rebalance/X/0").await;
     assert!(cause(&answer).contains("no group has a server"), "{answer:?}");
@@ -257,7 +257,7 @@ async fn a_rebalance_shows_its_plan_first_and_gives_offline_slots_to_groups() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promotion_answers_when_it_is_over() {
+async fn a_promotion_call_returns_when_the_promotion_is_over() {
     let member = Member::alone().await;
     member.make_group(1, &["a:1", "b:1"]).await;
     for done in [false, true] {
@@ -296,7 +296,7 @@ async fn a_promotion_answers_when_it_is_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_at_a_member_that_does_not_lead_is_made_too() {
+async fn a_change_sent_to_a_follower_is_made_too() {
     let members = Member::group(3).await;
     for path in ["group/create/X/1", "group/add/X/1/a:1", "slots/rebalance/X/1"] {
         let answer = put(&members[1], path).await;
@@ -404,7 +404,7 @@ async fn the_level_of_the_log_is_set() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_and_sentinels_tell_their_info_by_codiss_links() {
+async fn info_of_servers_and_sentinels_is_available_at_the_codis_urls() {
     let member = Member::alone().await;
     member.make_group(1, &["a:1", "b:1"]).await;
     let info = json(&get(&member, "/api/topom/group/info/b:1").await);
@@ -459,7 +459,7 @@ async fn servers_and_sentinels_tell_their_info_by_codiss_links() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_or_proxy_that_is_down_has_an_error_that_codiss_tools_can_read() {
+async fn a_server_or_proxy_that_is_down_has_an_error_that_codis_tools_can_read() {
     let member = Member::alone().await;
     member.make_group(1, &["a:1", "b:1"]).await;
     register(&member, "p1", "127.0.0.1:1").await;
@@ -508,7 +508,7 @@ async fn changes_need_no_password_where_the_interface_is_open() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_interface_that_is_off_answers_nothing_but_that() {
+async fn a_disabled_interface_only_answers_that_it_is_disabled() {
     let member = with_password(HttpCompat::Off).await;
     const RIGHT: Headers = &[("Authorization", "Basic bWU6c2VjcmV0")];
     let answer = send(&member, "PUT", "/api/topom/group/create/X/1", RIGHT, "").await;

@@ -37,7 +37,7 @@ async fn any_member_takes_any_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_asked_for_itself_tells_of_itself() {
+async fn a_follower_asked_about_itself_answers_for_itself() {
     let members = Member::group(3).await;
     let request = api::GetMembersRequest { local: true };
     let listed = members[1].admin().get_members(request).await.expect("listed").into_inner();
@@ -78,7 +78,7 @@ async fn without_a_majority_a_call_is_unavailable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_nobody_waits_for_a_promotion_for_as_long_as_one_may_take() {
+async fn without_a_majority_a_promotion_fails_before_its_timeout() {
     let mut members = Member::group(3).await;
     members[0].make_group(1, &["a:1", "b:1"]).await;
     let timeout = Duration::from_secs(1);

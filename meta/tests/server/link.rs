@@ -157,7 +157,7 @@ async fn an_acknowledgement_of_what_was_not_sent_ends_the_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_proxy_whose_stream_breaks_is_lost_and_one_that_says_so_has_stopped() {
+async fn a_proxy_is_lost_if_its_stream_breaks_and_stopped_if_it_says_goodbye() {
     let member = Member::alone().await;
     let proxy = Proxy::connect(&member, register("p")).await.expect("it is taken in");
     drop(proxy);
@@ -199,7 +199,7 @@ async fn a_newer_stream_of_a_token_replaces_the_older_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_proxy_that_does_not_belong_here_is_refused_with_the_reason() {
+async fn a_foreign_proxy_is_refused_with_the_reason() {
     let member = Member::alone().await;
     let _first = Proxy::connect(&member, register("p")).await.expect("it is taken in");
     let with = |change: fn(&mut pb::ProxyRegister)| {
@@ -232,7 +232,7 @@ async fn a_stream_begins_with_a_registration() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_proxy_that_was_removed_is_told_so() {
+async fn a_proxy_that_was_removed_is_notified() {
     let member = Member::alone().await;
     let mut proxy = Proxy::connect(&member, register("p")).await.expect("it is taken in");
     member.make(Change::ProxyRemove(pb::ProxyRemove { token: "p".into(), force: true })).await;
@@ -261,7 +261,7 @@ async fn a_member_that_does_not_lead_names_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_hands_over_sends_its_proxies_on() {
+async fn a_leader_that_hands_over_redirects_its_proxies() {
     let members = Member::group(3).await;
     let mut proxy = Proxy::connect(&members[0], register("p")).await.expect("it is taken in");
     let to = members[1].node.id();
@@ -320,7 +320,7 @@ async fn a_proxy_without_the_token_is_unauthenticated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operator_has_a_proxy_read_its_settings_and_hears_what_came_of_it() {
+async fn an_operator_makes_a_proxy_reload_its_settings_and_gets_the_result() {
     let member = Member::alone().await;
     let mut proxy = Proxy::connect(&member, register("p")).await.expect("it is taken in");
     let reload = |token: &str| {

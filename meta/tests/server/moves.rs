@@ -81,7 +81,7 @@ async fn a_call_that_is_sent_again_is_answered_though_its_slots_have_an_action_b
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn moves_that_cannot_be_are_refused() {
+async fn impossible_moves_are_refused() {
     let member = product().await;
     let moves = vec![api::PlannedMove { slot: 0, from: 2, to: 3 }];
     for (request, code, words) in [
@@ -97,7 +97,7 @@ async fn moves_that_cannot_be_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_holds_moves_up_is_said() {
+async fn the_reason_why_moves_are_blocked_is_reported() {
     let member = product().await;
     let values = [("migration_disabled".to_owned(), "true".to_owned())].into();
     member.make(Change::SettingsSet(pb::SettingsSet { values })).await;
@@ -121,7 +121,7 @@ async fn what_holds_moves_up_is_said() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plan_evens_slots_and_is_made_as_it_was_shown() {
+async fn a_plan_balances_slots_and_is_carried_out_as_shown() {
     let member = product().await;
     migrate(&member, range(5, 5, 3)).await.expect("queued");
     let shown = plan(&member, By::Slots, 0).await.expect("planned");
@@ -138,7 +138,7 @@ async fn a_plan_evens_slots_and_is_made_as_it_was_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plan_evens_what_slots_weigh() {
+async fn a_plan_balances_slots_by_weight() {
     let member = product().await;
     let weigh = |of: &[(usize, u64, u64)]| {
         let mut slots = vec![SlotWeight::default(); 1024];

@@ -158,7 +158,7 @@ async fn a_browser_gets_the_page_and_others_the_list_of_pages() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scripts_make_every_call_of_operators_at_any_member() {
+async fn scripts_can_make_every_admin_call_at_any_member() {
     let members = Member::group(2).await;
     let create = json!({"command": {"group_create": {"group": 3}}});
     let changed = call(&members[1], "Change", create.clone()).await;
@@ -189,7 +189,7 @@ async fn scripts_make_every_call_of_operators_at_any_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_that_a_stream_answers_comes_in_lines_with_its_error_last() {
+async fn a_streaming_call_returns_lines_with_its_error_last() {
     let member = Member::alone().await;
     member.make_group(1, &["a:1", "b:1"]).await;
     let body = json!({"addr": "b:1"}).to_string();
@@ -241,7 +241,7 @@ async fn the_history_says_who_has_changed_what() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_a_password_the_page_wants_it_and_a_session_is_good_from_then_on() {
+async fn with_a_password_the_page_asks_for_it_once_and_then_uses_a_session() {
     let member = Member::alone_with(Options { auth: "secret", ..Options::default() }).await;
     let status = async |headers: &[&str]| {
         let headers = [&[JSON], headers].concat();
@@ -270,7 +270,7 @@ async fn with_a_password_the_page_wants_it_and_a_session_is_good_from_then_on() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_page_is_told_all_and_then_what_changes() {
+async fn an_open_page_gets_the_whole_document_and_then_changes() {
     let member = Member::alone().await;
     let mut page = Page::open(&member).await;
     assert_eq!(page.next().await.as_deref(), Some("full"));
@@ -289,7 +289,7 @@ async fn an_open_page_is_told_all_and_then_what_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_page_at_a_member_that_does_not_lead_goes_on_when_the_leader_dies() {
+async fn a_page_at_a_follower_keeps_working_when_the_leader_dies() {
     let mut members = Member::group(3).await;
     members[0].make_group(1, &["a:1"]).await;
     let mut page = Page::open(&members[1]).await;

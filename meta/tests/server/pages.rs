@@ -83,7 +83,7 @@ async fn a_member_that_takes_part_is_healthy_for_probes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_page_and_a_missing_one_name_the_pages_there_are() {
+async fn the_index_and_a_missing_page_list_the_available_pages() {
     let member = Member::alone().await;
     for (path, status) in [("/", 200), ("/nonsense", 404)] {
         let (got, body) = get(&member, path).await;
@@ -93,7 +93,7 @@ async fn the_first_page_and_a_missing_one_name_the_pages_there_are() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_overview_has_codiss_keys_in_their_order() {
+async fn the_overview_has_codis_keys_in_their_order() {
     let member = Member::alone().await;
     filled(&member).await;
     let text = get(&member, "/topom").await.1;
@@ -231,7 +231,7 @@ async fn a_follower_shows_what_the_leader_knows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metrics_count_what_there_is() {
+async fn metrics_have_the_right_counts() {
     let member = Member::alone().await;
     filled(&member).await;
     let error = "down".to_owned();
@@ -268,7 +268,7 @@ async fn metrics_count_what_there_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metrics_tell_how_a_replica_follows_and_how_much_room_a_server_has() {
+async fn metrics_report_a_replicas_lag_and_a_servers_free_memory() {
     let member = Member::alone().await;
     filled(&member).await;
     let facts = api::ServerFacts {

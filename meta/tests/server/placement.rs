@@ -46,7 +46,7 @@ async fn a_new_product_keeps_its_rules_where_servers_are_empty() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_that_have_keys_already_are_taken_without_rules() {
+async fn servers_that_already_have_keys_are_accepted_without_rules() {
     let member = product().await;
     has(&member, "b:1", &["any"]);
     let notes = assign(&member, 0, 511, 1).await.expect("assigned");
@@ -56,7 +56,7 @@ async fn servers_that_have_keys_already_are_taken_without_rules() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slots_do_not_go_to_a_server_whose_keys_rules_have_elsewhere() {
+async fn slots_do_not_go_to_a_server_whose_keys_belong_elsewhere_by_the_rules() {
     let member = product().await;
     let placed = u32::from(codis_conventions::slots::slot(b"my"));
     assign(&member, placed, placed, 1).await.expect("assigned");
@@ -75,7 +75,7 @@ fn key_in(slot: u32) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_check_of_moves_names_keys_that_are_outside_of_their_group_and_no_leftovers() {
+async fn a_check_of_moves_names_misplaced_keys_but_not_leftovers() {
     let member = product().await;
     assign(&member, 0, 9, 1).await.expect("assigned");
     assign(&member, 10, 19, 2).await.expect("assigned");
@@ -106,7 +106,7 @@ async fn a_check_of_moves_names_keys_that_are_outside_of_their_group_and_no_left
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operator_is_told_of_keys_whose_slots_are_on_another_group() {
+async fn keys_whose_slots_are_on_another_group_are_reported_to_the_operator() {
     let member = product().await;
     let own = u32::from(codis_conventions::slots::slot(b"x"));
     assign(&member, own, own, 1).await.expect("assigned");

@@ -53,7 +53,7 @@ async fn a_call_without_the_products_token_is_unauthenticated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_that_say_nothing_make_room_for_others_and_for_operators() {
+async fn silent_connections_make_room_for_others_and_for_operators() {
     let member = Member::alone_with(Options { auth: "secret", ..Options::default() }).await;
     let mut admin = member.admin();
     admin.list_slots(api::ListSlotsRequest {}).await.expect("it has the token");
@@ -109,7 +109,7 @@ async fn services_describe_themselves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn before_it_has_begun_a_member_answers_its_peers_alone() {
+async fn a_starting_member_answers_only_its_peers() {
     let token = Token::default();
     let hall = Hall { id: 1, product: PRODUCT.to_owned(), group: 5 };
     let services = Services::new(hall, token);
@@ -134,7 +134,7 @@ async fn before_it_has_begun_a_member_answers_its_peers_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_method_that_is_not_there_is_unimplemented() {
+async fn an_unknown_method_is_unimplemented() {
     let member = Member::alone().await;
     let mut client = tonic::client::Grpc::new(member.channel());
     client.ready().await.expect("connected");
@@ -156,7 +156,7 @@ fn certificate(dir: &Path) -> (PathBuf, PathBuf) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_with_a_certificate_takes_encrypted_calls_alone() {
+async fn a_port_with_a_certificate_accepts_only_encrypted_calls() {
     let dir = TempDir::new().expect("a directory");
     let (cert, key) = certificate(dir.path());
     let tls = Tls::load(&cert, &key, None).expect("sound files");
@@ -177,7 +177,7 @@ async fn a_port_with_a_certificate_takes_encrypted_calls_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_that_are_no_certificates_are_named() {
+async fn invalid_certificate_files_are_named() {
     let dir = TempDir::new().expect("a directory");
     let (cert, key) = certificate(dir.path());
     let missing = dir.path().join("missing.pem");
@@ -197,7 +197,7 @@ async fn files_that_are_no_certificates_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_are_there_for_programs_that_speak_http_1_over_tls() {
+async fn pages_are_served_over_tls_to_http_1_clients() {
     let dir = TempDir::new().expect("a directory");
     let (cert, key) = certificate(dir.path());
     let tls = Tls::load(&cert, &key, None).expect("sound files");

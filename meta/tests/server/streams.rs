@@ -66,7 +66,7 @@ async fn a_promotion_that_is_given_up_is_an_error_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promotion_that_takes_longer_than_the_caller_waits_goes_on() {
+async fn a_promotion_continues_after_its_caller_has_stopped_waiting() {
     let member = Member::alone().await;
     member.make_group(1, &["a:1", "b:1"]).await;
     let mut request = Request::new(promote());
@@ -93,7 +93,7 @@ fn sync() -> api::SyncServerRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sync_tells_how_far_it_is_until_it_is_done() {
+async fn a_sync_reports_its_progress_until_it_is_done() {
     let member = Member::alone().await;
     member.make_group(1, &["a:1", "b:1"]).await;
     let mut stream = member.admin().sync_server(sync()).await.expect("begun").into_inner();
@@ -151,7 +151,7 @@ async fn a_sync_that_fails_ends_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_synced_is_refused() {
+async fn an_impossible_sync_is_refused() {
     let member = Member::alone().await;
     member.make_group(1, &["a:1"]).await;
     for (addr, code) in [
@@ -171,7 +171,7 @@ async fn event(stream: &mut Streaming<api::WatchEvent>) -> Event {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watcher_is_told_where_it_stands_and_then_each_change() {
+async fn a_watcher_gets_the_current_position_and_then_each_change() {
     let member = Member::alone().await;
     let watch = |all| api::WatchRequest { all };
     let mut some = member.admin().watch(watch(false)).await.expect("watching").into_inner();
@@ -273,7 +273,7 @@ async fn a_restore_that_is_sent_again_under_its_id_runs_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_is_no_sound_backup_is_refused() {
+async fn an_invalid_backup_file_is_refused() {
     let member = Member::alone().await;
     let mut bytes = backup(&member).await;
     let middle = bytes.len() / 2;

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_for_any_bytes_and_a_question_mark_for_one() {
+    fn a_star_matches_any_bytes_and_a_question_mark_matches_one() {
         for (pattern, text) in [
             ("*", ""),
             ("a*c", "abbbc"),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_stands_for_one_of_its_bytes() {
+    fn a_class_matches_one_of_its_bytes() {
         for (pattern, text) in
             [("[ab]", "a"), ("[^ab]", "c"), ("[c-a]x", "bx"), ("[]", ""), ("\\*", "*"), ("[a", "a")]
         {

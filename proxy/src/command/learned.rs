@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_a_number_counts_are_found_where_the_server_says() {
+    fn keys_after_a_key_count_are_found_where_the_server_says() {
         assert_eq!(reach(MSETEX, "MSETEX 2 a 1 b 2 EX 10"), Ok(vec!["a".into(), "b".into()]));
         let syntax = Err("ERR syntax error".to_owned());
         assert_eq!(reach(MSETEX, "MSETEX 3 a 1 b 2"), syntax);
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_server_tells_three_numbers() {
+    fn an_older_server_reports_first_key_last_key_and_step() {
         let info = old_info(&["readonly"], [1, -1, 2]);
         assert_eq!(reach(&info, "x a 1 b 2"), Ok(vec!["a".into(), "b".into()]));
         let info = old_info(&["write"], [2, 3, 1]);
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_sees_one_server_alone_needs_to_be_the_only_one() {
+    fn a_command_that_sees_only_one_server_is_refused_if_there_are_several_groups() {
         let info = old_info(&["readonly", "module"], [1, 1, 1]);
         let keyless = old_info(&["readonly", "module"], [0, 0, 0]);
         for (info, line) in [
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_well_enough_is_refused_with_the_reason() {
+    fn a_command_with_an_incomplete_description_is_refused_with_the_reason() {
         for (flags, keys, reason) in [
             (&["write", "blocking"][..], [1, -2, 1], "may block"),
             (&["write", "movablekeys"], [1, 1, 1], "where all its keys are"),

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_one_byte_changed_added_or_taken_is_another_name() {
+    fn a_name_with_one_byte_changed_added_or_removed_is_another_name() {
         for command in &COMMANDS {
             let name = command.name.as_bytes();
             for byte in 0..=u8::MAX {

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_named_that_would_have_both_keys_on_one_server() {
+    fn the_refusal_names_a_rule_that_would_put_both_keys_on_one_server() {
         for (one, other, rule) in [
             ("bull:mail:wait", "bull:mail:active", "--program bullmq"),
             ("my:job:1", "my:queue", "--keys 'my:*' --tag 'my'"),
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_not_supported_says_why() {
+    fn every_unsupported_command_has_a_reason() {
         for command in &COMMANDS {
             let must = !command.supported() && !command.container();
             assert!(!must || !command.why.is_empty(), "{} has no reason", command.name);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_may_block_or_administers_does_not_go_where_everybodys_requests_go() {
+    fn blocking_and_admin_commands_do_not_use_shared_connections() {
         for command in &COMMANDS {
             let forwarded = matches!(command.route, Route::Key | Route::Keys | Route::Split(_));
             let harmful = Flags::of(&[Flags::BLOCKING, Flags::ADMIN, Flags::PUBSUB]);

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_least_limit_of_all_groups_around_the_process_counts() {
+    fn the_lowest_limit_of_all_enclosing_cgroups_applies() {
         let files = |path: &str| {
             let text = match path {
                 "/sys/fs/cgroup/a/b/memory.max" => "max\n",

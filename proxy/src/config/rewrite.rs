@@ -117,7 +117,7 @@ embedded = true
     }
 
     #[test]
-    fn what_was_changed_is_written_and_all_else_stays() {
+    fn changed_settings_are_written_and_everything_else_is_kept() {
         let keys = ["session_max_pipeline", "session_auth"];
         let text = changed().in_text(FILE, &keys).expect("it is TOML");
         assert!(text.starts_with("# Ours.\nsession_max_pipeline = 700 # for the batch jobs\n"));
@@ -128,7 +128,7 @@ embedded = true
     }
 
     #[test]
-    fn a_file_keeps_its_rights_and_a_link_stays_one() {
+    fn a_file_keeps_its_permissions_and_a_symlink_stays_a_symlink() {
         let directory = tempfile::tempdir().expect("a directory");
         let (file, link) = (directory.path().join("real.toml"), directory.path().join("link"));
         fs::write(&file, FILE).expect("written");

@@ -70,7 +70,7 @@ fn wrong(text: &str) -> String {
 }
 
 #[test]
-fn codis_own_file_loads_with_one_warning_for_each_key_that_lost_its_meaning() {
+fn the_codis_file_loads_with_one_warning_for_each_obsolete_key() {
     let loaded = parse(CODIS_3_2, "proxy.toml").expect("Codis's file");
     let expected = ProxyConfig { proxy_max_clients: 1000, ..ProxyConfig::default() };
     assert_eq!(loaded.config, expected);
@@ -97,7 +97,7 @@ fn the_default_file_reads_back_to_the_defaults_without_a_warning() {
 }
 
 #[test]
-fn the_default_file_sets_every_key_that_has_a_meaning_under_a_comment() {
+fn the_default_file_has_every_current_key_with_a_comment() {
     let text = default_toml();
     let lines: Vec<&str> = text.lines().collect();
     for key in KEYS.iter().filter(|key| !key.is_ignored()) {
@@ -109,7 +109,7 @@ fn the_default_file_sets_every_key_that_has_a_meaning_under_a_comment() {
 }
 
 #[test]
-fn an_empty_file_gives_the_defaults_and_they_are_possible() {
+fn an_empty_file_gives_the_defaults_and_they_are_valid() {
     assert_eq!(config(""), ProxyConfig::default());
     assert_eq!(ProxyConfig::default().faults(), Vec::<String>::new());
 }
@@ -334,7 +334,7 @@ fn each_bad_value_has_its_own_message() {
 }
 
 #[test]
-fn a_file_that_is_something_else_is_refused_after_its_first_lines() {
+fn a_file_of_another_kind_is_refused_after_its_first_lines() {
     let log = "2026-11-22 18:53:12 WARN something happened\n".repeat(100_000);
     assert_eq!(wrong(&log).lines().count(), 20);
 }
@@ -430,7 +430,7 @@ fn a_refused_change_says_why_and_changes_nothing() {
 }
 
 #[test]
-fn lists_are_changed_as_they_are_shown_or_as_the_file_has_them() {
+fn lists_can_be_set_in_the_format_shown_or_in_that_of_the_file() {
     let mut config = config("");
     for given in ["item:*, [ab]*", "[\"item:*\", \"[ab]*\"]"] {
         assert_eq!(config.set("hot_keys_include", given), Ok(()));
@@ -456,7 +456,7 @@ fn several_keys_change_together_or_not_at_all() {
 }
 
 #[test]
-fn a_member_inside_has_the_keys_of_meta_toml_and_the_product_of_the_proxy() {
+fn an_embedded_member_has_the_keys_of_meta_toml_and_the_product_of_the_proxy() {
     let config = config(
         "product_name = \"shop\"\nproduct_auth = \"hunter2\"\n\
          [meta]\nembedded = true\ndata_dir = \"/var/lib/meta\"\nadmin_addr = \"10.0.0.1:1\"\n\
@@ -481,7 +481,7 @@ fn without_a_group_there_is_no_member_and_nothing_to_follow() {
 }
 
 #[test]
-fn what_only_a_group_asks_for_is_checked_only_with_one() {
+fn settings_for_a_group_are_checked_only_if_there_is_a_group() {
     for (text, what) in [
         (
             "product_auth = \"a\\u0007\"\n",
@@ -525,7 +525,7 @@ fn keys_of_a_section_are_shown_under_its_name_and_cannot_change_at_run_time() {
 }
 
 #[test]
-fn the_default_file_ends_with_the_section_of_the_member_inside() {
+fn the_default_file_ends_with_the_section_of_the_embedded_member() {
     let text = default_toml();
     let (keys, section) = text.split_once("\n[meta]\n").expect("the section");
     assert!(keys.ends_with("protected_mode are taken from the proxy."), "{keys}");
@@ -536,7 +536,7 @@ fn the_default_file_ends_with_the_section_of_the_member_inside() {
 }
 
 #[test]
-fn every_key_is_on_the_page_for_operators_with_its_default_and_when_it_changes() {
+fn every_key_is_documented_with_its_default_and_when_it_can_change() {
     let page = include_str!("../../../docs/configuration.md");
     let defaults = ProxyConfig::default();
     let row = "| `meta.embedded` | Whether the proxy runs a member of the metadata group | `false` \

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn each_run_has_a_token_of_its_own() {
+    fn each_run_has_its_own_token() {
         let (one, other) =
             (facts("127.0.0.1:1", "/run/x.sock"), facts("127.0.0.1:1", "/run/x.sock"));
         assert_eq!(one.token.get().len(), 32);
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lasting_token_depends_on_the_addresses_alone() {
+    fn a_permanent_token_depends_only_on_the_addresses() {
         let token = |admin, proxy| facts(admin, proxy).lasting_token();
         let one = token("127.0.0.1:1", "127.0.0.1:2");
         assert_eq!((one.len(), &one), (32, &token("127.0.0.1:1", "127.0.0.1:2")));
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_means_any_is_shown_with_the_name_of_the_machine() {
+    fn a_wildcard_address_is_shown_with_the_name_of_the_machine() {
         let facts = facts("0.0.0.0:11080", "[::]:19000");
         assert_eq!(facts.admin_addr, format!("{}:11080", facts.hostname));
         assert_eq!(facts.proxy_addr, format!("{}:19000", facts.hostname));
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_to_show_take_the_place_of_the_bound_ones() {
+    fn advertised_addresses_replace_the_bound_ones() {
         let bound = facts("127.0.0.1:11080", "127.0.0.1:19000");
         let shown = bound.shown_as(Some("10.0.0.5:1"), None);
         assert_eq!(
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_written_as_go_writes_them() {
+    fn times_are_formatted_as_in_golang() {
         let at =
             OffsetDateTime::from_unix_timestamp_nanos(1_795_373_592_093_250_565).expect("a time");
         assert_eq!(time_text(at), "2026-11-22 18:53:12.093250565 +0000 UTC");

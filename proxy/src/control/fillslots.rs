@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_in_a_list_is_said() {
+    fn errors_in_a_slot_list_are_reported() {
         for json in ["", "{}", "[{}]", r#"[{"id":1024}]"#, r#"[{"id":0,"backend_addr":7}]"#] {
             assert!(merge(&Topology::offline(), json).is_err(), "{json}");
         }

@@ -182,14 +182,14 @@ impl Life {
         match self.take_phase() {
             phase @ Phase::Restarting(_) if !self.ends => {
                 info!("told to stop while it is being replaced: both processes stop after that");
-                tell_service_manager(&[NotifyState::Stopping]);
+                notify_service_manager(&[NotifyState::Stopping]);
                 self.state.set_draining();
                 self.ends = true;
                 self.phase = phase;
                 None
             }
             Phase::Serving(estate) => {
-                tell_service_manager(&[NotifyState::Stopping]);
+                notify_service_manager(&[NotifyState::Stopping]);
                 self.state.set_draining();
                 let time = self.state.config().drain_time.0;
                 if time.is_zero() {
@@ -235,7 +235,7 @@ impl Life {
                 info!(
                     "process {pid} serves now, as proxy {token}: this one closes its connections"
                 );
-                tell_service_manager(&[NotifyState::MainPid(pid)]);
+                notify_service_manager(&[NotifyState::MainPid(pid)]);
                 self.succeeded = true;
                 self.state.set_draining();
                 if self.ends {
@@ -284,7 +284,7 @@ fn end_process(pid: u32) {
 }
 
 /// Notifies systemd, if it has started the process with `Type=notify`.
-pub fn tell_service_manager(state: &[NotifyState<'_>]) {
+pub fn notify_service_manager(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         warn!("cannot notify the service manager of {state:?}: {error}");
     }

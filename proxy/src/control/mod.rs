@@ -41,7 +41,7 @@ mod tests;
 mod totals;
 
 pub use facts::{CODIS_VERSION, Facts, Model, REDIS_COMPATIBLE_VERSION, SharedToken};
-pub use life::tell_service_manager;
+pub use life::notify_service_manager;
 pub use link::{Begin, FIRST_WAIT, Kept, Link, LinkConfig};
 pub use reload::Source;
 pub use shards::{ShardGone, ShardMailbox};

@@ -48,7 +48,7 @@ async fn a_shard_that_does_not_answer_is_named_and_delays_no_other_question() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn clients_that_take_the_most_are_closed_until_all_together_take_no_more_than_they_may() {
+async fn the_largest_clients_are_closed_until_the_total_is_within_the_limit() {
     // Two shards with clients of 10 and 20 MB, and of 10 and 21 MB.
     let limited = |config: &mut ProxyConfig| {
         config.maxmemory_clients = MemoryLimit::Bytes(ByteSize(35 << 20));
@@ -182,7 +182,7 @@ async fn the_proxy_ends_when_every_shard_has() {
 }
 
 #[tokio::test]
-async fn every_shard_hears_which_server_is_busy() {
+async fn every_shard_learns_which_server_is_busy() {
     let mut running = fixture(&[Manner::Answers, Manner::Answers]).start();
     running.say(ControlMessage::Busy("10.0.0.1:6379".into()));
     for shard in 0..2 {
@@ -191,7 +191,7 @@ async fn every_shard_hears_which_server_is_busy() {
 }
 
 #[tokio::test]
-async fn a_name_is_resolved_for_the_backend_that_wants_it() {
+async fn a_name_is_resolved_for_the_backend_that_asked() {
     let mut running = fixture(&[Manner::Answers]).start();
     let resolve = |backend, address: &str| ControlMessage::Resolve {
         shard: 0,

@@ -266,7 +266,7 @@ impl Rig {
 const GET: &str = "*2 $3 GET $1 k ";
 
 #[test]
-fn a_client_that_wants_no_replies_and_ends_has_all_its_requests_run() {
+fn all_requests_of_a_client_that_turns_replies_off_and_disconnects_are_run() {
     let mut settings = settings();
     settings.session_requests_max = 1;
     let mut rig = Rig::new(settings);
@@ -309,7 +309,7 @@ fn a_replica_that_becomes_the_master_keeps_no_connection_under_another_database(
 }
 
 #[test]
-fn requests_that_go_on_coming_do_not_keep_a_frozen_server_alive() {
+fn a_steady_stream_of_requests_does_not_keep_a_frozen_server_alive() {
     let mut rig = Rig::new(settings());
     let backend = rig.backend("a:1", 0);
     for tenth in 0..20 {
@@ -366,7 +366,7 @@ fn a_large_request_that_is_still_being_sent_is_given_time() {
 }
 
 #[test]
-fn a_changed_timeout_counts_for_connections_that_exist() {
+fn a_changed_timeout_applies_to_existing_connections() {
     let mut none = settings();
     none.recv_timeout_us = 0;
     none.send_timeout_us = 0;
@@ -410,7 +410,7 @@ fn a_request_of_many_small_arguments_is_not_copied_with_every_piece_of_it() {
 }
 
 #[test]
-fn a_session_whose_connection_is_lost_is_named_by_no_effect_any_more() {
+fn no_effect_names_a_session_after_its_connection_is_lost() {
     let mut rig = Rig::new(settings());
     rig.ask(GET);
     let backend = rig.backend("a:1", 0);
@@ -446,7 +446,7 @@ fn a_session_asks_the_control_thread_one_question_at_a_time() {
 }
 
 #[test]
-fn what_the_control_thread_answers_is_run_for_a_client_that_wants_no_replies() {
+fn commands_for_the_control_thread_run_for_a_client_with_replies_off() {
     let mut rig = Rig::new(settings());
     let asks = |effects: &[Effect]| effects.iter().any(|e| matches!(e, Effect::Ask { .. }));
     for (choice, sequence) in
@@ -468,7 +468,7 @@ fn what_the_control_thread_answers_is_run_for_a_client_that_wants_no_replies() {
 }
 
 #[test]
-fn a_reply_that_has_to_wait_for_its_turn_counts_as_it_comes() {
+fn a_reply_that_waits_for_its_turn_is_counted_as_it_arrives() {
     let mut settings = settings();
     settings.output_bytes_hard = 100_000;
     settings.primary_parallel = 2;
@@ -499,7 +499,7 @@ fn a_reply_that_has_to_wait_for_its_turn_counts_as_it_comes() {
 }
 
 #[test]
-fn reads_go_on_going_to_the_replica_after_a_write_has_gone_to_the_master() {
+fn reads_still_go_to_the_replica_after_a_write_has_gone_to_the_master() {
     let mut settings = settings();
     settings.primary_only = false;
     let mut rig = Rig::new(settings);
@@ -518,7 +518,7 @@ fn reads_go_on_going_to_the_replica_after_a_write_has_gone_to_the_master() {
 }
 
 #[test]
-fn a_client_that_gives_no_password_may_not_be_silent_for_as_long_as_others() {
+fn an_unauthenticated_client_has_a_shorter_idle_timeout() {
     let mut settings = settings();
     (settings.session_recv_timeout_s, settings.session_send_timeout_s) = (0, 0);
     settings.users = settings.users.with_default_password("sesame");
@@ -536,7 +536,7 @@ fn a_client_that_gives_no_password_may_not_be_silent_for_as_long_as_others() {
 }
 
 #[test]
-fn a_session_that_waits_for_a_slot_is_closed_when_it_has_been_silent_for_its_time() {
+fn a_session_that_waits_for_a_slot_is_closed_after_its_idle_timeout() {
     let mut settings = settings();
     settings.session_recv_timeout_s = 10;
     let mut rig = Rig::new(settings);
@@ -638,7 +638,7 @@ fn a_read_goes_to_another_server_only_if_that_has_all_of_its_keys() {
 }
 
 #[test]
-fn what_clients_ask_while_they_are_paused_runs_afterwards_in_its_order() {
+fn requests_of_paused_clients_run_afterwards_in_order() {
     for all in [false, true] {
         let mut rig = Rig::new(settings());
         let backend = rig.backend("a:1", 0);
@@ -676,7 +676,7 @@ fn a_session_with_no_touch_has_other_connections_and_an_older_server_is_no_obsta
         let mut all = rig.engine.backends.iter();
         all.find(|(_, backend)| backend.no_touch).map(|(index, _)| index)
     };
-    let other = is_other(&rig).expect("a connection of its own");
+    let other = is_other(&rig).expect("a separate connection");
     assert_ne!(other, plain);
     rig.engine.on_backend_open(other);
     let greeting = String::from_utf8(rig.sent(other)).expect("text");
@@ -695,7 +695,7 @@ fn a_session_with_no_touch_has_other_connections_and_an_older_server_is_no_obsta
 }
 
 #[test]
-fn the_silence_of_a_client_begins_with_its_last_reply() {
+fn the_idle_time_of_a_client_begins_with_its_last_reply() {
     let mut settings = settings();
     settings.session_recv_timeout_s = 10;
     settings.recv_timeout_us = 0;

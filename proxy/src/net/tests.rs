@@ -37,12 +37,12 @@ with_both_drivers! {
     more_bytes_than_all_buffers_hold_arrive_in_order
     a_buffer_larger_than_the_socket_takes_is_sent_whole_and_comes_back
     a_paused_socket_receives_nothing_until_it_is_resumed
-    a_socket_is_closed_only_when_the_kernel_has_let_go_of_its_buffer
+    a_socket_is_closed_only_when_the_kernel_has_released_its_buffer
     a_token_is_not_used_again_before_its_owner_knows_that_it_is_free
     connections_are_made_and_refused
     a_listener_takes_connections_until_it_is_stopped
     an_eventfd_wakes_the_ring_again_and_again
-    a_finished_socket_says_so_and_drops_what_still_comes_until_its_peer_closes
+    a_finished_socket_signals_its_end_and_drops_input_until_its_peer_closes
     a_finished_socket_is_closed_when_its_peer_does_not_close_in_time
 }
 
@@ -157,7 +157,7 @@ fn a_paused_socket_receives_nothing_until_it_is_resumed(driver: &Driver) {
     );
 }
 
-fn a_socket_is_closed_only_when_the_kernel_has_let_go_of_its_buffer(driver: &Driver) {
+fn a_socket_is_closed_only_when_the_kernel_has_released_its_buffer(driver: &Driver) {
     let mut sockets = Sockets::new(driver).expect("sockets");
     let (ours, theirs) = pair();
     let token = sockets.add(OwnedFd::from(theirs), FIRST);
@@ -279,7 +279,7 @@ fn an_eventfd_wakes_the_ring_again_and_again(driver: &Driver) {
     assert_eq!(&*segment(b"x"), b"x");
 }
 
-fn a_finished_socket_says_so_and_drops_what_still_comes_until_its_peer_closes(driver: &Driver) {
+fn a_finished_socket_signals_its_end_and_drops_input_until_its_peer_closes(driver: &Driver) {
     let mut sockets = Sockets::new(driver).expect("sockets");
     let (mut ours, theirs) = pair();
     let token = sockets.add(OwnedFd::from(theirs), FIRST);

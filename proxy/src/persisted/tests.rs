@@ -36,7 +36,7 @@ fn the_token_is_made_once_and_kept() {
 }
 
 #[test]
-fn a_copy_of_the_directory_has_a_token_of_its_own_and_a_moved_one_keeps_it() {
+fn a_copied_directory_gets_a_new_token_and_a_moved_one_keeps_its_token() {
     let temp = TempDir::new().expect("a directory");
     let (first, copy) = (temp.path().join("first"), temp.path().join("copy"));
     drop(DataDir::open(&first, FRESH).expect("it opens"));
@@ -51,7 +51,7 @@ fn a_copy_of_the_directory_has_a_token_of_its_own_and_a_moved_one_keeps_it() {
 }
 
 #[test]
-fn a_token_that_was_written_by_hand_is_taken_and_may_be_given_up_for_another() {
+fn a_token_written_by_hand_is_accepted_and_can_be_replaced() {
     let temp = TempDir::new().expect("a directory");
     fs::write(temp.path().join(TOKEN), format!("{FRESH}\n")).expect("a file");
     let dir = DataDir::open(temp.path(), "another").expect("it opens");
@@ -63,7 +63,7 @@ fn a_token_that_was_written_by_hand_is_taken_and_may_be_given_up_for_another() {
 }
 
 #[test]
-fn a_token_that_cannot_be_one_is_replaced() {
+fn an_invalid_token_is_replaced() {
     let temp = TempDir::new().expect("a directory");
     for damaged in ["", "short", "0123456789abcdef0123456789abcdeg\n"] {
         fs::write(temp.path().join(TOKEN), damaged).expect("a file");

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn words_stand_between_white_space() {
+    fn words_are_separated_by_white_space() {
         assert_eq!(words("  set\tkey   value \r\n"), ["set", "key", "value"]);
         assert!(words(" \r\n").is_empty());
     }

@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn each_type_ends_where_it_ends() {
+    fn the_end_of_each_reply_type_is_found() {
         for reply in [
             &b"+OK\r\n"[..],
             b"-ERR no\r\n",
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_push_message_is_told_from_a_reply() {
+    fn a_push_message_is_distinguished_from_a_reply() {
         let push = &b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\na\r\n"[..];
         let more = [push, b"+OK\r\n"].concat();
         assert_eq!(end(&more), Ok(Scan::EndOfPush(push.len())));
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_reply_is_refused() {
+    fn an_invalid_reply_is_refused() {
         for bytes in [
             &b"HTTP/1.1 200 OK\r\n"[..],
             b"$x\r\n",

@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn every_breach_of_the_protocol_has_its_own_words() {
+    fn every_protocol_error_has_its_own_message() {
         for (bytes, words) in [
             (&b"*abc\r\n"[..], "invalid multibulk length"),
             (b"*\r\n", "invalid multibulk length"),

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_resp3_has_is_an_array_or_a_bulk_string_in_resp2() {
+    fn resp3_types_become_arrays_or_bulk_strings_in_resp2() {
         let all = |protocol| {
             let mut out = Vec::new();
             null(&mut out, protocol);

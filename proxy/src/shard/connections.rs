@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_whose_end_is_asked_for_when_it_is_over_does_not_take_the_next_one_along() {
+    fn closing_a_connection_that_has_already_ended_does_not_close_the_next_one() {
         let mut engine = Engine::new(Settings::new(&ProxyConfig::default(), "token"), 0, 0, 1);
         let slot = Slot { state: SlotState::Stable(GroupIndex(0)), locked: false };
         let (id, master, replicas) = (1, Arc::from("a:1"), Vec::new());

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_that_nobody_takes_are_left_out_and_the_next_ones_say_so() {
+    fn lines_that_nobody_reads_are_dropped_and_the_next_ones_say_so() {
         let mut monitored = Monitored::default();
         let first = monitored.send(vec![b'x'; UNDER_WAY_BYTES_MAX]).expect("there is room");
         assert!(monitored.send(vec![b'y'; 5]).is_none());

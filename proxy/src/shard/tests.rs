@@ -101,7 +101,7 @@ fn a_panic_in_a_shard_leaves_its_clients_connected() {
 }
 
 #[test]
-fn a_shard_that_fails_twice_begins_anew_and_leaves_no_socket_open() {
+fn a_shard_that_fails_twice_restarts_and_leaves_no_socket_open() {
     let running = Running::start();
     let mut clients = [running.client(), running.client()];
     clients.iter_mut().for_each(serves);

@@ -268,7 +268,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_metric_has_the_sentence_the_unit_and_the_names_of_its_row() {
+    fn a_metric_has_the_description_the_unit_and_the_names_of_its_row() {
         let metrics =
             ShardMetrics { failed_logins: 3, cpu_user_us: 1_500_000, ..Default::default() };
         let find = |family: &str| {

@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_slot_and_field() {
+    fn an_error_names_the_slot_and_the_field() {
         for (json, what) in [
             ("{}", "the list of slots is not a JSON array"),
             ("[1]", "entry 0 of the list: it is not a JSON object"),
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_is_shown_with_codis_keys_and_without_what_is_empty() {
+    fn a_slot_is_shown_with_the_keys_of_codis_and_without_empty_fields() {
         let list = json!([
             {"id":0,"backend_addr":"a:1","backend_addr_group_id":1,"replica_groups":[["r:1"]]},
             {"id":1,"backend_addr":"b:1","locked":true,"migrate_from":"a:1"},

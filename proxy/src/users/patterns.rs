@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_that_matches_nothing_of_the_kind_stays_as_it_is() {
+    fn a_pattern_that_matches_no_key_with_the_prefix_is_unchanged() {
         for pattern in ["my-app:*", "[ab]x", "a\\*b?", "_b*"] {
             assert_eq!(texts(pattern, "_a"), [pattern]);
         }
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_matches_the_same_texts_but_for_those_with_the_prefix() {
+    fn the_resulting_patterns_match_the_same_keys_except_those_with_the_prefix() {
         let mut random = fastrand::Rng::with_seed(1);
         let mut word = |of: &[&str], len: usize| {
             let words = (0..random.usize(0..=len)).map(|_| of[random.usize(0..of.len())]);

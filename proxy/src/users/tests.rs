@@ -87,7 +87,7 @@ fn learn(name: &str, category: &str) -> CommandId {
 }
 
 #[test]
-fn rules_name_commands_that_only_servers_know_before_they_tell_of_them() {
+fn rules_can_name_commands_before_servers_have_described_them() {
     for (rules, allowed) in [
         ("+@read +@json -json.del +vadd", [true, false, false, true]),
         ("+@write", [false, false, true, true]),
@@ -114,7 +114,7 @@ fn rules_mean_the_same_in_upper_and_lower_case() {
 }
 
 #[test]
-fn a_user_is_let_in_by_any_of_its_passwords_alone() {
+fn any_one_of_a_users_passwords_is_accepted() {
     let users = users(APP).expect("valid");
     let app = users.get(users.find(b"app").expect("it is there"));
     assert!(app.lets_in(b"secret"));
@@ -144,7 +144,7 @@ fn users_are_shown_as_redis_shows_them() {
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused_with_the_user_s_name() {
+fn invalid_rules_are_refused_with_the_name_of_the_user() {
     for (change, what) in [
         (("name = \"app\"", "name = \"a b\""), "a word without spaces"),
         (("name = \"app\"", ""), "a user has no name"),

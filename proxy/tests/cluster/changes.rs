@@ -71,7 +71,7 @@ fn a_synced_server_has_its_masters_data_and_follows_it() {
 }
 
 #[test]
-fn what_does_not_answer_or_is_no_server_is_not_added() {
+fn an_address_that_does_not_answer_or_is_not_a_server_is_not_added() {
     let bed = Bed::start(1);
     let proxy = bed.proxies[0].address();
     let said = bed.admin.refused(&format!("group add --gid 1 --addr {proxy}"));

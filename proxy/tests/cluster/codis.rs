@@ -84,7 +84,7 @@ fn moved_under_load(
 }
 
 #[test]
-fn slots_move_from_servers_of_codis_to_one_of_today_under_load_and_no_client_notices() {
+fn slots_move_from_codis_servers_to_a_current_one_under_load_and_no_client_notices() {
     let bed = Bed::start(1);
     let [one, other] = [(); 2].map(|()| CodisServer::start());
     take_place(&bed, &one);
@@ -116,7 +116,7 @@ fn with_a_password_slots_move_among_servers_of_codis_by_their_own_command() {
 }
 
 #[test]
-fn a_server_of_codis_is_replaced_by_a_replica_of_today_and_no_client_notices() {
+fn a_codis_server_is_replaced_by_a_current_replica_and_no_client_notices() {
     let bed = Bed::start(1);
     let server = CodisServer::start();
     take_place(&bed, &server);

@@ -29,7 +29,7 @@ fn stats(bed: &Bed) -> Json {
 }
 
 #[test]
-fn the_buttons_of_codiss_page_run_a_product() {
+fn the_buttons_of_codis_page_run_a_product() {
     let mut bed = Bed::start_with_password(1, PASSWORD);
     let key = key_of(7);
     assert_eq!(bed.proxies[0].client().call(&["SET", &key, "kept"]), Value::ok());

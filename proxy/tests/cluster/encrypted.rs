@@ -28,7 +28,7 @@ fn operator_of(authority: &Authority, group: &MemberGroup) -> Admin {
 }
 
 #[test]
-fn members_proxies_and_operators_work_together_in_cipher() {
+fn members_proxies_and_operators_work_together_over_tls() {
     let authority = Authority::new();
     let mut group = start_group(&authority);
     let admin = operator_of(&authority, &group);
@@ -53,7 +53,7 @@ fn members_proxies_and_operators_work_together_in_cipher() {
 }
 
 #[test]
-fn who_does_not_trust_the_authority_is_told_so() {
+fn a_client_that_does_not_trust_the_ca_gets_an_error() {
     let authority = Authority::new();
     let other = Authority::new();
     let group = start_group(&authority);
@@ -71,7 +71,7 @@ fn who_does_not_trust_the_authority_is_told_so() {
 }
 
 #[test]
-fn a_member_with_a_strangers_certificate_takes_no_part() {
+fn a_member_with_a_foreign_certificate_cannot_join() {
     let authority = Authority::new();
     let mut group = start_group(&authority);
     let admin = operator_of(&authority, &group);

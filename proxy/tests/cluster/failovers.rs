@@ -84,7 +84,7 @@ fn an_address_that_leads_to_the_server_of_another_group_is_not_used() {
 }
 
 #[test]
-fn a_replica_with_a_login_of_its_own_is_reported_as_unprotected() {
+fn a_replica_with_its_own_login_is_reported_as_unprotected() {
     let bed = Bed::start(1);
     let master = &bed.servers[0][0];
     let port = master.port().to_string();

@@ -90,7 +90,7 @@ fn a_backup_restored_into_a_new_group_gives_the_same_topology() {
 }
 
 #[test]
-fn a_group_that_holds_something_takes_no_backup() {
+fn a_group_that_is_not_empty_refuses_a_restore() {
     let bed = Bed::start(1);
     let folder = tempfile::TempDir::new().expect("a temporary folder can be made");
     let file = folder.path().join("backup").display().to_string();
@@ -128,7 +128,7 @@ impl Alone {
 }
 
 #[test]
-fn a_proxy_with_a_member_of_its_own_needs_nothing_else() {
+fn a_proxy_with_an_embedded_member_needs_nothing_else() {
     let mut alone = Alone::start();
     alone.proxy.restart();
     let mut client = alone.proxy.client();

@@ -79,7 +79,7 @@ fn slots_move_there_and_back_under_load_and_no_client_notices() {
 }
 
 #[test]
-fn replicas_have_what_was_moved_before_it_is_gone_elsewhere() {
+fn replicas_have_the_moved_keys_before_the_source_removes_them() {
     let bed = Bed::start(1);
     bed.sync();
     fill(&bed.servers[0][0], MOVED, 1_500);
@@ -128,7 +128,7 @@ fn a_replica_makes_the_snapshot_and_no_setting_stays_changed() {
 }
 
 #[test]
-fn a_move_goes_on_whatever_dies_and_ends_without_an_operator() {
+fn a_move_continues_whatever_dies_and_ends_without_an_operator() {
     let mut bed = Bed::start(3);
     bed.impatient();
     fill(&bed.servers[0][0], MOVED, number("CODIS_MOVE_KEYS", 6_000));
@@ -175,7 +175,7 @@ fn traffic_that_may_break(bed: &Bed) -> Traffic {
 }
 
 #[test]
-fn a_frozen_proxy_and_a_frozen_master_elsewhere_hold_up_no_move() {
+fn a_frozen_proxy_and_a_frozen_master_elsewhere_delay_no_move() {
     let bed = Bed::start(1);
     bed.impatient();
     // A third group, which is not involved in the migration.
@@ -198,7 +198,7 @@ fn a_frozen_proxy_and_a_frozen_master_elsewhere_hold_up_no_move() {
 }
 
 #[test]
-fn somebodys_keys_on_the_target_stop_a_move_and_are_not_touched() {
+fn foreign_keys_on_the_target_stop_a_move_and_are_not_touched() {
     let bed = Bed::start(1);
     let key = key_of(3);
     let mut target = bed.servers[1][0].client();
@@ -265,7 +265,7 @@ fn large_keys_are_copied_in_pieces_and_are_equal_at_the_end() {
 const STEP: u64 = 20;
 
 #[test]
-fn what_looks_at_many_keys_sees_each_once_while_slots_are_copied() {
+fn commands_that_list_keys_see_each_key_once_while_slots_are_copied() {
     let bed = Bed::start(1);
     fill(&bed.servers[0][0], MOVED, 2_000);
     let mut client = bed.proxies[0].client();
@@ -339,7 +339,7 @@ fn a_target_that_dies_for_good_is_noticed_by_no_client_and_the_slots_stay() {
 }
 
 #[test]
-fn what_uses_several_keys_or_databases_is_right_while_slots_are_copied_and_after() {
+fn commands_with_several_keys_or_databases_are_correct_during_and_after_a_move() {
     let bed = Bed::start(1);
     let tag = key_of(3);
     let mut client = bed.proxies[0].client();

@@ -42,7 +42,7 @@ fn both(client: &mut Client) -> Value {
 }
 
 #[test]
-fn keys_go_to_where_rules_have_them_and_back_while_clients_use_them() {
+fn keys_move_to_where_rules_place_them_and_back_while_clients_use_them() {
     let bed = Bed::start(1);
     // The default rules of a new product.
     bed.admin.run("placement remove --all");
@@ -80,7 +80,7 @@ fn keys_go_to_where_rules_have_them_and_back_while_clients_use_them() {
 }
 
 #[test]
-fn rules_are_suggested_for_what_was_refused_and_allow_it() {
+fn rules_are_suggested_for_refused_requests_and_make_them_work() {
     let bed = Bed::start(1);
     let mut client = bed.proxies[0].client();
     for number in 0..100 {
@@ -108,7 +108,7 @@ fn rules_are_suggested_for_what_was_refused_and_allow_it() {
 }
 
 #[test]
-fn moves_that_would_part_what_is_used_together_need_consent() {
+fn moves_that_would_separate_keys_used_together_need_confirmation() {
     let bed = Bed::start(1);
     bed.admin.run("slots migrate --beg 0 --end 511 --gid 2 --wait");
     let mut client = bed.proxies[0].client();

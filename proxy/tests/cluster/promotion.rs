@@ -93,7 +93,7 @@ fn a_dead_master_without_slots_is_replaced_and_its_group_takes_slots_again() {
 
 /// Follows the procedure in docs/meta.md.
 #[test]
-fn a_replica_of_a_master_that_is_gone_serves_as_a_group_of_its_own() {
+fn a_replica_of_a_master_that_is_gone_serves_as_a_separate_group() {
     let mut bed = Bed::start(1);
     bed.sync();
     let (key, _) = keep(&bed);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::thread;
 
 #[test]
-fn proxies_serve_on_while_the_whole_group_is_gone_and_follow_it_when_it_is_back() {
+fn proxies_keep_serving_while_the_whole_group_is_down_and_follow_it_when_it_is_back() {
     let mut bed = Bed::start(3);
     let traffic = bed.traffic();
     bed.group.members.iter_mut().for_each(Member::kill);
@@ -84,7 +84,7 @@ fn a_running_proxy_that_is_removed_by_force_stops() {
 }
 
 #[test]
-fn two_proxies_that_were_given_one_token_are_listed_as_two_and_both_go_on() {
+fn two_proxies_that_were_given_one_token_are_listed_as_two_and_both_continue() {
     let mut bed = Bed::start(1);
     let token = |bed: &Bed, number: usize| {
         token_of(&json(&bed.admin, "proxy list"), &bed.proxies[number].address())
@@ -110,7 +110,7 @@ fn two_proxies_that_were_given_one_token_are_listed_as_two_and_both_go_on() {
 }
 
 #[test]
-fn an_operator_replaces_every_proxy_while_clients_go_on() {
+fn an_operator_replaces_every_proxy_while_clients_continue() {
     let mut bed = Bed::start(3);
     let listed = |bed: &Bed| {
         let list = json(&bed.admin, "proxy list");

@@ -33,7 +33,7 @@ fn subscribe(client: &mut Client, command: &str, names: &[String]) {
 }
 
 /// Reads until every channel has delivered `last`. Each number must arrive exactly once, in order.
-fn hear_all(client: &mut Client, channels: usize, last: u64) {
+fn receive_all(client: &mut Client, channels: usize, last: u64) {
     let mut heard: BTreeMap<String, u64> = BTreeMap::new();
     while heard.len() < channels || heard.values().any(|number| *number < last) {
         let message = client.read();
@@ -46,7 +46,7 @@ fn hear_all(client: &mut Client, channels: usize, last: u64) {
 }
 
 #[test]
-fn nothing_that_is_published_is_lost_doubled_or_out_of_order_while_slots_move() {
+fn no_published_message_is_lost_duplicated_or_reordered_while_slots_move() {
     let bed = Bed::start(1);
     let channels: Vec<String> = SLOTS.map(key_of).collect();
     let mut clients = bed.clients();
@@ -66,6 +66,6 @@ fn nothing_that_is_published_is_lost_doubled_or_out_of_order_while_slots_move() 
         publishing.join().expect("every PUBLISH is answered")
     });
     for client in clients.iter_mut().chain(&mut by_pattern) {
-        hear_all(client, channels.len(), last);
+        receive_all(client, channels.len(), last);
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 const PASSWORD: &str = "correct horse";
 
 #[test]
-fn an_operator_without_the_password_is_told_so() {
+fn an_operator_without_the_password_gets_an_error() {
     let bed = Bed::start_with_password(1, PASSWORD);
     let members = bed.group.addresses();
     for wrong in [operator(&members), operator(&members).with_auth("wrong")] {

@@ -105,7 +105,7 @@ fn write_until(stop: &AtomicBool, mut client: Client, keys: &[String]) {
 }
 
 #[test]
-fn no_client_keeps_an_old_value_for_true_when_slots_move_and_connections_are_cut() {
+fn no_client_keeps_a_stale_value_when_slots_move_and_connections_are_cut() {
     let bed = Bed::start(1);
     let keys: Vec<String> = SLOTS.map(key_of).collect();
     let clients = bed.clients().into_iter().enumerate();

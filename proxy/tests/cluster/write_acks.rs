@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 #[test]
-fn clients_are_told_of_writes_that_a_replica_has_and_a_promotion_is_not_noticed() {
+fn writes_are_confirmed_once_a_replica_has_them_and_a_promotion_is_not_noticed() {
     let bed = Bed::start(1);
     let said = bed.admin.refused("config set write_acks 1");
     assert!(said.contains("group 1 has too few replicas (0)"), "{said}");

@@ -30,7 +30,7 @@ fn noise(rng: &mut fastrand::Rng, len: usize) -> Vec<u8> {
 }
 
 #[test]
-fn an_unknown_command_is_refused_in_redis_s_words() {
+fn an_unknown_command_gives_the_same_error_as_redis() {
     let Some(mut redis) = Redis::start_of_the_table_s_version() else {
         return;
     };
@@ -55,7 +55,7 @@ fn an_unknown_command_is_refused_in_redis_s_words() {
 }
 
 #[test]
-fn an_unknown_subcommand_is_refused_in_redis_s_words() {
+fn an_unknown_subcommand_gives_the_same_error_as_redis() {
     let Some(mut redis) = Redis::start_of_the_table_s_version() else {
         return;
     };
@@ -72,7 +72,7 @@ fn an_unknown_subcommand_is_refused_in_redis_s_words() {
 }
 
 #[test]
-fn a_wrong_number_of_arguments_is_refused_in_redis_s_words() {
+fn a_wrong_number_of_arguments_gives_the_same_error_as_redis() {
     let Some(mut redis) = Redis::start_of_the_table_s_version() else {
         return;
     };

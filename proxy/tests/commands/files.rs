@@ -73,7 +73,7 @@ fn a_command_that_nobody_has_classified_stops_the_generator() {
 }
 
 #[test]
-fn a_command_that_the_server_has_no_more_stops_the_generator() {
+fn a_command_that_the_server_no_longer_has_stops_the_generator() {
     let Some(mut redis) = Redis::start_of_the_table_s_version() else {
         return;
     };

@@ -109,7 +109,7 @@ fn command_getkeys_answers_any_request_as_the_server_does() {
 }
 
 #[test]
-fn command_getkeys_refuses_what_has_no_keys_as_the_server_does() {
+fn command_getkeys_refuses_requests_without_keys_as_the_server_does() {
     let Some(mut redis) = Redis::start_of_the_table_s_version() else {
         return;
     };
@@ -160,7 +160,7 @@ fn misleads(call: &Call) -> bool {
 }
 
 #[test]
-fn the_keys_found_are_those_of_the_server_and_errors_are_the_command_s_own() {
+fn the_keys_found_match_the_servers_and_errors_come_from_the_command_itself() {
     let Some(mut redis) = Redis::start_of_the_table_s_version() else {
         return;
     };
@@ -215,7 +215,7 @@ fn the_keys_found_are_those_of_the_server_and_errors_are_the_command_s_own() {
 }
 
 #[test]
-fn keys_are_found_where_getkeys_goes_astray() {
+fn keys_are_found_where_getkeys_is_wrong() {
     for (request, expected) in [
         ("XREADGROUP COUNT 1 GROUP streams c STREAMS k1 k2 > >", vec!["k1", "k2"]),
         ("XREADGROUP GROUP g streams STREAMS streams >", vec!["streams"]),

@@ -54,7 +54,7 @@ fn nested(entries: &[Value]) -> Vec<Value> {
 }
 
 #[test]
-fn command_info_of_a_command_is_the_server_s_byte_for_byte() {
+fn command_info_matches_the_server_byte_for_byte() {
     let Some(mut redis) = Redis::start_of_the_table_s_version() else {
         return;
     };
@@ -86,7 +86,7 @@ fn compare_infos(redis: &mut Redis, protocol: Protocol) {
 }
 
 #[test]
-fn command_docs_of_a_command_are_the_server_s_byte_for_byte() {
+fn command_docs_match_the_server_byte_for_byte() {
     let Some(mut redis) = Redis::start_of_the_table_s_version() else {
         return;
     };
@@ -140,7 +140,7 @@ fn command_without_a_name_gives_every_supported_command() {
 }
 
 #[test]
-fn an_unsupported_command_is_like_an_unknown_one_to_those_who_ask() {
+fn command_info_shows_an_unsupported_command_as_unknown() {
     assert_eq!(answer(&["COMMAND", "INFO", "replicaof", "nosuch"]), b"*2\r\n$-1\r\n$-1\r\n");
     assert_eq!(answer(&["COMMAND", "DOCS", "cluster", "failover", "nosuch"]), b"*0\r\n");
     let list = listed(&parsed(&answer(&["COMMAND", "LIST"])));
@@ -187,7 +187,7 @@ fn command_list_filters_as_the_server_does() {
 }
 
 #[test]
-fn help_is_the_server_s_own() {
+fn help_matches_the_servers() {
     let Some(mut redis) = Redis::start_of_the_table_s_version() else {
         return;
     };
@@ -206,7 +206,7 @@ fn help_is_the_server_s_own() {
 }
 
 #[test]
-fn what_is_unknown_is_null_in_the_protocol_s_own_way() {
+fn an_unknown_command_is_null_in_each_protocol() {
     let Some(mut redis) = Redis::start_of_the_table_s_version() else {
         return;
     };
@@ -224,7 +224,7 @@ fn what_is_unknown_is_null_in_the_protocol_s_own_way() {
 }
 
 #[test]
-fn what_the_table_cannot_answer_is_left_to_others() {
+fn requests_that_the_table_cannot_answer_are_passed_on() {
     let call = Call::new(&["PING"]);
     let mut out = Vec::new();
     assert_eq!(resolve(&call.request()), Ok(ids::PING));

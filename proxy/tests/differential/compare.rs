@@ -143,7 +143,7 @@ fn kind(value: &Value) -> Value {
 }
 
 #[test]
-fn only_what_a_comparison_leaves_open_may_differ() {
+fn replies_may_differ_only_where_the_comparison_allows_it() {
     let array = |items: &[i64]| Value::Array(items.iter().map(|n| Value::Integer(*n)).collect());
     let error = |text: &str| Value::Error(text.as_bytes().to_vec());
     let cases = [

@@ -26,7 +26,7 @@ pub struct Call {
 
 impl Call {
     /// Whether it requests help or documentation texts, which differ between server versions.
-    pub fn asks_for_words(&self) -> bool {
+    pub fn asks_for_help_text(&self) -> bool {
         let is = |at: usize, word: &str| {
             self.args.get(at).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))
         };

@@ -129,7 +129,8 @@ impl World {
                 }
             };
             let same = call.comparison.holds(&ours, &theirs)
-                || !self.same_words && (call.asks_for_words() || same_but_words(&ours, &theirs));
+                || !self.same_words
+                    && (call.asks_for_help_text() || same_except_error_texts(&ours, &theirs));
             if !same {
                 return Err(difference(calls, place, &format!("{ours:?}"), &format!("{theirs:?}")));
             }
@@ -148,7 +149,7 @@ impl World {
 }
 
 /// Whether the replies match, ignoring the texts of errors.
-fn same_but_words(ours: &Value, theirs: &Value) -> bool {
+fn same_except_error_texts(ours: &Value, theirs: &Value) -> bool {
     match (ours, theirs) {
         (Value::Error(ours), Value::Error(theirs)) => {
             let first = |text: &[u8]| text.split(|byte| *byte == b' ').next().map(<[u8]>::to_vec);
@@ -156,7 +157,7 @@ fn same_but_words(ours: &Value, theirs: &Value) -> bool {
         }
         (Value::Array(ours), Value::Array(theirs)) => {
             ours.len() == theirs.len()
-                && ours.iter().zip(theirs).all(|(a, b)| a == b || same_but_words(a, b))
+                && ours.iter().zip(theirs).all(|(a, b)| a == b || same_except_error_texts(a, b))
         }
         _ => false,
     }

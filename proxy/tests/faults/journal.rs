@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "differ at epoch 1")]
-    fn two_topologies_at_one_epoch_are_found_out() {
+    fn two_topologies_at_one_epoch_are_detected() {
         let journal = journal();
         journal.saw_topology(2, &Topology { epoch: 1, removals: 1, ..Topology::default() });
         journal.check();
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "differ at index 5")]
-    fn two_commands_at_one_index_are_found_out() {
+    fn two_commands_at_one_index_are_detected() {
         let journal = journal();
         journal.saw_change(1, &change(5, 2));
         journal.check();
@@ -228,7 +228,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "ran at indexes 5 and 6")]
-    fn a_request_that_runs_twice_is_found_out() {
+    fn a_request_that_runs_twice_is_detected() {
         let journal = journal();
         journal.saw_change(0, &change(6, 1));
         journal.check();
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "but ran at index 5")]
-    fn an_acknowledgement_of_another_index_is_found_out() {
+    fn an_acknowledgement_of_another_index_is_detected() {
         let journal = journal();
         let id = RequestId { client: 7, request: 1 };
         journal.acknowledged(id, &Changed { index: 6, epoch: 1, ..Changed::default() });

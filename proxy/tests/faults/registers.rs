@@ -66,7 +66,7 @@ impl Register {
 }
 
 #[test]
-fn a_read_of_a_value_that_was_overwritten_before_it_began_is_found_out() {
+fn a_read_of_a_value_that_was_overwritten_before_it_began_is_detected() {
     let (fresh, stale) = (Register::default(), Register::default());
     for register in [&fresh, &stale] {
         register.wrote(1, 0, 1);

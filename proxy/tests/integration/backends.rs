@@ -188,7 +188,7 @@ fn a_server_may_listen_on_ipv6() {
 }
 
 #[test]
-fn a_read_only_server_passes_its_refusal_on_and_the_session_goes_on() {
+fn a_read_only_server_passes_its_refusal_on_and_the_session_continues() {
     let cluster = Cluster::start();
     let key = cluster.key_on(0, "k");
     let other = cluster.backends[1].address();
@@ -201,7 +201,7 @@ fn a_read_only_server_passes_its_refusal_on_and_the_session_goes_on() {
 }
 
 #[test]
-fn writes_reach_the_new_master_after_a_failover_that_only_the_address_tells_of() {
+fn writes_reach_the_new_master_after_a_failover_that_only_changes_where_the_address_leads() {
     let [old, new] = [Redis::start(), Redis::start()];
     let address = Relay::to(&old.address());
     let cluster = called(old, address.address());

@@ -151,7 +151,7 @@ fn each_element_pushed_to_keys_of_several_servers_is_taken_once() {
 }
 
 #[test]
-fn a_client_that_blocks_is_answered_in_its_order_and_holds_up_nobody() {
+fn a_blocked_client_is_answered_in_order_and_delays_nobody() {
     let cluster = Cluster::start();
     let mut waiters: Vec<(String, Client)> = (0..2)
         .flat_map(|server| (0..10).map(move |n| (server, n)))

@@ -77,7 +77,7 @@ fn scan_returns_every_key_of_every_server_once_redis_too() {
 }
 
 #[test]
-fn a_cursor_is_good_for_another_session_and_another_shard_redis_too() {
+fn a_cursor_is_valid_in_another_session_and_on_another_shard_redis_too() {
     let cluster = Cluster::with(|options| options.shards(2));
     let names = fill(&mut cluster.client(), 300);
     let mut keys = BTreeSet::new();
@@ -159,7 +159,7 @@ fn keys_and_their_number_are_those_of_one_server_redis_too() {
 }
 
 #[test]
-fn a_session_s_requests_take_effect_in_order_around_those_to_all_servers_redis_too() {
+fn requests_of_a_session_stay_in_order_around_those_to_all_servers_redis_too() {
     let cluster = Cluster::with(|options| options.set("backend_primary_parallel = 4"));
     let mut client = cluster.client();
     for round in 0..50 {
@@ -198,7 +198,7 @@ fn random_keys_come_from_all_servers_redis_too() {
 }
 
 #[test]
-fn clients_do_not_meet_the_keys_of_the_metadata_group() {
+fn clients_do_not_see_the_keys_of_the_metadata_group() {
     let cluster = Cluster::start();
     reserve(&cluster);
     let mut client = cluster.client();
@@ -217,7 +217,7 @@ fn clients_do_not_meet_the_keys_of_the_metadata_group() {
 }
 
 #[test]
-fn what_a_group_kept_of_a_slot_that_is_another_s_is_not_shown() {
+fn leftover_keys_of_another_groups_slot_are_not_shown() {
     let cluster = Cluster::start();
     let stray = cluster.key_on(1, "stray");
     cluster.backends[0].client().call(&["SET", &stray, "1"]);
@@ -374,7 +374,7 @@ fn functions_are_on_every_server_redis_too() {
 }
 
 #[test]
-fn a_server_that_is_down_is_named_by_what_would_ask_it() {
+fn commands_that_need_a_server_that_is_down_name_it() {
     let mut cluster = Cluster::start();
     let mut client = cluster.client();
     fill(&mut client, 20);
@@ -391,7 +391,7 @@ fn a_server_that_is_down_is_named_by_what_would_ask_it() {
 }
 
 #[test]
-fn servers_are_saved_and_looked_at_all_together_redis_too() {
+fn all_servers_are_saved_and_inspected_together_redis_too() {
     let cluster = Cluster::start();
     let mut client = cluster.client();
     let saved = client.run("LASTSAVE").integer();
@@ -435,7 +435,7 @@ fn waiting_for_replicas_counts_those_of_the_group_that_has_fewest() {
 }
 
 #[test]
-fn a_wait_that_never_ends_holds_up_nobody() {
+fn a_wait_that_never_ends_delays_nobody() {
     let cluster = Cluster::start();
     let replicas = [Redis::start(), Redis::start()];
     follow(&replicas[0], &cluster.backends[0]);
@@ -527,7 +527,7 @@ fn one_server_is_asked_by_its_address() {
 }
 
 #[test]
-fn what_administers_servers_can_be_allowed() {
+fn admin_commands_for_servers_can_be_allowed() {
     let debug = ["--enable-debug-command", "yes"].map(str::to_owned).to_vec();
     let server =
         || Redis::start_with(RedisOptions { args: debug.clone(), ..RedisOptions::default() });

@@ -31,7 +31,7 @@ fn ten_thousand_connections_work_at_once_redis_too() {
 }
 
 #[test]
-fn a_client_beyond_the_limit_is_told_so_and_closed() {
+fn a_client_beyond_the_limit_gets_an_error_and_is_closed() {
     let cluster = Cluster::with(|options| options.set("proxy_max_clients = 5"));
     // The proxy may not have noticed yet that the connection of the readiness check has closed.
     eventually("all places are free", || {
@@ -143,7 +143,7 @@ fn a_million_sets_sent_at_once_are_answered_with_bounded_memory() {
 }
 
 #[test]
-fn a_client_that_never_reads_is_cut_off_and_others_go_on() {
+fn a_client_that_never_reads_is_cut_off_and_others_continue() {
     let mut cluster = Cluster::with(|options| {
         options.set("session_output_soft = \"1mb\"").set("session_output_hard = \"8mb\"")
     });
@@ -205,7 +205,7 @@ fn a_client_that_reads_late_gets_every_reply() {
 }
 
 #[test]
-fn slow_senders_hold_nothing_up_redis_too() {
+fn slow_senders_delay_nobody_redis_too() {
     let cluster = Cluster::start();
     let mut slow: Vec<Client> = (0..200).map(|_| cluster.client()).collect();
     let mut fast = cluster.client();
@@ -224,7 +224,7 @@ fn slow_senders_hold_nothing_up_redis_too() {
 }
 
 #[test]
-fn a_session_that_sends_nothing_is_closed_after_its_time() {
+fn a_session_that_sends_nothing_is_closed_after_its_timeout() {
     let cluster = Cluster::with(|options| options.set("session_recv_timeout = \"500ms\""));
     let mut half_a_request = cluster.client();
     half_a_request.send("*2\r\n$3\r\nGET");

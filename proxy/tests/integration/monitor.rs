@@ -65,7 +65,7 @@ fn a_client_that_monitors_sees_its_own_requests_and_may_not_touch_keys_redis_too
 }
 
 #[test]
-fn only_so_many_clients_monitor_and_each_makes_room_by_its_end() {
+fn the_number_of_monitoring_clients_is_limited_and_each_that_leaves_makes_room() {
     let cluster = Cluster::with(|options| options.shards(2).set("monitor_max_clients = 2"));
     let mut first = monitor(&cluster);
     let second = monitor(&cluster);
@@ -83,7 +83,7 @@ fn only_so_many_clients_monitor_and_each_makes_room_by_its_end() {
 }
 
 #[test]
-fn a_client_that_does_not_read_what_it_monitors_is_cut_and_others_go_on() {
+fn a_monitoring_client_that_does_not_read_is_closed_and_others_continue() {
     let cluster = Cluster::with(|options| options.shards(2).set("monitor_output_max = \"1mb\""));
     let mut slow = monitor(&cluster);
     let mut client = cluster.client();

@@ -142,7 +142,7 @@ fn slow_requests_are_logged_with_their_arguments() {
 }
 
 #[test]
-fn what_each_server_was_asked_of_a_split_request_is_logged_with_its_keys_cut_as_redis_cuts_them() {
+fn each_part_of_a_split_request_is_logged_with_its_keys_truncated_as_in_redis() {
     let cluster = Cluster::with(|options| options.set("slowlog_log_slower_than = \"0\""));
     let mut client = cluster.client();
     let long = cluster.key_on(0, &"k".repeat(200));
@@ -192,7 +192,7 @@ fn slotsrestore_writes_a_key_as_redis_port_does() {
 }
 
 #[test]
-fn a_command_that_is_not_supported_is_named_and_the_session_goes_on() {
+fn a_command_that_is_not_supported_is_named_and_the_session_continues() {
     let cluster = Cluster::start();
     let mut client = cluster.client();
     for name in ["NO-SUCH-COMMAND", "SHUTDOWN", "REPLICAOF", "MONITOR", "SYNC", "MIGRATE"] {
@@ -204,7 +204,7 @@ fn a_command_that_is_not_supported_is_named_and_the_session_goes_on() {
 }
 
 #[test]
-fn a_command_that_only_the_servers_know_is_routed_by_what_they_say_of_it() {
+fn a_command_that_only_the_servers_know_is_routed_by_their_description() {
     let renamed = || {
         let names = ["GETEX", "FETCH", "--rename-command", "MSETNX", "PUTNEW", "--rename-command"];
         let mut args = vec!["--rename-command".to_owned()];
@@ -238,7 +238,7 @@ fn a_command_that_only_the_servers_know_is_routed_by_what_they_say_of_it() {
 }
 
 #[test]
-fn an_option_that_came_later_is_for_the_server_to_judge() {
+fn an_option_of_a_newer_release_is_left_to_the_server() {
     let mut pair = Pair::start();
     pair.same("ZADD z 1 a");
     // Redis 7.2 supports this option. 7.0 replies with an error itself.

@@ -90,7 +90,7 @@ fn with_admin_at(host: &str, more: &str) -> (Process, [u16; 2], TempDir) {
 }
 
 #[test]
-fn an_admin_port_that_asks_for_no_password_is_served_to_this_machine_alone() {
+fn an_admin_port_without_a_password_serves_only_this_machine() {
     // A process that listens on all addresses can be reached at this one. One that listens on
     // 127.0.0.1 cannot.
     let elsewhere = |port: u16| TcpStream::connect(("127.0.0.2", port)).is_ok();
@@ -108,7 +108,7 @@ fn an_admin_port_that_asks_for_no_password_is_served_to_this_machine_alone() {
 }
 
 #[test]
-fn an_address_of_a_network_without_a_password_is_refused_with_what_to_set() {
+fn a_network_address_without_a_password_is_refused_with_advice() {
     // An address for documentation, which no machine has. It is refused before anything listens
     // there.
     let (mut proxy, _, _folder) = with_admin_at("192.0.2.1", "");
@@ -118,7 +118,7 @@ fn an_address_of_a_network_without_a_password_is_refused_with_what_to_set() {
 }
 
 #[test]
-fn sigterm_answers_what_is_in_flight_and_ends_with_0() {
+fn sigterm_answers_requests_in_flight_and_exits_with_0() {
     let mut cluster = Cluster::start();
     let key = cluster.key_on(0, "k");
     let mut client = cluster.client();
@@ -147,7 +147,7 @@ fn sigterm_answers_what_is_in_flight_and_ends_with_0() {
 }
 
 #[test]
-fn sigterm_lets_go_of_waits_so_that_nothing_is_popped_for_a_client_that_is_gone() {
+fn sigterm_ends_waits_so_that_nothing_is_popped_for_a_client_that_is_gone() {
     let mut cluster = Cluster::start();
     let key = cluster.key_on(0, "list");
     let mut waiting = cluster.client();
@@ -166,7 +166,7 @@ fn sigterm_lets_go_of_waits_so_that_nothing_is_popped_for_a_client_that_is_gone(
 }
 
 #[test]
-fn an_element_that_comes_while_the_proxy_ends_is_with_a_client_or_in_its_list() {
+fn an_element_pushed_during_shutdown_reaches_a_client_or_stays_in_its_list() {
     let mut cluster = Cluster::start();
     let key = cluster.key_on(0, "list");
     let mut waiting: Vec<Client> = (0..200).map(|_| cluster.client()).collect();
@@ -301,7 +301,7 @@ fn connections_and_commands_spread_over_the_shards() {
 }
 
 #[test]
-fn the_admin_port_tells_health_metrics_and_codis_json() {
+fn the_admin_port_serves_health_metrics_and_codis_json() {
     let mut cluster = Cluster::start();
     let mut client = cluster.client();
     assert_eq!(client.run("MSET a 1 b 2 c 3"), Value::ok());
@@ -336,7 +336,7 @@ fn clients_may_connect_over_a_unix_socket() {
 }
 
 #[test]
-fn a_file_that_is_no_socket_is_not_replaced_by_one() {
+fn a_file_that_is_not_a_socket_is_not_replaced_by_one() {
     let folder = TempDir::new().expect("a temporary folder can be made");
     let precious = folder.path().join("precious");
     std::fs::write(&precious, "data").expect("it can be written");
@@ -353,7 +353,7 @@ fn a_file_that_is_no_socket_is_not_replaced_by_one() {
 }
 
 #[test]
-fn why_the_proxy_does_not_start_stands_in_its_log_too() {
+fn the_reason_why_the_proxy_does_not_start_is_also_logged() {
     let folder = TempDir::new().expect("a temporary folder can be made");
     let log = folder.path().join("proxy.log").display().to_string();
     let (code, printed) = run(&["--ncpu=1", "-l", &log, "--fillslots=/no/such/file"]);
@@ -470,7 +470,7 @@ fn a_new_process_takes_over_without_refusing_anybody() {
 }
 
 #[test]
-fn a_process_that_cannot_be_replaced_goes_on() {
+fn a_process_that_cannot_be_replaced_keeps_serving() {
     let mut cluster = Cluster::start();
     let file = cluster.proxy().folder().join("proxy.toml");
     let config = std::fs::read_to_string(&file).expect("it is there");

@@ -29,7 +29,7 @@ fn ends_as_redis(cluster: &Cluster, redis: &Redis, bytes: &[u8]) {
 }
 
 #[test]
-fn broken_requests_get_the_words_of_redis_and_are_cut_off_redis_too() {
+fn broken_requests_get_the_errors_of_redis_and_are_cut_off_redis_too() {
     let (cluster, redis) = (Cluster::start(), Redis::start());
     let broken: &[&[u8]] = &[
         b"*abc\r\n",
@@ -84,7 +84,7 @@ fn before_auth_the_limits_are_lower_as_in_redis() {
 }
 
 #[test]
-fn what_redis_lets_pass_passes_redis_too() {
+fn requests_that_redis_tolerates_are_accepted_redis_too() {
     let mut pair = Pair::start();
     pair.same_bytes(b"*0\r\n*-1\r\n*-5\r\n\r\n\n   \r\nPING\r\n", 1);
     // Redis skips the two bytes after an argument without checking them.
@@ -238,7 +238,7 @@ fn garbage_closes_its_own_session_and_no_other() {
 }
 
 #[test]
-fn an_error_reaches_a_client_that_has_much_more_to_say_behind_it() {
+fn an_error_reaches_a_client_that_is_still_sending_much_more() {
     let cluster = Cluster::start();
     for _ in 0..5 {
         let mut client = cluster.client();

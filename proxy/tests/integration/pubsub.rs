@@ -49,7 +49,7 @@ fn a_message_reaches_the_subscribers_of_its_channel_on_every_group_and_shard() {
 }
 
 #[test]
-fn a_pattern_hears_each_message_once_whichever_group_has_the_channel() {
+fn a_pattern_gets_each_message_once_whichever_group_has_the_channel() {
     let cluster = cluster();
     let mut client = cluster.client();
     let channel = cluster.key_on(1, "news");
@@ -84,7 +84,7 @@ fn a_pattern_hears_each_message_once_whichever_group_has_the_channel() {
 }
 
 #[test]
-fn shard_channels_have_names_of_their_own() {
+fn shard_channels_have_a_separate_namespace() {
     let cluster = cluster();
     let mut client = cluster.client();
     subscribe(&mut client, "SSUBSCRIBE", &["a", "b"]);
@@ -95,7 +95,7 @@ fn shard_channels_have_names_of_their_own() {
 }
 
 #[test]
-fn hundreds_of_subscribers_of_a_channel_cost_a_server_one_subscription_a_shard() {
+fn hundreds_of_subscribers_of_a_channel_cost_a_server_one_subscription_per_shard() {
     let cluster = cluster();
     let mut clients: Vec<Client> = (0..500).map(|_| cluster.client()).collect();
     for client in &mut clients {
@@ -175,7 +175,7 @@ fn confirmations_and_messages_come_though_replies_are_off() {
 }
 
 #[test]
-fn events_of_keys_come_from_every_master_and_codis_own_keys_are_not_told() {
+fn keyspace_notifications_come_from_every_master_except_for_reserved_keys() {
     let notifying = || {
         let args = ["--notify-keyspace-events", "KEA"].map(str::to_owned).to_vec();
         Redis::start_with(RedisOptions { args, ..RedisOptions::default() })
@@ -198,7 +198,7 @@ fn events_of_keys_come_from_every_master_and_codis_own_keys_are_not_told() {
 }
 
 #[test]
-fn a_server_that_comes_back_is_subscribed_again_without_the_clients_doing() {
+fn a_server_that_comes_back_is_resubscribed_without_any_action_by_clients() {
     let mut cluster = cluster();
     let channel = cluster.key_on(0, "news");
     let mut client = cluster.client();
@@ -245,7 +245,7 @@ fn subscribing_to_a_channel_of_a_server_that_is_down_is_an_error_and_to_a_patter
 }
 
 #[test]
-fn a_subscriber_that_does_not_read_is_cut_and_the_others_hear_on() {
+fn a_subscriber_that_does_not_read_is_closed_and_the_others_keep_receiving() {
     let cluster = Cluster::with(|options| {
         options.shards(2).set("session_output_hard = \"4mb\"").set("session_output_soft = \"1mb\"")
     });
@@ -281,7 +281,7 @@ fn a_subscriber_may_be_silent_for_longer_than_other_sessions() {
 }
 
 #[test]
-fn client_list_and_kill_tell_subscribers_from_others() {
+fn client_list_and_kill_distinguish_subscribers_from_others() {
     let cluster = cluster();
     let mut client = cluster.client();
     subscribe(&mut client, "SUBSCRIBE", &["a", "b"]);
@@ -353,7 +353,7 @@ fn messages_are_pushes_in_resp3_and_subscribing_is_possible_in_a_transaction_red
 }
 
 #[test]
-fn pubsub_tells_what_is_subscribed_over_all_groups() {
+fn pubsub_reports_subscriptions_across_all_groups() {
     let cluster = cluster();
     let (here, there) = (cluster.key_on(0, "news"), cluster.key_on(1, "news"));
     let mut clients: Vec<Client> = (0..4).map(|_| cluster.client()).collect();

@@ -164,7 +164,7 @@ fn reset_and_hello_2_lead_back_to_resp2_redis_too() {
 }
 
 #[test]
-fn each_protocol_has_connections_of_its_own_made_when_they_are_needed() {
+fn each_protocol_has_separate_connections_that_are_made_on_demand() {
     let cluster = Cluster::start();
     let resp3 = |cluster: &Cluster| {
         let list = cluster.backends[0].client().run("CLIENT LIST").text();
@@ -208,7 +208,7 @@ fn large_replies_stream_through_in_resp3_redis_too() {
 }
 
 #[test]
-fn hello_3_is_refused_where_one_server_does_not_know_it_and_the_client_goes_on_in_resp2() {
+fn hello_3_is_refused_where_one_server_does_not_know_it_and_the_client_continues_in_resp2() {
     // Redis 5 and Codis's own servers reply like this.
     let args = ["--rename-command", "HELLO", "GONE"].map(str::to_owned).to_vec();
     let old = Redis::start_with(RedisOptions { args, ..RedisOptions::default() });

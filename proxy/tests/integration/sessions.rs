@@ -14,7 +14,7 @@ fn with_passwords() -> Pair {
 }
 
 #[test]
-fn nothing_runs_before_auth_and_the_words_are_those_of_redis() {
+fn nothing_runs_before_auth_and_the_errors_are_those_of_redis() {
     let mut pair = with_passwords();
     for line in [
         "GET a",
@@ -89,7 +89,7 @@ fn hello_answers_the_fields_of_redis_and_refuses_other_protocols_redis_too() {
 }
 
 #[test]
-fn databases_are_apart_and_select_is_checked_redis_too() {
+fn databases_are_separate_and_select_is_checked_redis_too() {
     let mut pair = Pair::start();
     for line in [
         "SET a zero",
@@ -161,7 +161,7 @@ fn a_client_sets_its_name_and_reads_it_back_redis_too() {
 }
 
 #[test]
-fn each_client_has_an_id_of_its_own_and_shows_in_the_list() {
+fn each_client_has_a_unique_id_and_shows_in_the_list() {
     let mut cluster = Cluster::with(|options| options.shards(options_shards()));
     let proxy = cluster.proxy();
     let mut clients: Vec<_> = (0..8).map(|_| proxy.client()).collect();
@@ -298,7 +298,7 @@ fn uses(client: &mut codis_testbed::Client, key: &str) -> i64 {
 }
 
 #[test]
-fn what_a_client_with_no_touch_asks_for_counts_as_no_use_where_the_server_knows_that() {
+fn requests_of_a_no_touch_client_do_not_touch_keys_if_the_server_supports_it() {
     let servers = || {
         let args = ["--maxmemory-policy", "allkeys-lfu", "--lfu-log-factor", "0"];
         let args = args.map(str::to_owned).to_vec();
@@ -347,7 +347,7 @@ fn what_a_client_with_no_touch_asks_for_counts_as_no_use_where_the_server_knows_
 }
 
 #[test]
-fn the_ends_of_a_connection_are_named_as_people_write_them_whatever_socket_it_came_to() {
+fn both_ends_of_a_connection_are_shown_in_the_usual_notation_for_any_socket() {
     for both_families in [false, true] {
         let cluster = Cluster::with(|options| ProxyOptions { both_families, ..options });
         let mut killer = cluster.client();

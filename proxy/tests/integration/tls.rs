@@ -165,7 +165,7 @@ fn the_name_in_a_certificate_is_the_clients_user() {
 }
 
 #[test]
-fn a_client_with_a_missing_expired_or_foreign_certificate_is_told_so() {
+fn a_client_with_a_missing_expired_or_foreign_certificate_gets_an_error() {
     let secured = Secured::start("proxy_tls_client_ca = CA", "");
     assert!(secured.connect(None).refusal().contains("CertificateRequired"));
     let expired = secured.authority.sign_until("late", 2001);
@@ -210,7 +210,7 @@ fn encrypted_server(authority: &Authority, name: &str) -> (Redis, String) {
 }
 
 #[test]
-fn servers_are_spoken_to_with_tls_and_must_have_a_certificate_of_the_ca() {
+fn connections_to_servers_use_tls_and_need_a_certificate_of_the_ca() {
     let authority = Authority::new();
     let (server, address) = encrypted_server(&authority, "server");
     let Identity { certificate, key } = authority.sign("client");

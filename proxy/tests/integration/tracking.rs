@@ -55,7 +55,7 @@ impl Tracker {
         assert_eq!(self.invalidated(), Some(vec![key.to_owned()]));
     }
 
-    fn hears_nothing(&mut self) {
+    fn receives_nothing(&mut self) {
         // A pending message would have arrived with this reply.
         assert_eq!(self.run("PING"), Value::Simple(b"PONG".to_vec()));
         assert_eq!(self.pushes, []);
@@ -80,7 +80,7 @@ fn a_key_that_was_read_is_invalidated_once_when_it_changes_on_any_server_redis_t
         other.run(&format!("SET {key} 1"));
         tracker.hears(key);
         other.run(&format!("SET {key} 2"));
-        tracker.hears_nothing();
+        tracker.receives_nothing();
     }
     tracker.run(&format!("MGET {a} {b}"));
     other.run(&format!("DEL {a} {b}"));
@@ -94,11 +94,11 @@ fn a_key_that_was_read_is_invalidated_once_when_it_changes_on_any_server_redis_t
     assert_eq!(tracker.run("CLIENT TRACKING OFF"), Value::ok());
     tracker.run(&format!("GET {a}"));
     other.run(&format!("SET {a} 5"));
-    tracker.hears_nothing();
+    tracker.receives_nothing();
 }
 
 #[test]
-fn bcast_tells_of_all_keys_with_a_prefix_and_noloop_not_of_ones_own_redis_too() {
+fn bcast_reports_all_keys_with_a_prefix_and_noloop_omits_own_writes_redis_too() {
     let cluster = Cluster::start();
     let mut other = cluster.client();
     let mut tracker = Tracker::new(&cluster, "CLIENT TRACKING ON BCAST PREFIX a: PREFIX b: NOLOOP");
@@ -107,7 +107,7 @@ fn bcast_tells_of_all_keys_with_a_prefix_and_noloop_not_of_ones_own_redis_too() 
         tracker.hears(&key);
         tracker.run(&format!("SET {key} 2"));
         tracker.run(&format!("SET other:{key} 2"));
-        tracker.hears_nothing();
+        tracker.receives_nothing();
     }
     assert_eq!(tracker.run("CLIENT TRACKING ON BCAST PREFIX c:"), Value::ok());
     let (key, mine) = (cluster.key_on(1, "c"), cluster.key_on(0, "c"));
@@ -118,7 +118,7 @@ fn bcast_tells_of_all_keys_with_a_prefix_and_noloop_not_of_ones_own_redis_too() 
 }
 
 #[test]
-fn optin_and_optout_are_about_the_next_command_redis_too() {
+fn optin_and_optout_apply_to_the_next_command_redis_too() {
     let cluster = Cluster::start();
     let mut other = cluster.client();
     let [a, b] = keys(&cluster);
@@ -130,7 +130,7 @@ fn optin_and_optout_are_about_the_next_command_redis_too() {
     tracker.run(&read[0]);
     other.run(&format!("MSET {a} 1 {b} 1"));
     tracker.hears(&b);
-    tracker.hears_nothing();
+    tracker.receives_nothing();
     // All commands of a transaction.
     for line in ["CLIENT CACHING YES", "MULTI", &read[0], &format!("STRLEN {a}"), "EXEC", &read[1]]
     {
@@ -138,7 +138,7 @@ fn optin_and_optout_are_about_the_next_command_redis_too() {
     }
     other.run(&format!("MSET {a} 1 {b} 1"));
     tracker.hears(&a);
-    tracker.hears_nothing();
+    tracker.receives_nothing();
     // A request that is split.
     tracker
         .client
@@ -155,11 +155,11 @@ fn optin_and_optout_are_about_the_next_command_redis_too() {
     tracker.run(&read[1]);
     other.run(&format!("MSET {a} 1 {b} 1"));
     tracker.hears(&b);
-    tracker.hears_nothing();
+    tracker.receives_nothing();
 }
 
 #[test]
-fn what_cannot_be_is_refused_in_redis_s_words_redis_too() {
+fn invalid_options_give_the_same_errors_as_redis_redis_too() {
     let mut pair = Pair::start();
     for client in [&mut pair.tested, &mut pair.reference] {
         assert!(matches!(client.run("HELLO 3"), Value::Map(_)));
@@ -210,7 +210,7 @@ fn what_cannot_be_is_refused_in_redis_s_words_redis_too() {
 }
 
 #[test]
-fn in_resp2_nothing_is_told_until_the_session_speaks_resp3_redis_too() {
+fn no_invalidation_is_sent_until_the_session_uses_resp3_redis_too() {
     let cluster = Cluster::start();
     let mut other = cluster.client();
     let [a, _] = keys(&cluster);
@@ -218,7 +218,7 @@ fn in_resp2_nothing_is_told_until_the_session_speaks_resp3_redis_too() {
     assert_eq!(tracker.run("CLIENT TRACKING ON"), Value::ok());
     tracker.run(&format!("GET {a}"));
     other.run(&format!("SET {a} 1"));
-    tracker.hears_nothing();
+    tracker.receives_nothing();
     tracker.run("HELLO 3");
     tracker.run(&format!("GET {a}"));
     other.run(&format!("SET {a} 2"));
@@ -385,7 +385,7 @@ fn tracker_reply(tracker: &mut Tracker, cache: &mut BTreeMap<String, Value>) -> 
 }
 
 #[test]
-fn a_client_in_resp2_is_told_by_the_connection_that_it_redirects_to_redis_too() {
+fn a_resp2_client_gets_invalidations_on_its_redirect_connection_redis_too() {
     // With two shards, the two clients are on different ones.
     let cluster = Cluster::with(|options| options.shards(2));
     let (mut reader, mut listener, mut other) =

@@ -180,7 +180,7 @@ fn commands_in_a_transaction_read_keys_of_several_servers_redis_too() {
 }
 
 #[test]
-fn what_concerns_every_server_runs_in_its_place_within_a_transaction_redis_too() {
+fn commands_for_every_server_run_in_their_place_within_a_transaction_redis_too() {
     let mut pair = Pair::start();
     let increment = "FUNCTION LOAD \"#!lua name=l\nredis.register_function('f',function(k)return \
                      redis.call('INCR',k[1])end)\"";
@@ -230,7 +230,7 @@ fn a_pipeline_of_transactions_over_servers_keeps_every_place_redis_too() {
 }
 
 #[test]
-fn a_transaction_over_servers_is_refused_at_exec_where_one_server_must_see_all() {
+fn a_transaction_over_servers_is_refused_at_exec_if_a_command_needs_all_keys_on_one() {
     let cluster = Cluster::start();
     let mut client = cluster.client();
     let (here, there) = (cluster.key_on(0, "here"), cluster.key_on(1, "there"));
@@ -289,7 +289,7 @@ fn a_server_that_is_down_refuses_a_whole_transaction() {
 }
 
 #[test]
-fn what_concerns_no_slot_runs_in_its_place_behind_the_rest() {
+fn commands_without_a_slot_run_after_the_rest_and_keep_their_place_in_the_reply() {
     let cluster = Cluster::start();
     let mut client = cluster.client();
     client.call(&["MULTI"]);
@@ -306,7 +306,7 @@ fn what_concerns_no_slot_runs_in_its_place_behind_the_rest() {
 }
 
 #[test]
-fn a_key_that_another_client_changes_makes_exec_answer_nothing() {
+fn a_key_that_another_client_changes_makes_exec_answer_nil() {
     let cluster = Cluster::start();
     let (mut one, mut other) = (cluster.client(), cluster.client());
     for (change, runs) in [("SET {a}watched 2", false), ("SET {a}unwatched 2", true)] {
@@ -350,7 +350,7 @@ fn connections_that_were_used_for_watching_are_clean_when_the_next_session_gets_
 }
 
 #[test]
-fn a_server_that_is_lost_while_keys_are_watched_makes_exec_answer_nothing() {
+fn a_server_that_is_lost_while_keys_are_watched_makes_exec_answer_nil() {
     let mut cluster = Cluster::over(vec![Redis::start()], |options| options);
     let mut client = cluster.client();
     client.run("WATCH {k}");

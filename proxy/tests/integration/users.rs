@@ -163,7 +163,7 @@ fn is_refused(reply: &Value, word: &str) -> bool {
 }
 
 #[test]
-fn scripts_and_functions_have_the_limits_of_the_session_s_user() {
+fn scripts_and_functions_have_the_restrictions_of_the_sessions_user() {
     let cluster = scripting();
     let (mut app, mut operator) = (cluster.client(), cluster.client());
     let library = "#!lua name=l\nredis.register_function('f', function(k, a) return \
@@ -203,7 +203,7 @@ fn scripts_and_functions_have_the_limits_of_the_session_s_user() {
 }
 
 #[test]
-fn scripts_of_a_user_with_limits_cannot_write_the_reserved_keys() {
+fn scripts_of_a_restricted_user_cannot_write_the_reserved_keys() {
     let cluster = scripting();
     let mut calm = cluster.client();
     calm.run("AUTH calm secret");

@@ -135,7 +135,7 @@ fn pieces_of_any_size_read_the_same() {
 }
 
 #[test]
-fn what_a_file_says_beside_its_keys_is_handed_on() {
+fn the_metadata_of_a_file_is_passed_on() {
     let contents = |name| {
         let (_, file, _) = FILES.iter().find(|file| file.0 == name).expect("there is such a file");
         read(file, 100).expect("sound").0
@@ -151,7 +151,7 @@ fn what_a_file_says_beside_its_keys_is_handed_on() {
 }
 
 #[test]
-fn what_follows_the_file_is_left_alone() {
+fn bytes_after_the_file_are_left_alone() {
     let (_, file, _) = FILES[0];
     for piece in [1, 100, 10_000] {
         let mut reader = RdbReader::new();
@@ -228,7 +228,7 @@ fn types_of_newer_servers_end_where_they_should() {
 }
 
 #[test]
-fn what_cannot_be_read_is_named() {
+fn unreadable_data_is_named_in_the_error() {
     let error = |bytes: &[u8]| read(bytes, 1000).map(|_| ()).expect_err("refused").to_string();
     assert_eq!(
         error(b"*3\r\n$3\r\nSET"),

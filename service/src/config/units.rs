@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_size_is_refused_with_an_example() {
+    fn an_invalid_size_is_refused_with_an_example() {
         for text in ["", "kb", "12xb", "1.2.3kb", "kb12", "1kib", "--1", "1e3"] {
             let message =
                 format!("\"{text}\" is not a size; write it as \"128kb\", \"64mb\", \"1gb\"");
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_on_memory_is_a_size_or_a_part_of_all() {
+    fn a_memory_limit_is_a_size_or_a_percentage() {
         for (text, limit, bytes) in [
             ("64mb", MemoryLimit::Bytes(ByteSize(64 << 20)), Some(64 << 20)),
             ("50%", MemoryLimit::Percent(50), Some(500)),
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_time_is_refused_with_an_example() {
+    fn an_invalid_time_is_refused_with_an_example() {
         for text in ["", "s", "10 sec", "1d", "1h30m", "1.2.3s", "5S"] {
             let message =
                 format!("\"{text}\" is not a time; write it as \"30m\", \"75s\", \"500ms\"");

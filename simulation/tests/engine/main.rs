@@ -53,8 +53,8 @@ fn run_all(test: &str, default: u64, one: impl Fn(u64) -> Result<usize, String> 
 }
 
 #[test]
-fn every_request_has_its_one_answer_whatever_fails() {
-    run_all("every_request_has_its_one_answer_whatever_fails", SEEDS.all, |seed| {
+fn every_request_has_exactly_one_answer_whatever_fails() {
+    run_all("every_request_has_exactly_one_answer_whatever_fails", SEEDS.all, |seed| {
         checked(seed, Mode::Chaos, Bug::None).map(|outcome| outcome.replies)
     });
 }

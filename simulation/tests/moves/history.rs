@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_read_is_found_out() {
+    fn a_stale_read_is_detected() {
         let writes = [operation(set("a"), 0, 1, None), operation(set("b"), 2, 4, None)];
         let read = |what, from, to| [&writes[..], &[operation(what, from, to, None)]].concat();
         assert!(is_explained(&read(get(Some("a")), 3, 5)));
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_knows_of_may_have_happened_late_or_never() {
+    fn an_operation_with_an_unknown_outcome_may_have_happened_late_or_never() {
         let unknown = operation(What::Delete(None), 2, NEVER, None);
         let history = |seen| {
             vec![
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn what_happens_at_once_is_never_seen_in_halves() {
+    fn an_atomic_operation_is_never_seen_half_done() {
         let both = What::All(vec![What::Increment(Some(1)), What::Increment(Some(2))]);
         let history = |seen: &str| {
             [operation(both.clone(), 0, 9, None), operation(get(Some(seen)), 1, 8, None)]
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_swap_is_of_the_value_that_was_seen() {
+    fn a_swap_must_replace_the_value_that_was_seen() {
         let swap = |seen: &str| {
             let swap = What::Swap(Some(seen.into()), b"c".to_vec());
             [operation(set("a"), 0, 1, None), operation(swap, 2, 3, None)]
@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_increment_and_a_doubled_element_are_found_out() {
+    fn a_lost_increment_and_a_duplicated_element_are_detected() {
         let count = |first, second| {
             [
                 operation(What::Increment(Some(first)), 0, 1, None),

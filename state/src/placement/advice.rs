@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_that_several_proxies_know_is_one() {
+    fn a_kind_that_several_proxies_report_is_counted_once() {
         let kind = |key: &str, refused, unix_ms| CrossSlot {
             refused,
             unix_ms,
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_suggested_has_the_keys_in_one_slot() {
+    fn a_suggested_rule_puts_the_keys_in_one_slot() {
         let mut random = fastrand::Rng::with_seed(3);
         let mut helped = 0;
         for _ in 0..2000 {

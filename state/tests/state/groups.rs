@@ -20,7 +20,7 @@ fn a_product_is_created_once() {
 }
 
 #[test]
-fn a_group_has_an_id_of_its_own_in_range() {
+fn a_group_has_a_unique_id_in_range() {
     let mut cluster = Cluster::with_groups(1);
     for id in [0, 10_000] {
         cluster.refused(Code::InvalidValue, group(id));
@@ -31,7 +31,7 @@ fn a_group_has_an_id_of_its_own_in_range() {
 }
 
 #[test]
-fn a_group_goes_when_it_is_empty_and_no_slot_needs_it() {
+fn a_group_can_be_removed_when_it_is_empty_and_no_slot_needs_it() {
     let mut cluster = Cluster::with_groups(2);
     cluster.refused(Code::GroupUnknown, group_remove(3));
     cluster.refused(Code::GroupNotEmpty, group_remove(2));
@@ -125,7 +125,7 @@ fn a_master_leaves_last_and_only_when_no_slot_needs_it() {
 }
 
 #[test]
-fn a_group_has_a_greatest_number_of_servers() {
+fn a_group_has_a_maximum_number_of_servers() {
     let mut cluster = Cluster::with_groups(1);
     for number in 4..=64 {
         cluster.ok(server(1, &address(1, number)));

@@ -77,7 +77,7 @@ fn the_steps_of_a_promotion_have_their_order_and_their_epoch() {
 }
 
 #[test]
-fn a_replica_that_is_there_and_whole_is_promoted() {
+fn a_replica_that_is_present_and_fully_synced_is_promoted() {
     let mut cluster = Cluster::with_groups(2);
     cluster.refused(Code::GroupUnknown, promote(3, &address(1, 2)));
     cluster.refused(Code::ServerUnknown, promote(1, &address(2, 2)));

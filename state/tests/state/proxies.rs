@@ -36,7 +36,7 @@ fn a_proxy_keeps_its_id_over_restarts() {
 }
 
 #[test]
-fn a_proxy_that_does_not_fit_is_refused() {
+fn an_incompatible_proxy_is_refused() {
     let mut cluster = Cluster::with_groups(1);
     let fits = registration("a", 1, 5, 0);
     let change = |change: fn(&mut pb::ProxyRegister)| {
@@ -71,7 +71,7 @@ fn an_admin_address_belongs_to_one_proxy_and_passes_on_when_that_is_gone() {
 }
 
 #[test]
-fn only_the_process_that_registered_comes_and_goes() {
+fn only_the_process_that_registered_can_go_online_and_offline() {
     let mut cluster = Cluster::with_groups(0);
     cluster.refused(Code::ProxyUnknown, online("a", 5));
     cluster.refused(Code::ProxyUnknown, gone("a", 5, false));
@@ -91,7 +91,7 @@ fn only_the_process_that_registered_comes_and_goes() {
 }
 
 #[test]
-fn a_proxy_that_may_run_is_removed_by_force_alone() {
+fn a_proxy_that_may_be_running_is_removed_only_by_force() {
     let mut cluster = Cluster::with_groups(0);
     cluster.refused(Code::ProxyUnknown, proxy_remove("a", true));
     cluster.ok(register("a", 1, 5, 0));
@@ -108,7 +108,7 @@ fn a_proxy_that_may_run_is_removed_by_force_alone() {
 }
 
 #[test]
-fn acknowledgements_rise_and_are_of_the_process_that_registered() {
+fn acknowledgements_only_rise_and_must_come_from_the_process_that_registered() {
     let mut cluster = Cluster::with_groups(1);
     let epoch = cluster.state.epoch();
     cluster.ok(register("a", 1, 5, 0));
@@ -119,7 +119,7 @@ fn acknowledgements_rise_and_are_of_the_process_that_registered() {
     cluster.ok(register("a", 1, 5, epoch - 1));
     assert_eq!(proxy(&cluster, "a").acked_epoch, epoch, "the same process has not gone back");
     cluster.ok(register("a", 1, 6, epoch - 1));
-    assert_eq!(proxy(&cluster, "a").acked_epoch, epoch - 1, "another one says what it works by");
+    assert_eq!(proxy(&cluster, "a").acked_epoch, epoch - 1, "a new process reports its epoch");
     cluster.ok(ack(&[("a", 5, epoch)]));
     assert_eq!(proxy(&cluster, "a").acked_epoch, epoch - 1);
 }
@@ -134,7 +134,7 @@ fn fenced(cluster: &Cluster, epoch: u64, groups: &[u32]) -> Change {
 }
 
 #[test]
-fn a_barrier_is_passed_once_the_masters_that_it_is_about_are_fenced_and_no_other() {
+fn a_barrier_is_passed_once_exactly_the_masters_that_it_concerns_are_fenced() {
     let mut cluster = Cluster::with_groups(3);
     cluster.ok(register("a", 1, 5, 0));
     let epoch = with_barrier(&mut cluster);
@@ -192,7 +192,7 @@ fn a_proxy_removed_by_force_is_shut_out_and_no_barrier_waits_for_it() {
 }
 
 #[test]
-fn a_fence_is_of_the_master_that_there_is_and_not_ahead_of_the_epoch() {
+fn a_fence_must_be_for_the_current_master_and_not_ahead_of_the_epoch() {
     let mut cluster = Cluster::with_groups(1);
     let epoch = cluster.state.epoch();
     cluster.refused(Code::FenceEpoch, fenced(&cluster, epoch + 1, &[1]));

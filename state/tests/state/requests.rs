@@ -35,7 +35,7 @@ fn a_retry_is_given_the_first_outcome_and_does_not_run() {
 }
 
 #[test]
-fn a_retry_after_a_refusal_runs_as_nothing_had_run() {
+fn a_retry_after_a_refusal_runs_as_if_nothing_had_run() {
     let mut cluster = Cluster::with_groups(1);
     let remove = request(&cluster, 1, server_remove(1, "10.8.0.1:6379"));
     assert_eq!(code(&cluster.apply(&remove)), Some(Code::ServerUnknown));

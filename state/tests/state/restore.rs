@@ -139,7 +139,7 @@ fn proxies_that_are_registered_already_do_not_prevent_a_restore_and_register_aga
 }
 
 #[test]
-fn a_backup_goes_only_into_a_group_that_holds_nothing() {
+fn a_backup_is_restored_only_into_an_empty_group() {
     let backup = backup_of(&lost());
     let mut cluster = restored(&backup);
     cluster.refused(Code::StateNotEmpty, restore(&backup));

@@ -61,7 +61,7 @@ fn queue(cluster: &Cluster) -> Vec<(usize, u32)> {
 }
 
 #[test]
-fn of_a_range_those_move_that_are_elsewhere() {
+fn only_the_slots_of_a_range_that_are_elsewhere_move() {
     let mut cluster = Cluster::with_groups(3);
     cluster.ok(assign(0, 3, 1));
     cluster.ok(assign(4, 9, 2));
@@ -77,7 +77,7 @@ fn of_a_range_those_move_that_are_elsewhere() {
 }
 
 #[test]
-fn so_many_slots_of_a_group_move_the_lowest_first() {
+fn a_given_number_of_a_groups_slots_move_starting_with_the_lowest() {
     let mut cluster = Cluster::with_groups(3);
     cluster.ok(assign(0, 5, 1));
     cluster.ok(assign(6, 9, 2));
@@ -92,7 +92,7 @@ fn so_many_slots_of_a_group_move_the_lowest_first() {
 }
 
 #[test]
-fn a_planned_move_is_made_as_it_was_planned_or_no_move_of_the_plan_is() {
+fn a_plan_is_carried_out_exactly_or_not_at_all() {
     let mut cluster = Cluster::with_groups(3);
     cluster.ok(group(4));
     cluster.ok(assign(0, 3, 1));
@@ -179,7 +179,7 @@ fn a_slot_moves_from_pending_over_its_barrier_to_its_target() {
 }
 
 #[test]
-fn a_slot_is_served_where_it_is_while_it_is_copied_and_the_copies_count_for_nothing() {
+fn a_slot_is_served_by_its_source_while_it_is_copied_and_the_copies_are_ignored() {
     let mut cluster = Cluster::with_groups(3);
     cluster.ok(assign(0, 9, 1));
     cluster.ok(action(0, 1, 2));
@@ -243,7 +243,7 @@ fn a_late_step_does_not_touch_a_later_move() {
 }
 
 #[test]
-fn all_slots_of_a_step_take_it_or_none() {
+fn a_step_applies_to_all_its_slots_or_none() {
     let mut cluster = Cluster::with_groups(2);
     cluster.ok(assign(0, 9, 1));
     cluster.ok(action(0, 1, 2));
@@ -354,7 +354,7 @@ fn paused_actions_do_not_begin() {
 }
 
 #[test]
-fn a_slot_is_not_copied_to_a_target_that_another_one_has_taken_the_place_of() {
+fn a_slot_is_not_copied_to_a_target_that_has_been_replaced() {
     let prepare = |targets: &[u32]| {
         Change::SlotActionAdvance(pb::SlotActionAdvance {
             slots: vec![1, 0],

@@ -36,7 +36,7 @@ fn a_failed_sync_keeps_its_reason_until_a_later_one_succeeds() {
 }
 
 #[test]
-fn a_master_is_not_synced_and_a_group_fills_one_replica_at_a_time() {
+fn a_master_is_not_synced_and_a_group_syncs_one_replica_at_a_time() {
     let mut cluster = Cluster::with_groups(2);
     cluster.refused(Code::ServerIsMaster, sync(&address(1, 1)));
     cluster.refused(Code::ServerUnknown, sync("10.8.0.1:6379"));

@@ -59,7 +59,7 @@ fn proxies_are_told_how_many_replicas_must_have_a_write() {
 }
 
 #[test]
-fn replicas_serve_reads_when_they_may_and_are_whole() {
+fn replicas_serve_reads_if_allowed_and_fully_synced() {
     let mut cluster = Cluster::with_groups(1);
     let replica = address(1, 2);
     assert!(replicas(&cluster).is_empty());

@@ -13,7 +13,7 @@ fn host_and_port(address: &str) -> (&str, &str) {
 }
 
 #[test]
-fn it_knows_what_redis_3_2_knows() {
+fn it_has_the_commands_of_redis_3_2() {
     let server = CodisServer::start();
     let mut client = server.client();
     for line in ["UNLINK a", "MEMORY USAGE a", "HELLO 3", "REPLICAOF NO ONE", "XADD s * f v"] {
@@ -35,7 +35,7 @@ fn it_knows_what_redis_3_2_knows() {
 }
 
 #[test]
-fn what_it_does_not_know_ends_a_transaction() {
+fn an_unknown_command_aborts_a_transaction() {
     let server = CodisServer::start();
     let mut client = server.client();
     assert_eq!(client.run("MULTI"), Value::ok());
@@ -46,7 +46,7 @@ fn what_it_does_not_know_ends_a_transaction() {
 }
 
 #[test]
-fn scripts_do_what_they_could_do_then() {
+fn scripts_have_the_limits_of_redis_3_2() {
     let server = CodisServer::start();
     let mut client = server.client();
     let mut eval = |text: &str| client.call(&["EVAL", text, "1", "k"]);
@@ -93,7 +93,7 @@ fn it_moves_a_key_by_slotsrestore_which_overwrites_and_gives_its_password() {
 }
 
 #[test]
-fn a_server_of_today_takes_no_slotsrestore_but_what_migrate_brings() {
+fn a_current_server_refuses_slotsrestore_but_accepts_migrate() {
     let (from, to) = (CodisServer::start(), Redis::start());
     let (mut a, mut b) = (from.client(), to.client());
     a.run("RPUSH k 1 2 3");

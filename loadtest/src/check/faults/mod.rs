@@ -184,7 +184,7 @@ mod tests {
     const SIZE: Size = Size { servers: 4, proxies: 2, members: 3, groups: 2 };
 
     #[test]
-    fn every_action_is_read_and_written_in_the_same_words() {
+    fn every_action_is_printed_as_it_is_parsed() {
         let script = "\n# faults\n1s kill server 1\n1.5s start server 1 # again\n2s freeze proxy \
                       2\n2500ms thaw proxy 2\n3s cut server 4\n3s migrate 0-511 to 2\n4s promote \
                       server 2\n5s kill meta 3\n";
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_script_is_refused_with_its_line() {
+    fn an_invalid_script_is_refused_with_its_line() {
         for (script, part) in [
             ("1s kill", "line 1"),
             ("\nsoon kill server 1", "line 2"),

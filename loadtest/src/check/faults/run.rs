@@ -58,7 +58,7 @@ impl<'a> Nemesis<'a> {
                 if stopped.load(Relaxed) {
                     return Ok(());
                 }
-                self.hear_operations(begun, told);
+                self.report_operations(begun, told);
                 sleep(LOOK_EVERY);
             }
             self.tell(begun, &fault.action.to_string(), told);
@@ -122,7 +122,7 @@ impl<'a> Nemesis<'a> {
 
     /// Reports how the operator's commands ended. They may fail, because something may have been
     /// broken at the time.
-    fn hear_operations(&mut self, begun: Instant, told: &mut dyn FnMut(&str)) {
+    fn report_operations(&mut self, begun: Instant, told: &mut dyn FnMut(&str)) {
         while let Some(place) = self.operations.iter().position(|one| one.running.is_finished()) {
             let Operation { line, running } = self.operations.remove(place);
             let text = match running.join() {
@@ -151,7 +151,7 @@ impl<'a> Nemesis<'a> {
         self.cluster.nodes().try_for_each(Node::heal)?;
         let deadline = Instant::now() + HEAL_PATIENCE;
         while !self.operations.is_empty() && Instant::now() < deadline {
-            self.hear_operations(begun, told);
+            self.report_operations(begun, told);
             sleep(LOOK_EVERY);
         }
         loop {

@@ -17,7 +17,7 @@ pub(super) fn judge(operations: &[Operation]) -> Vec<Violation> {
 }
 
 fn judge_cell(operations: &[Operation]) -> Option<Violation> {
-    let operations = without_what_says_nothing(operations);
+    let operations = without_uninformative(operations);
     if let Some(violation) = from_nowhere(&operations) {
         return Some(violation);
     }
@@ -44,7 +44,7 @@ fn judge_cell(operations: &[Operation]) -> Option<Violation> {
 
 /// Removes operations without information: reads without a reply, and writes without a reply whose
 /// value nobody read.
-fn without_what_says_nothing(operations: &[Operation]) -> Vec<Operation> {
+fn without_uninformative(operations: &[Operation]) -> Vec<Operation> {
     let seen = values_seen(operations);
     let says = |operation: &&Operation| {
         operation.is_known()
@@ -176,7 +176,7 @@ fn until(operations: &[Operation], end: u64) -> Vec<Operation> {
             false => *operation,
         })
         .collect();
-    without_what_says_nothing(&known)
+    without_uninformative(&known)
 }
 
 #[cfg(test)]
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_overlaps_may_be_seen_in_either_order() {
+    fn concurrent_operations_may_be_seen_in_either_order() {
         let history =
             [at(Write(2), 0, 10), at(Write(3), 1, 9), at(Read(2), 2, 8), at(Read(3), 8, 12)];
         assert_eq!(rule(&history), None);
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_write_has_covered_is_left_out() {
+    fn operations_hidden_by_a_later_write_are_left_out() {
         let history = [
             at(Delete, 0, 1),
             at(Write(2), 2, 3),
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_nobody_wrote_comes_from_nowhere() {
+    fn a_value_that_nobody_wrote_is_reported() {
         assert_eq!(rule(&[at(Write(2), 0, 1), at(Read(9), 2, 3)]), Some(Rule::NothingFromNowhere));
     }
 
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_judged_each_by_itself() {
+    fn each_field_is_checked_separately() {
         let of = |field, operation| Operation { field, ..operation };
         let history =
             [of(0, at(Write(2), 0, 1)), of(1, at(Read(0), 2, 3)), of(0, at(Read(2), 2, 3))];

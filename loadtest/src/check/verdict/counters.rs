@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_is_given_twice_is_found() {
+    fn a_number_that_is_returned_twice_is_found() {
         assert_eq!(
             rule(&[at(Increment(1), 0, 9), at(Increment(1), 1, 8)]),
             Some(Rule::CountersExact)
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_that_falls_back_is_found() {
+    fn a_counter_that_decreases_is_found() {
         let history = [at(Increment(1), 0, 1), at(Increment(2), 2, 3), at(Read(1), 4, 5)];
         assert_eq!(rule(&history), Some(Rule::Linearizable));
         let history = [at(Increment(1), 0, 1), at(Read(2), 2, 3), at(Increment(2), 4, 5)];

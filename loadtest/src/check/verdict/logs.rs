@@ -99,14 +99,14 @@ mod tests {
     }
 
     #[test]
-    fn a_list_with_all_its_values_in_place_is_good() {
+    fn a_list_with_all_its_values_in_place_passes() {
         let history = [append(7, 1, 0, 5), append(8, 2, 1, 4), append(9, 0, 2, UNKNOWN)];
         assert_eq!(rule(&history, &[7, 8]), None);
         assert_eq!(rule(&history, &[7, 8, 9]), None);
     }
 
     #[test]
-    fn what_is_lost_moved_doubled_or_strange_is_found() {
+    fn lost_moved_duplicated_and_unknown_values_are_found() {
         let history = [append(7, 1, 0, 1), append(8, 2, 2, 3), append(9, 0, 4, UNKNOWN)];
         assert_eq!(rule(&history, &[7]), Some(Rule::NothingLost));
         assert_eq!(rule(&history, &[8, 7]), Some(Rule::Linearizable));
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_before_an_earlier_one_is_found() {
+    fn values_in_the_wrong_order_are_found() {
         // The append without a reply started after the second one was acknowledged, but its value
         // comes first.
         let history = [append(7, 1, 0, 1), append(8, 3, 2, 3), append(9, 0, 4, UNKNOWN)];

@@ -141,7 +141,7 @@ mod tests {
     use super::count;
 
     #[test]
-    fn thousands_are_parted() {
+    fn thousands_are_separated() {
         let shown: Vec<String> = [0.0, 999.4, 1000.0, 1_234_567.0].map(count).into();
         assert_eq!(shown, ["0", "999", "1,000", "1,234,567"]);
     }

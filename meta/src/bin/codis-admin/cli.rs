@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_to_migrate_are_a_range_or_a_number_of_one_groups() {
+    fn slots_to_migrate_are_a_range_or_a_number_of_slots_of_one_group() {
         let parse = |line: &str| {
             let words = ["codis-admin", "slots", "migrate"].into_iter().chain(line.split(' '));
             Cli::try_parse_from(words).map(|_| ())

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_yes_is_a_yes() {
+    fn only_yes_confirms() {
         assert!(is_yes("y\n") && is_yes("Yes\n") && is_yes(" YES "));
         assert!(!is_yes("\n") && !is_yes("n\n") && !is_yes("yep\n") && !is_yes(""));
     }

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_of_codis_is_answered_with_the_command_that_does_it() {
+    fn a_codis_flag_is_answered_with_the_equivalent_command() {
         let advice = advice_for("--dashboard=127.0.0.1:18080 --create-group --gid=1").expect("one");
         assert!(advice.ends_with("codis-admin group create --gid N"), "{advice}");
         let advice = advice_for("--dashboard=127.0.0.1:18080").expect("one");
@@ -100,13 +100,13 @@ mod tests {
     }
 
     #[test]
-    fn the_commands_of_today_are_left_alone() {
+    fn current_commands_are_left_alone() {
         assert_eq!(advice_for("proxy remove --token=a --force --confirm"), None);
         assert_eq!(advice_for("group list"), None);
     }
 
     #[test]
-    fn no_flag_of_today_is_taken_for_an_old_one() {
+    fn no_current_flag_is_mistaken_for_an_old_one() {
         fn check(command: &clap::Command) {
             for long in command.get_arguments().filter_map(clap::Arg::get_long) {
                 assert_eq!(advice([format!("--{long}").into()]), None);

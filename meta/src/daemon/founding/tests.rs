@@ -36,19 +36,19 @@ fn assert_waits(verdict: Verdict, why: &str) {
 }
 
 #[test]
-fn a_group_is_founded_when_all_of_the_list_are_there_to() {
+fn a_group_is_founded_when_all_listed_members_are_ready() {
     assert_eq!(verdict(Some(waiting(2)), Some(waiting(3))), FOUND);
     assert_waits(verdict(Some(waiting(2)), None), "member 3 at c:1 does not answer");
 }
 
 #[test]
-fn one_that_was_slower_than_the_others_founds_with_them() {
+fn a_slower_member_still_founds_the_group_with_the_others() {
     assert_eq!(verdict(Some(begun(2)), Some(waiting(3))), FOUND);
     assert_eq!(verdict(Some(begun(2)), Some(begun(3))), FOUND);
 }
 
 #[test]
-fn a_member_that_cannot_ask_its_group_is_not_believed_alone() {
+fn a_member_that_cannot_ask_its_group_is_not_trusted_without_confirmation() {
     // The member that does not answer may know that this one had a log.
     assert_waits(verdict(Some(begun(2)), None), "member 3 at c:1 does not answer");
     let asked = HelloReply { fresh: true, ..begun(2) };
@@ -68,7 +68,7 @@ fn a_member_that_had_a_log_is_refused_whatever_the_others_say() {
 }
 
 #[test]
-fn a_group_of_another_list_is_joined_once_it_can_speak_for_itself() {
+fn a_group_with_another_member_list_is_joined_once_it_can_answer() {
     let other = HelloReply { group: 99, is_member: false, ..begun(2) };
     assert_waits(verdict(Some(other.clone()), Some(waiting(3))), "has no leader");
     let fresh = HelloReply { fresh: true, ..other };
@@ -78,7 +78,7 @@ fn a_group_of_another_list_is_joined_once_it_can_speak_for_itself() {
 }
 
 #[test]
-fn a_member_that_was_removed_before_it_ever_began_joins_and_does_not_found() {
+fn a_member_removed_before_its_first_start_joins_and_does_not_found_a_group() {
     let removed = HelloReply { is_member: false, fresh: true, ..begun(2) };
     let group = founders().group;
     let join = Verdict::Begin(Beginning::Join { group, is_member: false });
@@ -88,7 +88,7 @@ fn a_member_that_was_removed_before_it_ever_began_joins_and_does_not_found() {
 }
 
 #[test]
-fn members_of_two_groups_in_one_list_are_an_error_to_correct() {
+fn members_of_two_groups_in_one_list_are_an_error() {
     let (one, other) =
         (HelloReply { fresh: true, ..begun(2) }, HelloReply { group: 9, ..begun(3) });
     assert_waits(verdict(Some(one), Some(other)), "more than one group");
@@ -105,7 +105,7 @@ fn configurations_that_differ_are_named() {
 }
 
 #[test]
-fn the_groups_id_follows_from_product_and_list_alone() {
+fn the_group_id_depends_only_on_the_product_and_the_member_list() {
     let same = founders();
     assert_eq!(Founders { me: 2, ..same.clone() }.group, founders().group);
     let other = |product: &str, members: &[(u64, &str)]| {
@@ -120,7 +120,7 @@ fn the_groups_id_follows_from_product_and_list_alone() {
 }
 
 #[test]
-fn two_members_alone_found_two_groups() {
+fn two_single_members_found_two_groups() {
     let alone = || Founders::new("demo", (1, "a:1".to_owned()), BTreeMap::new());
     assert_ne!(alone().group, alone().group);
     assert_eq!(alone().members.len(), 1);

@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_followed_a_new_master_has_more_than_one_that_did_not() {
+    fn a_server_that_followed_a_new_master_has_more_data_than_one_that_did_not() {
         let with_acks = |address, acks, info| {
             let one = replica(address, 7, info);
             Contender { seen: one.seen.map(|seen| Seen { acks, ..seen }), ..one }
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_that_someone_else_has_made_is_followed() {
+    fn a_master_promoted_by_someone_else_is_followed() {
         let made = |address, tick, info| {
             let seen = Ok(seen(tick, &format!("role:master {info}")));
             Contender { seen, ..replica(address, 0, "") }
@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_is_not_fit_is_never_chosen_and_the_reason_is_said() {
+    fn an_unfit_replica_is_never_chosen_and_the_reason_is_given() {
         let good = replica("a", 7, "");
         for (contender, words) in [
             (Contender { in_step: false, ..good.clone() }, "never caught up"),
@@ -542,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_has_all_confirmed_writes_if_fewer_than_confirm_one_may_have_more() {
+    fn a_replica_has_all_confirmed_writes_if_fewer_than_write_acks_replicas_may_have_more() {
         let best = seen(9, "role:slave master_replid:x slave_repl_offset:50");
         let same = "master_replid:x slave_repl_offset:50";
         let away = Contender { seen: Err("away".to_owned()), ..replica("b", 9, same) };

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_is_down_when_the_leader_and_most_proxies_find_it_so_for_long_enough() {
+    fn a_master_is_down_when_the_leader_and_most_proxies_get_no_answer_for_long_enough() {
         for (looks, verdict) in [
             (looks(1999, false, &[1999, 1999], 2), "wait"),
             (looks(2000, false, &[1000, 1900], 2), "down"),

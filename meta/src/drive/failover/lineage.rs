@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_stopped_following_and_wrote_nothing_has_nothing_of_its_own() {
+    fn a_server_that_stopped_following_and_wrote_nothing_has_no_extra_data() {
         let master = seen("master", "a", 510, "0000", -1);
         for (server, spare) in [
             (seen("master", "b", 500, "a", 501), true),

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_last_word_of_each_proxy_counts_for_as_long_as_it_is_connected() {
+    async fn the_last_report_of_each_proxy_counts_while_it_is_connected() {
         let reports = Reports::default();
         let silence = |ms| vec![Silence { address: "a:1".to_owned(), ms, busy: ms == 1000 }];
         reports.note("one", silence(100));

@@ -336,7 +336,7 @@ mod tests {
     use crate::drive::info::parse;
 
     #[test]
-    fn it_is_said_what_a_replaced_master_has_that_its_successor_lacks() {
+    fn data_that_a_replaced_master_has_and_its_successor_lacks_is_reported() {
         let seen = |tick, info: &str| Seen {
             tick,
             facts: parse(&info.replace(' ', "\r\n")),

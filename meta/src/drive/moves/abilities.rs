@@ -60,7 +60,7 @@ impl Abilities {
     }
 
     /// Replaces commands that the server does not support with equivalent ones.
-    pub(super) fn in_its_words(self, mut request: Request) -> Request {
+    pub(super) fn adapt_requests(self, mut request: Request) -> Request {
         let fields = request.len().saturating_sub(2) / 2;
         let Some(name) = request.first_mut() else { return request };
         if name == b"UNLINK" {
@@ -88,14 +88,14 @@ mod tests {
     }
 
     #[test]
-    fn a_server_without_a_needed_command_is_of_no_use() {
+    fn a_server_without_a_required_command_is_refused() {
         let known = ["EVAL", "SCAN", "DUMP", "CLIENT", "UNLINK", "HSET"];
         assert_eq!(Abilities::read(answer(&known, -4)), Err("RESTORE"));
         assert_eq!(Abilities::read(None), Err("EVAL"));
     }
 
     #[test]
-    fn an_old_server_is_told_the_same_in_its_own_words() {
+    fn requests_are_rewritten_for_an_old_server() {
         let known = [&NEEDED[..], &["HSET"]].concat();
         let old = Abilities::read(answer(&known, HSET_OF_ONE)).expect("it knows enough");
         assert!(!old.memory_usage && !old.field_ttl);
@@ -109,10 +109,10 @@ mod tests {
             (&["GET", "a"], "GET"),
         ] {
             let said = request(said);
-            assert_eq!(new.in_its_words(said.clone()), said);
+            assert_eq!(new.adapt_requests(said.clone()), said);
             let mut expected = said.clone();
             expected[0] = to_old.into();
-            assert_eq!(old.in_its_words(said), expected);
+            assert_eq!(old.adapt_requests(said), expected);
         }
     }
 }

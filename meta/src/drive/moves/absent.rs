@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_counts_from_the_first_question_in_vain_until_an_answer_or_a_long_pause() {
+    fn silence_counts_from_the_first_unanswered_request_until_an_answer_or_a_long_pause() {
         let absent = Absent::default();
         let at = |second| absent.silence(1, Duration::from_secs(second)).as_secs();
         assert_eq!([at(10), at(40), at(70)], [0, 30, 60]);

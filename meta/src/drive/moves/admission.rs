@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_get_ready_by_rising_order_over_all_sources() {
+    fn slots_are_admitted_in_ascending_order_across_all_sources() {
         let state = state(&[(1, 3), (2, 3), (1, 4), (1, 3), (2, 4)], 3);
         let plans = Plan::all(&state);
         assert!(plans.keys().eq(&[1, 2]));
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn sweeps_begin_again_once_per_action_and_whenever_copying_begins() {
+    fn sweeps_restart_once_per_action_and_whenever_copying_begins() {
         let mut one = Plan::all(&state(&[(1, 3)], 1))[&1].moves[0].clone();
         let admission = Admission::default();
         one.copying = true;
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_failed_rests_and_another_takes_its_place() {
+    fn a_failed_slot_backs_off_and_another_takes_its_place() {
         let state = state(&[(1, 3), (1, 3), (1, 3)], 1);
         let plan = &Plan::all(&state)[&1];
         let admission = Admission::default();
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_that_has_rested_can_be_noticed_without_admitting_it() {
+    fn the_end_of_a_slots_backoff_is_noticed_without_admitting_it() {
         let state = state(&[(1, 3)], 1);
         let plan = &Plan::all(&state)[&1];
         let admission = Admission::default();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_of_a_group_whose_master_is_changed_wait() {
+    fn slots_of_a_group_wait_while_its_master_changes() {
         let mut state = state(&[(1, 3), (1, 4), (5, 1)], 9);
         state.groups.get_mut(&3).expect("it is there").promotion = Some(pb::Promotion::default());
         let plan = &Plan::all(&state)[&1];

@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_of_the_last_second_and_sums_of_the_whole_term() {
+    fn rates_cover_the_last_second_and_sums_cover_the_whole_term() {
         let board = Board::default();
         let ms = Duration::from_millis;
         for (at, took) in [(0, 9), (1500, 3), (2000, 2)] {

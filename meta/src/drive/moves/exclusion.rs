@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_group_is_shut_once_those_inside_have_left() {
+    async fn a_group_is_locked_once_its_running_moves_have_left() {
         let exclusion = Exclusion::default();
         let moment = exclusion.moment();
         let inside = exclusion.enter(&moment, [1, 2]).expect("it is open");
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn who_looked_before_a_group_was_shut_must_look_again() {
+    fn a_check_made_before_a_group_was_locked_must_be_repeated() {
         let exclusion = Exclusion::default();
         let before = exclusion.moment();
         drop(exclusion.shut(1));

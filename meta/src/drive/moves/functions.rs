@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_library_is_read_wherever_its_parts_stand() {
+    fn a_library_is_read_whatever_the_order_of_its_fields() {
         let text = |text: &str| Value::Bytes(text.into());
         let about = ["engine", "LUA", "library_code", "#!lua", "library_name", "mine"];
         let read = library(Value::Array(about.map(text).to_vec()));

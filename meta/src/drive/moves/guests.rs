@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_count_is_told_when_it_changes_and_kept_while_it_does_not() {
+    fn a_count_is_written_when_it_changes_and_kept_while_it_does_not() {
         let mut guests = Guests::left();
         guests.add(0, 0);
         let told = |guests: &mut Guests, seconds| guests.tell(Duration::from_secs(seconds)).len();
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_has_no_time_to_live_by_which_a_full_server_would_choose_it() {
+    fn a_mark_has_no_time_to_live_so_that_a_full_server_does_not_evict_it() {
         let mut guests = Guests::of_group(7);
         guests.add(0, 1);
         let requests = [guests.tell(Duration::ZERO), guests.tell(Duration::from_secs(15))].concat();

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_walk_goes_on_however_much_is_written() {
+    fn the_walk_continues_however_much_is_written() {
         let mut keys = Keys::default();
         let name = |number: u8| vec![number];
         keys.found.extend((0..4).map(|number| (9, name(number))));

@@ -334,7 +334,7 @@ impl<C: Connection> Link<C> {
             self.select(database).await?;
             let mut sent = Vec::new();
             while let Some((_, request)) = requests.next_if(|(of, _)| *of == database) {
-                sent.push(self.abilities.in_its_words(request));
+                sent.push(self.abilities.adapt_requests(request));
             }
             answers.extend(self.send(sent, patience).await?);
         }

@@ -167,14 +167,14 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         placing: &Placing,
         moment: &Moment,
     ) -> Result<(), Trouble> {
-        self.tell_all_apart(placing).await?;
+        self.refuse_shared_servers(placing).await?;
         let with_others = placing.sources.iter().filter(|plan| !plan.targets.is_empty());
         worst(join_all(with_others.map(|plan| self.clear_home(placing, plan, moment))).await)
     }
 
     /// Fails if two groups use the same server: removing leftovers of one would delete data of the
     /// other.
-    async fn tell_all_apart(&self, placing: &Placing) -> Result<(), Trouble> {
+    async fn refuse_shared_servers(&self, placing: &Placing) -> Result<(), Trouble> {
         let opened = placing.sources.iter().map(|plan| self.open(&plan.source));
         let opened: Result<Vec<_>, _> = join_all(opened).await.into_iter().collect();
         let mut links = opened?;

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_failure_doubles_the_rest_up_to_the_longest() {
+    fn each_failure_doubles_the_backoff_up_to_the_maximum() {
         let second = Duration::from_secs(1);
         let mut rests = Rests::new(second, second * 4);
         let mut now = Duration::ZERO;

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_that_is_still_filled_is_not_waited_for() {
+    fn a_replica_that_is_still_syncing_is_not_waited_for() {
         let info = |state: &str| {
             format!(
                 "role:master\r\nconnected_slaves:1\r\nslave0:ip=10.0.0.3,port=1,state={state},offset=0,lag=0\r\n"

@@ -163,7 +163,7 @@ fn other_rules(phase: pb::placement_change::Phase) -> Option<pb::Placement> {
 }
 
 #[tokio::test]
-async fn keys_that_other_rules_bring_are_not_taken_for_leftovers_of_a_slot() {
+async fn keys_moved_by_new_rules_are_not_mistaken_for_leftovers_of_a_slot() {
     let (from, to) = (Redis::start(), Redis::start());
     assert_eq!(to.client().run("SET key value"), Value::ok());
     let mut state = state_of([from.address(), to.address()]);
@@ -196,7 +196,7 @@ async fn keys_of_a_slot_that_has_begun_to_move_are_not_taken_for_leftovers_of_ru
 }
 
 #[tokio::test]
-async fn groups_that_move_slots_to_the_same_group_leave_each_other_their_functions() {
+async fn groups_that_move_slots_to_the_same_group_keep_each_others_functions() {
     let (one, two, to) = (Redis::start(), Redis::start(), Redis::start());
     let load = |server: &Redis, name: &str| {
         let code = format!(
@@ -263,7 +263,7 @@ async fn a_target_that_restarts_with_old_keys_gets_no_copies_before_it_is_cleare
 }
 
 #[tokio::test]
-async fn a_long_string_holds_nobody_up() {
+async fn a_long_string_delays_no_other_request() {
     let (from, to) = (Redis::start(), Redis::start());
     assert_eq!(from.client().run("SETRANGE large 2000000 x"), Value::Integer(2_000_001));
     let state = with_large_key(&from, &to);

@@ -1,7 +1,7 @@
 //! A client of Redis servers.
 //!
 //! [`Servers`](servers::RedisServers) keeps a connection to each server, for calls that can be
-//! repeated. Moves of slots use connections of their own ([`Net`]), which also carry values in
+//! repeated. Moves of slots use separate connections ([`Net`]), which also carry values in
 //! pieces and the replication stream.
 
 mod client;

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_is_read_in_whatever_pieces_it_comes() {
+    fn a_reply_is_read_however_it_is_split() {
         let wire = b"*4\r\n$2\r\na\n\r\n*2\r\n:-7\r\n*0\r\n$-1\r\n*-1\r\n-OOM no\r\n+OK\r\n";
         let first = Value::Array(vec![
             bytes("a\n"),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_reply_is_refused() {
+    fn an_invalid_reply_is_refused() {
         let deep = b"*1\r\n".repeat(DEPTH_MAX + 1);
         for wire in [&b"HTTP/1.1 400\r\n"[..], b":x\r\n", b"$-2\r\n", b"\n", b"$1\r\nabc", &deep] {
             assert_eq!(Reader::default().next(wire, &mut 0), Err(Garbled), "{wire:?}");

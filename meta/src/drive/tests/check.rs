@@ -25,7 +25,7 @@ async fn notes_on(drive: &DriveHandle, server: &Redis) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_that_will_not_do_are_refused_with_what_to_do() {
+async fn unsuitable_servers_are_refused_with_advice() {
     let meta = Meta::start().await;
     meta.group(1, &[]).await;
     let drive = meta.drive("");
@@ -53,7 +53,7 @@ async fn servers_that_will_not_do_are_refused_with_what_to_do() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_password_that_a_server_does_not_ask_for_is_found_out() {
+async fn an_unneeded_password_is_detected() {
     let meta = Meta::start().await;
     meta.group(1, &[]).await;
     let drive = meta.drive("secret");
@@ -82,7 +82,7 @@ async fn a_first_server_is_a_master_and_gets_the_fence_of_the_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_further_server_is_the_groups_replica_or_becomes_it() {
+async fn a_further_server_is_or_becomes_a_replica_of_the_groups_master() {
     let master = redis();
     let meta = Meta::with_group(&[&master.address()]).await;
     let drive = meta.drive("");
@@ -104,7 +104,7 @@ async fn a_further_server_is_the_groups_replica_or_becomes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_server_under_two_addresses_is_found_out() {
+async fn one_server_under_two_addresses_is_detected() {
     let mut master = redis();
     let meta = Meta::with_group(&[&master.address()]).await;
     meta.group(2, &[]).await;

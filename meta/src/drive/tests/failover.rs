@@ -398,7 +398,7 @@ async fn freeze_master(seed: u64) -> (Duration, [u64; 2]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_follows_a_new_master_has_a_later_tick_than_the_others() {
+async fn a_follower_of_a_new_master_has_a_later_tick_than_the_others() {
     let (_, [chosen, followed]) = freeze_master(1).await;
     assert!(followed > chosen, "{followed} {chosen}");
 }
@@ -440,13 +440,13 @@ fn in_many_short_histories_no_confirmed_write_is_lost() {
 }
 
 #[test]
-fn replicas_that_go_on_confirming_writes_while_one_of_them_is_chosen_lose_some() {
+fn writes_are_lost_if_replicas_keep_confirming_while_one_of_them_is_chosen() {
     let plan = Plan { broken: Broken::CutOff, ..Plan::new(3, Trouble::Fault) };
     assert!(loses_some(20 * SEEDS.all, plan), "the simulation is blind to it");
 }
 
 #[test]
-fn replicas_that_a_restarted_master_takes_in_at_once_lose_writes() {
+fn writes_are_lost_if_a_restarted_master_accepts_its_replicas_at_once() {
     let plan = Plan { broken: Broken::ReplicaUser, ..Plan::new(2, Trouble::Fault) };
     assert!(loses_some(SEEDS.all, plan), "the simulation is blind to it");
 }

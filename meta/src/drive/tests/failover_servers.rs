@@ -68,7 +68,7 @@ fn write(master: &Redis, replica: &Redis) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_takes_the_place_of_a_master_that_died_which_follows_it_when_it_is_back() {
+async fn a_replica_replaces_a_dead_master_which_follows_it_on_return() {
     let (mut master, replica) = (redis(), redis());
     let (meta, _drive) = group(&master, &replica).await;
     let keys = write(&master, &replica);
@@ -89,7 +89,7 @@ async fn a_replica_takes_the_place_of_a_master_that_died_which_follows_it_when_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_is_restarted_without_its_data_does_not_take_it_from_its_replica() {
+async fn a_master_restarted_without_data_does_not_wipe_its_replica() {
     let (mut master, replica) = (redis(), redis());
     let (meta, _drive) = group(&master, &replica).await;
     let keys = write(&master, &replica);
@@ -98,8 +98,7 @@ async fn a_master_that_is_restarted_without_its_data_does_not_take_it_from_its_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_is_restarted_with_an_old_snapshot_does_not_take_newer_data_from_its_replica()
-{
+async fn a_master_restarted_with_an_old_snapshot_does_not_overwrite_its_replicas_newer_data() {
     let (mut master, replica) = (redis(), redis());
     assert_eq!(master.client().run("SET old data"), Value::ok());
     let snapshot = master.snapshot();
@@ -164,7 +163,7 @@ async fn a_replica_is_still_protected_when_it_has_been_restarted_itself() {
 }
 
 #[test]
-fn a_machine_that_accepts_connections_is_known_by_tcp_and_by_unix_sockets() {
+fn a_machine_that_accepts_connections_is_detected_over_tcp_and_unix_sockets() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime can be made");
     let folder = tempfile::tempdir().expect("a folder can be made");
     let path = folder.path().join("redis.sock").display().to_string();
@@ -190,7 +189,7 @@ async fn a_master_whose_configuration_makes_it_follow_a_dead_server_is_replaced(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_is_restarted_with_all_its_data_goes_on() {
+async fn a_master_restarted_with_all_its_data_stays_the_master() {
     let args = ["--appendonly", "yes", "--repl-diskless-sync-delay", "0"].map(str::to_owned);
     let options = RedisOptions { args: args.to_vec(), ..RedisOptions::default() };
     let (mut master, replica) = (Redis::start_with(options), redis());
@@ -219,7 +218,7 @@ async fn a_master_that_was_replaced_during_an_endless_script_follows_its_success
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_master_is_replaced_and_left_alone_afterwards_if_that_is_wanted() {
+async fn a_frozen_master_is_replaced_and_then_left_alone_if_so_configured() {
     let args = ["--appendonly", "yes"].map(str::to_owned).to_vec();
     let mut master = Redis::start_with(RedisOptions { args, ..RedisOptions::default() });
     let replica = redis();
@@ -283,7 +282,7 @@ async fn a_forced_promotion_of_a_master_that_answers_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_of_master_that_somebody_else_made_is_taken_over() {
+async fn a_change_of_master_made_by_someone_else_is_adopted() {
     let (master, replica) = (redis(), redis());
     let (meta, _drive) = group(&master, &replica).await;
     let keys = write(&master, &replica);
@@ -356,7 +355,7 @@ async fn a_replica_with_a_link_is_not_cut_off_whatever_its_password_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_was_cut_off_for_a_failover_that_came_to_nothing_follows_again() {
+async fn a_replica_cut_off_for_an_abandoned_failover_follows_again() {
     let (master, replica) = (redis(), redis());
     let (_meta, _drive) = group(&master, &replica).await;
     let servers = RedisServers::new(String::new());
@@ -404,7 +403,7 @@ async fn a_replica_with_the_password_of_a_former_product_auth_follows_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_is_protected_once_its_own_user_is_taken_out() {
+async fn a_replica_is_protected_once_its_own_user_is_removed() {
     let (master, replica) = (redis(), redis());
     replicate(&replica, &master);
     assert_eq!(replica.client().run("CONFIG SET masteruser default"), Value::ok());
@@ -418,7 +417,7 @@ async fn a_replica_is_protected_once_its_own_user_is_taken_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_follows_since_a_promotion_does_not_replace_the_master_with_its_old_data() {
+async fn a_replica_made_by_a_promotion_does_not_replace_the_master_with_its_old_data() {
     let (master, mut replica, other) = (redis(), redis(), redis());
     let (meta, _drive) = group(&master, &replica).await;
     let keys = write(&master, &replica);

@@ -167,7 +167,7 @@ async fn a_slot_moves_there_and_back_and_leftovers_are_removed_on_the_way() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn foreign_keys_on_the_target_are_not_touched_and_hold_up_their_slots_only() {
+async fn foreign_keys_on_the_target_are_not_touched_and_block_only_their_slots() {
     let (from, to) = (redis(), redis());
     run_all(&from, &["SET mine 1", "SET another 2"]);
     run_all(&to, &["SET mine theirs"]);
@@ -208,7 +208,7 @@ async fn lost_connections_do_not_stop_a_move() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mover_of_an_older_term_is_killed_and_one_that_is_older_is_refused() {
+async fn a_mover_kills_movers_of_older_terms_and_yields_to_newer_ones() {
     let (from, to) = (redis(), redis());
     let meta = meta_of(&[&from], &[&to]).await;
     let named = |name: &str| {
@@ -236,7 +236,7 @@ async fn a_mover_of_an_older_term_is_killed_and_one_that_is_older_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_script_of_a_client_writes_under_reserved_keys_stops_no_move() {
+async fn a_client_script_that_writes_reserved_keys_stops_no_move() {
     let (from, to) = (redis(), redis());
     fill(&from, 0, 100);
     let meta = meta_of(&[&from], &[&to]).await;
@@ -256,7 +256,7 @@ async fn what_a_script_of_a_client_writes_under_reserved_keys_stops_no_move() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_leader_goes_on_in_the_middle() {
+async fn another_leader_continues_a_move() {
     let (from, to) = (redis(), redis());
     fill(&from, 0, 20_000);
     let before = contents(&from);
@@ -275,7 +275,7 @@ async fn another_leader_goes_on_in_the_middle() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn moves_rest_while_they_are_paused() {
+async fn moves_stop_while_they_are_paused() {
     let (from, to) = (redis(), redis());
     fill(&from, 0, 20_000);
     let meta = meta_of(&[&from], &[&to]).await;
@@ -333,7 +333,7 @@ async fn a_target_whose_replica_is_gone_is_not_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_target_is_told_of_in_its_own_words_and_the_move_goes_on_when_it_has_room() {
+async fn the_error_of_a_full_target_is_reported_and_the_move_resumes_when_it_has_room() {
     let args = ["--maxmemory", "3mb", "--maxmemory-policy", "noeviction"].map(str::to_owned);
     let to = Redis::start_with(RedisOptions { args: args.to_vec(), ..RedisOptions::default() });
     let from = redis();
@@ -360,7 +360,7 @@ async fn a_full_target_is_told_of_in_its_own_words_and_the_move_goes_on_when_it_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_string_that_its_target_refuses_holds_up_no_other_target() {
+async fn a_long_string_that_its_target_refuses_delays_no_other_target() {
     let (from, full, to) = (redis(), redis(), redis());
     fill(&from, 0, 300);
     run_all(&from, &["SETRANGE large 200000 x"]);
@@ -481,7 +481,7 @@ async fn slots_take_along_the_functions_that_their_new_server_lacks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_restore_slots_move_whatever_the_leaders_before_have_left() {
+async fn after_a_restore_slots_move_whatever_earlier_leaders_have_left() {
     let (from, to) = (redis(), redis());
     fill(&from, 0, 100);
     let backup = meta_of(&[&from], &[&to]).await.state().await;
@@ -518,7 +518,7 @@ const WRITES: [&str; 14] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_written_while_slots_move_moves_too() {
+async fn writes_made_while_slots_move_are_moved_too() {
     let (from, to) = (redis(), redis());
     fill(&from, 0, 20_000);
     let meta = meta_of(&[&from], &[&to]).await;
@@ -546,7 +546,7 @@ async fn what_is_written_while_slots_move_moves_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_to_a_target_that_dies_for_good_gives_itself_up() {
+async fn a_move_to_a_target_that_dies_for_good_is_abandoned() {
     let (from, mut gone, other) = (redis(), redis(), redis());
     fill(&from, 0, 5000);
     let before = contents(&from);
@@ -594,7 +594,7 @@ async fn copies_of_a_move_that_was_cancelled_are_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_of_a_database_that_the_target_has_not_stops_the_move_and_loses_nothing() {
+async fn a_key_in_a_database_that_the_target_lacks_stops_the_move_and_loses_nothing() {
     let few = RedisOptions { args: vec!["--databases".into(), "4".into()], ..Default::default() };
     let (from, to) = (redis(), Redis::start_with(few));
     run_all(&from, &["SET key zero", "SELECT 5", "SET key five"]);
@@ -611,7 +611,7 @@ async fn a_key_of_a_database_that_the_target_has_not_stops_the_move_and_loses_no
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_in_two_groups_loses_no_live_key_as_left_over() {
+async fn a_server_in_two_groups_loses_no_live_key_as_a_leftover() {
     let server = redis();
     fill(&server, 0, 1000);
     let meta = Meta::with_group(&[&server.address()]).await;
@@ -629,7 +629,7 @@ async fn a_server_in_two_groups_loses_no_live_key_as_left_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_rules_remove_no_live_key_of_a_server_in_two_groups() {
+async fn new_rules_remove_no_live_key_of_a_server_in_two_groups() {
     let server = redis();
     fill(&server, 0, 1000);
     let meta = Meta::with_group(&[&server.address()]).await;

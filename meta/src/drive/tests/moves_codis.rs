@@ -69,7 +69,7 @@ fn assert_moved(before: &Contents, from: &Redis, to: &Redis) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_of_every_kind_move_from_a_server_of_codis_to_one_of_today() {
+async fn keys_of_every_kind_move_from_a_codis_server_to_a_current_one() {
     for password in ["", SECRET] {
         let from = CodisServer::start_with_password(password);
         let to = match password {
@@ -102,7 +102,7 @@ async fn keys_move_there_and_back_between_servers_of_codis() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_of_codis_gets_no_keys_of_a_newer_one_and_the_reason_is_told() {
+async fn a_codis_server_gets_no_keys_from_a_newer_server_and_the_reason_is_reported() {
     let (from, to) = (redis(), CodisServer::start());
     assert_eq!(from.client().run("SET k v"), Value::ok());
     let before = contents(&from);

@@ -114,7 +114,7 @@ async fn a_promotion_needs_the_master_that_it_replaces() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_with_data_of_its_own_is_not_promoted_and_not_touched() {
+async fn a_server_with_its_own_data_is_not_promoted_and_not_touched() {
     let (master, stranger) = (redis(), redis());
     assert!(stranger.client().run("SET own data").error().is_none());
     let meta = Meta::with_group(&[&master.address(), &stranger.address()]).await;
@@ -201,7 +201,7 @@ async fn processes_that_have_not_acknowledged_are_shut_out_whether_or_not_they_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_leader_goes_on_from_preparing() {
+async fn another_leader_continues_from_the_preparing_phase() {
     let (master, replica) = pair();
     let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
     meta.register("slow").await;
@@ -219,7 +219,7 @@ async fn another_leader_goes_on_from_preparing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_leader_goes_on_with_a_target_that_has_stopped_following() {
+async fn another_leader_continues_with_a_target_that_has_stopped_following() {
     for sealed in [false, true] {
         let (master, replica) = pair();
         let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
@@ -245,7 +245,7 @@ async fn another_leader_goes_on_with_a_target_that_has_stopped_following() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_leader_has_the_others_follow_what_is_named_already() {
+async fn another_leader_makes_the_other_servers_follow_the_master_already_named() {
     let (master, replica) = pair();
     let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
     let epoch = meta.promote(&replica.address()).await;
@@ -259,7 +259,7 @@ async fn another_leader_has_the_others_follow_what_is_named_already() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_that_somebody_else_made_a_master_is_not_taken_for_one_that_caught_up() {
+async fn a_target_promoted_by_someone_else_is_not_mistaken_for_one_that_caught_up() {
     let (master, replica) = pair();
     let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
     let epoch = meta.promote(&replica.address()).await;
@@ -296,7 +296,7 @@ async fn servers_that_cannot_follow_are_listed_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_of_the_past_is_refused_by_the_servers() {
+async fn a_former_leader_is_refused_by_the_servers() {
     let (master, replica) = pair();
     let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
     let _drive = meta.drive("");
@@ -315,7 +315,7 @@ async fn a_leader_of_the_past_is_refused_by_the_servers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_with_a_password_follow_with_it() {
+async fn servers_with_a_password_use_it_to_replicate() {
     let with_password = || {
         let args = ["--repl-diskless-sync-delay", "0", "--masterauth", "wrong"];
         let args = args.map(str::to_owned).to_vec();

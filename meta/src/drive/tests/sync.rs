@@ -15,7 +15,7 @@ pub(super) async fn sync(meta: &Meta, address: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sync_replaces_a_servers_data_by_its_masters_and_shows_how_far_it_is() {
+async fn a_sync_replaces_a_servers_data_with_its_masters_and_shows_its_progress() {
     let (master, fresh) = (redis(), redis());
     // Slow enough to observe the copy in progress.
     for line in ["CONFIG SET rdb-key-save-delay 100", "CONFIG SET rdbcompression no"] {
@@ -55,7 +55,7 @@ async fn syncs_of_a_group_run_one_after_the_other_and_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_leader_goes_on_with_a_sync() {
+async fn another_leader_continues_a_sync() {
     let (master, fresh) = (redis(), redis());
     let meta = Meta::with_group(&[&master.address(), &fresh.address()]).await;
     sync(&meta, &fresh.address()).await;
@@ -68,7 +68,7 @@ async fn another_leader_goes_on_with_a_sync() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_server_refuses_ends_its_sync_with_the_servers_words() {
+async fn a_refusal_by_the_server_ends_its_sync_with_the_servers_error() {
     let (master, fresh) = (redis(), redis());
     let meta = Meta::with_group(&[&master.address(), &fresh.address()]).await;
     let _drive = meta.drive("");

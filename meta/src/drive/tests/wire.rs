@@ -8,7 +8,7 @@ use crate::drive::redis::servers::RedisServers;
 use crate::drive::server::{Guard, Marks, Masters, ServerError, Servers};
 
 #[tokio::test]
-async fn marks_never_go_back() {
+async fn marks_never_decrease() {
     let server = redis();
     let servers = RedisServers::new(String::new());
     let address = server.address();
@@ -26,7 +26,7 @@ async fn marks_never_go_back() {
 }
 
 #[tokio::test]
-async fn what_a_script_of_a_client_writes_under_a_mark_counts_as_nothing() {
+async fn a_mark_written_by_a_client_script_is_ignored() {
     let server = redis();
     let servers = RedisServers::new(String::new());
     let address = server.address();
@@ -113,7 +113,7 @@ async fn the_default_limit_for_subscribers_is_removed_and_another_one_stays() {
 }
 
 #[tokio::test]
-async fn a_kept_connection_that_broke_is_made_anew() {
+async fn a_broken_cached_connection_is_reopened() {
     let mut server = redis();
     let servers = RedisServers::new(String::new());
     servers.look(&server.address()).await.expect("it answers");

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_another_format_says_which() {
+    fn a_directory_in_another_format_is_refused_with_its_version() {
         let lines = "format = 9\ngroup = 00000000000000ab\nmember = 3\nbegun = yes\n";
         let text = format!("{lines}crc32 = {:08x}\n", crc32fast::hash(lines.as_bytes()));
         assert_eq!(Found::from_text(&text), Some(Err(9)));

@@ -66,7 +66,7 @@ fn last(loaded: &Loaded) -> u64 {
 }
 
 #[test]
-fn what_was_synced_is_there_after_a_crash() {
+fn synced_entries_survive_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, _) = open(dir.path()).unwrap();
     for index in 2..=50 {
@@ -94,7 +94,7 @@ fn entries_that_replace_others_replace_all_after_them_too() {
 }
 
 #[test]
-fn an_image_from_the_leader_replaces_the_whole_log_and_the_log_goes_on_behind_it() {
+fn an_image_from_the_leader_replaces_the_whole_log_and_the_log_continues_after_it() {
     for index in [6, 10, 40] {
         let dir = tempfile::tempdir().unwrap();
         let (mut store, _) = open(dir.path()).unwrap();
@@ -166,7 +166,7 @@ fn a_changed_byte_in_the_last_write_cuts_that_write_and_no_other() {
 }
 
 #[test]
-fn a_changed_byte_anywhere_before_the_last_write_is_a_refusal_to_open() {
+fn a_changed_byte_before_the_last_write_prevents_opening() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, _) = open(dir.path()).unwrap();
     for index in 2..=9 {
@@ -188,7 +188,7 @@ fn a_changed_byte_anywhere_before_the_last_write_is_a_refusal_to_open() {
 }
 
 #[test]
-fn a_lost_log_is_a_refusal_to_open_and_not_a_new_member() {
+fn a_lost_log_prevents_opening_and_does_not_make_a_new_member() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()).unwrap());
     fs::remove_dir_all(dir.path().join("log")).unwrap();
@@ -196,7 +196,7 @@ fn a_lost_log_is_a_refusal_to_open_and_not_a_new_member() {
 }
 
 #[test]
-fn a_missing_file_in_the_middle_of_the_log_is_a_refusal_to_open() {
+fn a_missing_file_in_the_middle_of_the_log_prevents_opening() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, _) = open(dir.path()).unwrap();
     for index in 2..=30 {
@@ -209,7 +209,7 @@ fn a_missing_file_in_the_middle_of_the_log_is_a_refusal_to_open() {
 }
 
 #[test]
-fn a_changed_byte_in_an_image_is_a_refusal_to_open() {
+fn a_changed_byte_in_an_image_prevents_opening() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()).unwrap());
     let image = dir.path().join("image-00000000000000000001-00000000000000000001");
@@ -221,7 +221,7 @@ fn a_changed_byte_in_an_image_is_a_refusal_to_open() {
 }
 
 #[test]
-fn an_interrupted_first_start_is_begun_anew() {
+fn an_interrupted_first_start_is_repeated() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()).unwrap());
     identity::write(dir.path(), Found { identity: WHO, begun: false }).unwrap();
@@ -256,7 +256,7 @@ fn a_directory_of_another_member_or_group_is_refused_with_both_names() {
 }
 
 #[test]
-fn a_directory_says_whose_it_is_once_a_member_has_begun_there() {
+fn a_directory_names_its_member_once_that_has_started_there() {
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(DiskStore::identity(dir.path()).unwrap(), None);
     let first = Identity { group: 99, ..WHO };
@@ -269,7 +269,7 @@ fn a_directory_says_whose_it_is_once_a_member_has_begun_there() {
 }
 
 #[test]
-fn a_full_disk_refuses_a_write_in_full_and_takes_it_once_there_is_room() {
+fn a_full_disk_refuses_the_whole_write_and_accepts_it_once_there_is_room() {
     for room in [0, 1, 30, 60, 100, 150] {
         let dir = tempfile::tempdir().unwrap();
         let files = Arc::new(Files::default());
@@ -365,7 +365,7 @@ fn a_member_restarts_from_its_image_and_the_end_of_a_log_of_a_hundred_thousand_e
 }
 
 #[test]
-fn a_member_on_a_full_disk_acknowledges_nothing_and_goes_on_when_there_is_room() {
+fn a_member_on_a_full_disk_acknowledges_nothing_and_continues_when_there_is_room() {
     let dir = tempfile::tempdir().unwrap();
     let files = Arc::new(Files::default());
     let mut member = member_on(dir.path(), 1, files.clone());
@@ -399,7 +399,7 @@ fn a_member_on_a_full_disk_acknowledges_nothing_and_goes_on_when_there_is_room()
 }
 
 #[test]
-fn a_member_that_is_alone_has_the_configured_address_and_others_keep_the_groups() {
+fn a_single_member_uses_the_configured_address_and_others_keep_the_one_in_the_group() {
     let address = |members: &[(u64, &str)]| {
         let dir = tempfile::tempdir().unwrap();
         let members = members.iter().map(|(id, at)| (*id, (*at).to_owned())).collect();

@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_says_from_whom_for_whom_and_of_which_term() {
+    fn a_message_must_name_its_sender_its_receiver_and_its_term() {
         let heartbeat = sent(MessageType::MsgHeartbeat, LEADER);
         each_is_refused(
             StateRole::Follower,
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_rise_by_elections_and_so_not_by_leaps() {
+    fn a_term_cannot_jump_further_than_elections_allow() {
         let mut heartbeat = sent(MessageType::MsgHeartbeat, OTHER);
         heartbeat.term = TERM + TERMS_AHEAD_MAX;
         assert_eq!(judged(StateRole::Follower, &heartbeat), Ok(Verdict::Take));
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_follow_each_other_and_leave_what_is_committed_as_it_is() {
+    fn entries_must_be_consecutive_and_must_not_change_committed_ones() {
         each_is_refused(
             StateRole::Follower,
             &appended(),
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_conflict_with_what_is_not_committed_are_taken() {
+    fn entries_that_conflict_only_with_uncommitted_ones_are_accepted() {
         let mut message = appended();
         message.set_entries(vec![entry(9, 4)].into());
         assert_eq!(judged(StateRole::Follower, &message), Ok(Verdict::Take));
@@ -541,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn a_candidates_log_can_be_and_has_what_is_committed() {
+    fn a_candidates_log_must_be_plausible_and_contain_the_committed_entries() {
         let mut request = sent(MessageType::MsgRequestVote, OTHER);
         (request.term, request.index, request.log_term) = (TERM + 1, 10, TERM);
         (request.commit, request.commit_term) = (9, 3);
@@ -562,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_counts_only_after_the_request_for_it_left() {
+    fn a_vote_counts_only_after_it_was_requested() {
         let mut vote = sent(MessageType::MsgRequestVoteResponse, OTHER);
         assert_eq!(judged(StateRole::Candidate, &vote), Ok(Verdict::Take));
         assert!(judged(StateRole::Follower, &vote).is_err(), "this member voted for another one");
@@ -595,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_is_asked_in_the_name_of_its_member_and_answered_to_it() {
+    fn a_read_request_names_its_member_and_is_answered_to_that_member() {
         let question = |member, sequence| ProposalId { member, boot: 77, sequence };
         let mut asked = sent(MessageType::MsgReadIndex, OTHER);
         asked.term = 0;
@@ -648,7 +648,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_one_that_a_leader_can_have_and_its_parts_lie_within_it() {
+    fn an_image_must_be_plausible_and_its_chunks_must_lie_within_it() {
         let members = members();
         let known = known(StateRole::Follower, &members);
         let judged = |part: &Chunk| chunk(LEADER, part, 1000, &known);

@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_must_fit_what_is_done_to_them() {
+    fn member_ids_must_be_valid_for_the_change() {
         assert!(judged(&[Change::AddLearner { id: 2, address: String::new() }], &[], 100).is_err());
         assert!(judged(&[Change::AddLearner { id: 0, address: String::new() }], &[], 100).is_err());
         assert!(judged(&[Change::Promote { id: 2 }], &[], 100).is_err());
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_that_contradicts_itself_is_not_sound() {
+    fn a_configuration_that_contradicts_itself_is_invalid() {
         let members = |lists: [&[u64]; 4], auto_leave: bool| {
             let [voters, learners, voters_outgoing, learners_next] = lists.map(<[u64]>::to_vec);
             let state = ConfState {

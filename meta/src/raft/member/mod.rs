@@ -239,7 +239,7 @@ impl<M: StateMachine, S: LogStore> Member<M, S> {
             config,
         };
         member.correct_address_if_alone();
-        member.stand_if_alone();
+        member.campaign_if_alone();
         Ok(member)
     }
 
@@ -502,7 +502,7 @@ impl<M: StateMachine, S: LogStore> Member<M, S> {
     }
 
     /// Starts an election at once if there are no other voters.
-    fn stand_if_alone(&mut self) {
+    fn campaign_if_alone(&mut self) {
         let alone = self.node.raft.promotable() && self.node.raft.prs().is_singleton();
         if alone && self.node.raft.state != StateRole::Leader {
             // This fails only if a change of members has not been applied yet. Then the election

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_goes_over_in_chunks_of_which_few_are_in_flight() {
+    fn an_image_is_sent_in_chunks_with_few_in_flight() {
         let data: Vec<u8> = (0..=255).collect();
         let (mut outgoing, mut incoming) = (sender(data.clone()), Incoming::default());
         let mut turns = 0;
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_chunk_is_sent_again_from_where_the_receiver_stands() {
+    fn a_lost_chunk_is_resent_from_the_receivers_position() {
         let (mut outgoing, mut incoming) = (sender(vec![5; 100]), Incoming::default());
         let chunks = outgoing.chunks(10);
         assert_eq!(incoming.add(1, &chunks[0].1), Assembled::Waiting(10));
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_receiver_that_does_not_move_is_given_up() {
+    fn a_transfer_that_makes_no_progress_is_abandoned() {
         let mut outgoing = sender(vec![5; 100]);
         assert_eq!(outgoing.retry(50, 40, 0), [2]);
         assert_eq!(outgoing.received(2, (9, 3), 10, 51), Received::Stale);

@@ -330,7 +330,7 @@ impl<M: StateMachine, S: LogStore> Member<M, S> {
                 tracing::info!("the log can be written again; this member participates again");
                 self.fault = None;
                 self.output.notices.push(Notice::Recovered);
-                self.stand_if_alone();
+                self.campaign_if_alone();
             }
             Err(error @ StoreError::Full(_)) => {
                 self.probe_at = self.ticks + self.config.election_ticks as u64;

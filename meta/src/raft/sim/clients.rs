@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_of_an_overwritten_value_is_found_out() {
+    fn a_read_of_an_overwritten_value_is_detected() {
         let mut clients = Clients::default();
         for _ in 0..2 {
             let write = clients.call(0, true);

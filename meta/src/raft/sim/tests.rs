@@ -107,7 +107,7 @@ fn a_member_that_dies_at_any_write_loses_nothing_that_was_acknowledged() {
 }
 
 #[test]
-fn a_group_of_one_leads_itself_before_any_time_has_passed() {
+fn a_group_of_one_has_a_leader_before_any_time_has_passed() {
     let mut world = World::new(1, 1);
     assert_eq!(world.leader(), Some(1));
     world.write(3);
@@ -229,7 +229,7 @@ fn a_member_is_replaced_through_a_joint_configuration_that_ends_by_itself() {
 }
 
 #[test]
-fn leadership_goes_to_whom_it_is_handed() {
+fn leadership_goes_to_the_chosen_member() {
     let mut world = World::new(7, 3);
     let leader = world.until_led();
     let next = (1..=3).find(|id| *id != leader).expect("there are three");
@@ -266,7 +266,8 @@ fn a_leader_cut_off_steps_down_and_answers_no_read() {
     for other in (1..=3).filter(|id| *id != leader) {
         world.cut.extend([(leader, other), (other, leader)]);
     }
-    let ticket = world.member(leader).expect("it runs").read().expect("it believes to lead");
+    let ticket =
+        world.member(leader).expect("it runs").read().expect("it believes it is the leader");
     let number = world.clients.call(1, false);
     world.clients.waiting.insert((leader, ticket), number);
     world.steps(100 * TICK);

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn moves_part_keys_that_they_leave_on_two_groups() {
+    fn moves_that_split_keys_between_two_groups_are_detected() {
         let kinds = || vec![kind(["my:a", "my:b"]), kind(["my:a", "my:c"])];
         let mut after = vec![1; 1024];
         after[usize::from(slots::slot(b"my:b"))] = 2;
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_that_rules_move_are_reckoned_from_samples() {
+    fn the_number_of_keys_that_rules_move_is_estimated_from_samples() {
         let mut groups = vec![1; 1024];
         let tag = usize::from(slots::slot(b"my"));
         groups[tag] = 2;

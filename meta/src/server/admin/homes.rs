@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_misplaced_where_a_rule_has_it_at_another_group() {
+    fn a_key_is_misplaced_if_a_rule_assigns_it_to_another_group() {
         let rule = pb::PlacementRule { database: None, keys: "my:*".into(), tag: "my".into() };
         let (own, placed) = (u32::from(slots::slot(b"my:a")), usize::from(slots::slot(b"my")));
         let samples =

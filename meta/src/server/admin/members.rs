@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_elsewhere_is_refused_while_one_is_known_by_an_address_of_its_machine_alone() {
+    fn a_remote_member_is_refused_while_another_has_only_a_loopback_address() {
         for (known, words) in [
             (&[(1, "127.0.0.1:1")][..], "reach: set its host_admin"),
             (&[(1, "localhost:1"), (2, "127.0.0.1:2")][..], "reach: remove the other members, set"),
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_hands_over_to_who_answers_and_lacks_the_least() {
+    fn the_leader_hands_over_to_the_responsive_member_that_lags_least() {
         assert_eq!(successor(&status(&[(1, "a:1"), (2, "b:1"), (3, "c:1"), (4, "d:1")])), Some(2));
         assert_eq!(successor(&status(&[(1, "a:1"), (3, "c:1")])), None);
     }

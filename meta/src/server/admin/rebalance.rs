@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offline_slots_fill_the_groups_in_one_piece_each_before_others_move() {
+    fn offline_slots_fill_the_groups_in_contiguous_ranges_before_others_move() {
         let slots = |groups: &[(u32, usize)]| -> Vec<pb::Slot> {
             let one = |group| pb::Slot { group, ..pb::Slot::default() };
             groups.iter().flat_map(|&(group, count)| vec![one(group); count]).collect()

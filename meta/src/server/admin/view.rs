@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_is_what_it_should_be_gives_no_complaint() {
+    fn a_healthy_server_causes_no_warning() {
         assert_eq!(complaint(&server(Some(facts("master", "", false))), None, ": sync it"), None);
         assert_eq!(
             complaint(&server(Some(facts("slave", "A:1", true))), Some("a:1"), ": sync it"),
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_wrong_with_a_server_is_said() {
+    fn every_problem_of_a_server_is_reported() {
         let silent =
             api::ServerFacts { error: "refused".to_owned(), ..facts("slave", "a:1", true) };
         let mut unsynced = server(Some(facts("slave", "a:1", true)));

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sound_product_gives_no_warning() {
+    fn a_healthy_product_causes_no_warning() {
         assert_eq!(
             of(&sound(), Vec::new(), Vec::new(), None, Vec::new()).sentences,
             Vec::<String>::new()
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn each_thing_that_is_wrong_is_a_warning_and_outages_come_first() {
+    fn each_problem_is_a_warning_and_outages_come_first() {
         let mut status = sound();
         status.epoch = 8;
         if let Some(members) = &mut status.members {

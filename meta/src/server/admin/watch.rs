@@ -35,7 +35,7 @@ pub(super) async fn watch(
     tokio::spawn(async move {
         let watcher = out.clone();
         tokio::select! {
-            _ = tell(node, events, all, out) => {}
+            _ = send_events(node, events, all, out) => {}
             () = stopped => {}
             () = watcher.closed() => return,
         }
@@ -46,13 +46,13 @@ pub(super) async fn watch(
 }
 
 /// Sends events for as long as the member runs and the watcher listens.
-async fn tell(
+async fn send_events(
     node: Node,
     mut events: broadcast::Receiver<Event>,
     all: bool,
     out: mpsc::Sender<Item>,
 ) -> Option<()> {
-    let mut index = tell_current(&node, &out).await?;
+    let mut index = send_current(&node, &out).await?;
     loop {
         let event = match events.recv().await {
             // The change happened between subscribing and reading the state, which already includes
@@ -66,7 +66,7 @@ async fn tell(
                 api::WatchEvent { event }
             }
             Ok(Event::Replaced) | Err(RecvError::Lagged(_)) => {
-                index = tell_current(&node, &out).await?;
+                index = send_current(&node, &out).await?;
                 continue;
             }
             Err(RecvError::Closed) => return None,
@@ -76,7 +76,7 @@ async fn tell(
 }
 
 /// Sends the current state, and returns its log index.
-async fn tell_current(node: &Node, out: &mpsc::Sender<Item>) -> Option<u64> {
+async fn send_current(node: &Node, out: &mpsc::Sender<Item>) -> Option<u64> {
     let current: Result<Current, Gone> = node
         .peek_at(|state, index| Current { index, topology: Some(state.topology().clone()) })
         .await;

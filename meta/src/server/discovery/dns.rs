@@ -470,7 +470,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_say_what_is_wanted() {
+    fn dns_names_select_the_proxies_to_return() {
         let of = |name| wanted(name, "shop.codis");
         assert_eq!(of("shop.codis"), Some(Wanted::All));
         assert_eq!(of("_redis._tcp.shop.codis"), Some(Wanted::Service { tls: false }));
@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_cut_to_its_room_and_says_so() {
+    fn an_answer_that_is_too_large_is_truncated_and_marked() {
         let name = Name::new("shop.codis").expect("a name");
         let mut packet = Packet::new_reply(7);
         let addresses = (0..200_u32).map(|last| IpAddr::from((0x0a00_0000 + last).to_be_bytes()));

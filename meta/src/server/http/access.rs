@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_is_good_at_every_member_until_it_ends() {
+    fn a_session_is_valid_at_every_member_until_it_expires() {
         let cookie = open_session(&guard("secret"), 100, false);
         let pair = cookie.split(';').next().expect("a name and a value").to_owned();
         let mut headers = HeaderMap::new();
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_site_may_have_sent_is_refused() {
+    fn requests_that_another_site_may_have_sent_are_refused() {
         let json = ("content-type", "application/json");
         let host = ("host", "10.0.0.1:18080");
         let judge = |password: &str, method: Method, headers: &[(&str, &str)]| {

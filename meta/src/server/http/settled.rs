@@ -122,13 +122,13 @@ mod tests {
     }
 
     #[test]
-    fn a_sound_product_is_shown_at_once() {
+    fn a_healthy_product_is_shown_at_once() {
         let sound = status(vec![server("a:1", "master", ""), server("b:1", "slave", "a:1")]);
         assert_eq!(passing(&sound), None);
     }
 
     #[test]
-    fn a_new_leader_does_not_judge_before_it_has_seen_everybody() {
+    fn a_new_leader_reports_no_problems_before_it_has_polled_every_server() {
         let unseen = api::Server { addr: "b:1".into(), ..api::Server::default() };
         let early = status(vec![server("a:1", "master", ""), unseen]);
         assert_eq!(passing(&early), Some(Passing::Unseen("b:1".into())));

@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_of_a_proxy_is_handed_on_as_it_is() {
+    fn the_page_of_a_proxy_is_passed_on_unchanged() {
         let stats = |page: &[u8]| {
             let stats = codis_proto::link::v1::Stats { page: page.to_vec(), ..Default::default() };
             let proxy = api::Proxy { connected: true, stats: Some(stats), ..Default::default() };

@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_xauth_is_the_first_half_of_a_hash_over_what_is_known() {
+    fn an_xauth_is_the_first_half_of_a_hash_over_the_known_segments() {
         // printf 'Codis-XAuth-[codis-demo]' | sha256sum | cut -c1-32
         assert_eq!(xauth(&[b"codis-demo"]), "95b62887719520f17e312eaa76d28f2b");
         // printf 'Codis-XAuth-[codis-demo]-[secret]-[token]' | sha256sum | cut -c1-32

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_stream_is_sent_the_whole_and_then_changes() {
+    fn a_new_stream_gets_the_whole_topology_and_then_changes() {
         let feed = Feed::new();
         assert!(feed.after(None).is_none(), "there is no topology yet");
         feed.install(&topology(1));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_is_far_behind_is_sent_the_whole_again() {
+    fn a_stream_that_is_far_behind_gets_the_whole_topology_again() {
         let feed = Feed::new();
         for epoch in 1..=CHANGES_KEPT_MAX as u64 + 2 {
             feed.install(&topology(epoch));

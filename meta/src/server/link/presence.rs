@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_between_state_and_streams_is_found() {
+    fn differences_between_the_state_and_the_streams_are_found() {
         let known = |presence| Known { process: 1, presence };
         let state = BTreeMap::from([
             ("here".to_owned(), known(Presence::Online)),

@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_process_that_is_meant_is_ended() {
+    fn only_the_intended_process_is_ended() {
         let registry = Registry::default();
         let mut place = registry.enter("a", 2);
         registry.end("a", 1, Status::aborted("old"));

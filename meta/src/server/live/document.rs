@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_that_are_alike_are_one_run() {
+    fn consecutive_slots_in_the_same_state_form_one_range() {
         let on = |group| pb::Slot { group, ..pb::Slot::default() };
         let phase = Some(Phase::Copying(pb::slot_action::Copying {}));
         let action = pb::SlotAction { target: 2, phase, ..pb::SlotAction::default() };
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn the_document_leaves_out_what_is_nothing_and_holds_no_null() {
+    fn the_document_omits_empty_fields_and_contains_no_null() {
         let server = api::Server { addr: "a:1".into(), ..api::Server::default() };
         let group = api::Group { gid: 3, servers: vec![server], ..api::Group::default() };
         let status = api::Status {

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_has_what_all_proxies_and_masters_have() {
+    fn a_sample_sums_all_proxies_and_masters() {
         let mut latencies = vec![0; 28];
         latencies[7] = 100;
         let rates = Rates { ops: 99.6, errors: 2.0, latencies, ..Rates::default() };

@@ -177,7 +177,7 @@ impl Frame {
     }
 
     /// The same update for another member.
-    pub(super) fn tell(&self, seen: u64) -> Told {
+    pub(super) fn for_member(&self, seen: u64) -> Told {
         let full = self.is_new_to(seen);
         let document = if full { &*self.document } else { self.patch() };
         Told { number: self.number, full, document: document.clone() }
@@ -391,7 +391,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_that_were_packed_apart_are_one_stream() {
+    fn separately_compressed_events_form_one_stream() {
         let long: Vec<u64> = (0..20_000).map(|_| fastrand::u64(..)).collect();
         let events = [json!({"a": 1}), json!(long), json!({})].map(|data| Event::new("x", &data));
         let mut stream = GZIP_HEAD.to_vec();
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_seen_the_frame_before_is_told_what_changed_and_others_all() {
+    fn a_page_with_the_previous_frame_gets_a_patch_and_others_get_everything() {
         let first = Frame::new(7, json!({"a": 1, "b": 2}), Arc::default());
         let second = Frame::after(&first, json!({"a": 1, "b": 3}));
         assert_eq!(&second.event(7).plain[..], b"event: patch\ndata: {\"b\":3}\n\n");

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_patch_has_what_changed_and_makes_the_new_of_the_old() {
+    fn a_patch_contains_the_changes_and_turns_the_old_document_into_the_new_one() {
         let old =
             json!({"a": 1, "b": {"c": [1, 2], "d": "x", "e": {"f": 1}}, "g": {"h": 1}, "i": 5});
         let new = json!({"a": 1, "b": {"c": [1], "d": "x", "e": {"f": 2}}, "g": 7, "j": {"k": 0}});

@@ -80,7 +80,7 @@ async fn a_proxy_all_of_whose_slots_are_offline_is_not_healthy() {
 }
 
 #[tokio::test]
-async fn metrics_tell_the_lag_of_replicas_and_wrong_passwords() {
+async fn metrics_report_the_lag_of_replicas_and_wrong_passwords() {
     let running = two_shards().start();
     let page = get(&running, "/metrics").await.body;
     let replica = "{backend=\"127.0.0.1:6381\",group=\"1\",role=\"replica\"}";
@@ -110,7 +110,7 @@ async fn a_proxy_that_lost_a_shard_is_not_healthy_and_says_which() {
 }
 
 #[tokio::test]
-async fn a_proxy_that_drains_wants_no_more_traffic() {
+async fn a_draining_proxy_fails_its_health_check() {
     let mut running = two_shards().start();
     running.signal(Signal::End);
     assert_eq!(running.next().await.1, Seen::Drain);
@@ -158,7 +158,7 @@ async fn the_overview_has_the_shape_of_codis_and_no_secrets() {
 }
 
 #[tokio::test]
-async fn parts_of_the_overview_have_pages_of_their_own() {
+async fn parts_of_the_overview_have_their_own_pages() {
     let running = two_shards().start();
     let overview = get(&running, "/proxy").await.json();
     for path in ["/proxy/model", "/api/proxy/model"] {
@@ -237,7 +237,7 @@ async fn filled_slots_reach_every_shard_at_the_next_epoch() {
 }
 
 #[tokio::test]
-async fn a_dashboard_of_codis_takes_a_proxy_in_by_its_own_calls() {
+async fn a_codis_dashboard_can_add_the_proxy_with_its_usual_calls() {
     let running = two_shards().start();
     let xauth = running.xauth();
     let slots = r#"[{"id": 0, "backend_addr": "127.0.0.1:6380", "backend_addr_group_id": 1,
@@ -277,7 +277,7 @@ async fn sentinel(master: SocketAddr) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn the_master_that_most_sentinels_name_takes_the_place_of_the_one_that_was_filled() {
+async fn the_master_that_most_sentinels_name_replaces_the_one_from_fillslots() {
     let mut running = two_shards().start();
     let new: SocketAddr = "127.0.0.1:6399".parse().expect("an address");
     let (one, other) = (sentinel(new).await, sentinel(new).await);
@@ -306,7 +306,7 @@ async fn a_proxy_that_replaces_another_follows_its_sentinels() {
 }
 
 #[tokio::test]
-async fn a_body_without_bound_is_refused() {
+async fn an_oversized_body_is_refused() {
     let running = two_shards().start();
     let call = format!("/api/proxy/fillslots/{}", running.xauth());
     let body = " ".repeat(super::BODY_BYTES_MAX + 1);
@@ -377,7 +377,7 @@ async fn a_client_that_connected_before_the_end_is_still_answered() {
 }
 
 #[tokio::test]
-async fn an_unknown_page_lists_those_that_there_are() {
+async fn an_unknown_page_lists_the_available_ones() {
     let running = two_shards().start();
     let page = get(&running, "/nothing").await;
     assert_eq!(page.status, 404);
@@ -388,7 +388,7 @@ async fn an_unknown_page_lists_those_that_there_are() {
 }
 
 #[tokio::test]
-async fn clients_that_say_nothing_or_garbage_keep_nobody_out() {
+async fn clients_that_send_nothing_or_garbage_block_nobody() {
     let running = two_shards().start();
     let mut open = Vec::new();
     for i in 0..CONNECTIONS_MAX + 8 {

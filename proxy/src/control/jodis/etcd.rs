@@ -215,7 +215,7 @@ mod tests {
     use std::net::TcpListener;
 
     #[tokio::test]
-    async fn a_member_that_accepts_connections_but_does_not_answer_is_passed_over() {
+    async fn a_member_that_accepts_connections_but_does_not_answer_is_skipped() {
         let [hung, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
         let address = |one: &TcpListener| one.local_addr().expect("an address").to_string();
         let jodis_addr = format!("{},{}", address(&hung), address(&other));

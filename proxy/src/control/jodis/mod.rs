@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_entry_is_codis_own() {
+    async fn the_entry_has_the_format_of_codis() {
         let (state, _) = fixture(&[Manner::Answers]).state();
         let entry = Entry::of(&state);
         let token = state.facts.token.get();

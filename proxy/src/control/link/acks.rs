@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_late_takes_nothing_back() {
+    fn a_late_report_does_not_lower_the_acknowledged_epoch() {
         let acks = Acks::new(1, 0);
         acks.settled(0, 5);
         acks.persisted(5);
@@ -104,7 +104,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_acknowledged_epoch_never_falls_and_is_never_ahead_of_any(
+        fn the_acknowledged_epoch_never_falls_and_is_never_ahead_of_a_shard_or_the_disk(
             steps in prop::collection::vec((0..4_usize, 0..20_u64), 0..60),
         ) {
             let acks = Acks::new(3, 2);

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_members_word_about_the_leader_is_followed_once_and_at_once() {
+    fn a_redirect_to_the_leader_is_followed_once_and_immediately() {
         let mut addresses = addresses(&["a", "b"]);
         assert_eq!(addresses.take(), "a");
         assert_eq!(addresses.failed(Some("z".into())), Duration::ZERO);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_to_a_second_and_begin_anew_once_the_leader_was_reached() {
+    fn pauses_grow_to_a_second_and_are_reset_once_the_leader_is_reached() {
         let mut addresses = addresses(&["a"]);
         for longest_ms in [50, 100, 200, 400, 800, 1000, 1000] {
             let pause = addresses.failed(None).as_millis();

@@ -163,7 +163,7 @@ mod tests {
     use tonic::metadata::MetadataMap;
 
     #[test]
-    fn a_member_that_does_not_lead_says_who_does() {
+    fn a_follower_names_the_leader() {
         let mut metadata = MetadataMap::new();
         metadata.insert(LEADER_KEY, "10.0.0.2:18080".parse().expect("a value"));
         let status = Status::with_metadata(Code::Unavailable, "not the leader", metadata);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_member_that_never_answered_may_speak_tls_alone() {
+    fn only_a_member_that_never_answered_is_suspected_of_requiring_tls() {
         let lost = "error reading a body from connection: stream closed because of a broken pipe";
         let killed = Failure::of_status(&Status::unknown(lost));
         assert_eq!(killed.to_string(), lost);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_without_words_is_told_by_its_kind() {
+    fn a_refusal_without_a_message_is_described_by_its_code() {
         let failure = Failure::of_status(&Status::permission_denied(""));
         assert!(!failure.to_string().is_empty());
     }

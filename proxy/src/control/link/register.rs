@@ -48,7 +48,7 @@ mod tests {
     use pb::outcome::Result as Answer;
 
     #[test]
-    fn the_group_accepts_what_a_proxy_says_of_itself() {
+    fn the_group_accepts_a_proxys_registration() {
         let admin = "127.0.0.1:11080".parse().expect("an address");
         let mut facts = Facts::gather(admin, "127.0.0.1:19000", (2, "io_uring"), None);
         facts.pwd = format!("/srv/\n{}", "\u{e9}".repeat(TEXT_BYTES_MAX));

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ages_are_told_in_one_unit() {
+    fn ages_are_shown_in_one_unit() {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
         let ago = |seconds: u64| age((now - seconds) * 1000);
         assert_eq!(ago(300), "5 min");

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_is_as_silent_as_it_is_to_the_shard_that_heard_of_it_last() {
+    fn a_masters_silence_is_measured_by_the_shard_that_heard_from_it_last() {
         let of = |address: &str, waited_ms: u64, unheard_ms: u64| MasterSilence {
             address: address.to_owned(),
             waited_us: waited_ms * 1000,

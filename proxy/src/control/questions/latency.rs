@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_bucket_counts_all_that_was_faster() {
+    fn each_bucket_counts_all_faster_requests() {
         let mut get = CommandStats::default();
         [3, 3, 5, 900].into_iter().for_each(|us| get.latency.record(us));
         let mut config = CommandStats::default();

@@ -102,7 +102,7 @@ async fn info_shows_commands_and_their_percentiles_when_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_section_that_there_is_not_gives_an_empty_reply() {
+async fn an_unknown_section_gives_an_empty_reply() {
     assert_eq!(reply(Question::Info, "INFO nothing").await, "$0\r\n\r\n");
 }
 
@@ -121,7 +121,7 @@ async fn clients_of_all_shards_are_listed_by_id() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn client_list_refuses_in_the_words_of_redis() {
+async fn client_list_gives_the_same_errors_as_redis() {
     for (request, error) in [
         ("CLIENT LIST TYPE foo", "-ERR Unknown client type 'foo'\r\n"),
         ("CLIENT LIST ID a", "-ERR Invalid client ID\r\n"),
@@ -133,7 +133,7 @@ async fn client_list_refuses_in_the_words_of_redis() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn client_kill_answers_in_the_words_of_redis() {
+async fn client_kill_gives_the_same_replies_as_redis() {
     for (request, expected) in [
         ("CLIENT KILL 127.0.0.1:5002", "+OK\r\n"),
         ("CLIENT KILL 127.0.0.1:5001", "+OK\r\n"),

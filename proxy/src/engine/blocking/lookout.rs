@@ -233,7 +233,7 @@ mod tests {
     use crate::ids::{Arena, OfSession};
 
     #[test]
-    fn a_session_leaves_nothing_in_lines_and_alarms_and_the_next_one_is_told() {
+    fn a_session_that_leaves_is_removed_from_queues_and_timers_and_the_next_one_is_woken() {
         let mut lookouts = Lookouts::default();
         let mut arena = Arena::<OfSession, u8>::default();
         let [pops, then_pops, reads, also_reads] = [(); 4].map(|()| arena.insert(0));

@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_bounded_and_an_old_no_makes_room() {
+    fn learned_names_are_bounded_and_an_old_unknown_name_makes_room() {
         let mut learned = Learned::default();
         for i in 0..NAMES_MAX {
             assert!(matches!(learned.verdict(format!("n{i}").as_bytes(), 1), Verdict::Ask(_)));

@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn a_push_message_goes_out_at_once_where_no_reply_waits() {
+    fn a_push_message_is_sent_at_once_if_no_reply_is_waiting() {
         let mut pool = Pool::default();
         let mut session = session_with_requests(2);
         session.push(&mut pool, b"push ");
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_push_message_never_stands_within_a_reply() {
+    fn a_push_message_never_appears_inside_a_reply() {
         let mut pool = Pool::default();
         let mut session = session_with_requests(2);
         let first = session.head;

@@ -564,7 +564,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_least_of_all_masters_is_the_answer_and_an_error_of_any() {
+    fn the_answer_is_the_minimum_of_all_masters_or_the_error_of_any() {
         let part = |reply: &str| Part { group: 1, reply: reply.as_bytes().to_vec() };
         assert_eq!(merge(&[part(":2\r\n"), part(":1\r\n")]), b":1\r\n");
         let both = [part("*2\r\n:1\r\n:3\r\n"), part("*2\r\n:0\r\n:4\r\n")];

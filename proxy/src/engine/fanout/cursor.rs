@@ -118,7 +118,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_cursor_comes_back_as_it_was_given(
+        fn a_cursor_survives_encoding_and_decoding(
             epoch in 0_u64..1 << 40,
             later in 0_u64..(1 << 14) - AHEAD_MAX - 1,
             ahead in 0_u64..AHEAD_MAX,
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_servers_cursor_that_has_no_room_is_told() {
+    fn a_server_cursor_that_does_not_fit_is_reported() {
         let cursor = |server| Cursor { pass: Pass::first(1), group: 1, server };
         assert!(cursor((1 << 31) - 1).encode().is_some());
         assert_eq!(cursor(1 << 31).encode(), None);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_gave_out_is_no_cursor() {
+    fn a_cursor_that_was_never_issued_is_invalid() {
         assert_eq!(Cursor::decode(0, 5), None);
         assert_eq!(Cursor::decode(1 << 14, 5), None);
         assert_eq!(Cursor::decode(u64::MAX, 5), None);

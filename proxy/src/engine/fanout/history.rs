@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_change_is_told_from_the_first() {
+    fn a_second_change_is_distinguished_from_the_first() {
         let states = [(A, MASTERS), (MOVING, MASTERS), (B, MASTERS), (B, ["a", "c"])];
         let history = history(&states);
         assert!(history.changed_twice(0, 2), "moved until 3, promoted at 4");
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_that_leaves_a_server_which_it_was_never_seen_to_come_to_has_changed_twice() {
+    fn a_slot_that_leaves_a_server_where_it_was_never_seen_to_arrive_has_changed_twice() {
         let back = SlotState::Preparing { from: GroupIndex(1), to: GroupIndex(0) };
         let history = history(&[(A, MASTERS), (back, MASTERS)]);
         assert!(history.changed_twice(0, 1) && history.began(0, 1));
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_missed_is_not_known_until_the_next_topology() {
+    fn missed_changes_are_unknown_until_the_next_topology() {
         let mut history = history(&[(A, MASTERS)]);
         assert!(history.reaches(1));
         history.lose_sight(&"a:1".into());

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_of_any_is_the_answer() {
+    fn an_error_from_any_server_is_the_answer() {
         for rule in [Rule::Alike, Rule::Sum, Rule::Least, Rule::Text, Rule::List, Rule::Running] {
             assert_eq!(merged(rule, &[":1\r\n", "-ERR b\r\n", "-ERR c\r\n"]), "-ERR b\r\n");
         }
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_several_groups_are_told_apart_and_a_single_one_is_as_it_is() {
+    fn texts_of_several_groups_are_labelled_and_a_single_one_is_unchanged() {
         assert_eq!(merged(Rule::Text, &["$1\r\na\r\n"]), "$1\r\na\r\n");
         let both = "# group 1\na\n# group 2\nb\n";
         let expected = format!("${}\r\n{both}\r\n", both.len());
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn names_come_once_each_with_its_number_and_what_notes_add() {
+    fn each_name_appears_once_with_its_count_plus_that_of_the_notes() {
         let (a, b) = ("$1\r\na\r\n", "$1\r\nb\r\n");
         let replies = [format!("*2\r\n{a}{b}"), format!("*1\r\n{b}"), "*0\r\n".to_owned()];
         let replies: Vec<&str> = replies.iter().map(String::as_str).collect();
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kill_is_one_that_any_server_had_something_to_kill_for() {
+    fn a_kill_succeeds_if_any_server_had_something_to_kill() {
         let idle = "-NOTBUSY No scripts in execution right now.\r\n";
         assert_eq!(merged(Rule::Kill, &[idle, "+OK\r\n"]), "+OK\r\n");
         assert_eq!(merged(Rule::Kill, &[idle, idle]), idle);
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn the_master_that_runs_a_function_speaks_for_all() {
+    fn the_master_that_is_running_a_function_answers_for_all() {
         let idle = "*2\r\n$14\r\nrunning_script\r\n$-1\r\n";
         let busy = "*2\r\n$14\r\nrunning_script\r\n*2\r\n+name\r\n$1\r\nf\r\n";
         assert_eq!(merged(Rule::Running, &[idle, busy]), busy);

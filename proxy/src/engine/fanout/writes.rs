@@ -164,7 +164,7 @@ mod tests {
     use crate::ids::SessionId;
 
     #[test]
-    fn a_pop_from_several_servers_that_took_nothing_is_no_write() {
+    fn a_pop_from_several_servers_that_took_nothing_is_not_a_write() {
         let session = SessionId::from_bits(1 << 32).expect("an id");
         let kind = Kind::OfSeveral { session, round: 0, key: 0 };
         let entry = InFlight { since_us: 0, offset: 0, command: ids::EXEC, kind };

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_secret_wherever_they_stand() {
+    fn credentials_are_hidden_at_any_position() {
         let secrets = |id, text: &'static str| {
             let words: Vec<&str> = text.split(' ').collect();
             let mut start = 0;

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_whose_end_was_sent_in_another_piece_is_logged_as_far_as_it_is_here() {
+    fn a_request_split_over_two_buffers_is_logged_as_far_as_the_first_one_goes() {
         let mut bytes = Vec::new();
         write::request(&mut bytes, &[b"SET", b"key", b"value"]);
         for end in 0..bytes.len() {

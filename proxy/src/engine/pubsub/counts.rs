@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_tells_its_channel_and_its_number_whatever_the_name_is() {
+    fn a_note_yields_its_channel_and_its_count_for_any_channel_name() {
         for channel in [&b"news"[..], b"a:b:c", b"", b"7:x:3", b"*[?]\\"] {
             let name = note(Form::Channel, channel, 12, "token:1:0");
             assert!(is_note(&name));
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pattern_for_one_channel_is_for_no_other() {
+    fn the_pattern_for_one_channel_matches_no_other() {
         let pattern = notes_of(Form::Shard, &[b"a*"]);
         assert_eq!(pattern, b"__codis_subscribers__:s:2:a\\*:*");
         assert_eq!(notes_of(Form::Channel, &[b"a", b"b"]), b"__codis_subscribers__:c:*");

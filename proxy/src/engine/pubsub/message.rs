@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_told_from_replies() {
+    fn messages_are_distinguished_from_replies() {
         let message = |form, name, channel, payload| Some(Message { form, name, channel, payload });
         for (bytes, expected) in [
             (
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn events_of_codis_own_keys_are_known_by_the_key() {
+    fn notifications_about_reserved_keys_are_recognized_by_the_key() {
         for (channel, payload, reserved) in [
             ("__keyspace@0__:__codis_fence__", "set", true),
             ("__keyspace@0__:fence", "set", false),

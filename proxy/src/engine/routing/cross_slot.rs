@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_of_a_kind_are_one_with_the_latest_keys() {
+    fn requests_of_one_kind_share_an_entry_with_the_latest_keys() {
         let mut all = CrossSlots::default();
         assert!(!all.add(kind("evalsha", ["q:mail:a", "q:mail:b"], 1, 1)));
         assert!(all.add(kind("evalsha", ["q:mail:c", "q:mail:d"], 1, 2)));

@@ -20,7 +20,7 @@ use crate::engine::connections::session::{Flow, Stall};
 use crate::ids::{BackendId, SessionId};
 use crate::slots::SlotSet;
 
-/// From this size on, a request gets a connection of its own. No server can be configured to accept
+/// From this size on, a request gets a dedicated connection. No server can be configured to accept
 /// less than 1 MB, the minimum of `proto-max-bulk-len` and `client-query-buffer-limit`. A request
 /// with more than 1,048,576 arguments, which Redis accepts from 7.0 on, is larger than this. The
 /// rest of that MB is for what the server has read of the next request.

@@ -368,14 +368,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_run_of_a_master_is_read_from_its_info() {
+    fn the_run_id_of_a_master_is_read_from_its_info() {
         let info = b"$50\r\n# Server\r\nredis_version:7.0.15\r\nrun_id:1f\r\ntcp_port:1\r\n\r\n";
         assert_eq!(run_of(info), "1f");
         assert_eq!(run_of(b"-NOPERM no\r\n"), "");
     }
 
     #[test]
-    fn the_value_of_a_fence_is_a_string_or_not_there() {
+    fn the_value_of_a_fence_is_a_string_or_nil() {
         for (reply, value) in [
             (&b"$-1\r\n"[..], Some("")),
             (b"_\r\n", Some("")),

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_acts_as_a_user_only_if_the_server_took_all_rules_that_matter() {
+    fn a_connection_acts_as_a_user_only_if_the_server_accepted_all_relevant_rules() {
         const QUEUED: &str = "+QUEUED\r\n";
         const OK: &str = "+OK\r\n";
         let exec = "*2\r\n+OK\r\n-ERR unknown command or category\r\n";

@@ -26,7 +26,7 @@ fn remembered(rig: &Rig) -> Vec<String> {
 }
 
 #[test]
-fn requests_are_remembered_that_work_only_while_one_server_has_their_keys() {
+fn requests_that_work_only_while_one_server_has_their_keys_are_remembered() {
     let mut rig = two_servers();
     rig.runs(&["RENAME x y", "EVAL return 2 p:1 p:2", "GET x", "MGET x y", "SINTER x y"]);
     rig.runs(&["EVAL return 2 {t}1 {t}2", "BLPOP x y 1"]);
@@ -34,14 +34,14 @@ fn requests_are_remembered_that_work_only_while_one_server_has_their_keys() {
 }
 
 #[test]
-fn of_a_kind_that_was_refused_the_refused_request_is_remembered() {
+fn a_refused_request_is_the_one_remembered_for_its_kind() {
     let mut rig = two_servers();
     rig.runs(&["RENAME x k", "RENAME k x", "RENAME x y"]);
     assert_eq!(remembered(&rig), ["rename x k 2"]);
 }
 
 #[test]
-fn of_transactions_what_cannot_be_divided_is_remembered() {
+fn transactions_that_cannot_be_divided_are_remembered() {
     let mut rig = two_servers();
     rig.runs(&["MULTI", "SINTERSTORE d x y", "SET x 1", "MSET x 1 y 1", "RENAME d x", "EXEC"]);
     assert_eq!(remembered(&rig), ["rename d x 0"]);
@@ -52,7 +52,7 @@ fn of_transactions_what_cannot_be_divided_is_remembered() {
 }
 
 #[test]
-fn of_transactions_what_a_move_of_slots_would_break_is_remembered() {
+fn transactions_that_a_move_of_slots_would_break_are_remembered() {
     let store = "SINTERSTORE d x y";
     for (transactions, queue, expected) in [
         (Transactions::Split, ["SET d 1", store], ""),

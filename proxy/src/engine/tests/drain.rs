@@ -15,7 +15,7 @@ impl Rig {
 }
 
 #[test]
-fn a_busy_client_is_let_go_behind_its_reply() {
+fn a_busy_client_is_closed_after_its_reply() {
     let mut rig = Rig::new(settings());
     let shared = rig.backend("a:1", 0);
     rig.ask("*2 $3 GET $1 k ");
@@ -47,7 +47,7 @@ fn the_last_reply_is_known_to_be_the_last() {
 }
 
 #[test]
-fn a_client_in_use_has_time_for_a_request() {
+fn an_active_client_gets_time_for_another_request() {
     let mut rig = Rig::new(settings());
     rig.engine.drain(10 * SECOND_US);
     assert!(rig.serve().is_empty());
@@ -164,7 +164,7 @@ fn a_client_that_arrives_late_has_time_for_a_request() {
 }
 
 #[test]
-fn a_transaction_that_ended_with_a_message_is_over() {
+fn a_transaction_that_only_published_is_over_after_exec() {
     let mut rig = Rig::new(settings());
     let shared = rig.backend("a:1", 0);
     rig.ask("*1 $5 MULTI *3 $7 PUBLISH $1 c $1 m *1 $4 EXEC ");

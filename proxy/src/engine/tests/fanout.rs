@@ -79,7 +79,7 @@ impl Pair {
 }
 
 #[test]
-fn a_request_to_all_servers_waits_for_what_was_asked_before_and_is_waited_for() {
+fn a_request_to_all_servers_waits_for_earlier_requests_and_later_ones_wait_for_it() {
     let mut pair = Pair::new();
     for words in ["SET k 1", "FLUSHDB", "SET k 2", "SET other 3"] {
         pair.ask(words);
@@ -130,7 +130,7 @@ fn a_client_that_goes_away_leaves_nothing_of_its_request() {
 }
 
 #[test]
-fn flushing_waits_while_a_slot_changes_hands() {
+fn flushing_waits_while_a_slot_moves() {
     let mut pair = Pair::new();
     let state = SlotState::Preparing { from: GroupIndex(0), to: GroupIndex(1) };
     let halves = |slot| SlotState::Stable(GroupIndex(u16::from(slot >= 512)));
@@ -155,7 +155,7 @@ fn a_scan_visits_each_group_once_while_nothing_changes() {
 }
 
 #[test]
-fn a_scan_looks_again_where_slots_came_to_while_it_went_on() {
+fn a_scan_revisits_groups_that_received_slots_while_it_ran() {
     let mut pair = Pair::new();
     let (_, _, next) = pair.page(0, 0, &[]);
     let (_, _, next) = pair.page(next, 9, &[]);
@@ -187,7 +187,7 @@ fn a_scan_that_looks_again_returns_only_keys_of_slots_that_moved() {
 }
 
 #[test]
-fn a_proxy_with_an_older_topology_begins_a_scan_anew() {
+fn a_proxy_with_an_older_topology_restarts_a_scan() {
     let (mut newer, mut older) = (Pair::new(), Pair::new());
     newer.install(3, |_| SlotState::Stable(GroupIndex(1)));
     let (_, _, next) = newer.page(0, 0, &[]);
@@ -202,7 +202,7 @@ fn a_proxy_with_an_older_topology_begins_a_scan_anew() {
 }
 
 #[test]
-fn a_server_s_cursor_that_is_too_large_is_an_error() {
+fn a_server_cursor_that_is_too_large_is_an_error() {
     let mut pair = Pair::new();
     pair.ask("SCAN 0");
     let (a, _) = pair.one_at("a:1");
@@ -252,7 +252,7 @@ fn an_unknown_script_goes_to_its_server_as_it_is() {
 }
 
 #[test]
-fn each_wait_ends_by_its_own_wish_whoever_waits_beside_it() {
+fn each_wait_ends_on_its_own_terms_regardless_of_other_waits() {
     let mut pair = Pair::new();
     pair.ask("WAIT 9 0");
     let (a, at_a) = pair.one_at("a:1");
@@ -288,7 +288,7 @@ fn each_wait_ends_by_its_own_wish_whoever_waits_beside_it() {
 }
 
 #[test]
-fn a_wait_without_an_end_is_over_when_its_client_sends_no_more() {
+fn a_wait_without_a_timeout_ends_when_its_client_stops_sending() {
     let mut pair = Pair::new();
     pair.ask("WAIT 9 0");
     assert!(
@@ -407,7 +407,7 @@ fn a_search_over_several_servers_is_refused_and_says_why() {
 }
 
 #[test]
-fn what_servers_have_said_of_a_command_is_asked_anew_when_one_of_them_has_been_away() {
+fn a_learned_command_is_looked_up_again_after_a_server_was_down() {
     let mut pair = Pair::new();
     pair.ask("X.GET k");
     for address in ["a:1", "b:1"] {
@@ -480,7 +480,7 @@ fn a_script_that_a_busy_server_did_not_load_is_loaded_before_the_next_call() {
 }
 
 #[test]
-fn a_wait_for_more_replicas_gets_rounds_of_its_own() {
+fn a_wait_for_more_replicas_gets_its_own_rounds() {
     let mut pair = Pair::new();
     for server in &mut pair.rig.engine.routes.servers {
         server.health.online_replicas = 2;

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_fault_costs_its_client_the_connection_and_others_what_was_in_flight() {
+fn a_fault_closes_its_client_and_fails_the_requests_of_others_in_flight() {
     let mut rig = Rig::new(settings());
     let culprit = rig.engine.on_client_open(2, None);
     rig.ask(GET);
@@ -29,7 +29,7 @@ fn a_client_whose_reply_was_taken_and_not_passed_on_is_the_one_that_is_closed() 
 }
 
 #[test]
-fn an_engine_that_begins_anew_serves_by_the_same_topology_and_knows_no_earlier_session() {
+fn a_restarted_engine_keeps_its_topology_and_forgets_earlier_sessions() {
     let mut rig = Rig::new(settings());
     rig.ask(GET);
     let (session, backend) = (rig.session, rig.backend("a:1", 0));
@@ -49,7 +49,7 @@ fn an_engine_that_begins_anew_serves_by_the_same_topology_and_knows_no_earlier_s
 }
 
 #[test]
-fn what_sessions_wait_for_together_is_asked_again_if_a_fault_has_kept_it_from_being_sent() {
+fn a_shared_request_is_sent_again_if_a_fault_prevented_sending_it() {
     let mut rig = Rig::new(settings());
     let backend = rig.backend("a:1", 0);
     let culprit = rig.engine.on_client_open(2, None);

@@ -115,7 +115,7 @@ fn a_server_whose_client_command_is_renamed_is_used_only_without_a_metadata_grou
 }
 
 #[test]
-fn a_topology_that_comes_while_a_fenced_connection_is_being_closed_lets_it_in_too() {
+fn a_topology_that_arrives_while_a_fenced_connection_closes_allows_reconnecting_too() {
     let mut rig = Rig::new(following());
     rig.fence = fence(2, "", 0);
     let backend = rig.reopen();
@@ -127,7 +127,7 @@ fn a_topology_that_comes_while_a_fenced_connection_is_being_closed_lets_it_in_to
 }
 
 #[test]
-fn requests_that_waited_for_a_connection_count_by_the_topology_that_sent_them_there() {
+fn requests_that_waited_for_a_connection_are_judged_by_the_topology_that_routed_them() {
     let mut rig = Rig::new(following());
     // A second connection on its first attempt: requests wait for it.
     rig.ask("*2 $6 SELECT $1 3 ");
@@ -159,7 +159,7 @@ fn a_proxy_that_follows_no_group_says_so_when_it_meets_a_fence() {
 }
 
 #[test]
-fn a_fence_that_a_script_of_a_client_has_written_keeps_no_proxy_out() {
+fn a_fence_written_by_a_client_script_keeps_no_proxy_out() {
     let old = fence(1, "", 0);
     for forged in ["$5\r\nhello\r\n", "$1\r\n9\r\n", &old.replacen("\r\n1:", "\r\n9:", 1)] {
         for settings in [settings(), following()] {
@@ -187,7 +187,7 @@ fn a_server_that_holds_the_data_of_another_group_is_not_used() {
 }
 
 #[test]
-fn a_server_that_will_serve_by_itself_speaks_for_itself_and_is_not_down() {
+fn a_loading_or_busy_server_passes_on_its_error_and_is_not_down() {
     for words in [
         "-LOADING Redis is loading the dataset in memory\r\n",
         "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN \
@@ -203,7 +203,7 @@ fn a_server_that_will_serve_by_itself_speaks_for_itself_and_is_not_down() {
 }
 
 #[test]
-fn a_reply_to_the_handshake_that_does_not_end_is_not_gathered_for_ever() {
+fn an_endless_reply_to_the_handshake_is_not_buffered_for_ever() {
     let mut rig = Rig::new(following());
     rig.fence = "$1000000\r\n".into();
     let backend = rig.reconnect();
@@ -259,7 +259,7 @@ fn guarded(epoch: u64) -> Arc<Topology> {
 }
 
 #[test]
-fn a_master_that_was_restarted_serves_nobody_until_its_run_stands_beside_its_fence() {
+fn a_restarted_master_serves_nobody_until_its_run_id_is_stored_with_its_fence() {
     let mut rig = Rig::new(following());
     rig.engine.on_topology(&guarded(2));
     for old in ["$-1\r\n".to_owned(), fence(1, "", 0), fence(1, "one", 1)] {

@@ -151,7 +151,7 @@ impl Rig {
 }
 
 #[test]
-fn a_session_that_goes_in_any_state_leaves_nothing_of_it_behind() {
+fn a_session_that_ends_in_any_state_leaves_nothing_behind() {
     for (state, bring) in STATES {
         for end in ENDS {
             let mut rig = Rig::new(settings());
@@ -170,7 +170,7 @@ fn a_session_that_goes_in_any_state_leaves_nothing_of_it_behind() {
 }
 
 #[test]
-fn the_client_after_one_that_went_in_any_state_gets_its_own_answers() {
+fn the_next_client_gets_its_own_replies_whatever_state_the_previous_one_left_in() {
     for (state, bring) in STATES {
         for end in ENDS {
             let mut rig = Rig::new(settings());

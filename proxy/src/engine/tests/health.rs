@@ -39,7 +39,7 @@ impl Rig {
 }
 
 #[test]
-fn a_master_that_says_it_is_a_replica_is_looked_up_and_connected_to_anew() {
+fn a_master_that_reports_being_a_replica_is_resolved_and_connected_to_again() {
     let queue = "*1 $5 MULTI *3 $3 SET $1 k $1 v *1 $4 EXEC ";
     let script = "*4 $4 EVAL $1 x $1 1 $1 k ";
     let scripts = "*1 $5 MULTI *4 $4 EVAL $1 x $1 1 $1 k *1 $4 EXEC ";
@@ -81,7 +81,7 @@ fn a_master_that_says_it_is_a_replica_is_looked_up_and_connected_to_anew() {
 }
 
 #[test]
-fn what_was_asked_of_a_server_that_became_a_replica_is_answered_before_the_next_request_leaves() {
+fn requests_to_a_server_that_became_a_replica_are_answered_before_the_next_one_is_sent() {
     let mut rig = Rig::new(settings());
     let before = rig.backend("a:1", 0);
     rig.ask(&format!("{SET}{GET}"));
@@ -247,7 +247,7 @@ fn impatient() -> Rig {
 }
 
 #[test]
-fn a_server_that_answers_nothing_is_given_up_with_all_that_waits_for_it() {
+fn a_server_that_answers_nothing_is_given_up_with_all_its_pending_requests() {
     let mut rig = impatient();
     rig.asks(POP);
     let own = rig.only_dedicated("a:1");

@@ -34,7 +34,7 @@ fn keys_are_not_tracked_if_a_master_cannot() {
 }
 
 #[test]
-fn a_client_in_resp3_that_needs_a_master_without_it_is_told_so_and_closed() {
+fn a_resp3_client_that_needs_a_master_without_resp3_gets_an_error_and_is_closed() {
     let mut rig = Rig::new(settings());
     rig.run("HELLO 3");
     assert!(rig.replies().starts_with("%7\r\n"));

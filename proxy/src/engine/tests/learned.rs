@@ -37,7 +37,7 @@ impl Rig {
 }
 
 #[test]
-fn a_command_that_only_servers_know_obeys_the_rules_of_the_session_s_user() {
+fn a_command_that_only_servers_know_obeys_the_rules_of_the_sessions_user() {
     let mut rig = Rig::of_user("+get +kind.set");
     let shared = rig.backend("a:1", 0);
     rig.learns("KIND.DEL app:1", "write");
@@ -81,7 +81,7 @@ fn a_command_that_only_servers_know_is_queued_in_a_transaction() {
 }
 
 #[test]
-fn client_caching_is_about_a_command_that_only_servers_know_too() {
+fn client_caching_also_applies_to_a_command_that_only_servers_know() {
     let mut rig = Rig::new(settings());
     rig.learns("KIND.GET k", "readonly");
     rig.answer();
@@ -94,7 +94,7 @@ fn client_caching_is_about_a_command_that_only_servers_know_too() {
 }
 
 #[test]
-fn an_option_that_came_later_reaches_the_server() {
+fn an_option_of_a_newer_release_reaches_the_server() {
     let mut rig = Rig::new(settings());
     let backend = rig.backend("a:1", 0);
     rig.run("ZRANK k a WITHSCORE");
@@ -121,7 +121,7 @@ fn an_index_command_in_a_transaction_keeps_its_place_or_is_refused_if_there_are_
 }
 
 #[test]
-fn a_server_s_error_does_not_make_a_command_unknown() {
+fn an_error_from_a_server_does_not_make_a_command_unknown() {
     let mut rig = Rig::new(settings());
     let shared = rig.backend("a:1", 0);
     rig.run("MULTI");

@@ -31,7 +31,7 @@ fn with_values_for(requests: &[&str]) -> (Rig, BackendId, BackendId) {
 }
 
 #[test]
-fn a_command_runs_where_it_writes_and_leaves_nothing_of_what_it_was_lent() {
+fn a_command_runs_where_it_writes_and_leaves_no_lent_values_behind() {
     let (mut rig, a, b) = with_values();
     rig.says(b, "$2\r\nvv\r\n:500\r\n");
     rig.turn();
@@ -61,7 +61,7 @@ fn a_command_runs_where_it_writes_and_leaves_nothing_of_what_it_was_lent() {
 }
 
 #[test]
-fn nothing_is_written_where_a_server_does_not_take_a_value_or_one_is_lost() {
+fn nothing_is_written_if_a_server_refuses_a_value_or_is_lost() {
     for lost in [false, true] {
         let (mut rig, a, b) = with_values();
         let expected = match lost {
@@ -85,7 +85,7 @@ fn nothing_is_written_where_a_server_does_not_take_a_value_or_one_is_lost() {
 }
 
 #[test]
-fn a_command_runs_as_it_stands_once_one_server_has_all_keys() {
+fn a_command_runs_unchanged_once_one_server_has_all_keys() {
     let (mut rig, a, b) = with_values();
     rig.change(3, &[]);
     rig.says(b, "$2\r\nvv\r\n:-1\r\n");
@@ -96,7 +96,7 @@ fn a_command_runs_as_it_stands_once_one_server_has_all_keys() {
 }
 
 #[test]
-fn a_client_that_leaves_meanwhile_is_no_harm() {
+fn a_client_that_leaves_meanwhile_does_no_harm() {
     for requests in [&["SUNIONSTORE l l k"][..], &SEARCH] {
         let (mut rig, a, b) = with_values_for(requests);
         rig.engine.on_client_lost(rig.session);
@@ -108,7 +108,7 @@ fn a_client_that_leaves_meanwhile_is_no_harm() {
 }
 
 #[test]
-fn large_values_are_lent_on_another_connection_than_that_of_all_clients() {
+fn large_values_are_not_lent_on_the_shared_connection() {
     let (mut rig, a, b) = with_values();
     let value = "v".repeat(APART_BYTES_MIN);
     rig.says(b, &format!("{}:-1\r\n", bulk(&value)));

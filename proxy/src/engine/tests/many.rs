@@ -157,7 +157,7 @@ fn a_transaction_of_nothing_but_short_requests_is_limited_too() {
 }
 
 #[test]
-fn a_server_whose_answer_to_the_proxy_itself_does_not_end_is_given_up() {
+fn a_server_that_sends_the_proxy_an_endless_reply_is_given_up() {
     let mut rig = Rig::new(Settings { ping_us: 1_000_000, recv_timeout_us: 0, ..settings() });
     let backend = rig.backend("a:1", 0);
     rig.sent(backend);
@@ -180,7 +180,7 @@ fn set(bytes: usize) -> String {
 }
 
 #[test]
-fn what_a_server_closes_its_connection_for_takes_no_other_request_along() {
+fn a_request_that_makes_a_server_close_the_connection_affects_no_other_request() {
     let mut rig = Rig::new(settings());
     let shared = rig.backend("a:1", 0);
     let large = rig.session;
@@ -239,7 +239,7 @@ fn large_requests_of_every_kind_have_a_connection_to_themselves() {
 }
 
 #[test]
-fn a_large_name_of_a_channel_is_refused_as_all_subscribers_share_a_connection() {
+fn a_large_channel_name_is_refused_because_all_subscribers_share_a_connection() {
     let mut rig = Rig::new(settings());
     rig.asks(&format!("*2 $9 SUBSCRIBE ${LARGE} {} ", "x".repeat(LARGE)));
     assert!(rig.replies().starts_with("-ERR a channel name must be shorter"));
@@ -316,7 +316,7 @@ fn requests_do_not_wait_behind_replies_to_a_client_that_has_left() {
 }
 
 #[test]
-fn a_connection_is_closed_as_soon_as_nobody_waits_for_what_it_sends() {
+fn a_connection_is_closed_as_soon_as_nobody_waits_for_its_replies() {
     let (mut rig, old) = with_a_client_gone(GET);
     // The last client with a pending reply disconnects too. Only reads of clients that are gone
     // remain.
@@ -376,7 +376,7 @@ fn clients_of_one_address_leave_connections_for_others() {
 }
 
 #[test]
-fn a_connection_that_nobody_has_makes_room_for_one_to_another_server() {
+fn an_idle_connection_makes_room_for_one_to_another_server() {
     let mut rig = Rig::new(Settings { dedicated_max: 1, ..settings() });
     rig.change(2, &[("l", ON_B)]);
     for (key, server) in [("k", "a:1"), ("l", "b:1"), ("k", "a:1")] {

@@ -29,7 +29,7 @@ fn placed_with(rules: &[(Option<u32>, &str)], state: SlotState) -> Rig {
 }
 
 #[test]
-fn requests_go_to_where_a_rule_has_their_keys_also_by_shortcuts() {
+fn requests_follow_placement_rules_also_through_shortcuts() {
     let mut rig = placed(&[(None, "job:*")]);
     let (a, b) = (rig.backend("a:1", 0), rig.backend("b:1", 0));
     for _ in 0..2 {
@@ -68,7 +68,7 @@ fn a_key_does_not_go_to_a_database_that_is_on_another_server() {
 }
 
 #[test]
-fn sort_reads_only_keys_that_are_with_the_sorted_one() {
+fn sort_reads_only_keys_on_the_server_of_the_sorted_key() {
     // The key is in the slot of the rule's tag, and the weights are in that of their hash tag.
     let mut rig = placed(&[(None, "shop:*")]);
     rig.runs(&["SORT shop:ids BY w:{shop:ids}:*"]);
@@ -98,7 +98,7 @@ fn a_key_does_not_go_to_a_slot_that_nobody_serves() {
 }
 
 #[test]
-fn channels_are_heard_where_scripts_of_a_placed_database_run_too() {
+fn channels_are_also_subscribed_where_scripts_of_a_placed_database_run() {
     let mut rig = placed(&[(Some(1), "")]);
     rig.runs(&["SUBSCRIBE x"]);
     rig.serve();

@@ -63,7 +63,7 @@ fn subscribed() -> Rig {
 }
 
 #[test]
-fn a_confirmation_goes_out_after_the_servers_and_the_next_request_waits_for_it() {
+fn a_confirmation_follows_those_of_the_servers_and_the_next_request_waits_for_it() {
     let mut rig = Rig::new(settings());
     rig.ask(&format!("{SUBSCRIBE}*1 $4 PING "));
     rig.serve();
@@ -120,7 +120,7 @@ fn messages_that_come_before_the_confirmation_follow_it() {
 const TWO: &str = "$37 __codis_subscribers__:c:1:k:2:token:0 ";
 
 #[test]
-fn a_second_session_waits_for_nothing_and_the_server_is_told_of_two() {
+fn a_second_subscriber_does_not_wait_and_the_server_learns_that_there_are_two() {
     let mut rig = subscribed();
     rig.session = rig.engine.on_client_open(2, None);
     rig.ask(SUBSCRIBE);
@@ -152,7 +152,7 @@ fn a_server_is_told_when_the_last_session_has_gone() {
 }
 
 #[test]
-fn a_servers_refusal_is_the_clients_and_the_session_goes_on() {
+fn a_servers_refusal_goes_to_the_client_and_the_session_continues() {
     let mut rig = Rig::new(settings());
     rig.ask(&format!("{SUBSCRIBE}*1 $4 PING "));
     rig.serve();
@@ -163,7 +163,7 @@ fn a_servers_refusal_is_the_clients_and_the_session_goes_on() {
 }
 
 #[test]
-fn a_message_that_comes_in_pieces_is_told_whole_and_never_within_a_reply() {
+fn a_message_that_arrives_in_pieces_is_delivered_whole_and_never_inside_a_reply() {
     let mut rig = subscribed();
     let feed = rig.feed("a:1");
     let text = message(1).replace(' ', "\r\n");
@@ -177,7 +177,7 @@ fn a_message_that_comes_in_pieces_is_told_whole_and_never_within_a_reply() {
 }
 
 #[test]
-fn a_lost_connection_is_made_again_and_subscribed_again_unnoticed() {
+fn a_lost_connection_is_reopened_and_resubscribed_without_clients_noticing() {
     let mut rig = subscribed();
     let feed = rig.feed("a:1");
     rig.engine.on_backend_closed(feed, "gone");
@@ -222,7 +222,7 @@ fn refused_subscriptions_are_tried_again_until_they_are_confirmed_even_if_the_se
 }
 
 #[test]
-fn a_subscription_that_a_server_refuses_is_shown_and_tried_again_until_it_is_taken() {
+fn a_subscription_that_a_server_refuses_is_shown_and_retried_until_it_is_accepted() {
     let mut rig = subscribed();
     let feed = rig.feed("a:1");
     rig.engine.on_backend_closed(feed, "gone");
@@ -249,7 +249,7 @@ fn a_subscription_that_a_server_refuses_is_shown_and_tried_again_until_it_is_tak
 }
 
 #[test]
-fn a_frozen_servers_connection_is_given_up_by_its_pings() {
+fn pings_detect_the_connection_of_a_frozen_server() {
     let mut settings = settings();
     settings.ping_us = 500_000;
     let mut rig = Rig::new(settings);
@@ -278,7 +278,7 @@ fn an_epoch_settles_when_the_master_that_a_slot_moves_to_has_confirmed_its_chann
 }
 
 #[test]
-fn a_master_that_does_not_confirm_holds_an_epoch_up_for_a_second() {
+fn a_master_that_does_not_confirm_delays_an_epoch_for_a_second() {
     let mut rig = subscribed();
     assert_eq!(rig.change(2, &[("k", TO_B)]), [0; 0]);
     rig.to(900_000);

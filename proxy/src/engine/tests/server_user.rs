@@ -14,7 +14,7 @@ impl Rig {
 }
 
 #[test]
-fn the_first_script_takes_a_session_with_limits_to_connections_of_its_user() {
+fn the_first_script_moves_a_restricted_session_to_connections_of_its_user() {
     let mut rig = Rig::of_user("+@all");
     let shared = rig.backend("a:1", 0);
     rig.run("GET app:1");
@@ -38,7 +38,7 @@ fn the_first_script_takes_a_session_with_limits_to_connections_of_its_user() {
 }
 
 #[test]
-fn a_server_without_such_users_runs_everything_but_the_scripts_of_those_with_limits() {
+fn a_server_without_acl_users_runs_everything_except_scripts_of_restricted_users() {
     let mut rig = Rig::of_user("+@all");
     rig.unknown = Some("codis:app:");
     rig.run(SCRIPT);
@@ -59,7 +59,7 @@ fn a_server_without_such_users_runs_everything_but_the_scripts_of_those_with_lim
 }
 
 #[test]
-fn rules_that_change_count_for_sessions_that_are_open() {
+fn changed_rules_apply_to_open_sessions() {
     let mut rig = Rig::of_user("+@all");
     rig.run(SCRIPT);
     rig.answer();
@@ -104,7 +104,7 @@ fn a_connection_that_watches_keys_under_old_rules_runs_no_more_scripts() {
 }
 
 #[test]
-fn a_wait_that_has_taken_something_ends_with_it_also_under_new_rules() {
+fn a_wait_that_has_taken_an_element_returns_it_even_under_new_rules() {
     const FOUND: &str = "*2\r\n$5\r\napp:1\r\n$1\r\nv\r\n";
     let mut rig = Rig::of_user("+@all");
     rig.run("BLPOP app:1 0");

@@ -88,7 +88,7 @@ fn a_topology_that_changes_nothing_in_flight_settles_at_once() {
 }
 
 #[test]
-fn other_slots_go_on_while_one_waits() {
+fn other_slots_continue_while_one_waits() {
     let mut rig = Rig::new(settings());
     let a = rig.backend("a:1", 0);
     rig.ask(GET);
@@ -169,7 +169,7 @@ fn an_epoch_settles_though_the_next_one_has_to_wait() {
 }
 
 #[test]
-fn a_change_that_is_taken_back_lets_requests_go_on_at_once() {
+fn a_reverted_change_lets_requests_continue_at_once() {
     let mut rig = Rig::new(settings());
     let a = rig.backend("a:1", 0);
     rig.ask(GET);
@@ -183,7 +183,7 @@ fn a_change_that_is_taken_back_lets_requests_go_on_at_once() {
 }
 
 #[test]
-fn a_slot_that_comes_back_to_a_server_waits_if_the_connection_is_another() {
+fn a_slot_that_returns_to_a_server_waits_if_the_connection_has_changed() {
     let mut rig = Rig::new(settings());
     let old = rig.backend("a:1", 0);
     rig.ask(GET);
@@ -295,7 +295,7 @@ fn offsets_that_wrap_around_do_not_end_a_wait_early_or_late() {
 }
 
 #[test]
-fn what_may_write_without_a_key_waits_while_a_master_changes() {
+fn keyless_commands_that_may_write_wait_while_a_master_changes() {
     let mut rig = Rig::new(settings());
     let a = rig.backend("a:1", 0);
     let mut locked = groups(2, &["a:1", "b:1"], &[("k", ON_B)]);

@@ -86,7 +86,7 @@ fn requests_for_one_key_are_not_overtaken_where_a_server_has_several_connections
 }
 
 #[test]
-fn a_wait_for_keys_of_two_servers_takes_the_first_that_is_there() {
+fn a_wait_for_keys_of_two_servers_takes_the_first_that_exists() {
     let mut rig = two_servers();
     rig.runs(&["BLPOP l k 0"]);
     let (a, b) = (rig.lookout("a:1"), rig.lookout("b:1"));
@@ -158,7 +158,7 @@ fn a_wait_for_keys_of_two_servers_ends_when_its_time_is_over() {
 }
 
 #[test]
-fn of_those_who_take_the_first_in_line_is_woken_and_then_the_next() {
+fn the_first_waiting_client_is_woken_and_then_the_next() {
     let mut rig = two_servers();
     let sessions = [rig.session, rig.engine.on_client_open(2, None)];
     let (mut a, mut b) = (None, None);
@@ -205,7 +205,7 @@ fn streams_of_two_servers_are_read_together() {
 }
 
 #[test]
-fn a_server_that_does_not_track_is_asked_again_and_again() {
+fn a_server_without_tracking_is_polled() {
     let mut rig = two_servers();
     rig.old = vec!["a:1", "b:1"];
     rig.runs(&["BLPOP l k 0"]);
@@ -225,7 +225,7 @@ fn a_server_that_does_not_track_is_asked_again_and_again() {
 }
 
 #[test]
-fn a_server_that_was_upgraded_reports_keys_to_those_who_wait() {
+fn an_upgraded_server_reports_changed_keys_to_waiting_clients() {
     let mut rig = two_servers();
     rig.old = vec!["a:1", "b:1"];
     rig.runs(&["BLPOP l k 0"]);
@@ -254,7 +254,7 @@ fn a_server_that_was_upgraded_reports_keys_to_those_who_wait() {
 }
 
 #[test]
-fn a_wait_that_found_nothing_while_a_slot_moved_looks_at_the_new_server() {
+fn a_wait_that_found_nothing_while_a_slot_moved_checks_the_new_server() {
     let mut rig = two_servers();
     rig.change(3, &[("k", ON_B), ("m", ON_B)]);
     rig.runs(&["BLPOP l k m 0"]);
@@ -313,7 +313,7 @@ fn a_client_that_has_sent_its_last_byte_does_not_wait_for_keys_of_two_servers() 
 }
 
 #[test]
-fn streams_are_read_from_their_ends_though_there_was_no_room_to_look_for_them() {
+fn streams_are_read_from_their_ends_even_if_the_lookouts_are_full() {
     let mut rig = Rig::new(Settings { backend_requests_max: 1, ..settings() });
     rig.change(2, &[("k", ON_B)]);
     // Its questions fill both lookouts.
@@ -378,7 +378,7 @@ fn sort_by_keys_of_two_servers_is_refused_though_the_slots_of_one_wait() {
 }
 
 #[test]
-fn a_wait_for_streams_fails_if_a_server_is_lost_before_it_tells_their_ends() {
+fn a_wait_for_streams_fails_if_a_server_is_lost_before_it_reports_their_last_ids() {
     let mut rig = two_servers();
     rig.runs(&["XREAD BLOCK 0 STREAMS l k $ $"]);
     let (a, b) = (rig.backend("a:1", 0), rig.backend("b:1", 0));
@@ -410,7 +410,7 @@ fn streams_of_two_servers_are_read_without_waiting_for_replicas() {
 }
 
 #[test]
-fn who_waits_for_a_locked_slot_does_not_keep_others_from_what_is_there() {
+fn a_client_waiting_for_a_locked_slot_does_not_keep_others_from_available_elements() {
     const MOVES: SlotState = SlotState::Preparing { from: GroupIndex(1), to: GroupIndex(0) };
     for first in ["BLPOP l k 0", "BLPOP l m k 0"] {
         let mut rig = two_servers();

@@ -49,7 +49,7 @@ impl Rig {
 }
 
 #[test]
-fn all_keys_are_invalidated_behind_the_last_answer_of_the_server_that_a_slot_leaves() {
+fn all_keys_are_invalidated_after_the_last_reply_of_the_server_that_a_slot_leaves() {
     let mut rig = Rig::tracking("");
     rig.run("GET k");
     let a = rig.tracker("a:1");
@@ -63,7 +63,7 @@ fn all_keys_are_invalidated_behind_the_last_answer_of_the_server_that_a_slot_lea
 }
 
 #[test]
-fn a_slot_that_the_session_has_not_read_may_leave_unheard() {
+fn a_slot_that_the_session_has_not_read_leaves_without_an_invalidation() {
     let mut rig = Rig::tracking("");
     rig.run("GET k");
     let a = rig.tracker("a:1");
@@ -82,7 +82,7 @@ fn a_slot_that_the_session_has_not_read_may_leave_unheard() {
 }
 
 #[test]
-fn an_invalidation_goes_out_behind_the_split_reply_that_holds_the_old_value() {
+fn an_invalidation_follows_the_split_reply_that_holds_the_old_value() {
     let mut rig = Rig::tracking("");
     rig.run("MGET k l");
     let (a, b) = (rig.tracker("a:1"), rig.tracker("b:1"));
@@ -96,7 +96,7 @@ fn an_invalidation_goes_out_behind_the_split_reply_that_holds_the_old_value() {
 }
 
 #[test]
-fn streams_of_two_servers_are_tracked_and_invalidated_behind_their_joined_reply() {
+fn streams_of_two_servers_are_tracked_and_invalidated_after_their_joined_reply() {
     let mut rig = Rig::tracking(" OPTIN");
     rig.run("CLIENT CACHING YES");
     rig.run("XREAD STREAMS k l 0 0");
@@ -112,7 +112,7 @@ fn streams_of_two_servers_are_tracked_and_invalidated_behind_their_joined_reply(
 }
 
 #[test]
-fn what_client_caching_said_is_told_right_before_the_request() {
+fn client_caching_is_sent_to_the_server_right_before_the_request() {
     let mut rig = Rig::tracking(" OPTOUT");
     rig.run("GET k");
     let a = rig.tracker("a:1");
@@ -167,7 +167,7 @@ fn a_slot_that_is_being_read_when_all_keys_are_invalidated_is_invalidated_again_
 }
 
 #[test]
-fn what_a_session_that_is_gone_has_in_flight_is_waited_for_when_its_slot_leaves() {
+fn requests_of_a_closed_session_are_waited_for_when_their_slot_leaves() {
     let mut rig = Rig::tracking("");
     rig.run("SET k 1");
     let a = rig.tracker("a:1");
@@ -227,7 +227,7 @@ fn an_exec_after_the_watching_connection_was_lost_runs_nothing() {
 }
 
 #[test]
-fn bcast_is_confirmed_also_when_a_server_leaves_that_it_waits_for() {
+fn bcast_is_confirmed_even_if_a_server_that_it_waits_for_leaves() {
     let mut rig = Rig::new(settings());
     rig.change(2, &[("l", ON_B)]);
     rig.run("HELLO 3");
@@ -267,7 +267,7 @@ fn bcast_is_confirmed_when_every_server_tracks() {
 }
 
 #[test]
-fn a_database_that_is_selected_while_a_connection_greets_is_selected_behind_the_greeting() {
+fn a_database_selected_during_the_handshake_is_selected_after_it() {
     let mut rig = Rig::tracking(" BCAST");
     let on_c = SlotState::Stable(GroupIndex(2));
     let masters = ["a:1", "b:1", "c:1"];
@@ -290,7 +290,7 @@ fn a_database_that_is_selected_while_a_connection_greets_is_selected_behind_the_
 }
 
 #[test]
-fn bcast_does_not_tell_of_codis_own_keys() {
+fn bcast_does_not_report_reserved_keys() {
     let mut rig = Rig::tracking(" BCAST");
     let a = rig.tracker("a:1");
     rig.replies();
@@ -341,7 +341,7 @@ fn heard(rig: &mut Rig) -> String {
 const MESSAGE: &str = "*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n";
 
 #[test]
-fn what_a_client_in_resp2_has_read_is_invalidated_to_the_one_that_it_redirects_to() {
+fn invalidations_for_a_resp2_client_go_to_its_redirect_target() {
     let mut rig = redirected();
     let a = receiver(&rig, "a:1");
     rig.answers(a, OF_K);
@@ -354,7 +354,7 @@ fn what_a_client_in_resp2_has_read_is_invalidated_to_the_one_that_it_redirects_t
 }
 
 #[test]
-fn all_keys_are_invalidated_when_nobody_hears_for_the_one_that_is_redirected_to() {
+fn all_keys_are_invalidated_when_the_redirect_target_loses_its_connection() {
     let mut rig = redirected();
     let a = receiver(&rig, "a:1");
     rig.engine.on_backend_closed(a, "reset by peer");
@@ -432,7 +432,7 @@ fn a_client_that_is_on_no_shard_cannot_be_redirected_to() {
 }
 
 #[test]
-fn a_server_that_is_lost_after_a_client_that_tracks_has_left_by_a_reset_harms_nobody() {
+fn losing_a_server_does_no_harm_after_a_tracking_client_has_sent_reset() {
     let mut rig = Rig::tracking("");
     rig.run("GET k");
     let a = rig.tracker("a:1");
@@ -447,7 +447,7 @@ fn a_server_that_is_lost_after_a_client_that_tracks_has_left_by_a_reset_harms_no
 }
 
 #[test]
-fn a_key_is_drawn_for_a_client_that_tracks_and_was_killed() {
+fn randomkey_does_no_harm_if_its_tracking_client_was_killed() {
     let mut rig = Rig::tracking("");
     rig.run("RANDOMKEY");
     let (a, b) = (rig.tracker("a:1"), rig.tracker("b:1"));

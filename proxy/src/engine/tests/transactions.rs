@@ -55,7 +55,7 @@ fn nothing_of_a_transaction_runs_where_one_server_refuses_its_part_or_is_lost() 
 }
 
 #[test]
-fn a_part_whose_slot_has_gone_elsewhere_between_the_rounds_is_queued_anew() {
+fn a_part_whose_slot_has_moved_between_the_rounds_is_queued_again() {
     let mut rig = two_servers();
     rig.runs(&["MULTI", "SET l 1", "SET k 2", "EXEC"]);
     rig.replies();
@@ -91,7 +91,7 @@ fn a_client_that_leaves_before_its_transaction_runs_leaves_nothing_at_the_server
 }
 
 #[test]
-fn what_one_server_must_see_is_refused_by_exec_with_the_names_of_two_keys() {
+fn exec_refuses_a_command_whose_keys_must_be_on_one_server_and_names_two_of_them() {
     for (transactions, requests) in [
         (Transactions::Split, &["MULTI", "SET l 1", "RENAME k l", "EXEC"][..]),
         (Transactions::Strict, &["MULTI", "SET l 1", "SET k 2", "EXEC"]),

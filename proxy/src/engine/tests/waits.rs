@@ -45,7 +45,7 @@ impl Rig {
 }
 
 #[test]
-fn a_wait_whose_slot_moves_ends_at_the_old_server_and_goes_on_at_the_new_one() {
+fn a_wait_whose_slot_moves_ends_at_the_old_server_and_continues_at_the_new_one() {
     let mut rig = Rig::new(settings());
     rig.asks("*3 $5 BLPOP $1 k $2 10 ");
     let (old, shared) = (rig.only_dedicated("a:1"), rig.backend("a:1", 0));
@@ -144,7 +144,7 @@ fn connections_of_servers_that_leave_the_topology_do_not_count_against_the_limit
 }
 
 #[test]
-fn a_client_that_was_not_read_from_is_again_when_it_blocks() {
+fn reading_from_a_stalled_client_resumes_when_it_blocks() {
     let mut rig = Rig::new(settings());
     let session = rig.session;
     assert_eq!(rig.asks(&format!("{GET}{POP}")), [Effect::Pause { session }]);
@@ -155,7 +155,7 @@ fn a_client_that_was_not_read_from_is_again_when_it_blocks() {
 }
 
 #[test]
-fn a_client_that_sends_no_more_is_given_what_there_is_and_let_go() {
+fn a_client_that_stops_sending_gets_what_is_available_and_is_closed() {
     for (answer, replies) in [("*-1\r\n", "*-1\r\n"), (FOUND, FOUND)] {
         let mut rig = Rig::new(settings());
         rig.asks(POP);
@@ -172,7 +172,7 @@ fn a_client_that_sends_no_more_is_given_what_there_is_and_let_go() {
 }
 
 #[test]
-fn a_proxy_that_ends_has_its_waits_let_go_before_it_closes_their_clients() {
+fn a_proxy_that_shuts_down_ends_its_waits_before_it_closes_their_clients() {
     for (answer, replies) in [("*-1\r\n", "*-1\r\n"), (FOUND, FOUND)] {
         let mut rig = Rig::new(settings());
         // Requests after the blocking command are answered too, and do not wait again.
@@ -198,7 +198,7 @@ fn a_proxy_that_ends_has_its_waits_let_go_before_it_closes_their_clients() {
 }
 
 #[test]
-fn a_proxy_that_ends_gives_a_transaction_all_its_replies() {
+fn a_proxy_that_shuts_down_gives_a_transaction_all_its_replies() {
     let mut rig = Rig::new(settings());
     let shared = rig.backend("a:1", 0);
     rig.asks("*1 $5 MULTI *2 $3 GET $1 k *2 $4 ECHO $1 a *1 $4 EXEC ");
@@ -229,7 +229,7 @@ fn an_element_that_comes_while_clients_are_paused_is_given_to_the_one_that_waite
 }
 
 #[test]
-fn a_client_that_goes_away_takes_its_wait_with_it() {
+fn a_client_that_disconnects_ends_its_wait() {
     let mut rig = Rig::new(settings());
     rig.asks(POP);
     let own = rig.only_dedicated("a:1");
@@ -263,7 +263,7 @@ fn client_unblock_ends_a_wait_even_before_it_is_sent() {
 }
 
 #[test]
-fn a_wait_that_no_server_has_seen_in_its_time_is_looked_for_once_all_the_same() {
+fn a_wait_that_times_out_before_reaching_a_server_still_checks_once() {
     const ON_ITS_WAY: SlotState = SlotState::Preparing { from: GroupIndex(0), to: GroupIndex(1) };
     let mut rig = Rig::new(settings());
     // The connection is not ready yet when the slot leaves.
@@ -282,7 +282,7 @@ fn a_wait_that_no_server_has_seen_in_its_time_is_looked_for_once_all_the_same() 
 }
 
 #[test]
-fn a_stream_is_read_from_the_end_that_it_had_wherever_its_slot_goes() {
+fn a_stream_is_read_from_its_original_end_wherever_its_slot_goes() {
     const READ: &str = "*6 $5 XREAD $5 BLOCK $1 0 $7 STREAMS $1 k ";
     let mut rig = Rig::new(settings());
     rig.asks(&format!("{READ}$1 $ "));
@@ -301,7 +301,7 @@ fn a_stream_is_read_from_the_end_that_it_had_wherever_its_slot_goes() {
 }
 
 #[test]
-fn a_stream_whose_slot_leaves_while_its_end_is_asked_for_is_asked_elsewhere() {
+fn the_last_id_of_a_stream_is_requested_again_if_its_slot_moves_meanwhile() {
     let mut rig = Rig::new(settings());
     rig.asks("*6 $5 XREAD $5 BLOCK $1 0 $7 STREAMS $1 k $1 $ ");
     let old = rig.only_dedicated("a:1");
@@ -313,7 +313,7 @@ fn a_stream_whose_slot_leaves_while_its_end_is_asked_for_is_asked_elsewhere() {
 }
 
 #[test]
-fn a_watch_is_of_no_use_once_its_slot_has_gone() {
+fn a_watch_fails_once_its_slot_has_moved() {
     let mut rig = Rig::new(settings());
     rig.asks("*2 $5 WATCH $1 k ");
     let own = rig.only_dedicated("a:1");

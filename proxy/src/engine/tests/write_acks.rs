@@ -65,7 +65,7 @@ impl Rig {
 }
 
 #[test]
-fn the_reply_to_a_write_waits_for_replicas_and_holds_up_its_client_alone() {
+fn the_reply_to_a_write_waits_for_replicas_and_delays_only_its_client() {
     let mut rig = rig();
     let shared = rig.backend("a:1", 0);
     rig.asks(&format!("{SET}{GET}"));
@@ -110,7 +110,7 @@ fn a_later_round_confirms_earlier_writes_too() {
 }
 
 #[test]
-fn what_has_written_nothing_does_not_wait() {
+fn a_request_that_wrote_nothing_does_not_wait() {
     let mut rig = rig();
     let shared = rig.backend("a:1", 0);
     for (request, reply) in

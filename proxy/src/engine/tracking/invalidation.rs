@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_told_of_their_own_keys_only() {
+    fn invalidations_name_client_keys_and_no_reserved_keys() {
         let told: [(&[&str], &[&str]); 6] = [
             (&["k"], &["k"]),
             (&["k", "__codis_", "a b\r\n"], &["k", "__codis_", "a b\r\n"]),
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_keys_is_passed_on() {
+    fn a_message_without_keys_is_passed_on() {
         for push in [
             crate::engine::tracking::INVALIDATE_ALL,
             b">2\r\n$10\r\ninvalidate\r\n*2\r\n$1\r\nk\r\n_\r\n",

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_is_told_is_what_the_client_asked_for() {
+    fn the_server_gets_the_options_that_the_client_asked_for() {
         for (line, told) in [
             ("client tracking on", "CLIENT TRACKING ON"),
             ("client tracking ON optin NOLOOP", "CLIENT TRACKING ON OPTIN NOLOOP"),

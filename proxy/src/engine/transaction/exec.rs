@@ -474,7 +474,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_elements_of_an_array_are_its_replies_however_deep() {
+    fn the_elements_of_an_array_are_found_at_any_nesting_depth() {
         let reply = b"*3\r\n+OK\r\n*2\r\n$1\r\na\r\n*0\r\n-ERR x\r\n";
         let expected: [&[u8]; 3] = [b"+OK\r\n", b"*2\r\n$1\r\na\r\n*0\r\n", b"-ERR x\r\n"];
         assert_eq!(elements(reply).expect("an array"), expected);

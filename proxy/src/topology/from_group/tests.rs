@@ -66,7 +66,7 @@ fn replicas_of_the_proxys_own_data_center_come_first() {
 }
 
 #[test]
-fn nonsense_is_refused_with_what_is_wrong() {
+fn an_invalid_topology_is_refused_with_the_reason() {
     type Damage = fn(&mut pb::Topology);
     let cases: [(Damage, &str); 10] = [
         (|t| t.slots.truncate(1023), "it has 1023 slots, not 1024"),
@@ -185,7 +185,7 @@ fn phase_epoch(data: &pb::State, slot: u32) -> u64 {
 
 proptest! {
     #[test]
-    fn every_topology_that_the_group_can_reach_is_taken_as_it_is(
+    fn every_topology_that_the_group_can_produce_is_accepted_unchanged(
         changes in prop::collection::vec(change(), 1..120),
         datacenter in prop_oneof![Just(""), Just("east"), Just("north")],
     ) {

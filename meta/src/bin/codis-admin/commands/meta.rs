@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_leader_each_member_is_as_it_knows_itself() {
+    fn without_a_leader_each_member_shows_its_own_view() {
         let member = |id, applied, role: &str| api::Member {
             id,
             applied,

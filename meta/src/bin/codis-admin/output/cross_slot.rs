@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_suggestion_names_the_requests_the_command_and_the_keys_that_go() {
+    fn a_suggestion_names_the_requests_the_command_and_the_keys_that_move() {
         let request = CrossSlot {
             command: "evalsha".into(),
             database: 2,

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_slowest_source_says_how_far_an_import_is() {
+    fn the_slowest_source_determines_the_progress_of_an_import() {
         let source = |phase, snapshot_bytes, snapshot_size, behind_bytes| SourceProgress {
             source: "a:1".into(),
             phase,

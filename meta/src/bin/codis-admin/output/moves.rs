@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_of_which_the_same_is_to_be_said_share_a_line() {
+    fn slots_with_the_same_status_share_a_line() {
         let (plain, failed) = (action(2, ""), action(2, "no room"));
         let found = alike([(5, 1, &plain), (9, 1, &failed), (4, 1, &plain), (6, 3, &plain)]);
         let slots: Vec<&[u32]> = found.iter().map(|alike| alike.slots.as_slice()).collect();
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_moves_nothing_has_no_time_left() {
+    fn a_source_that_moves_nothing_shows_no_remaining_time() {
         assert_eq!(left(0, 0), Some(Duration::ZERO));
         assert_eq!(left(10, 0), None);
         assert_eq!(left(10, 4).map(time).as_deref(), Some("3 s"));
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_says_who_gives_whom_how_many_slots() {
+    fn a_plan_shows_how_many_slots_move_between_which_groups() {
         let one = |slot| api::PlannedMove { slot, from: 1, to: 2 };
         let share =
             api::GroupShare { gid: 1, slots_before: 3, weight_before: 2048, ..Default::default() };

@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_answers_and_has_a_trouble_is_shown_with_it() {
+    fn a_server_that_answers_but_has_a_problem_is_shown_with_it() {
         let facts = |role: &str, trouble: &str, lag_ms| api::ServerFacts {
             role: role.into(),
             trouble: trouble.into(),

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_is_of_the_slots_that_are_waited_for() {
+    fn progress_covers_only_the_awaited_slots() {
         let awaited = (0..5).map(|slot| (slot, 2)).collect();
         let first = api::Moves { keys_moved: 400, ..Default::default() };
         let progress = Progress::of(&awaited, &first, &seen());
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_is_over_when_no_slot_goes_there_any_more_and_goes_on_under_another_leader() {
+    fn progress_ends_when_no_slot_moves_there_any_more_and_continues_under_another_leader() {
         let awaited = [(3, 2)].into();
         let first = api::Moves { keys_moved: 5000, ..Default::default() };
         let progress = Progress::of(&awaited, &first, &seen());

@@ -104,7 +104,7 @@ mod tests {
     use codis_proto::meta::v1::Command;
 
     #[test]
-    fn a_change_is_said_with_its_epoch_and_what_to_know() {
+    fn a_change_is_printed_with_its_epoch_and_notes() {
         let answer = api::Changed {
             epoch: 3,
             proxies_waiting: vec!["abc".into()],
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_taken_over_is_shown_with_who_uses_it() {
+    fn a_takeover_shows_the_server_and_who_uses_it() {
         let none = api::TakenOver::default();
         assert_eq!(left("a:1", &none), "a:1 has no marks of another metadata group");
         let found = api::TakenOver {
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_forced_promotion_may_lose_is_said_as_far_as_it_is_known() {
+    fn the_possible_losses_of_a_forced_promotion_are_shown_as_far_as_known() {
         let server = |addr: &str, role: &str| {
             let facts = api::ServerFacts {
                 role: role.into(),

@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_is_down_or_behind_is_marked() {
+    fn a_replica_that_is_down_or_lags_is_marked() {
         let server = |master_link_up, lag_ms| {
             let facts = api::ServerFacts { master_link_up, lag_ms, ..Default::default() };
             api::Server { facts: Some(facts), ..Default::default() }

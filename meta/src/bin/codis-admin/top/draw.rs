@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lists_and_what_is_wrong_are_printed() {
+    fn the_lists_and_the_warnings_are_printed() {
         let cell = |text: &str| Cell { text: text.to_owned(), tone: Tone::Bad };
         let rows = (0..30).map(|row| vec![cell(&format!("key:{row}")), cell("7")]).collect();
         let content = Content {

@@ -84,7 +84,7 @@ async fn poll(client: &mut Client, interval: Duration, news: &mpsc::UnboundedSen
     }
 }
 
-/// Reads the keyboard on a thread of its own, which ends with the process.
+/// Reads the keyboard on a separate thread, which ends with the process.
 fn listen(news: mpsc::UnboundedSender<News>) {
     std::thread::spawn(move || {
         while let Ok(event) = event::read() {

@@ -335,7 +335,7 @@ mod tests {
     use codis_replication::CommandStream;
 
     #[test]
-    fn the_scan_goes_on_however_often_elements_are_written_to() {
+    fn the_scan_continues_however_often_elements_are_written_to() {
         let mut set = Elements::new(Kind::Set, false);
         let mut asked = Vec::new();
         for _ in 0..4 {
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn the_scan_goes_on_however_often_elements_are_popped() {
+    fn the_scan_continues_however_often_elements_are_popped() {
         let mut set = Elements::new(Kind::Zset, false);
         let mut asked = Vec::new();
         for _ in 0..4 {

@@ -49,7 +49,7 @@ fn none_moves(slots: Vec<Slot>) -> Vec<Slot> {
 
 proptest! {
     #[test]
-    fn slots_are_even_after_the_fewest_moves(slots in product(GROUPS - 1, Just(1))) {
+    fn slots_are_balanced_with_the_fewest_moves(slots in product(GROUPS - 1, Just(1))) {
         let slots = none_moves(slots);
         let moves = even_slots(&groups(), &slots);
         let (before, after) = (loads(&slots, |_| 1), loads(&after(&slots, &moves), |_| 1));
@@ -66,7 +66,7 @@ proptest! {
     }
 
     #[test]
-    fn no_group_gives_slots_and_takes_some(slots in product(GROUPS - 1, 0_u64..50)) {
+    fn no_group_both_gives_and_takes_slots(slots in product(GROUPS - 1, 0_u64..50)) {
         for moves in [even_slots(&groups(), &slots), even_weights(&groups(), &slots)] {
             after(&slots, &moves);
             let givers: BTreeSet<u32> = moves.iter().map(|one| one.from).collect();
@@ -111,14 +111,14 @@ proptest! {
     }
 
     #[test]
-    fn groups_that_are_even_are_left_alone(slots in product(GROUPS, 0_u64..1000)) {
+    fn balanced_groups_are_left_alone(slots in product(GROUPS, 0_u64..1000)) {
         let slots = none_moves(slots);
         let balanced = after(&slots, &even_slots(&groups(), &slots));
         prop_assert_eq!(even_slots(&groups(), &balanced), vec![]);
     }
 
     #[test]
-    fn a_drained_group_keeps_only_what_moves_already(slots in product(GROUPS, 0_u64..1000)) {
+    fn a_drained_group_keeps_only_moving_slots(slots in product(GROUPS, 0_u64..1000)) {
         let moves = drain(&groups(), &slots, 2);
         let end = after(&slots, &moves);
         prop_assert!(end.iter().all(|slot| slot.group != 2 || slot.moves));
@@ -135,7 +135,7 @@ proptest! {
 }
 
 #[test]
-fn slots_that_move_already_count_where_they_go() {
+fn slots_that_are_already_moving_count_at_their_target() {
     let slot = |number, group, moves| Slot { number, group, weight: 1, moves };
     // Two of the four slots of group 2 are still moving there.
     let slots: Vec<Slot> = [(0, 1, false), (1, 1, false), (2, 2, true), (3, 2, true)]
@@ -148,7 +148,7 @@ fn slots_that_move_already_count_where_they_go() {
 }
 
 #[test]
-fn a_new_group_gets_its_part_from_every_other() {
+fn a_new_group_gets_its_share_from_every_other_group() {
     let slot = |number| Slot { number, group: number / 512 + 1, weight: 1, moves: false };
     let slots: Vec<Slot> = (0..1024).map(slot).collect();
     let moves = even_slots(&BTreeSet::from([1, 2, 3]), &slots);

@@ -215,7 +215,7 @@ mod tests {
     use super::xauth_place;
 
     #[test]
-    fn the_xauth_stands_behind_the_words_of_the_call() {
+    fn the_xauth_follows_the_name_of_the_call() {
         for path in [
             "reload/X",
             "loglevel/X/INFO",

@@ -54,8 +54,8 @@ impl Calls {
                 let disabled = switch("disabled", disabled)?.to_string();
                 self.set(Setting::MigrationDisabled, disabled).await
             }
-            ["assign"] => self.assign_as_told(body, false).await,
-            ["assign", "offline"] => self.assign_as_told(body, true).await,
+            ["assign"] => self.assign_from_body(body, false).await,
+            ["assign", "offline"] => self.assign_from_body(body, true).await,
             ["rebalance", confirm] => self.rebalance(switch("confirm", confirm)?).await,
             _ => unknown(),
         }
@@ -151,7 +151,7 @@ impl Calls {
     }
 
     /// Assigns the slots listed in a body to their groups, or takes them `offline`.
-    async fn assign_as_told(&self, body: &[u8], offline: bool) -> Reply {
+    async fn assign_from_body(&self, body: &[u8], offline: bool) -> Reply {
         let slots: Vec<Mapping> = serde_json::from_slice(body).map_err(|error| {
             Status::invalid_argument(format!(
                 "the body is not a list of slots with their groups: {error}"

@@ -93,7 +93,7 @@ pub(super) async fn open(State(services): State<Services>, headers: HeaderMap) -
 pub(super) async fn frame(State(services): State<Services>, Path(seen): Path<u64>) -> Response {
     match services.begun() {
         Ok(serving) if serving.node.standing().borrow().leads => {
-            Json(next_frame(&serving, seen).await.tell(seen)).into_response()
+            Json(next_frame(&serving, seen).await.for_member(seen)).into_response()
         }
         Ok(_) => refused(&Status::unavailable("this member is not the leader")),
         Err(status) => refused(&status),

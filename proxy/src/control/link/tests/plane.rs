@@ -97,7 +97,7 @@ async fn a_proxy_with_every_slot_offline_ends_when_the_group_refuses_it() {
 }
 
 #[tokio::test]
-async fn operators_see_how_the_link_stands_and_fill_no_slots_past_the_group() {
+async fn operators_see_the_state_of_the_link_and_cannot_bypass_the_group_with_fillslots() {
     let mut member = Member::start().await;
     let Proxy { link, path: _path, .. } = Proxy::start(&[&member.address], None);
     let mut status = link.status();
@@ -132,7 +132,7 @@ async fn operators_see_how_the_link_stands_and_fill_no_slots_past_the_group() {
 }
 
 #[tokio::test]
-async fn a_group_that_is_away_is_shown_with_the_reason() {
+async fn an_unreachable_group_is_shown_with_the_reason() {
     let address = nobody();
     let Proxy { link, path: _path, .. } = Proxy::start(&[&address], None);
     let mut status = link.status();

@@ -49,7 +49,7 @@ fn a_proxy_begins_with_the_groups_topology_and_not_with_the_persisted_one() {
 }
 
 #[test]
-fn a_proxy_whose_group_is_away_begins_with_the_persisted_topology_and_is_not_ended_any_more() {
+fn a_proxy_whose_group_is_down_starts_with_the_persisted_topology_and_keeps_running() {
     let mut thread = thread();
     let member = nobody();
     let kept = Some(persisted(topology(3, 1)));
@@ -107,7 +107,7 @@ fn with_member_inside(link: LinkConfig) -> Proxy {
 }
 
 #[test]
-fn a_proxy_with_a_member_inside_waits_offline_for_the_backup_of_its_group() {
+fn a_proxy_with_an_embedded_member_waits_offline_for_the_backup_of_its_group() {
     let mut thread = thread();
     let mut proxy = thread.runtime.block_on(async {
         let mut member = Member::start().await;
@@ -142,7 +142,7 @@ fn an_embedded_proxy_starts_with_the_persisted_topology_if_a_group_that_refused_
 }
 
 #[test]
-fn a_proxy_with_a_member_inside_ends_if_no_backup_would_help_or_another_process_still_serves() {
+fn a_proxy_with_an_embedded_member_exits_if_no_backup_would_help_or_another_one_serves() {
     for (is_successor, refusal) in [
         (false, Rpc::unauthenticated("the token is wrong")),
         (false, refused_by("PROXY_TOO_OLD")),
@@ -165,7 +165,7 @@ fn a_proxy_with_a_member_inside_ends_if_no_backup_would_help_or_another_process_
 }
 
 #[test]
-fn a_proxy_whose_member_inside_fails_does_not_begin() {
+fn a_proxy_whose_embedded_member_fails_does_not_start() {
     let mut thread = thread();
     let mut proxy = thread.runtime.block_on(async { Proxy::start(&[&nobody()], None) });
     let failed = std::future::ready("its log is damaged".to_string());

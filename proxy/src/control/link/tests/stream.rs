@@ -14,7 +14,7 @@ async fn a_proxy_registers_and_takes_the_topology_and_every_change() {
     let (register, stream) = member.welcome(&topology(3, 1)).await;
     assert_eq!(register.token, proxy.dir.token());
     assert_eq!((register.product.as_str(), register.shards), ("codis-demo", 2));
-    assert_eq!((register.epoch, register.cluster), (0, 0), "it works by nothing yet");
+    assert_eq!((register.epoch, register.cluster), (0, 0), "it has no topology yet");
     assert_eq!(proxy.receives(3).await.slots[1].state, crate::topology::SlotState::Offline);
     stream.change(&topology(3, 1), &topology(4, 2)).await;
     assert_ne!(proxy.receives(4).await.slots[1].state, crate::topology::SlotState::Offline);
@@ -54,7 +54,7 @@ async fn an_epoch_is_acknowledged_when_every_shard_has_settled_and_it_is_on_disk
 }
 
 #[tokio::test]
-async fn a_topology_that_cannot_be_persisted_is_worked_by_and_acknowledged_once_it_can() {
+async fn a_topology_that_cannot_be_persisted_is_applied_and_is_acknowledged_once_it_is_on_disk() {
     let mut member = Member::start().await;
     let proxy = Proxy::start(&[&member.address], None);
     // A directory in place of the temporary file makes every write fail.
@@ -75,7 +75,7 @@ async fn a_topology_that_cannot_be_persisted_is_worked_by_and_acknowledged_once_
 }
 
 #[tokio::test]
-async fn a_proxy_registers_anew_with_what_it_acknowledged() {
+async fn a_proxy_registers_again_with_the_epoch_that_it_acknowledged() {
     let mut member = Member::start().await;
     let proxy = Proxy::start(&[&member.address], None);
     let (_, mut stream) = member.welcome(&topology(3, 1)).await;
@@ -91,7 +91,7 @@ async fn a_proxy_registers_anew_with_what_it_acknowledged() {
 }
 
 #[tokio::test]
-async fn a_proxy_whose_token_another_process_has_goes_on_with_one_of_its_own() {
+async fn a_proxy_whose_token_another_process_uses_continues_with_a_new_one() {
     let mut member = Member::start().await;
     let proxy = Proxy::start(&[&member.address], None);
     let (before, stream) = member.welcome(&topology(3, 1)).await;
@@ -131,7 +131,7 @@ async fn the_persisted_topology_is_what_a_restarted_proxy_registers_with() {
 }
 
 #[tokio::test]
-async fn a_proxy_goes_where_a_member_says_that_the_leader_is() {
+async fn a_proxy_follows_a_members_redirect_to_the_leader() {
     let (mut follower, mut leader) = (Member::start().await, Member::start().await);
     let proxy = Proxy::start(&[&follower.address], None);
     follower.call().await.redirect(&leader.address);
@@ -163,7 +163,7 @@ async fn members_that_the_leader_names_are_found_when_it_is_gone() {
 }
 
 #[tokio::test]
-async fn a_change_to_another_topology_makes_the_proxy_register_anew() {
+async fn a_change_based_on_another_topology_makes_the_proxy_register_again() {
     let mut member = Member::start().await;
     let proxy = Proxy::start(&[&member.address], None);
     let (_, stream) = member.welcome(&topology(3, 1)).await;
@@ -174,7 +174,7 @@ async fn a_change_to_another_topology_makes_the_proxy_register_anew() {
 }
 
 #[tokio::test]
-async fn a_proxy_registers_anew_when_a_backup_with_another_id_is_restored_into_its_group() {
+async fn a_proxy_registers_again_when_a_backup_with_another_id_is_restored_into_its_group() {
     let mut member = Member::start().await;
     let proxy = Proxy::start(&[&member.address], None);
     let empty = pb::Topology { groups: Vec::new(), ..topology(3, 0) };
@@ -192,7 +192,7 @@ async fn a_proxy_registers_anew_when_a_backup_with_another_id_is_restored_into_i
 }
 
 #[tokio::test]
-async fn nonsense_is_never_worked_by() {
+async fn an_invalid_topology_is_never_applied() {
     let mut member = Member::start().await;
     let proxy = Proxy::start(&[&member.address], None);
     let (_, stream) = member.welcome(&topology(3, 1)).await;
@@ -213,7 +213,7 @@ async fn nonsense_is_never_worked_by() {
 }
 
 #[tokio::test]
-async fn of_changes_that_wait_only_the_newest_is_handed_on() {
+async fn only_the_newest_of_several_waiting_changes_is_passed_on() {
     let mut member = Member::start().await;
     let proxy = Proxy::start(&[&member.address], None);
     let (_, stream) = member.welcome(&topology(1, 1)).await;
@@ -254,7 +254,7 @@ async fn a_group_without_a_product_is_asked_again_for_a_while() {
 }
 
 #[tokio::test]
-async fn a_proxy_that_serves_tries_on_when_it_is_refused() {
+async fn a_serving_proxy_keeps_trying_when_it_is_refused() {
     let mut member = Member::start().await;
     let proxy = Proxy::start(&[&member.address], None);
     let (_, stream) = member.welcome(&topology(3, 1)).await;
@@ -290,7 +290,7 @@ async fn counters_are_sent_as_they_are_made() {
 }
 
 #[tokio::test]
-async fn stopping_is_the_last_word() {
+async fn the_stop_notice_is_the_last_message() {
     let mut member = Member::start().await;
     let proxy = Proxy::start(&[&member.address], None);
     let (_, mut stream) = member.welcome(&topology(3, 1)).await;
@@ -303,7 +303,7 @@ async fn stopping_is_the_last_word() {
 }
 
 #[tokio::test]
-async fn a_proxy_whose_group_is_away_just_ends() {
+async fn a_proxy_whose_group_is_down_exits_without_waiting() {
     let proxy = Proxy::start(&[&nobody()], None);
     proxy.status(|status| !status.last_refusal.is_empty()).await;
     proxy.link.stop(false).await;

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_is_known_by_what_it_answers_to_writes_in_any_form() {
+    fn a_replica_is_recognized_by_any_form_of_its_refusal_to_write() {
         for (error, expected) in [
             ("-READONLY You can't write against a read only replica.", true),
             ("-EXECABORT Transaction discarded because of: READONLY You can't write", true),

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_says_whom_it_follows_and_how_far() {
+    fn a_replica_reports_its_master_and_its_offset() {
         let reply = b"$200\r\n# Replication\r\nrole:slave\r\nmaster_host:10.0.0.1\r\nmaster_port:6379\r\n\
             master_link_status:up\r\nslave_read_repl_offset:99\r\nslave_repl_offset:98\r\nmaster_replid:abc\r\n\
             master_repl_offset:97\r\n\r\n";
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_says_which_replicas_have_its_data_and_which_of_them_hang() {
+    fn a_master_reports_which_replicas_have_its_data_and_which_of_them_hang() {
         let reply = b"$300\r\n# Replication\r\nrole:master\r\nconnected_slaves:5\r\n\
             slave0:ip=10.0.0.2,port=6379,state=online,offset=98,lag=1\r\n\
             slave1:ip=10.0.0.3,port=6379,state=online,offset=9,lag=40,type=replica\r\n\

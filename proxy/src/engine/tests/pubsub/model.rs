@@ -503,7 +503,7 @@ impl World {
 
 #[test]
 #[expect(clippy::print_stdout, reason = "shown when it fails: the last seed is the one that did")]
-fn whoever_has_a_confirmation_hears_each_message_once_and_in_order() {
+fn a_confirmed_subscriber_gets_each_message_once_and_in_order() {
     for seed in 0..120 {
         println!("seed {seed}");
         let mut world = World::new(seed);
