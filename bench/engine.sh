@@ -8,11 +8,14 @@ cargo build --release --locked --quiet -p codis-bench --features engine --bin co
 bin=${CARGO_TARGET_DIR:-target}/release
 echo "# The speed of the engine"
 echo
-echo "Sixteen sessions, two backends, sixteen requests per session and turn, as in \`bench/instructions.txt\`; bytes in, bytes out, no sockets."
+echo "Sixteen sessions, two backends, sixteen requests per session and turn, as in" \
+    "\`bench/instructions.txt\`; bytes in, bytes out, no sockets."
 echo
 echo "| | least | estimate | most | of |"
 echo "|---|--:|--:|--:|---|"
 "$bin/codis-bench-engine" --bench 2>/dev/null |
     sed -n -e 's|^engine/\([a-z]*\) *time: *\[\(.*\)\]$|\1 \2 a turn of 256|p' \
         -e 's|^ *thrpt: *\[\(.*\)\]$|= \1 requests|p' |
-    awk '$1 != "=" { name = $1 } { printf "| %s | %s %s | %s %s | %s %s | %s |\n", name, $2, $3, $4, $5, $6, $7, ($1 == "=" ? "requests per second" : "a turn of 256 requests") }'
+    awk '$1 != "=" { name = $1 }
+        { printf "| %s | %s %s | %s %s | %s %s | %s |\n", name, $2, $3, $4, $5, $6, $7,
+            ($1 == "=" ? "requests per second" : "per turn of 256 requests") }'

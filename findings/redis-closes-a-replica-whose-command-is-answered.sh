@@ -1,14 +1,16 @@
 #!/usr/bin/env bash
-# Valkey 9.1.2 (and Redis 7.0.15): a connection that has sent PSYNC may go on to change the server's settings, but the
-# "+OK" for that ends the connection, and with it the snapshot. After CLIENT REPLY SKIP, both work.
+# Valkey 9.1.2 (and Redis 7.0.15): a connection that has sent PSYNC may go on to change the server's
+# settings, but the "+OK" for that ends the connection, and with it the snapshot. After CLIENT REPLY
+# SKIP, both work.
 #
-# This matters for `repl-diskless-sync-delay`, 5 s by default: for that long a server waits for more replicas before it
-# begins a snapshot. A client that needs a snapshot at once can set the delay to 0, send PSYNC and restore the delay,
-# all in one write. The server runs these commands without serving other clients in between. So the change affects no
-# other client, and the delay is restored even if this client dies.
+# This matters for `repl-diskless-sync-delay`, 5 s by default: for that long a server waits for more
+# replicas before it begins a snapshot. A client that needs a snapshot at once can set the delay to
+# 0, send PSYNC and restore the delay, all in one write. The server runs these commands without
+# serving other clients in between. So the change affects no other client, and the delay is restored
+# even if this client dies.
 #
-# Seen: the setting is changed in both cases. Without CLIENT REPLY SKIP the connection ends without a snapshot, and with
-# it the snapshot comes at once.
+# Seen: the setting is changed in both cases. Without CLIENT REPLY SKIP the connection ends without
+# a snapshot, and with it the snapshot comes at once.
 set -euo pipefail
 
 folder=$(mktemp -d)

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# tokio 1.54.1: tasks that wait for the same `watch` channel continue in another order each time, even on a runtime with
-# one thread and a paused clock.
+# tokio 1.54.1: tasks that wait for the same `watch` channel continue in another order each time,
+# even on a runtime with one thread and a paused clock.
 #
-# A simulation on such a runtime looks deterministic: virtual time, one thread, a seeded generator of its own. One
-# `watch` channel in it is enough that no seed repeats its history, and a failure cannot be looked at again. `watch`
-# spreads its waiting tasks over several lists, which it chooses at random. `Notify::notify_waiters` wakes tasks in the
-# order in which they began to wait.
+# A simulation on such a runtime looks deterministic: virtual time, one thread, a seeded generator
+# of its own. One `watch` channel in it is enough that no seed repeats its history, and a failure
+# cannot be looked at again. `watch` spreads its waiting tasks over several lists, which it chooses
+# at random. `Notify::notify_waiters` wakes tasks in the order in which they began to wait.
 #
-# Seen: ten tasks, woken 20 times by each. The order differed from the first one every time with `watch`, and never with
-# `Notify`.
+# Seen: ten tasks, woken 20 times by each. The order differed from the first one every time with
+# `watch`, and never with `Notify`.
 set -euo pipefail
 
 folder=$(mktemp -d)

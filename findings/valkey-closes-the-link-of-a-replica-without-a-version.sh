@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Valkey 9.1.0: one hash field with a time to live is enough for the server to refuse a snapshot to every replica that
-# does not say its version with REPLCONF.
+# Valkey 9.1.0: one hash field with a time to live is enough for the server to refuse a snapshot to
+# every replica that does not say its version with REPLCONF.
 #
-# A replica that sends only the usual capabilities (`eof`, `psync2`) counts as an old one. For it the server writes the
-# snapshot in format 11, which cannot contain such a hash. It notices that in the middle: it logs the key, and closes
-# the link. The replica sees only the end of the connection, also at each later attempt. With `REPLCONF version 9.1.0`
-# the snapshot is complete.
+# A replica that sends only the usual capabilities (`eof`, `psync2`) counts as an old one. For it
+# the server writes the snapshot in format 11, which cannot contain such a hash. It notices that in
+# the middle: it logs the key, and closes the link. The replica sees only the end of the connection,
+# also at each later attempt. With `REPLCONF version 9.1.0` the snapshot is complete.
 #
-# Seen: the end of the connection after +FULLRESYNC without the key's name; with the version, the key arrives.
+# Seen: the end of the connection after +FULLRESYNC without the key's name; with the version, the
+# key arrives.
 set -euo pipefail
 
 folder=$(mktemp -d)
@@ -19,7 +20,8 @@ clean_up() {
 }
 trap clean_up EXIT
 
-micromamba create --yes --quiet --prefix "$folder/env" --channel conda-forge valkey-server=9.1.0 >/dev/null
+micromamba create --yes --quiet --prefix "$folder/env" --channel conda-forge \
+    valkey-server=9.1.0 >/dev/null
 program=$folder/env/bin/valkey-server
 "$program" --version
 
@@ -72,4 +74,5 @@ for capabilities in "", " version 9.1.0":
     assert received.startswith(b"+FULLRESYNC") or b"+FULLRESYNC" in received
     assert (link, has_key) == (("open", True) if capabilities else ("closed", False))
 PYTHON
-grep -m 1 -i "can't store key" "$folder/log" || { echo "the log does not name the key" >&2 && exit 1; }
+grep -m 1 -i "can't store key" "$folder/log" ||
+    { echo "the log does not name the key" >&2 && exit 1; }

@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
-# Valkey 9.1.2 (and Redis 7.0.15): SWAPDB exchanges all keys of two databases, and sends no invalidation message to the
-# clients that track these keys.
+# Valkey 9.1.2 (and Redis 7.0.15): SWAPDB exchanges all keys of two databases, and sends no
+# invalidation message to the clients that track these keys.
 #
-# SWAPDB is made for replacing a whole data set at once, and client-side caching promises that a cached value is dropped
-# when it changes. Together they do not work: SET, MOVE, RENAME, FLUSHDB and an expiry are all reported, SWAPDB is not,
-# although it does end a WATCH of the same key. A client with a cache goes on with the value of the database that is no
-# longer there, until somebody writes the key.
+# SWAPDB is made for replacing a whole data set at once, and client-side caching promises that a
+# cached value is dropped when it changes. Together they do not work: SET, MOVE, RENAME, FLUSHDB and
+# an expiry are all reported, SWAPDB is not, although it does end a WATCH of the same key. A client
+# with a cache goes on with the value of the database that is no longer there, until somebody writes
+# the key.
 #
-# Seen: a message after SET, none after SWAPDB, though the key has another value then, and an EXEC that answers nil.
+# Seen: a message after SET, none after SWAPDB, though the key has another value then, and an EXEC
+# that answers nil.
 set -euo pipefail
 
 folder=$(mktemp -d)

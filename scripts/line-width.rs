@@ -1,4 +1,4 @@
-//! Checks that no line is too long: 100 columns in Rust, 120 in Markdown and in texts within Rust.
+//! Checks that no line is too long: 100 columns in code, 120 in Markdown and in strings.
 //!
 //! Tables, pictures and code in Markdown may be wider. `scripts/lint.sh` compiles this program and
 //! runs it in the top folder, with the names of the files.
@@ -61,6 +61,38 @@ fn in_rust(text: &str) -> Vec<usize> {
     long
 }
 
+/// The numbers of the lines that are too long in shell, Lua, Python, JavaScript, CSS or protobuf.
+fn in_script(text: &str) -> Vec<usize> {
+    (1..).zip(text.lines()).filter(|(_, line)| is_too_long(line)).map(|(at, _)| at).collect()
+}
+
+/// Whether a line of a script is too long. Only strings that begin in the line are recognised.
+fn is_too_long(line: &str) -> bool {
+    let code = line.trim_start();
+    let is_comment = ["#", "//", "--", "/*", "* "].iter().any(|mark| code.starts_with(mark));
+    let (mut quote, mut is_escaped, mut limit) = (None, false, CODE_MAX);
+    let (mut outside, mut strings) = (String::new(), 0);
+    for (column, char) in (1..).zip(line.chars()) {
+        match quote {
+            Some(_) if is_escaped => is_escaped = false,
+            Some(_) if char == '\\' => is_escaped = true,
+            Some(open) if char == open => quote = None,
+            Some(_) => {}
+            None if !is_comment && matches!(char, '"' | '\'' | '`') => {
+                (quote, strings) = (Some(char), strings + 1);
+            }
+            None => outside.push(char),
+        }
+        if column >= CODE_MAX - 2 && quote.is_some() {
+            limit = TEXT_MAX;
+        }
+    }
+    // The key of a translation cannot be broken, neither in its table nor in a call of `t`.
+    let key = outside.trim_matches([' ', '?', ',', ')']);
+    let is_key = matches!(key, ":" | "[" | "t(") && strings == 1;
+    !is_key && line.chars().count() > limit
+}
+
 /// The numbers of the lines that are too long.
 fn in_markdown(text: &str) -> Vec<usize> {
     let mut in_fence = false;
@@ -78,7 +110,11 @@ fn main() -> ExitCode {
     let mut is_fine = true;
     for name in std::env::args().skip(1) {
         let Ok(text) = fs::read_to_string(&name) else { continue };
-        let long = if name.ends_with(".rs") { in_rust(&text) } else { in_markdown(&text) };
+        let long = match name.rsplit('.').next() {
+            Some("rs") => in_rust(&text),
+            Some("md") => in_markdown(&text),
+            _ => in_script(&text),
+        };
         for line in long {
             eprintln!("{name}:{line}: this line is too long");
             is_fine = false;

@@ -12,7 +12,8 @@ checks() {
     "$built/$1" "${@:2}"
 }
 checks engine-order
-mapfile -t sources < <(git ls-files '*.md' '*.rs' | grep -v -e generated/ -e command/table.rs)
+kinds=('*.md' '*.rs' '*.sh' .ci/run '*.proto' '*.lua' '*.py' '*.js' '*.mjs' '*.css')
+mapfile -t sources < <(git ls-files "${kinds[@]}" | grep -v -e generated/ -e command/table.rs)
 checks line-width "${sources[@]}"
 mapfile -t pages < <(git ls-files '*.md')
 checks links "${pages[@]}"

@@ -55,12 +55,14 @@ page() {
     # the heading Examples.
     {
         # shellcheck disable=SC2016 # the script's own $1
-        printf '#!/bin/sh\n[ "$1" = --version ] && exec echo %s %s\ncat <<"END"\n' "$name" "$version"
+        printf '#!/bin/sh\n[ "$1" = --version ] && exec echo %s %s\ncat <<"END"\n' \
+            "$name" "$version"
         sed -E 's/^Examples?:$/Examples:/; /^Examples:$/,/^(\S|$)/ s/^  (\S)/  $ \1/' <<<"$help"
         echo END
     } >"$stage/asked/$name"
     chmod +x "$stage/asked/$name"
-    help2man --no-info --section "$section" --name "$about" --include packaging/debian/see-also.h2m \
+    help2man --no-info --section "$section" --name "$about" \
+        --include packaging/debian/see-also.h2m \
         --output "$stage/man/$name.$section" "$stage/asked/$name"
     below=$(sed -nE '/^Commands:$/,/^$/ s/^  ([a-z-]+) .*/\1/p' <<<"$help")
     for command in $below; do
@@ -75,7 +77,8 @@ licences() {
     cargo metadata --locked --format-version 1 |
         jq -r '.packages[] | select(.source) | "\(.name) v\(.version)\t\(.manifest_path)\t\(.license)"' |
         sort >"$crates.paths"
-    cargo tree --locked -e normal -p codis-proxy -p codis-meta -p codis-loadtest --prefix none -f '{p}' |
+    cargo tree --locked -e normal -p codis-proxy -p codis-meta -p codis-loadtest \
+        --prefix none -f '{p}' |
         sed -nE 's/^(\S+ v\S+).*/\1/p' | sort -u >"$crates"
     mkdir "$stage/texts"
     while IFS=$'\t' read -r name path licence; do

@@ -31,8 +31,8 @@ cd "$(dirname "$0")/.."
 faults() {
     scripts/install.sh redis-server=redis-server ip=iproute2
     cargo build --locked --release --workspace --bins
-    CODIS_FAULT_SECONDS=${CODIS_FAULT_SECONDS:-600} cargo test --locked --release -p codis-proxy --test faults \
-        -- --nocapture
+    CODIS_FAULT_SECONDS=${CODIS_FAULT_SECONDS:-600} \
+        cargo test --locked --release -p codis-proxy --test faults -- --nocapture
 }
 
 simulation() {
@@ -42,15 +42,18 @@ simulation() {
     cargo test --locked --release -p codis-simulation -- --nocapture
     # Failovers have as many short histories. The long ones have thousands of steps each.
     cargo test --locked --release -p codis-meta --lib -- --nocapture in_many_short_histories
-    CODIS_SIM_SEEDS=$((CODIS_SIM_SEEDS / 1000 + 1)) cargo test --locked --release -p codis-meta --lib \
+    CODIS_SIM_SEEDS=$((CODIS_SIM_SEEDS / 1000 + 1)) \
+        cargo test --locked --release -p codis-meta --lib \
         -- --nocapture --skip in_many_short_histories tests::failover:: tests::simulation::
 }
 
 moves() {
     scripts/install.sh redis-server=redis-server
     cargo build --locked --release --workspace --bins
-    CODIS_MOVE_KEYS=${CODIS_MOVE_KEYS:-500000} CODIS_MOVE_FREEZE_SECONDS=10 CODIS_MOVE_ELEMENTS=1000000 \
-        cargo test --locked --release -p codis-proxy --test cluster -- --nocapture --test-threads 1 moves::
+    CODIS_MOVE_KEYS=${CODIS_MOVE_KEYS:-500000} CODIS_MOVE_FREEZE_SECONDS=10 \
+        CODIS_MOVE_ELEMENTS=1000000 \
+        cargo test --locked --release -p codis-proxy --test cluster \
+        -- --nocapture --test-threads 1 moves::
 }
 
 differential() {
@@ -75,7 +78,8 @@ servers() {
 check() {
     scripts/install.sh redis-server=redis-server
     cargo build --locked --release --workspace --bins
-    CODIS_CHECK_SECONDS=${CODIS_CHECK_SECONDS:-600} cargo test --locked --release -p codis-loadtest --test program \
+    CODIS_CHECK_SECONDS=${CODIS_CHECK_SECONDS:-600} \
+        cargo test --locked --release -p codis-loadtest --test program \
         -- --nocapture nothing_is_lost
 }
 
@@ -84,19 +88,23 @@ injection() {
     cargo build --locked --release --workspace --bins
     # In a separate directory, so that no other run uses this faulty proxy.
     local folder=${CARGO_TARGET_DIR:-target}/injection
-    cargo build --locked --release -p codis-proxy --features fault-injection --bin codis-proxy --target-dir "$folder"
-    CODIS_FAULTY_PROXY=$(realpath "$folder/release/codis-proxy") cargo test --locked --release -p codis-loadtest \
+    cargo build --locked --release -p codis-proxy --features fault-injection --bin codis-proxy \
+        --target-dir "$folder"
+    CODIS_FAULTY_PROXY=$(realpath "$folder/release/codis-proxy") \
+        cargo test --locked --release -p codis-loadtest \
         --test program -- --nocapture --ignored --test-threads 1 fault_injection::
 }
 
 page() {
     cargo build --locked --workspace --bins
-    CODIS_PAGE_ALL=yes CODIS_LOADTEST_BINARY=${CARGO_TARGET_DIR:-target}/debug/codis-loadtest scripts/test-page.sh
+    CODIS_PAGE_ALL=yes CODIS_LOADTEST_BINARY=${CARGO_TARGET_DIR:-target}/debug/codis-loadtest \
+        scripts/test-page.sh
 }
 
 upgrade() {
     scripts/install.sh redis-server=redis-server python3=python3
-    python3 -c 'import venv, ensurepip' 2>/dev/null || scripts/install.sh python3-venv-is-missing=python3-venv
+    python3 -c 'import venv, ensurepip' 2>/dev/null ||
+        scripts/install.sh python3-venv-is-missing=python3-venv
     local target=${CARGO_TARGET_DIR:-target}
     cargo build --locked --release -p codis-proxy
     [ -d "$target/python" ] || python3 -m venv "$target/python"
@@ -118,12 +126,14 @@ page) page ;;
 upgrade) upgrade ;;
 all)
     # Each part is a separate process: in `a && b`, bash ignores `set -e` within the function `a`.
-    for part in faults simulation moves differential epoll servers check injection clients page upgrade; do
+    for part in faults simulation moves differential epoll servers check injection clients page \
+        upgrade; do
         scripts/soak.sh "$part"
     done
     ;;
 *)
-    echo "usage: scripts/soak.sh [faults|simulation|moves|differential|epoll|servers|check|injection|clients|page|upgrade]" >&2
+    echo "usage: scripts/soak.sh" \
+        "[faults|simulation|moves|differential|epoll|servers|check|injection|clients|page|upgrade]" >&2
     exit 2
     ;;
 esac

@@ -30,21 +30,26 @@ cluster=$!
 promtool check rules "$alerts"
 promtool test rules docs/monitoring/alerts.test.yml
 while read -r alert; do
-    grep -q "alertname=\"$alert\"" docs/monitoring/alerts.test.yml || fail "alerts.test.yml has no test of $alert"
+    grep -q "alertname=\"$alert\"" docs/monitoring/alerts.test.yml ||
+        fail "alerts.test.yml has no test of $alert"
 done < <(sed -n 's/^ *- alert: //p' "$alerts")
 
 # The dashboard's expressions, as rules that promtool can read.
-jq '[.panels[].targets[]?.expr | gsub("\\$__rate_interval"; "1m") | gsub("\\$proxy"; ".*")] | to_entries
-    | {groups: [{name: "dashboard", rules: map({record: "panel:\(.key)", expr: .value})}]}' "$dashboard" \
-    >"$scratch/dashboard.yml"
+jq '[.panels[].targets[]?.expr | gsub("\\$__rate_interval"; "1m") | gsub("\\$proxy"; ".*")]
+    | to_entries
+    | {groups: [{name: "dashboard", rules: map({record: "panel:\(.key)", expr: .value})}]}' \
+    "$dashboard" >"$scratch/dashboard.yml"
 promtool check rules "$scratch/dashboard.yml"
 
 # The anchors that GitHub generates for the headings of a page.
-anchors() { sed -n 's/^##* //p' "$1" | tr '[:upper:]' '[:lower:]' | sed 's/[^a-z0-9 _-]//g; s/ /-/g'; }
+anchors() {
+    sed -n 's/^##* //p' "$1" | tr '[:upper:]' '[:lower:]' | sed 's/[^a-z0-9 _-]//g; s/ /-/g'
+}
 while read -r link; do
     page=${link%%#*}
     [ -f "$page" ] || fail "$alerts links to $page, which does not exist"
-    anchors "$page" | grep -qxF "${link#*#}" || fail "$alerts links to $link, but that page has no such heading"
+    anchors "$page" | grep -qxF "${link#*#}" ||
+        fail "$alerts links to $link, but that page has no such heading"
 done < <(sed -n 's/^ *runbook_url: //p' "$alerts" | sort -u)
 
 for ((tries = 0; tries < 300; tries++)); do
@@ -54,7 +59,8 @@ for ((tries = 0; tries < 300; tries++)); do
 done
 [ -s "$scratch/cluster" ] || fail "the cluster did not start: $(cat "$scratch/log")"
 for address in $(jq -r '.proxies[].admin, .members[]' "$scratch/cluster"); do
-    curl -sf --max-time 5 "http://$address/metrics" || fail "http://$address/metrics does not answer"
+    curl -sf --max-time 5 "http://$address/metrics" ||
+        fail "http://$address/metrics does not answer"
 done >"$scratch/pages"
 awk '$1 == "#" && $2 == "TYPE" { print $3; if ($4 == "histogram") for (s in a) print $3 s }
     BEGIN { a["_bucket"]; a["_sum"]; a["_count"] }' "$scratch/pages" | sort -u >"$scratch/there"

@@ -32,7 +32,8 @@ folder=${CARGO_TARGET_DIR:-target}/page-test
 mkdir -p "$folder"
 folder=$(cd "$folder" && pwd)
 if [ "$(cat "$folder/installed" 2>/dev/null)" != "${packages[*]}" ]; then
-    npm install --prefix "$folder" --no-save --no-package-lock --ignore-scripts --no-audit --no-fund --silent \
+    npm install --prefix "$folder" --no-save --no-package-lock --ignore-scripts \
+        --no-audit --no-fund --silent \
         "${packages[@]}" || missing "${packages[0]}"
     echo "${packages[*]}" >"$folder/installed"
 fi

@@ -13,9 +13,10 @@ ulimit -n "$(ulimit -Hn)" 2>/dev/null || true
 # at low priority. The load generator's test checks a cluster under faults for a minute, at a
 # moderate rate.
 #
-# Simulations need the proxy's engine optimised. All other tests wait more than they compute, and are
-# built faster without.
-simulations=(--test engine --test moves --test hot_keys --test fuzz --test state --config profile.test.package.codis-proxy.opt-level=2)
+# Simulations need the proxy's engine optimised. All other tests wait more than they compute, and
+# are built faster without.
+simulations=(--test engine --test moves --test hot_keys --test fuzz --test state
+    --config profile.test.package.codis-proxy.opt-level=2)
 others=()
 for path in */tests/*; do
     name=$(basename "$path" .rs)
@@ -39,7 +40,8 @@ checked=$!
 failed=
 "${run[@]}" --lib --bins "${others[@]}" || failed=yes
 # Socket-related tests, repeated with epoll. `make soak` repeats all integration tests with it.
-CODIS_TEST_IO=epoll "${run[@]}" --test integration -- sessions:: limits:: pubsub:: tls:: || failed=yes
+CODIS_TEST_IO=epoll "${run[@]}" --test integration -- sessions:: limits:: pubsub:: tls:: ||
+    failed=yes
 "${run[@]}" --doc || failed=yes
 wait "$checked" || failed=yes
 wait "$simulated" || failed=yes

@@ -20,7 +20,10 @@ assert.deepEqual(await client.mget(names), names.map((_, i) => String(i)));
 
 const pipeline = client.pipeline();
 names.forEach((name) => pipeline.incr(name));
-assert.deepEqual((await pipeline.exec()).map(([error, n]) => [error, n]), names.map((_, i) => [null, i + 1]));
+assert.deepEqual(
+  (await pipeline.exec()).map(([error, n]) => [error, n]),
+  names.map((_, i) => [null, i + 1]),
+);
 
 const results = await client.multi().set(key("tx"), 1).incr(key("tx")).exec();
 assert.deepEqual(results, [[null, "OK"], [null, 2]]);
@@ -46,7 +49,10 @@ await client.rpush(key("q"), "job");
 assert.deepEqual(await waiting, [key("q"), "job"]);
 assert.equal(await other.blpop(key("q"), 0.05), null);
 
-client.defineCommand("double", { numberOfKeys: 1, lua: "return redis.call('GET', KEYS[1]) * ARGV[1]" });
+client.defineCommand("double", {
+  numberOfKeys: 1,
+  lua: "return redis.call('GET', KEYS[1]) * ARGV[1]",
+});
 for (const tag of ["a", "b", "c", "d"]) {
   await client.set(key("n", tag), 21);
   assert.equal(await client.double(key("n", tag), 2), 42);

@@ -8,7 +8,12 @@ const url = `redis://${process.argv[2]}`;
 async function run(options) {
   const prefix = randomUUID();
   const key = (name, tag = "t") => `{${tag}${prefix}}${name}`;
-  const connect = async () => await createClient({ url, ...options }).on("error", (error) => { throw error; }).connect();
+  const connect = async () =>
+    await createClient({ url, ...options })
+      .on("error", (error) => {
+        throw error;
+      })
+      .connect();
   const client = await connect();
 
   await client.set(key("a"), "1", { EX: 100 });
@@ -24,7 +29,10 @@ async function run(options) {
   await client.mSet(Object.fromEntries(names.map((name, i) => [name, String(i)])));
   assert.deepEqual(await client.mGet(names), names.map((_, i) => String(i)));
   // What is asked at once goes out in one pipeline.
-  assert.deepEqual(await Promise.all(names.map((name) => client.incr(name))), names.map((_, i) => i + 1));
+  assert.deepEqual(
+    await Promise.all(names.map((name) => client.incr(name))),
+    names.map((_, i) => i + 1),
+  );
 
   assert.deepEqual(await client.multi().set(key("tx"), "1").incr(key("tx")).exec(), ["OK", 2]);
 
@@ -43,7 +51,10 @@ async function run(options) {
 
   for (const tag of ["a", "b", "c"]) {
     await client.set(key("n", tag), "21");
-    assert.equal(await client.eval("return redis.call('GET', KEYS[1]) * 2", { keys: [key("n", tag)] }), 42);
+    assert.equal(
+      await client.eval("return redis.call('GET', KEYS[1]) * 2", { keys: [key("n", tag)] }),
+      42,
+    );
   }
 
   const found = new Set();

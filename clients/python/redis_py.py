@@ -49,7 +49,9 @@ def pipelines(client):
 
 def transactions(client):
     with client.pipeline() as pipe:
-        expect(pipe.set(key("tx"), 1).incr(key("tx")).publish(key("ch"), "x").execute()[:2], [True, 2])
+        expect(
+            pipe.set(key("tx"), 1).incr(key("tx")).publish(key("ch"), "x").execute()[:2], [True, 2]
+        )
 
     def raise_by_ten(pipe):
         value = int(pipe.get(key("tx")))
@@ -132,7 +134,9 @@ def caching():
         version = other.info("server")["redis_version"]
         if tuple(map(int, version.split("."))) < (7, 4, 0):
             return print(f"redis-py: no caching with {version}")
-    client = redis.Redis(HOST, int(PORT), protocol=3, decode_responses=True, cache_config=CacheConfig())
+    client = redis.Redis(
+        HOST, int(PORT), protocol=3, decode_responses=True, cache_config=CacheConfig()
+    )
     for tag in ("a", "b", "c"):
         other.set(key("cached", tag), "old")
         expect(client.get(key("cached", tag)), "old")
@@ -147,7 +151,9 @@ def caching():
 
 
 async def asynchronous(protocol):
-    client = redis.asyncio.Redis(host=HOST, port=int(PORT), protocol=protocol, decode_responses=True)
+    client = redis.asyncio.Redis(
+        host=HOST, port=int(PORT), protocol=protocol, decode_responses=True
+    )
     await client.set(key("async"), "1")
     expect(await client.get(key("async")), "1")
     answers = await asyncio.gather(*(client.incr(key("counter")) for _ in range(100)))
@@ -172,7 +178,15 @@ async def asynchronous(protocol):
 def main():
     for protocol in (2, 3):
         client = redis.Redis(HOST, int(PORT), protocol=protocol, decode_responses=True)
-        for test in (commands, pipelines, transactions, publish_and_subscribe, blocking, scripts, scans):
+        for test in (
+            commands,
+            pipelines,
+            transactions,
+            publish_and_subscribe,
+            blocking,
+            scripts,
+            scans,
+        ):
             client.delete(*(list(client.scan_iter(match=f"*{PREFIX}*")) or [key("none")]))
             test(client)
             print(f"redis-py {redis.__version__}, RESP{protocol}: {test.__name__}")

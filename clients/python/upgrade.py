@@ -65,9 +65,14 @@ def eventually(what, condition):
 def main(program):
     server, port, admin = free_port(), free_port(), free_port()
     folder = pathlib.Path(tempfile.mkdtemp(prefix="codis-upgrade-"))
-    slots = [{"id": slot, "backend_addr": f"127.0.0.1:{server}", "backend_addr_group_id": 1} for slot in range(1024)]
+    slots = [
+        {"id": slot, "backend_addr": f"127.0.0.1:{server}", "backend_addr_group_id": 1}
+        for slot in range(1024)
+    ]
     (folder / "slots.json").write_text(json.dumps(slots))
-    (folder / "proxy.toml").write_text(f'proxy_addr = "127.0.0.1:{port}"\nadmin_addr = "127.0.0.1:{admin}"\n')
+    (folder / "proxy.toml").write_text(
+        f'proxy_addr = "127.0.0.1:{port}"\nadmin_addr = "127.0.0.1:{admin}"\n'
+    )
     log = open(folder / "log", "w")
     master = subprocess.Popen(["redis-server", "--port", str(server), "--save", ""], stdout=log)
     command = [program, "-c", str(folder / "proxy.toml"), f"--fillslots={folder}/slots.json"]
@@ -88,7 +93,9 @@ def main(program):
             time.sleep(5)
             old = present
             os.kill(old, signal.SIGUSR2)
-            present = eventually("another process serves", lambda: (found := process()) != old and found)
+            present = eventually(
+                "another process serves", lambda: (found := process()) != old and found
+            )
         time.sleep(5)
         ended.set()
         for thread in threads:
@@ -97,8 +104,10 @@ def main(program):
         os.kill(present, signal.SIGTERM)
         master.terminate()
     first.wait()
-    print(f"{sum(requests.values())} requests of {len(clients)} clients, {REPLACED} new processes: "
-          f"{sum(errors.values())} errors")
+    print(
+        f"{sum(requests.values())} requests of {len(clients)} clients, {REPLACED} new processes: "
+        f"{sum(errors.values())} errors"
+    )
     for error, count in errors.most_common(10):
         print(f"  {count} x {error}")
     sys.exit(1 if errors or not requests else 0)

@@ -4,7 +4,8 @@
     make.py NAME=PATH/TO/redis-server [NAME=PATH ...]
 
 NAME.rdb is the server's file. NAME.dump has a line for each key: database, key, payload of DUMP; in hex.
-Servers that lack a command (streams before 5.0, functions before 7.0) go without what it would make.
+Servers that lack a command (streams before 5.0, functions before 7.0) go without what it would
+make.
 """
 
 import os
@@ -22,7 +23,18 @@ EXPIRES_AT_MS = 4102444800123
 class Server:
     def __init__(self, program, folder, *options):
         path = os.path.join(folder, "s")
-        common = ["--port", "0", "--unixsocket", path, "--dir", folder, "--save", "", "--daemonize", "no"]
+        common = [
+            "--port",
+            "0",
+            "--unixsocket",
+            path,
+            "--dir",
+            folder,
+            "--save",
+            "",
+            "--daemonize",
+            "no",
+        ]
         self.process = subprocess.Popen([program, *common, *options], stdout=subprocess.DEVNULL)
         self.socket = socket.socket(socket.AF_UNIX)
         for _ in range(100):
@@ -83,7 +95,9 @@ def fill(server):
     server("XREADGROUP", "GROUP", "group", "consumer", "COUNT", 2, "STREAMS", "stream", ">")
     server("XREADGROUP", "GROUP", "group", "second", "COUNT", 1, "STREAMS", "stream", ">")
     server("XADD", "stream:once", "IDMP", "producer", "request", "5-1", "a", "b")
-    server("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() return 1 end)")
+    server(
+        "FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() return 1 end)"
+    )
     server("HSET", "fields:small", "a", 1, "b", 2)
     server("HPEXPIREAT", "fields:small", EXPIRES_AT_MS, "FIELDS", 1, "b")
     server("HMSET", "fields:long", "a", "v" * 70, "b", 2, "c", 3)

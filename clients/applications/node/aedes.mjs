@@ -1,4 +1,5 @@
-// Aedes with its Redis persistence and emitter: two MQTT brokers that share messages, sessions and retained ones.
+// Aedes with its Redis persistence and emitter: two MQTT brokers that share messages, sessions and
+// retained ones.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";

@@ -1,4 +1,5 @@
-// Bentocache: two programs with a cache in memory over one in Redis, kept alike by its bus, with tags and namespaces.
+// Bentocache: two programs with a cache in memory over one in Redis, kept alike by its bus, with
+// tags and namespaces.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -32,10 +33,12 @@ await here.set({ key: "report", value: 7 });
 await sleep(200);
 assert.equal(await load(there), 7);
 
-for (let n = 0; n < 20; n++) await here.set({ key: `page${n}`, value: n, tags: [n % 2 ? "odd" : "even"] });
+for (let n = 0; n < 20; n++)
+  await here.set({ key: `page${n}`, value: n, tags: [n % 2 ? "odd" : "even"] });
 await here.deleteByTag({ tags: ["odd"] });
 await sleep(200);
-for (let n = 0; n < 20; n++) assert.equal(await there.get({ key: `page${n}` }), n % 2 ? undefined : n);
+for (let n = 0; n < 20; n++)
+  assert.equal(await there.get({ key: `page${n}` }), n % 2 ? undefined : n);
 
 const users = here.namespace("users");
 await users.set({ key: "ann", value: 41 });

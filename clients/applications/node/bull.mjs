@@ -1,4 +1,5 @@
-// Bull: jobs with results, a failing job that is tried again, a delayed one, and a second queue with priorities.
+// Bull: jobs with results, a failing job that is tried again, a delayed one, and a second queue
+// with priorities.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import Bull from "bull";

@@ -1,4 +1,5 @@
-// BullMQ: jobs with results, a failing one that is tried again, a delayed one, priorities, and a job with children.
+// BullMQ: jobs with results, a failing one that is tried again, a delayed one, priorities, and a
+// job with children.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { FlowProducer, Queue, QueueEvents, Worker } from "bullmq";
@@ -28,12 +29,16 @@ const worker = new Worker(name, async (job) => {
   if (job.name === "broken") throw new Error("never");
   if (job.name === "late") return Date.now() - job.data.at;
   if (job.name === "prio") order.push(job.data.n);
-  if (job.name === "parent") return Object.values(await job.getChildrenValues()).reduce((a, b) => a + b, 0);
+  if (job.name === "parent")
+    return Object.values(await job.getChildrenValues()).reduce((a, b) => a + b, 0);
   return "done";
 }, { connection });
 worker.on("error", (error) => { throw error; });
 
-assert.deepEqual(await Promise.all(sums.map((job) => job.waitUntilFinished(events))), [1, 4, 9, 16, 25]);
+assert.deepEqual(
+  await Promise.all(sums.map((job) => job.waitUntilFinished(events))),
+  [1, 4, 9, 16, 25],
+);
 assert.equal(await flaky.waitUntilFinished(events), "done");
 await assert.rejects(broken.waitUntilFinished(events), /never/);
 assert.ok(await late.waitUntilFinished(events) >= 1000, "the delayed job came too early");

@@ -1,4 +1,5 @@
-// catbox-redis: the cache of hapi, with a policy that computes what is missing and renews what is old.
+// catbox-redis: the cache of hapi, with a policy that computes what is missing and renews what is
+// old.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -8,7 +9,9 @@ import { Engine } from "@hapi/catbox-redis";
 const [host, port] = process.argv[2].split(":");
 setTimeout(() => { throw new Error("not done in 50 seconds"); }, 50_000).unref();
 
-const client = new Client(new Engine({ host, port: Number(port), partition: `shop-${randomUUID()}` }));
+const client = new Client(
+  new Engine({ host, port: Number(port), partition: `shop-${randomUUID()}` }),
+);
 await client.start();
 let computed = 0;
 const policy = new Policy({
@@ -17,7 +20,10 @@ const policy = new Policy({
   generateTimeout: 2000,
 }, client, "prices");
 
-assert.deepEqual(await Promise.all(["a", "a"].map((id) => policy.get(id))), Array(2).fill({ id: "a", n: 1 }));
+assert.deepEqual(
+  await Promise.all(["a", "a"].map((id) => policy.get(id))),
+  Array(2).fill({ id: "a", n: 1 }),
+);
 assert.deepEqual(await policy.get("a"), { id: "a", n: 1 });
 await sleep(1100);
 assert.deepEqual(await policy.get("a"), { id: "a", n: 2 });

@@ -17,7 +17,10 @@ const results = Array.from({ length: 5 }, (_, n) => add.applyAsync([n, 1]));
 const broken = client.createTask("fail").applyAsync([]);
 worker.start();
 
-assert.deepEqual(await Promise.all(results.map((result) => result.get(20_000))), results.map((_, n) => n + 1));
+assert.deepEqual(
+  await Promise.all(results.map((result) => result.get(20_000))),
+  results.map((_, n) => n + 1),
+);
 await assert.rejects(broken.get(20_000));
 assert.equal(await broken.status(), "FAILURE");
 process.exit(); // The worker waits for its next task.

@@ -1,4 +1,5 @@
-// The Redis state of the Chat SDK: subscriptions, locks, values, lists and a queue of messages for each thread.
+// The Redis state of the Chat SDK: subscriptions, locks, values, lists and a queue of messages for
+// each thread.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { createRedisState } from "@chat-adapter/state-redis";
@@ -21,10 +22,15 @@ for (let n = 0; n < 10; n++) {
 
   await state.set(thread, { n }, 5000);
   assert.deepEqual(await state.get(thread), { n });
-  for (const each of [1, 2, 3]) await state.appendToList(`${thread}:list`, each, { maxLength: 2, ttlMs: 5000 });
+  for (const each of [1, 2, 3])
+    await state.appendToList(`${thread}:list`, each, { maxLength: 2, ttlMs: 5000 });
   assert.deepEqual(await state.getList(`${thread}:list`), [2, 3]);
 
-  const entry = { message: { text: "hello" }, enqueuedAt: Date.now(), expiresAt: Date.now() + 5000 };
+  const entry = {
+    message: { text: "hello" },
+    enqueuedAt: Date.now(),
+    expiresAt: Date.now() + 5000,
+  };
   assert.equal(await state.enqueue(thread, entry, 10), 1);
   assert.equal(await state.queueDepth(thread), 1);
   assert.deepEqual(await state.dequeue(thread), entry);

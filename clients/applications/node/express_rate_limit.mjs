@@ -15,7 +15,12 @@ const prefix = `rl-${randomUUID()}:`;
 const servers = [];
 for (let n = 0; n < 2; n++) {
   const store = new RedisStore({ prefix, sendCommand: (...args) => client.sendCommand(args) });
-  const limit = rateLimit({ windowMs: 2000, limit: 4, store, keyGenerator: (request) => request.get("x-user") });
+  const limit = rateLimit({
+    windowMs: 2000,
+    limit: 4,
+    store,
+    keyGenerator: (request) => request.get("x-user"),
+  });
   const app = express();
   app.use(limit);
   app.get("/", (request, response) => response.send("welcome"));

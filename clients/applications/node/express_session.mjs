@@ -17,7 +17,9 @@ app.get("/", (request, response) => {
   request.session.views = (request.session.views ?? 0) + 1;
   response.json(request.session.views);
 });
-app.get("/logout", (request, response) => request.session.destroy((error) => response.json(error ?? "bye")));
+app.get("/logout", (request, response) =>
+  request.session.destroy((error) => response.json(error ?? "bye")),
+);
 const server = app.listen(0, "127.0.0.1");
 await once(server, "listening");
 

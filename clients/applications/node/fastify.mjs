@@ -1,4 +1,5 @@
-// Fastify with @fastify/redis and @fastify/rate-limit: a small service that keeps its data and its limits in Redis.
+// Fastify with @fastify/redis and @fastify/rate-limit: a small service that keeps its data and its
+// limits in Redis.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import fastifyRateLimit from "@fastify/rate-limit";
@@ -17,7 +18,9 @@ await app.register(fastifyRateLimit, {
   nameSpace: `limit-${id}-`,
   keyGenerator: (request) => request.headers["x-user"],
 });
-app.get("/notes/:name", async (request) => ({ text: await app.redis.get(`${id}:${request.params.name}`) }));
+app.get("/notes/:name", async (request) => ({
+  text: await app.redis.get(`${id}:${request.params.name}`),
+}));
 app.put("/notes/:name", async (request) => {
   const results = await app.redis.multi()
     .set(`${id}:${request.params.name}`, request.body.text, "EX", 60)

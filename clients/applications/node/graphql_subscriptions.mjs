@@ -1,4 +1,5 @@
-// graphql-redis-subscriptions: GraphQL subscriptions that are fed by another server, by name and by pattern.
+// graphql-redis-subscriptions: GraphQL subscriptions that are fed by another server, by name and by
+// pattern.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { buildSchema, parse, subscribe } from "graphql";
@@ -9,7 +10,9 @@ const [host, port] = process.argv[2].split(":");
 setTimeout(() => { throw new Error("not done in 50 seconds"); }, 50_000).unref();
 
 const id = randomUUID();
-const [here, there] = [0, 1].map(() => new RedisPubSub({ connection: { host, port: Number(port) } }));
+const [here, there] = [0, 1].map(
+  () => new RedisPubSub({ connection: { host, port: Number(port) } }),
+);
 const schema = buildSchema(`
   type Query { ready: Boolean }
   type Subscription { added(room: String): String, any: String }
@@ -25,9 +28,11 @@ const next = async (iterator) => ({ ...(await iterator.next()).value.data });
 
 // What is asked for first makes the subscriptions.
 const first = [next(added), next(any)];
-const probe = await new Promise((resolve, reject) => here.subscribe(`probe-${id}`, resolve).then(async () => {
-  await there.publish(`probe-${id}`, { at: new Date(0) });
-}, reject));
+const probe = await new Promise((resolve, reject) =>
+  here.subscribe(`probe-${id}`, resolve).then(async () => {
+    await there.publish(`probe-${id}`, { at: new Date(0) });
+  }, reject),
+);
 assert.deepEqual(probe, { at: "1970-01-01T00:00:00.000Z" });
 
 await there.publish(`added.${id}`, { room: "b", added: "not for us", any: "one" });

@@ -1,4 +1,5 @@
-// GroupMQ: jobs of several customers, in order for each, with a failing one that is tried again and a delayed one.
+// GroupMQ: jobs of several customers, in order for each, with a failing one that is tried again and
+// a delayed one.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";

@@ -27,7 +27,8 @@ for (let n = 0; n < 2; n++) {
 }
 const texts = people.map((person) => person.document.getText("text"));
 const same = async (expected) => {
-  for (let n = 0; n < 100 && texts.some((text) => text.toString() !== expected); n++) await sleep(50);
+  for (let n = 0; n < 100 && texts.some((text) => text.toString() !== expected); n++)
+    await sleep(50);
   assert.deepEqual(texts.map(String), [expected, expected]);
 };
 texts[0].insert(0, "Dear Bob");

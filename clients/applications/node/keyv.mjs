@@ -1,4 +1,5 @@
-// Keyv over Redis: values that expire, many at once, and a namespace that is listed and cleared alone.
+// Keyv over Redis: values that expire, many at once, and a namespace that is listed and cleared
+// alone.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";

@@ -1,4 +1,5 @@
-// Kue: jobs with results and priorities, a failing job that is tried again, a delayed one, and a search by state.
+// Kue: jobs with results and priorities, a failing job that is tried again, a delayed one, and a
+// search by state.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { promisify } from "node:util";

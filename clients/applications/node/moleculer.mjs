@@ -1,4 +1,5 @@
-// Moleculer over Redis: two nodes that find each other, call each other, send events and share a cache.
+// Moleculer over Redis: two nodes that find each other, call each other, send events and share a
+// cache.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once, EventEmitter } from "node:events";
@@ -11,7 +12,14 @@ const namespace = randomUUID();
 const heard = new EventEmitter();
 let computed = 0;
 const open = (nodeID) =>
-  new ServiceBroker({ namespace, nodeID, transporter: url, cacher: url, registry: { discoverer: url }, logger: false });
+  new ServiceBroker({
+    namespace,
+    nodeID,
+    transporter: url,
+    cacher: url,
+    registry: { discoverer: url },
+    logger: false,
+  });
 const [one, two] = [open("one"), open("two")];
 one.createService({
   name: "math",
@@ -22,7 +30,10 @@ one.createService({
   },
   events: { "user.*": (context) => heard.emit(context.eventName, context.params) },
 });
-two.createService({ name: "greeter", actions: { hello: (context) => `hello ${context.params.name}` } });
+two.createService({
+  name: "greeter",
+  actions: { hello: (context) => `hello ${context.params.name}` },
+});
 await Promise.all([one.start(), two.start()]);
 await two.waitForServices("math", 30_000);
 await one.waitForServices("greeter", 30_000);
@@ -30,7 +41,10 @@ await one.waitForServices("greeter", 30_000);
 assert.equal(await two.call("math.add", { a: 1, b: 2 }), 3);
 assert.equal(await one.call("greeter.hello", { name: "ann" }), "hello ann");
 await assert.rejects(two.call("math.fail"), /never/);
-assert.deepEqual([await two.call("math.slow", { n: 10 }), await two.call("math.slow", { n: 10 })], [11, 11]);
+assert.deepEqual(
+  [await two.call("math.slow", { n: 10 }), await two.call("math.slow", { n: 10 })],
+  [11, 11],
+);
 await one.cacher.clean("math.**");
 assert.equal(await two.call("math.slow", { n: 10 }), 12);
 

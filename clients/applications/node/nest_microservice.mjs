@@ -33,7 +33,9 @@ await app.listen();
 const client = ClientProxyFactory.create(settings);
 await client.connect();
 
-const sums = Array.from({ length: 10 }, (_, n) => firstValueFrom(client.send({ cmd: `sum-${id}` }, [n, 1])));
+const sums = Array.from({ length: 10 }, (_, n) =>
+  firstValueFrom(client.send({ cmd: `sum-${id}` }, [n, 1])),
+);
 assert.deepEqual(await Promise.all(sums), sums.map((_, n) => n + 1));
 assert.deepEqual(await firstValueFrom(client.send(`count-${id}`, 4).pipe(toArray())), [0, 1, 2, 3]);
 const event = once(heard, "created");

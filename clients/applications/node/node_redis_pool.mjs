@@ -1,4 +1,5 @@
-// node-redis with its pool of connections: commands, waits and transactions that watch, side by side.
+// node-redis with its pool of connections: commands, waits and transactions that watch, side by
+// side.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { createClientPool, WatchError } from "redis";

@@ -1,4 +1,5 @@
-// rate-limiter-flexible: limits per user that block, refill, reward and punish, for both Redis clients.
+// rate-limiter-flexible: limits per user that block, refill, reward and punish, for both Redis
+// clients.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -12,13 +13,19 @@ setTimeout(() => { throw new Error("not done in 50 seconds"); }, 50_000).unref()
 const ioredis = new Redis(Number(port), host);
 const redis = await createClient({ url: `redis://${host}:${port}` }).connect();
 for (const options of [{ storeClient: ioredis }, { storeClient: redis, useRedisPackage: true }]) {
-  const limiter = new RateLimiterRedis({ ...options, points: 5, duration: 1, keyPrefix: `api-${randomUUID()}` });
+  const limiter = new RateLimiterRedis({
+    ...options,
+    points: 5,
+    duration: 1,
+    keyPrefix: `api-${randomUUID()}`,
+  });
   const users = Array.from({ length: 20 }, (_, n) => `user${n}`);
   for (let left = 4; left >= 0; left--) {
     const answers = await Promise.all(users.map((user) => limiter.consume(user)));
     assert.deepEqual(answers.map((answer) => answer.remainingPoints), users.map(() => left));
   }
-  for (const user of users) await assert.rejects(limiter.consume(user), { consumedPoints: 6, remainingPoints: 0 });
+  for (const user of users)
+    await assert.rejects(limiter.consume(user), { consumedPoints: 6, remainingPoints: 0 });
   await sleep(1100);
   assert.equal((await limiter.consume("user0", 2)).remainingPoints, 3);
   assert.equal((await limiter.reward("user0", 1)).consumedPoints, 1);
@@ -30,7 +37,12 @@ for (const options of [{ storeClient: ioredis }, { storeClient: redis, useRedisP
   await assert.rejects(limiter.consume("user1"), (answer) => answer.msBeforeNext > 9000);
   await limiter.delete("user1");
 
-  const burst = new RateLimiterRedis({ ...options, points: 3, duration: 5, keyPrefix: `burst-${randomUUID()}` });
+  const burst = new RateLimiterRedis({
+    ...options,
+    points: 3,
+    duration: 5,
+    keyPrefix: `burst-${randomUUID()}`,
+  });
   const bursty = new BurstyRateLimiter(limiter, burst);
   for (let n = 0; n < 8; n++) await bursty.consume("user2");
   await assert.rejects(bursty.consume("user2"));

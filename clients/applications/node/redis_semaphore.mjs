@@ -29,6 +29,9 @@ assert.equal(await mostAtOnce(() => new Semaphore(client, `printer:${id}`, 3)), 
 const lock = new Mutex(client, `account:${id}`, { lockTimeout: 500 });
 await lock.acquire();
 await sleep(1000);
-assert.equal(await new Mutex(client, `account:${id}`, { acquireAttemptsLimit: 1 }).tryAcquire(), false);
+assert.equal(
+  await new Mutex(client, `account:${id}`, { acquireAttemptsLimit: 1 }).tryAcquire(),
+  false,
+);
 await lock.release();
 await client.quit();

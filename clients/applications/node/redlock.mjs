@@ -12,7 +12,9 @@ const redlock = new Redlock([client]);
 const id = randomUUID();
 
 const lock = await redlock.lock(`account:${id}`, 5000);
-await assert.rejects(new Redlock([client], { retryCount: 0 }).lock(`account:${id}`, 1000), { name: "LockError" });
+await assert.rejects(new Redlock([client], { retryCount: 0 }).lock(`account:${id}`, 1000), {
+  name: "LockError",
+});
 const extended = await lock.extend(9000);
 assert.ok(await client.pttl(`account:${id}`) > 5000);
 await extended.unlock();

@@ -13,13 +13,17 @@ const redlock = new Redlock([client]);
 const id = randomUUID();
 
 let [inside, done] = [0, 0];
-await Promise.all(Array.from({ length: 4 }, () => redlock.using([`account:${id}`], 1000, async (signal) => {
-  assert.equal(++inside, 1);
-  await sleep(done ? 10 : 1200);
-  assert.equal(signal.aborted, false);
-  inside--;
-  done++;
-})));
+await Promise.all(
+  Array.from({ length: 4 }, () =>
+    redlock.using([`account:${id}`], 1000, async (signal) => {
+      assert.equal(++inside, 1);
+      await sleep(done ? 10 : 1200);
+      assert.equal(signal.aborted, false);
+      inside--;
+      done++;
+    }),
+  ),
+);
 assert.equal(done, 4);
 
 await client.quit();

@@ -1,4 +1,5 @@
-// resumable-stream: a stream of text that a second server takes up from the start or from its middle.
+// resumable-stream: a stream of text that a second server takes up from the start or from its
+// middle.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -14,7 +15,11 @@ async function open() {
   return client;
 }
 const context = async () =>
-  createResumableStreamContext({ waitUntil: () => {}, publisher: await open(), subscriber: await open() });
+  createResumableStreamContext({
+    waitUntil: () => {},
+    publisher: await open(),
+    subscriber: await open(),
+  });
 const [here, there] = [await context(), await context()];
 
 async function text(stream) {

@@ -9,7 +9,9 @@ import redisPubSub from "sharedb-redis-pubsub";
 setTimeout(() => { throw new Error("not done in 50 seconds"); }, 50_000).unref();
 
 const db = new ShareDB.MemoryDB();
-const backends = [0, 1].map(() => new ShareDB({ db, pubsub: redisPubSub({ url: `redis://${process.argv[2]}` }) }));
+const backends = [0, 1].map(
+  () => new ShareDB({ db, pubsub: redisPubSub({ url: `redis://${process.argv[2]}` }) }),
+);
 const id = randomUUID();
 const [ann, bob] = backends.map((backend) => backend.connect().get("notes", id));
 const call = (doc, name, ...args) => promisify(doc[name]).call(doc, ...args);

@@ -1,4 +1,5 @@
-// Socket.IO with its Redis adapter and emitter: two servers that broadcast, ask for each other's sockets and move them.
+// Socket.IO with its Redis adapter and emitter: two servers that broadcast, ask for each other's
+// sockets and move them.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
@@ -17,12 +18,17 @@ const [servers, users, clients] = [[], [], []];
 for (const name of ["ann", "bob"]) {
   const [pub, sub] = [await open(), await open()];
   clients.push(pub, sub);
-  const io = new Server(createServer().listen(0, "127.0.0.1"), { adapter: createAdapter(pub, sub) });
+  const io = new Server(createServer().listen(0, "127.0.0.1"), {
+    adapter: createAdapter(pub, sub),
+  });
   await once(io.httpServer, "listening");
   io.of(path).on("connection", (socket) => {
     socket.join(["all", name]);
     socket.data.name = name;
-    socket.on("say", (text, answer) => { socket.to("all").emit("said", name, text); answer("sent"); });
+    socket.on("say", (text, answer) => {
+      socket.to("all").emit("said", name, text);
+      answer("sent");
+    });
   });
   io.of(path).on("sum", (a, b, answer) => answer(a + b));
   const user = connect(`http://127.0.0.1:${io.httpServer.address().port}${path}`);
@@ -37,7 +43,10 @@ const [ann, bob] = users;
 const sockets = await first.fetchSockets();
 assert.deepEqual(sockets.map((socket) => socket.data.name).sort(), ["ann", "bob"]);
 assert.equal((await second.in("ann").fetchSockets())[0].id, ann.id);
-assert.deepEqual([...await first.adapter.allRooms()].sort(), ["all", "ann", "bob", ann.id, bob.id].sort());
+assert.deepEqual(
+  [...(await first.adapter.allRooms())].sort(),
+  ["all", "ann", "bob", ann.id, bob.id].sort(),
+);
 
 let heard = once(bob, "said");
 assert.equal(await ann.emitWithAck("say", "hello"), "sent");

@@ -1,4 +1,5 @@
-// Socket.IO with its Redis Streams adapter: two servers that broadcast, and a client that gets what it missed.
+// Socket.IO with its Redis Streams adapter: two servers that broadcast, and a client that gets what
+// it missed.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
@@ -24,7 +25,9 @@ for (const name of ["ann", "bob"]) {
     socket.join(name);
     socket.data.name = name;
   });
-  const user = connect(`http://127.0.0.1:${io.httpServer.address().port}${path}`, { reconnectionDelay: 300 });
+  const user = connect(`http://127.0.0.1:${io.httpServer.address().port}${path}`, {
+    reconnectionDelay: 300,
+  });
   user.on("question", (answer) => answer(name));
   await once(user, "connect");
   servers.push(io.of(path));

@@ -1,4 +1,5 @@
-// unstorage with its Redis driver: values, raw data, lists of keys, and a base that is cleared alone.
+// unstorage with its Redis driver: values, raw data, lists of keys, and a base that is cleared
+// alone.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";

@@ -10,7 +10,10 @@ const [host, port] = process.argv[2].split(":");
 setTimeout(() => { throw new Error("not done in 50 seconds"); }, 50_000).unref();
 
 const connection = new Redis(Number(port), host);
-const verrou = new Verrou({ default: "redis", stores: { redis: { driver: redisStore({ connection }) } } });
+const verrou = new Verrou({
+  default: "redis",
+  stores: { redis: { driver: redisStore({ connection }) } },
+});
 const name = `order-${randomUUID()}`;
 
 let [inside, done] = [0, 0];

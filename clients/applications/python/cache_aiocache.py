@@ -15,7 +15,12 @@ def expect(got, wanted):
 
 async def main(address):
     host, port = address.rsplit(":", 1)
-    where = {"endpoint": host, "port": int(port), "namespace": uuid.uuid4().hex, "serializer": JsonSerializer()}
+    where = {
+        "endpoint": host,
+        "port": int(port),
+        "namespace": uuid.uuid4().hex,
+        "serializer": JsonSerializer(),
+    }
     cache, calls = Cache(Cache.REDIS, **where), []
     many = {f"key {i}": {"number": i} for i in range(50)}
     expect(await cache.multi_set(list(many.items()), ttl=60), True)
@@ -25,7 +30,10 @@ async def main(address):
         expect(await cache.add("new", 1), "an error")
     except ValueError:
         expect((await cache.increment("new", 4), await cache.get("new")), (5, 5))
-    expect((await cache.exists("new"), await cache.expire("new", 10), await cache.delete("new")), (True, True, 1))
+    expect(
+        (await cache.exists("new"), await cache.expire("new", 10), await cache.delete("new")),
+        (True, True, 1),
+    )
 
     @cached(cache=Cache.REDIS, ttl=60, **where)
     async def double(number):
@@ -38,7 +46,10 @@ async def main(address):
         return {key: int(key) ** 2 for key in keys}
 
     expect([await double(i) for i in (1, 2, 1, 2)], [2, 4, 2, 4])
-    expect((await squares(keys=["1", "2"]), await squares(keys=["2", "3"])), ({"1": 1, "2": 4}, {"2": 4, "3": 9}))
+    expect(
+        (await squares(keys=["1", "2"]), await squares(keys=["2", "3"])),
+        ({"1": 1, "2": 4}, {"2": 4, "3": 9}),
+    )
     expect(calls, [1, 2, ["1", "2"], ["3"]])
 
     async def rush():

@@ -20,11 +20,20 @@ async def main(address):
     await cache.set_many(many, expire=60)
     expect(await cache.get_many(*many), tuple(many.values()))
     expect({key async for key in cache.scan(f"{ID}:many:*")}, set(many))
-    expect({key: value async for key, value in cache.get_match(f"{ID}:many:1*")}[f"{ID}:many:11"], 11)
+    expect(
+        {key: value async for key, value in cache.get_match(f"{ID}:many:1*")}[f"{ID}:many:11"], 11
+    )
     await cache.delete_many(*list(many)[:40])
     await cache.delete_match(f"{ID}:many:*")
     expect(await cache.get_many(*many), (None,) * 50)
-    expect((await cache.incr(f"{ID}:n"), await cache.incr(f"{ID}:n", 4), await cache.exists(f"{ID}:n")), (1, 5, True))
+    expect(
+        (
+            await cache.incr(f"{ID}:n"),
+            await cache.incr(f"{ID}:n", 4),
+            await cache.exists(f"{ID}:n"),
+        ),
+        (1, 5, True),
+    )
 
     @cache(ttl="1m", key=ID + ":user:{name}", tags=["users", "user:{name}"])
     async def user(name):

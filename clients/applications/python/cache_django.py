@@ -30,11 +30,17 @@ cache.delete_many(list(many)[:50])
 expect(cache.get_many(many), dict(list(many.items())[50:]))
 expect((cache.add("key 99", 1), cache.add("new", 1)), (False, True))
 expect((cache.incr("new", 5), cache.decr("new"), cache.get("new")), (6, 5, 5))
-expect((cache.get("none", "default"), cache.get_or_set("made", lambda: [1, 2])), ("default", [1, 2]))
+expect(
+    (cache.get("none", "default"), cache.get_or_set("made", lambda: [1, 2])), ("default", [1, 2])
+)
 expect((cache.touch("made", 100), cache.touch("none"), cache.has_key("made")), (True, False, True))
-expect((cache.incr_version("made"), cache.get("made"), cache.get("made", version=2)), (2, None, [1, 2]))
+expect(
+    (cache.incr_version("made"), cache.get("made"), cache.get("made", version=2)), (2, None, [1, 2])
+)
 cache.set("gone", 1, timeout=0)
-expect((cache.get("gone"), cache.delete("made", version=2), cache.delete("made")), (None, True, False))
+expect(
+    (cache.get("gone"), cache.delete("made", version=2), cache.delete("made")), (None, True, False)
+)
 
 session = SessionStore()
 session["user"] = 42

@@ -67,7 +67,10 @@ with app.app_context():
 expect([app.test_client().get(f"/page/{name}").text for name in "abab"], ["page a", "page b"] * 2)
 expect(calls, ["a", "b"])
 browser, other = app.test_client(), app.test_client()
-expect([client.get("/visit").text for client in (browser, browser, other, browser)], ["1", "2", "1", "3"])
+expect(
+    [client.get("/visit").text for client in (browser, browser, other, browser)],
+    ["1", "2", "1", "3"],
+)
 expect([browser.get("/few").status_code for _ in range(5)], [200, 200, 200, 429, 429])
 with app.app_context():
     cache.clear()

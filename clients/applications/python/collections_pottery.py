@@ -18,7 +18,10 @@ def expect(got, wanted):
 def check(name):
     options = {"redis": redis, "key": f"{name} {ID}"}
     made = [pottery.RedisDict({"a": 1, "b": [2]}, redis=redis, key=f"dict {name} {ID}")]
-    expect((made[0]["b"], dict(made[0]), made[0].pop("a"), len(made[0])), ([2], {"a": 1, "b": [2]}, 1, 1))
+    expect(
+        (made[0]["b"], dict(made[0]), made[0].pop("a"), len(made[0])),
+        ([2], {"a": 1, "b": [2]}, 1, 1),
+    )
     made.append(pottery.RedisSet({1, 2, 3}, redis=redis, key=f"set {name} {ID}"))
     expect((2 in made[1], list(made[1].contains_many(1, 9))), (True, [True, False]))
     expect(made[1].intersection({3, 4}), {3})
@@ -34,7 +37,11 @@ def check(name):
     made[4].appendleft(0)
     made[4].rotate(1)
     expect(list(made[4]), [2, 0, 1])
-    made.append(pottery.BloomFilter(num_elements=100, false_positives=0.01, redis=redis, key=f"bloom {name} {ID}"))
+    made.append(
+        pottery.BloomFilter(
+            num_elements=100, false_positives=0.01, redis=redis, key=f"bloom {name} {ID}"
+        )
+    )
     made[5].update(range(20))
     expect((5 in made[5], "no" in made[5]), (True, False))
     made.append(pottery.HyperLogLog(range(100), redis=redis, key=f"log {name} {ID}"))
@@ -42,8 +49,13 @@ def check(name):
     queue = pottery.RedisSimpleQueue(**options)
     queue.put("job")
     expect((queue.get(), queue.empty()), ("job", True))
-    lock, other = (pottery.Redlock(key=f"lock {name} {ID}", masters={redis}, auto_release_time=5) for _ in range(2))
-    expect((lock.acquire(), other.acquire(blocking=False), bool(lock.locked())), (True, False, True))
+    lock, other = (
+        pottery.Redlock(key=f"lock {name} {ID}", masters={redis}, auto_release_time=5)
+        for _ in range(2)
+    )
+    expect(
+        (lock.acquire(), other.acquire(blocking=False), bool(lock.locked())), (True, False, True)
+    )
     lock.release()
     following = pottery.NextID(key=f"next {name} {ID}", masters={redis})
     expect([next(following) for _ in range(3)], [1, 2, 3])

@@ -4,7 +4,17 @@ import faulthandler
 import sys
 
 from redis import StrictRedis
-from redis_collections import Counter, DefaultDict, Deque, Dict, List, LRUDict, Set, SortedSetCounter, SyncableDict
+from redis_collections import (
+    Counter,
+    DefaultDict,
+    Deque,
+    Dict,
+    List,
+    LRUDict,
+    Set,
+    SortedSetCounter,
+    SyncableDict,
+)
 
 redis = StrictRedis.from_url(f"redis://{sys.argv[1]}/0")
 
@@ -16,7 +26,9 @@ def expect(got, wanted):
 def check():
     names = Dict({"a": 1, "b": [2]}, redis=redis)
     names.update(c=3)
-    expect((names.pop("a"), names.setdefault("d", 4), dict(names)), (1, 4, {"b": [2], "c": 3, "d": 4}))
+    expect(
+        (names.pop("a"), names.setdefault("d", 4), dict(names)), (1, 4, {"b": [2], "c": 3, "d": 4})
+    )
     groups = DefaultDict(int, redis=redis)
     groups["x"] += 5
     expect(groups["x"], 5)

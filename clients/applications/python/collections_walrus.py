@@ -29,7 +29,10 @@ for i in range(10):
 expect(User.load("user 3").age, 23)
 expect([user.name for user in User.query(User.age >= 28, order_by=User.age)], ["user 8", "user 9"])
 expect({user.age for user in User.query((User.city == "Rome") & (User.age < 25))}, {21, 23})
-expect({user.age for user in User.query((User.city == "Rome") | (User.age == 20))}, {20, 21, 23, 25, 27, 29})
+expect(
+    {user.age for user in User.query((User.city == "Rome") | (User.age == 20))},
+    {20, 21, 23, 25, 27, 29},
+)
 for user in list(User.all()):
     user.delete()
 expect(User.count(), 0)
@@ -51,7 +54,10 @@ expect([limit.limit("me") for _ in range(5)], [False] * 3 + [True] * 2)
 words = db.autocomplete(namespace=f"words {ID}")
 for word in ("red apple", "red pear", "green apple"):
     words.store(word)
-expect((sorted(words.search("re")), list(words.search("red app"))), (["red apple", "red pear"], ["red apple"]))
+expect(
+    (sorted(words.search("re")), list(words.search("red app"))),
+    (["red apple", "red pear"], ["red apple"]),
+)
 words.flush()
 group = db.consumer_group(f"group {ID}", [f"stream {i} {ID}" for i in range(4)])
 group.create()

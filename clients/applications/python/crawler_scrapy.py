@@ -21,7 +21,9 @@ def expect(got, wanted):
 class Site(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         number = int(self.path.strip("/") or 1)
-        links = "".join(f'<a href="/{next}">next</a>' for next in (2 * number, 2 * number + 1, 1) if next < 32)
+        links = "".join(
+            f'<a href="/{next}">next</a>' for next in (2 * number, 2 * number + 1, 1) if next < 32
+        )
         body = f"<html><title>{number}</title>{links}</html>".encode()
         self.send_response(200)
         self.send_header("Content-Type", "text/html")
@@ -47,13 +49,15 @@ site = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Site)
 threading.Thread(target=site.serve_forever, daemon=True).start()
 redis = Redis.from_url(f"redis://{sys.argv[1]}")
 redis.lpush(Spider.redis_key, json.dumps({"url": f"http://127.0.0.1:{site.server_port}/1"}))
-process = CrawlerProcess({
-    "REDIS_URL": f"redis://{sys.argv[1]}",
-    "SCHEDULER": "scrapy_redis.scheduler.Scheduler",
-    "DUPEFILTER_CLASS": "scrapy_redis.dupefilter.RFPDupeFilter",
-    "ITEM_PIPELINES": {"scrapy_redis.pipelines.RedisPipeline": 300},
-    "LOG_LEVEL": "WARNING",
-})
+process = CrawlerProcess(
+    {
+        "REDIS_URL": f"redis://{sys.argv[1]}",
+        "SCHEDULER": "scrapy_redis.scheduler.Scheduler",
+        "DUPEFILTER_CLASS": "scrapy_redis.dupefilter.RFPDupeFilter",
+        "ITEM_PIPELINES": {"scrapy_redis.pipelines.RedisPipeline": 300},
+        "LOG_LEVEL": "WARNING",
+    }
+)
 process.crawl(Spider)
 process.start()
 items = [json.loads(item)["page"] for item in redis.lrange(f"{Spider.name}:items", 0, -1)]

@@ -41,7 +41,10 @@ faulthandler.dump_traceback_later(50, exit=True)
 for name in (f"lock {uuid.uuid4().hex}" for _ in range(3)):
     count(lambda: client.lock(name, timeout=10))
     lock, other = client.lock(name, timeout=0.3), client.lock(name, timeout=10)
-    expect((lock.acquire(), other.acquire(blocking=False), lock.locked(), lock.owned()), (True, False, True, True))
+    expect(
+        (lock.acquire(), other.acquire(blocking=False), lock.locked(), lock.owned()),
+        (True, False, True, True),
+    )
     expect((lock.extend(0.2), lock.reacquire()), (True, True))
     expect((other.acquire(blocking_timeout=5), lock.owned()), (True, False))
     try:
@@ -50,7 +53,10 @@ for name in (f"lock {uuid.uuid4().hex}" for _ in range(3)):
         other.release()
 
     count(lambda: redis_lock.Lock(client, name, expire=10))
-    lock, other = redis_lock.Lock(client, name, expire=1, auto_renewal=True), redis_lock.Lock(client, name, expire=5)
+    lock, other = (
+        redis_lock.Lock(client, name, expire=1, auto_renewal=True),
+        redis_lock.Lock(client, name, expire=5),
+    )
     expect((lock.acquire(), other.acquire(blocking=False)), (True, False))
     time.sleep(1.5)
     expect((other.acquire(timeout=1), lock.locked()), (False, True))

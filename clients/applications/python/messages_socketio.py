@@ -34,7 +34,9 @@ async def main(address):
         runners.append(runner)
         for _ in range(2):
             client, messages = socketio.AsyncClient(), got[len(clients)]
-            client.on("news", lambda data, messages=messages: messages.append(data) or f"read {data}")
+            client.on(
+                "news", lambda data, messages=messages: messages.append(data) or f"read {data}"
+            )
             await client.connect(where)
             clients.append(client)
     await asyncio.sleep(0.5)
@@ -43,7 +45,9 @@ async def main(address):
     await servers[0].enter_room(clients[2].get_sid(), "room")  # This client is at the other server.
     await asyncio.sleep(0.5)
     await servers[1].emit("news", "room", room="room")
-    await socketio.AsyncRedisManager(url, channel=channel, write_only=True).emit("news", "from outside")
+    await socketio.AsyncRedisManager(url, channel=channel, write_only=True).emit(
+        "news", "from outside"
+    )
     await asyncio.sleep(0.5)
     expect(got, [["all", *(["room"] * (i in (1, 2))), "from outside"] for i in range(4)])
     answer = asyncio.get_running_loop().create_future()

@@ -46,7 +46,9 @@ expect(sorted(map(str, seen)), sorted([*"012", "three", *"56789", "tick", "tick"
 seen.clear()
 second = scheduler()
 second.start()
-expect({job.id for job in second.get_jobs()}, {f"{ID} {name}" for name in ("tick", "cron", "paused")})
+expect(
+    {job.id for job in second.get_jobs()}, {f"{ID} {name}" for name in ("tick", "cron", "paused")}
+)
 second.get_job(f"{ID} paused").modify(next_run_time=datetime.now().astimezone())
 time.sleep(1.5)
 expect(set(seen), {"tick", "paused"})

@@ -43,8 +43,19 @@ def second_try(self):
 
 
 def worker():
-    command = [sys.executable, "-m", "celery", "-A", "queue_celery", "worker", "-Q", ",".join(QUEUES)]
-    return subprocess.Popen(command, cwd=os.path.dirname(os.path.abspath(__file__)), start_new_session=True)
+    command = [
+        sys.executable,
+        "-m",
+        "celery",
+        "-A",
+        "queue_celery",
+        "worker",
+        "-Q",
+        ",".join(QUEUES),
+    ]
+    return subprocess.Popen(
+        command, cwd=os.path.dirname(os.path.abspath(__file__)), start_new_session=True
+    )
 
 
 def expect(got, wanted):
@@ -56,7 +67,9 @@ def check():
     expect(group(add.s(i, 1) for i in range(20))().get(timeout=20), list(range(1, 21)))
     expect(chord((add.s(i, i) for i in range(20)), total.s())().get(timeout=20), 380)
     expect(chain(add.s(1, 2), add.s(3), add.s(4))().get(timeout=20), 10)
-    expect([add.apply_async((p, 1), priority=p).get(timeout=20) for p in (0, 3, 6, 9)], [1, 4, 7, 10])
+    expect(
+        [add.apply_async((p, 1), priority=p).get(timeout=20) for p in (0, 3, 6, 9)], [1, 4, 7, 10]
+    )
     expect(add.apply_async((1, 1), countdown=1).get(timeout=20), 2)
     expect(flaky.delay().get(timeout=20), 2)
     expect(str(broken.delay().get(timeout=20, propagate=False)), "no good")
@@ -89,8 +102,11 @@ def main():
 
 
 if __name__ == "__main__":
-    os.environ["CELERY_BROKER_URL"] = os.environ["CELERY_RESULT_BACKEND"] = f"redis://{sys.argv[1]}/0"
+    os.environ["CELERY_BROKER_URL"] = os.environ["CELERY_RESULT_BACKEND"] = (
+        f"redis://{sys.argv[1]}/0"
+    )
     signal.signal(signal.SIGALRM, lambda *_: sys.exit("timed out"))
     signal.alarm(50)
-    gc.disable()  # A result that is collected while redis-py holds its lock would wait for that lock for ever.
+    # A result that is collected while redis-py holds its lock would wait for that lock for ever.
+    gc.disable()
     main()

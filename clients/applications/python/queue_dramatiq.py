@@ -30,7 +30,9 @@ def send(name):
         return f"sent to {name}"
 
 
-@dramatiq.actor(store_results=True, queue_name="reports", max_retries=3, min_backoff=100, max_backoff=200)
+@dramatiq.actor(
+    store_results=True, queue_name="reports", max_retries=3, min_backoff=100, max_backoff=200
+)
 def flaky():
     tries.append(1)
     if len(tries) < 3:

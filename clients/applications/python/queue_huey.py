@@ -43,7 +43,10 @@ def check(huey):
     consumer = huey.create_consumer(workers=2)
     consumer.start()
     try:
-        expect([result.get(blocking=True, timeout=10) for result in results], [2 * i for i in range(20)])
+        expect(
+            [result.get(blocking=True, timeout=10) for result in results],
+            [2 * i for i in range(20)],
+        )
         expect([result.get(blocking=True, timeout=10) for result in sums], [3, 6, 10])
         expect(late.get(blocking=True, timeout=10), 2)
         try:

@@ -37,14 +37,20 @@ def simple(connection, name):
 def exchange(connection, kind, keys, sent, wanted):
     got, where = [], Exchange(f"{kind} {ID}", kind)
     queues = [Queue(f"{kind} {ID} {key}", where, routing_key=key) for key in keys]
-    with Consumer(connection, queues, callbacks=[lambda body, message: (got.append(body["to"]), message.ack())]):
+    with Consumer(
+        connection,
+        queues,
+        callbacks=[lambda body, message: (got.append(body["to"]), message.ack())],
+    ):
         producer = Producer(connection)
         try:
             connection.drain_events(timeout=0.5)
         except socket.timeout:
             pass
         for key in sent:
-            producer.publish({"to": key}, exchange=where, routing_key=key, declare=queues, priority=3)
+            producer.publish(
+                {"to": key}, exchange=where, routing_key=key, declare=queues, priority=3
+            )
         while len(got) < len(wanted):
             connection.drain_events(timeout=5)
         expect(sorted(got), sorted(wanted))

@@ -23,8 +23,19 @@ def expect(got, wanted):
 
 
 def beat():
-    command = [sys.executable, "-m", "celery", "-A", "queue_redbeat", "beat", "-S", "redbeat.RedBeatScheduler"]
-    return subprocess.Popen([*command, "--pidfile="], cwd=os.path.dirname(os.path.abspath(__file__)))
+    command = [
+        sys.executable,
+        "-m",
+        "celery",
+        "-A",
+        "queue_redbeat",
+        "beat",
+        "-S",
+        "redbeat.RedBeatScheduler",
+    ]
+    return subprocess.Popen(
+        [*command, "--pidfile="], cwd=os.path.dirname(os.path.abspath(__file__))
+    )
 
 
 def count(seconds):
@@ -46,7 +57,9 @@ def count(seconds):
 
 
 def main():
-    entries = [RedBeatSchedulerEntry(f"added {i}", f"added {i}", schedule(1), app=app) for i in range(5)]
+    entries = [
+        RedBeatSchedulerEntry(f"added {i}", f"added {i}", schedule(1), app=app) for i in range(5)
+    ]
     process = beat()
     try:
         time.sleep(4)

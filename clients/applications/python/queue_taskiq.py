@@ -7,7 +7,12 @@ import uuid
 
 from taskiq import SimpleRetryMiddleware
 from taskiq.api import run_receiver_task
-from taskiq_redis import ListQueueBroker, ListRedisScheduleSource, RedisAsyncResultBackend, RedisStreamBroker
+from taskiq_redis import (
+    ListQueueBroker,
+    ListRedisScheduleSource,
+    RedisAsyncResultBackend,
+    RedisStreamBroker,
+)
 
 
 def expect(got, wanted):
@@ -15,7 +20,9 @@ def expect(got, wanted):
 
 
 async def check(broker, url):
-    broker = broker.with_result_backend(RedisAsyncResultBackend(url)).with_middlewares(SimpleRetryMiddleware())
+    broker = broker.with_result_backend(RedisAsyncResultBackend(url)).with_middlewares(
+        SimpleRetryMiddleware()
+    )
     tries = []
 
     @broker.task
@@ -37,7 +44,10 @@ async def check(broker, url):
     working = asyncio.create_task(run_receiver_task(broker))
     try:
         jobs = [await add.kiq(i, i) for i in range(20)] + [await flaky.kiq()]
-        expect([(await job.wait_result(timeout=10)).return_value for job in jobs], [2 * i for i in range(20)] + [3])
+        expect(
+            [(await job.wait_result(timeout=10)).return_value for job in jobs],
+            [2 * i for i in range(20)] + [3],
+        )
         failed = await (await broken.kiq()).wait_result(timeout=10)
         expect((failed.is_err, str(failed.error)), (True, "no good"))
         source = ListRedisScheduleSource(url, prefix=uuid.uuid4().hex)
@@ -46,7 +56,10 @@ async def check(broker, url):
             now = datetime.datetime.now(datetime.timezone.utc)
             await add.schedule_by_time(source, now - datetime.timedelta(minutes=i), i, i)
             await add.schedule_by_cron(source, "* * * * *", i, i)
-        expect(sorted(task.args for task in await source.get_schedules()), sorted([[i, i] for i in range(5)] * 2))
+        expect(
+            sorted(task.args for task in await source.get_schedules()),
+            sorted([[i, i] for i in range(5)] * 2),
+        )
         await source.shutdown()
     finally:
         working.cancel()

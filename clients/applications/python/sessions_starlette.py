@@ -34,13 +34,20 @@ async def logout(request):
 async def main(address):
     app = Starlette(routes=[Route(f"/{page.__name__}", page) for page in (visit, login, logout)])
     app.add_middleware(SessionAutoloadMiddleware)
-    app.add_middleware(SessionMiddleware, store=RedisStore(f"redis://{address}"), lifetime=60, cookie_https_only=False)
+    app.add_middleware(
+        SessionMiddleware,
+        store=RedisStore(f"redis://{address}"),
+        lifetime=60,
+        cookie_https_only=False,
+    )
 
     def browser():
         return httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://test")
 
     async with browser() as one, browser() as other:
-        expect([(await client.get("/visit")).json() for client in (one, one, other, one)], [1, 2, 1, 3])
+        expect(
+            [(await client.get("/visit")).json() for client in (one, one, other, one)], [1, 2, 1, 3]
+        )
         old = one.cookies["session"]
         expect((await one.get("/login")).json(), {"visits": 3, "user": "me"})
         expect(one.cookies["session"] != old, True)

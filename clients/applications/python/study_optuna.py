@@ -44,8 +44,13 @@ for worker in workers:
     worker.join()
 again = optuna.load_study(study_name=NAME, storage=storage())
 expect([trial.number for trial in again.trials], list(range(30)))
-expect([trial.state.name for trial in again.trials], ["COMPLETE"] * 5 + ["PRUNED"] + ["COMPLETE"] * 24)
+expect(
+    [trial.state.name for trial in again.trials], ["COMPLETE"] * 5 + ["PRUNED"] + ["COMPLETE"] * 24
+)
 expect(again.best_value, min(trial.value for trial in again.trials if trial.number != 5))
-expect(all(len(trial.intermediate_values) == 3 and trial.user_attrs["seen"] for trial in again.trials), True)
+expect(
+    all(len(trial.intermediate_values) == 3 and trial.user_attrs["seen"] for trial in again.trials),
+    True,
+)
 optuna.delete_study(study_name=NAME, storage=storage())
 expect(NAME in optuna.get_all_study_names(storage()), False)

@@ -1,5 +1,5 @@
-// How long the web page takes to appear, and how much it loads, for a product with 500 groups, 1,000
-// proxies and all slots moving. `make bench-meta` runs this, and prints a Markdown table.
+// How long the web page takes to appear, and how much it loads, for a product with 500 groups,
+// 1,000 proxies and all slots moving. `make bench-meta` runs this, and prints a Markdown table.
 //
 // CODIS_PAGE_BENCH is the command that starts a member with such a product, and prints its address.
 
@@ -7,7 +7,11 @@ import { spawn } from 'node:child_process';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 
-const { CODIS_PAGE_BENCH: command, CODIS_CHROMIUM: browserPath, CODIS_PAGE_MODULES: modules } = process.env;
+const {
+  CODIS_PAGE_BENCH: command,
+  CODIS_CHROMIUM: browserPath,
+  CODIS_PAGE_MODULES: modules,
+} = process.env;
 const { chromium } = createRequire(join(modules, 'none.js'))('playwright-core');
 const ROUNDS = 5;
 
@@ -29,10 +33,13 @@ async function open(context) {
   await network.send('Network.enable');
   let loaded = 0;
   network.on('Network.dataReceived', (event) => { loaded += event.encodedDataLength; });
-  network.on('Network.responseReceived', (event) => { loaded += event.response.encodedDataLength ?? 0; });
+  network.on('Network.responseReceived', (event) => {
+    loaded += event.response.encodedDataLength ?? 0;
+  });
   await page.addInitScript(() => {
     const look = () => {
-      if (!window.shownAt && document.querySelector('main section')) window.shownAt = performance.now();
+      if (!window.shownAt && document.querySelector('main section'))
+        window.shownAt = performance.now();
     };
     new MutationObserver(look).observe(document, { childList: true, subtree: true });
   });
@@ -64,7 +71,10 @@ try {
   await page.waitForFunction(() => document.querySelectorAll('.health li').length > 30);
   console.log('\n## The web page with 500 groups, 1,000 proxies and all slots moving\n');
   console.log('| | ms until the overview is there | KB loaded |\n|---|--:|--:|');
-  for (const [name, views] of [['first visit, nobody else has the page open', first], ['next visit', again]]) {
+  for (const [name, views] of [
+    ['first visit, nobody else has the page open', first],
+    ['next visit', again],
+  ]) {
     const [shown, bytes] = [0, 1].map((place) => median(views.map((view) => view[place])));
     console.log(`| ${name} | ${Math.round(shown)} | ${Math.round(bytes / 1024)} |`);
   }

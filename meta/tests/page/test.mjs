@@ -1,7 +1,8 @@
 // The web page in a real browser, against real clusters: scripts/test-page.sh runs this.
 //
 // Each step presses the buttons that an operator would press, and checks what the page shows. With
-// CODIS_PAGE_PICTURES it takes the screenshots for docs/web.md instead. With CODIS_PAGE_ALL it presses every button.
+// CODIS_PAGE_PICTURES it takes the screenshots for docs/web.md instead. With CODIS_PAGE_ALL it
+// presses every button.
 
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
@@ -12,7 +13,11 @@ import { connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 
-const { CODIS_LOADTEST_BINARY: loadtest, CODIS_CHROMIUM: browserPath, CODIS_PAGE_MODULES: modules } = process.env;
+const {
+  CODIS_LOADTEST_BINARY: loadtest,
+  CODIS_CHROMIUM: browserPath,
+  CODIS_PAGE_MODULES: modules,
+} = process.env;
 const pictures = process.env.CODIS_PAGE_PICTURES;
 const all = Boolean(process.env.CODIS_PAGE_ALL);
 const load = createRequire(join(modules, 'none.js'));
@@ -89,18 +94,39 @@ async function startMembers(count) {
     const address = addresses[id - 1];
     const config = join(folder, `member-${id}.toml`);
     const lines = {
-      product_name: 'shop', product_auth: PASSWORD, admin_addr: address, data_dir: join(folder, `member-${id}`), members,
+      product_name: 'shop',
+      product_auth: PASSWORD,
+      admin_addr: address,
+      data_dir: join(folder, `member-${id}`),
+      members,
     };
-    writeFileSync(config, Object.entries(lines).map(([key, value]) => `${key} = ${JSON.stringify(value)}\n`).join(''));
+    writeFileSync(
+      config,
+      Object.entries(lines)
+        .map(([key, value]) => `${key} = ${JSON.stringify(value)}\n`)
+        .join(''),
+    );
     const log = ['ignore', 'ignore', 'ignore'];
-    return { id, address, child: start(join(dirname(loadtest), 'codis-meta'), ['-c', config], { stdio: log }) };
+    return {
+      id,
+      address,
+      child: start(join(dirname(loadtest), 'codis-meta'), ['-c', config], { stdio: log }),
+    };
   });
 }
 
-const listens = (address) => fetch(`http://${address}/healthz`).then((answer) => answer.ok, () => false);
+const listens = (address) =>
+  fetch(`http://${address}/healthz`).then(
+    (answer) => answer.ok,
+    () => false,
+  );
 
 async function open(browser, address, options = {}) {
-  const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, locale: 'en-US', ...options });
+  const context = await browser.newContext({
+    viewport: { width: 1280, height: 800 },
+    locale: 'en-US',
+    ...options,
+  });
   context.setDefaultTimeout(PATIENCE_MS);
   const page = await context.newPage();
   page.on('pageerror', (error) => { throw error; });
@@ -108,13 +134,16 @@ async function open(browser, address, options = {}) {
   return page;
 }
 
-const go = (page, view) => page.getByRole('navigation').getByRole('link', { name: view, exact: true }).click();
+const go = (page, view) =>
+  page.getByRole('navigation').getByRole('link', { name: view, exact: true }).click();
 const press = (where, name) => where.getByRole('button', { name, exact: true }).click();
 const told = (page, text) => page.locator('#notes').getByText(text).waitFor();
 
 /** How many slots the page shows on a group. */
 const slotsOn = async (page, gid) =>
-  Number((await page.locator(`[data-key="legend-${gid}"] .number`).textContent()).replace(/\D/g, ''));
+  Number(
+    (await page.locator(`[data-key="legend-${gid}"] .number`).textContent()).replace(/\D/g, ''),
+  );
 
 async function moveSlots(page) {
   await go(page, 'Slots');
@@ -129,7 +158,10 @@ async function moveSlots(page) {
   await plan.getByText(`${before} → ${before + 100}`).waitFor();
   await press(plan, 'Move 100 slots');
   await told(page, '100 slots are queued to move.');
-  await eventually('the slots are on the other group', async () => await slotsOn(page, 2) === before + 100);
+  await eventually(
+    'the slots are on the other group',
+    async () => (await slotsOn(page, 2)) === before + 100,
+  );
   await page.locator('#moves').getByText('100 have moved under this leader').waitFor();
 }
 
@@ -137,7 +169,10 @@ async function rebalance(page) {
   await press(page, 'By slots');
   const plan = page.locator('#plan');
   await press(plan, 'Move 100 slots');
-  await eventually('both groups have as many', async () => await slotsOn(page, 1) === 512 && await slotsOn(page, 2) === 512);
+  await eventually(
+    'both groups have as many',
+    async () => (await slotsOn(page, 1)) === 512 && (await slotsOn(page, 2)) === 512,
+  );
 }
 
 async function promote(page, cluster) {
@@ -148,7 +183,10 @@ async function promote(page, cluster) {
   await press(row, replica);
   const details = page.getByRole('dialog', { name: replica, exact: true });
   await press(details, 'Promote…');
-  await press(page.getByRole('dialog', { name: `Make ${replica} the master of group 1` }), 'Promote');
+  await press(
+    page.getByRole('dialog', { name: `Make ${replica} the master of group 1` }),
+    'Promote',
+  );
   await told(page, `${replica} is the master of group 1.`);
   await details.getByText('master', { exact: true }).first().waitFor();
   await press(details, 'Close');
@@ -173,7 +211,10 @@ async function findHotKey(page, cluster) {
   client.write('CLIENT SETNAME busy\r\n');
   const asking = setInterval(() => client.write('GET hot:key\r\n'.repeat(500)), 20);
   await page.locator('section', { hasText: 'Hot keys' }).getByText('hot:key').first().waitFor();
-  await page.locator('section', { hasText: 'Clients with the most traffic' }).getByText('busy (127.0.0.1').waitFor();
+  await page
+    .locator('section', { hasText: 'Clients with the most traffic' })
+    .getByText('busy (127.0.0.1')
+    .waitFor();
   clearInterval(asking);
   client.destroy();
 }
@@ -184,7 +225,9 @@ async function keepsNobodyOut(page, name, runOnly = undefined) {
   await page.evaluate(axe);
   const options = { resultTypes: ['violations'], ...(runOnly && { runOnly }) };
   const { violations } = await page.evaluate((how) => globalThis.axe.run(document, how), options);
-  const found = violations.map((one) => `${one.id}: ${one.nodes.map((node) => node.html).join(' ')}`);
+  const found = violations.map(
+    (one) => `${one.id}: ${one.nodes.map((node) => node.html).join(' ')}`,
+  );
   assert.deepEqual(found, [], name);
 }
 
@@ -200,13 +243,20 @@ async function checkAccess(page, name, views = VIEWS, runOnly = undefined) {
 const tellProxy = (address, line) => new Promise((resolve, reject) => {
   const { host, port } = /(?<host>.*):(?<port>\d+)/.exec(address).groups;
   const client = connect({ host, port }, () => client.write(`${line}\r\n`));
-  client.once('data', (reply) => { client.destroy(); resolve(String(reply)); }).once('error', reject).once('close', reject);
+  client
+    .once('data', (reply) => {
+      client.destroy();
+      resolve(String(reply));
+    })
+    .once('error', reject)
+    .once('close', reject);
 });
 
 /** The buttons of the slots' view that the quick steps leave out. */
 async function pressSlotButtons(page, cluster) {
   const dialog = (name) => page.getByRole('dialog', { name, exact: true });
-  for (let key = 0; key < 400; key += 1) await tellProxy(cluster.proxies[0].address, `SET key:${key} value`);
+  for (let key = 0; key < 400; key += 1)
+    await tellProxy(cluster.proxies[0].address, `SET key:${key} value`);
   await go(page, 'Slots');
   for (const by of ['By bytes', 'By keys']) {
     await press(page, by);
@@ -215,10 +265,20 @@ async function pressSlotButtons(page, cluster) {
     await press(plan, 'Discard');
   }
   // One key per second, so that the moves last.
-  const settings = { migration_interval: '1s', migration_async_numkeys: '1', migration_snapshot: 'never' };
-  await page.evaluate((values) => fetch('api/admin/SetSettings', {
-    method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify({ values }),
-  }), settings);
+  const settings = {
+    migration_interval: '1s',
+    migration_async_numkeys: '1',
+    migration_snapshot: 'never',
+  };
+  await page.evaluate(
+    (values) =>
+      fetch('api/admin/SetSettings', {
+        method: 'POST',
+        headers: { 'Content-Type': 'application/json' },
+        body: JSON.stringify({ values }),
+      }),
+    settings,
+  );
   const form = page.locator('#move-form');
   await form.getByLabel('A range').check();
   await form.locator('[name=first]').fill('0');
@@ -314,15 +374,27 @@ async function callMember(page, method, body) {
   assert.equal(refusal, '', method);
 }
 
-/** What the page offers when something is wrong: the buttons beside warnings, and dialogs that ask first. */
+/**
+ * What the page offers when something is wrong: the buttons beside warnings, and dialogs that ask
+ * first.
+ */
 async function pressRemedies(page, cluster) {
   const dialog = (name) => page.getByRole('dialog', { name, exact: true });
   const warning = (text) => page.locator('.health li', { hasText: text }).first();
 
   // Another metadata group has left its marks on a server.
   const used = `127.0.0.1:${await freePort()}`;
-  start('redis-server', ['--port', used.split(':')[1], '--bind', '127.0.0.1', '--save', '', '--dir', folder], { stdio: 'ignore' });
-  await eventually('the server answers', () => tellProxy(used, 'PING').then(() => true, () => false));
+  start(
+    'redis-server',
+    ['--port', used.split(':')[1], '--bind', '127.0.0.1', '--save', '', '--dir', folder],
+    { stdio: 'ignore' },
+  );
+  await eventually('the server answers', () =>
+    tellProxy(used, 'PING').then(
+      () => true,
+      () => false,
+    ),
+  );
   const secret = createHash('sha256').update('marks of codis ').digest('hex');
   for (const key of ['__codis_fence__', '__codis_order__']) {
     const seal = createHash('sha1').update(`${key}99999${secret}`).digest('hex');
@@ -380,13 +452,21 @@ async function pressRemedies(page, cluster) {
   writeFileSync(config, `port ${port}\nbind 127.0.0.1\n`);
   start('redis-server', [config, '--sentinel'], { stdio: 'ignore' });
   const sentinel = `127.0.0.1:${port}`;
-  await eventually('the sentinel answers', () => tellProxy(sentinel, 'PING').then(() => true, () => false));
+  await eventually('the sentinel answers', () =>
+    tellProxy(sentinel, 'PING').then(
+      () => true,
+      () => false,
+    ),
+  );
   await go(page, 'Members');
   await press(page, 'Add a sentinel…');
   await dialog('Add a sentinel').getByLabel('Address').fill(sentinel);
   await press(dialog('Add a sentinel'), 'Add');
   await told(page, 'The sentinel is added.');
-  await press(page.locator('section', { hasText: 'Sentinels' }).locator('tr, li', { hasText: sentinel }), 'Remove…');
+  await press(
+    page.locator('section', { hasText: 'Sentinels' }).locator('tr, li', { hasText: sentinel }),
+    'Remove…',
+  );
   await press(dialog(`Remove the sentinel ${sentinel}`), 'Remove');
   await told(page, 'The sentinel is removed.');
 }
@@ -399,7 +479,10 @@ async function pressOtherButtons(page, cluster) {
   await press(dialog(`Remove the proxy at ${cluster.proxies[0].address}`), 'Remove');
   await told(page, 'The proxy is removed.');
   await go(page, 'Members');
-  const [saved] = await Promise.all([page.waitForEvent('download'), press(page, 'Download a backup')]);
+  const [saved] = await Promise.all([
+    page.waitForEvent('download'),
+    press(page, 'Download a backup'),
+  ]);
   assert.match(saved.suggestedFilename(), /\.backup$/);
   await press(page, 'Add a sentinel…');
   const sentinel = dialog('Add a sentinel');
@@ -425,7 +508,9 @@ async function pressMemberButtons(page, members, dead) {
   const row = (id) => page.locator(`[data-key="member-${id}"]`);
   const others = members.filter(({ id }) => id !== dead);
   const follower = others.find(({ id }) => id !== undefined && id !== others[0].id);
-  const next = await row(follower.id).getByText('leader', { exact: true }).count() ? others[0] : follower;
+  const next = (await row(follower.id).getByText('leader', { exact: true }).count())
+    ? others[0]
+    : follower;
   await press(row(next.id), 'Make leader…');
   await press(dialog(`Make member ${next.id} the leader`), 'Hand over');
   await row(next.id).getByText('leader', { exact: true }).waitFor();
@@ -452,7 +537,11 @@ async function pressMemberButtons(page, members, dead) {
 async function withPassword(browser, members) {
   const leader = async (address) => {
     const headers = { 'Content-Type': 'application/json', Authorization: `Bearer ${PASSWORD}` };
-    const answer = await fetch(`http://${address}/api/admin/GetMembers`, { method: 'POST', headers, body: '{}' });
+    const answer = await fetch(`http://${address}/api/admin/GetMembers`, {
+      method: 'POST',
+      headers,
+      body: '{}',
+    });
     return answer.ok ? (await answer.json()).leader : 0;
   };
   let led = 0;
@@ -490,7 +579,10 @@ async function withPassword(browser, members) {
     await own.locator(`[data-key="member-${led}"]`).getByText('does not answer').waitFor();
     await own.close();
   });
-  if (all) await step('the members change, and the page is left', () => pressMemberButtons(page, members, led));
+  if (all)
+    await step('the members change, and the page is left', () =>
+      pressMemberButtons(page, members, led),
+    );
 }
 
 /** Takes screenshots of each view after a minute of load, and of the slots during a move. */
@@ -505,7 +597,10 @@ async function takePictures(browser, cluster) {
   await new Promise((resolve) => setTimeout(resolve, 80_000));
   const take = async (name) => {
     for (const colorScheme of ['light', 'dark']) {
-      const page = await open(browser, address, { viewport: { width: 1180, height: 560 }, colorScheme });
+      const page = await open(browser, address, {
+        viewport: { width: 1180, height: 560 },
+        colorScheme,
+      });
       await go(page, name[0].toUpperCase() + name.slice(1));
       if (name === 'slots') await page.locator('#map .moves').first().waitFor();
       await page.waitForTimeout(2500);
@@ -514,7 +609,9 @@ async function takePictures(browser, cluster) {
     }
   };
   for (const name of VIEWS.filter((name) => name !== 'slots')) await take(name);
-  await change('SetSettings', { values: { migration_interval: '1s', migration_async_numkeys: '100' } });
+  await change('SetSettings', {
+    values: { migration_interval: '1s', migration_async_numkeys: '100' },
+  });
   await change('MigrateSlots', { beg: 0, end: 1023, from_gid: 1, gid: 2, count: 150 });
   await take('slots');
 }
@@ -523,7 +620,12 @@ const browser = await chromium.launch({
   executablePath: browserPath,
   // Chromium's sandbox does not work for root.
   chromiumSandbox: process.getuid() !== 0,
-  args: ['--disable-background-networking', '--disable-component-update', '--disable-sync', '--no-first-run'],
+  args: [
+    '--disable-background-networking',
+    '--disable-component-update',
+    '--disable-sync',
+    '--no-first-run',
+  ],
 });
 try {
   await test(browser);
@@ -533,7 +635,19 @@ try {
 }
 
 async function test(browser) {
-  const parts = ['--members', '1', '--proxies', '1', '--shards', '2', '--groups', '2', '--replicas', '1', '--json'];
+  const parts = [
+    '--members',
+    '1',
+    '--proxies',
+    '1',
+    '--shards',
+    '2',
+    '--groups',
+    '2',
+    '--replicas',
+    '1',
+    '--json',
+  ];
   const starting = start(loadtest, ['cluster', ...parts]);
   const members = pictures ? [] : await startMembers(3);
   const cluster = JSON.parse(await firstLine(starting));
@@ -549,16 +663,23 @@ async function test(browser) {
     await step('a hot key and a busy client are shown', () => findHotKey(page, cluster));
     await step('nothing keeps anybody out, in light and dark and on a phone', async () => {
       await checkAccess(page, 'light');
-      const dark = await open(browser, cluster.members[0], { colorScheme: 'dark', locale: 'zh-CN' });
+      const dark = await open(browser, cluster.members[0], {
+        colorScheme: 'dark',
+        locale: 'zh-CN',
+      });
       await checkAccess(dark, 'dark, Chinese', VIEWS, ['color-contrast']);
-      const phone = await open(browser, cluster.members[0], { viewport: { width: 390, height: 800 } });
+      const phone = await open(browser, cluster.members[0], {
+        viewport: { width: 390, height: 800 },
+      });
       await checkAccess(phone, 'phone', ['overview', 'slots', 'groups']);
     });
     if (all) {
       await step('the other buttons for slots', () => pressSlotButtons(page, cluster));
       await step('the other buttons for groups', () => pressGroupButtons(page, cluster));
       await step('the remedies of problems', () => pressRemedies(page, cluster));
-      await step('the other buttons for proxies and members', () => pressOtherButtons(page, cluster));
+      await step('the other buttons for proxies and members', () =>
+        pressOtherButtons(page, cluster),
+      );
     }
     await withPassword(browser, members);
   }

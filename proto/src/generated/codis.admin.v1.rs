@@ -51,7 +51,8 @@ pub struct ChangeRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetStatusRequest {
-    /// Leave out most of what servers and proxies report about themselves. Such a status can be requested each second.
+    /// Leave out most of what servers and proxies report about themselves. Such a status can be
+    /// requested each second.
     #[prost(bool, tag = "1")]
     pub brief: bool,
 }

@@ -83,7 +83,8 @@ pub struct Stats {
     /// The address for clients that use TLS; empty if there is none.
     #[prost(string, tag = "15")]
     pub proxy_tls_addr: ::prost::alloc::string::String,
-    /// The keys with the most requests, the largest keys, and the clients with the most traffic; 16 of each at most.
+    /// The keys with the most requests, the largest keys, and the clients with the most traffic; 16 of
+    /// each at most.
     #[prost(message, repeated, tag = "16")]
     pub hot_keys: ::prost::alloc::vec::Vec<HotKey>,
     #[prost(message, repeated, tag = "17")]

@@ -269,7 +269,8 @@ pub struct Server {
     /// synced again without confirmation.
     #[prost(bool, tag = "9")]
     pub has_followed: bool,
-    /// Whether the server was restarted since it was last in step. It may lack data that it had before.
+    /// Whether the server was restarted since it was last in step. It may lack data that it had
+    /// before.
     #[prost(bool, tag = "10")]
     pub restarted: bool,
 }
@@ -758,8 +759,8 @@ pub struct ServersSeen {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// The run ids in which the servers of `in_step` were observed. What was observed in another run is
-    /// ignored.
+    /// The run ids in which the servers of `in_step` were observed. What was observed in another run
+    /// is ignored.
     #[prost(btree_map = "string, string", tag = "5")]
     pub in_step_runs: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,

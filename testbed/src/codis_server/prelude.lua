@@ -1,4 +1,5 @@
--- Scripts as Redis 3.2 runs them. OUT is the port that moves go by, DATABASE the selected one, COMMANDS what there is.
+-- Scripts as Redis 3.2 runs them. OUT is the port that moves go by, DATABASE the selected one,
+-- COMMANDS what there is.
 local real, random, wrote, effects = redis, false, false, false
 local redis = setmetatable({}, { __index = real })
 local special = {}
@@ -14,7 +15,9 @@ local function refusal(name, words)
   if (arity > 0 and words ~= arity) or words < -arity then
     return '@user_script: 1: Wrong number of args calling Redis command From Lua script'
   end
-  if string.find(flags, 's', 1, true) then return 'This Redis command is not allowed from scripts' end
+  if string.find(flags, 's', 1, true) then
+    return 'This Redis command is not allowed from scripts'
+  end
   if string.find(flags, 'w', 1, true) then
     if random and not effects then
       return 'Write commands not allowed after non deterministic commands. Call redis.replicate_commands()'
@@ -44,13 +47,20 @@ function special.migrate(host, port, key, database, timeout, ...)
   for _, option in ipairs(options) do
     local name = string.upper(option)
     keys = keys or name == 'KEYS'
-    if not keys and name ~= 'COPY' and name ~= 'REPLACE' then return { err = 'ERR syntax error' } end
+    if not keys and name ~= 'COPY' and name ~= 'REPLACE' then
+      return { err = 'ERR syntax error' }
+    end
   end
-  if not effects then return { err = 'ERR replicas would run this script and its MIGRATE themselves' } end
-  return real.pcall('MIGRATE', '127.0.0.1', OUT, key, database, timeout, 'AUTH', 'plain ' .. host .. ':' .. port, ...)
+  if not effects then
+    return { err = 'ERR replicas would run this script and its MIGRATE themselves' }
+  end
+  return real.pcall('MIGRATE', '127.0.0.1', OUT, key, database, timeout,
+    'AUTH', 'plain ' .. host .. ':' .. port, ...)
 end
 local function hand_on(host, port, timeout, keys)
-  if not effects then return { err = 'ERR replicas would run this script and its move themselves' } end
+  if not effects then
+    return { err = 'ERR replicas would run this script and its move themselves' }
+  end
   if tonumber(timeout) == 0 then timeout = '100' end
   local there = {}
   for _, key in ipairs(keys) do
@@ -58,9 +68,12 @@ local function hand_on(host, port, timeout, keys)
   end
   if #there == 0 then return 0 end
   local way = 'codis ' .. host .. ':' .. port
-  local answer = real.pcall('MIGRATE', '127.0.0.1', OUT, '', DATABASE, timeout, 'REPLACE', 'AUTH', way, 'KEYS', unpack(there))
+  local answer = real.pcall('MIGRATE', '127.0.0.1', OUT, '', DATABASE, timeout,
+    'REPLACE', 'AUTH', way, 'KEYS', unpack(there))
   if not answer.err then return #there end
-  if string.find(answer.err, 'IOERR', 1, true) then return { err = 'IOERR error or timeout reading from target' } end
+  if string.find(answer.err, 'IOERR', 1, true) then
+    return { err = 'IOERR error or timeout reading from target' }
+  end
   for _, what in ipairs({ 'auth', 'select' }) do
     if string.find(answer.err, what .. ' failed', 1, true) then
       return { err = 'ERR error on slotsrestore, ' .. what .. ' failed' }

@@ -1,6 +1,8 @@
--- How many bytes a key takes, nil or false where there is none. Part of the scripts that move and weigh keys.
+-- How many bytes a key takes, nil or false where there is none. Part of the scripts that move and
+-- weigh keys.
 --
--- A server before Redis 4.0 does not measure keys: there the first elements of a key stand for all of them.
+-- A server before Redis 4.0 does not measure keys: there the first elements of a key stand for all
+-- of them.
 local measures = true
 
 -- What an element takes beside its own bytes, and how many are looked at.

@@ -220,7 +220,7 @@ mod tests {
         wanted.extend(SPECS.iter().map(|setting| setting.about.to_owned()));
         let chinese = include_str!("assets/chinese.js");
         let is_there = |text: &String| {
-            ['\'', '"'].iter().any(|quote| chinese.contains(&format!("\n  {quote}{text}{quote}: ")))
+            ['\'', '"'].iter().any(|quote| chinese.contains(&format!("\n  {quote}{text}{quote}:")))
         };
         wanted.retain(|text| !is_there(text));
         assert!(wanted.is_empty(), "chinese.js lacks {wanted:#?}");

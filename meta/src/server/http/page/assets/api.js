@@ -8,7 +8,9 @@ export class Refused extends Error {
   }
 }
 
-/** How long a change is retried while no member accepts it, and how long it waits for the proxies. */
+/**
+ * How long a change is retried while no member accepts it, and how long it waits for the proxies.
+ */
 const PATIENCE_MS = 10_000;
 const WAIT_MS = 5000;
 
@@ -30,12 +32,14 @@ async function send(path, method, body) {
     throw new Refused({ error: 'the member does not answer', code: 'LOST' }, 0);
   }
   if (answer.ok) return answer;
-  const refused = await answer.json().catch(() => ({ error: `${answer.status} ${answer.statusText}` }));
+  const refused = await answer.json().catch(() =>
+      ({ error: `${answer.status} ${answer.statusText}` }));
   throw new Refused(refused, answer.status);
 }
 
 /** Makes a call that changes nothing. */
-export const askMember = async (method, body = {}) => (await send(`api/admin/${method}`, 'POST', body)).json();
+export const askMember = async (method, body = {}) =>
+  (await send(`api/admin/${method}`, 'POST', body)).json();
 
 /** Makes a change. Its request id makes sure that it runs only once, even if it is sent again. */
 export async function change(method, body = {}) {

@@ -12,8 +12,9 @@ const SHORTEST_S = 60;
 let pointed = { name: '', at: 0 };
 
 /**
- * A line chart of the last hour. `samples` are `[unix seconds, value, value...]` sorted by time, with one line per value;
- * `show` formats a value, `redraw` redraws the page, `end` is the time at the right edge.
+ * A line chart of the last hour. `samples` are `[unix seconds, value, value...]` sorted by time,
+ * with one line per value; `show` formats a value, `redraw` redraws the page, `end` is the time at
+ * the right edge.
  */
 export function chart({ name, label, samples, show, redraw, now, end }) {
   const highest = Math.max(0, ...samples.flatMap(([, ...values]) => values));
@@ -26,13 +27,16 @@ export function chart({ name, label, samples, show, redraw, now, end }) {
   const first = samples[0]?.[0] ?? end;
   const last = samples.at(-1)?.[0] ?? end;
   const area = samples.length > 1 &&
-    svg('polygon', { class: 'area', points: `${x(first)},${HEIGHT} ${points(0).join(' ')} ${x(last)},${HEIGHT}` });
+    svg('polygon', { class: 'area',
+        points: `${x(first)},${HEIGHT} ${points(0).join(' ')} ${x(last)},${HEIGHT}` });
   const drawn = Array.from({ length: lines }, (_, line) =>
     svg('polyline', { class: `line line-${line}`, points: points(line).join(' ') }));
   const under = pointed.name === name && samples.length
-    ? samples.reduce((best, one) => (Math.abs(one[0] - pointed.at) < Math.abs(best[0] - pointed.at) ? one : best))
+    ? samples.reduce((best, one) =>
+        (Math.abs(one[0] - pointed.at) < Math.abs(best[0] - pointed.at) ? one : best))
     : undefined;
-  const mark = under && svg('line', { class: 'mark', x1: x(under[0]), x2: x(under[0]), y1: 0, y2: HEIGHT });
+  const mark = under
+    && svg('line', { class: 'mark', x1: x(under[0]), x2: x(under[0]), y1: 0, y2: HEIGHT });
   const onpointermove = (event) => {
     const box = event.currentTarget.getBoundingClientRect();
     pointed = { name, at: end - seconds * (1 - (event.clientX - box.left) / box.width) };

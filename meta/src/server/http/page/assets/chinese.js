@@ -75,7 +75,8 @@ export const chinese = {
   'copying keys': '正在复制',
   'switching over': '正在切换',
   'Slot {0}: {1}': '槽位 {0}：{1}',
-  'All slots by group. The table below has the same information as text.': '按组显示的全部槽位。下方表格以文字列出相同内容。',
+  'All slots by group. The table below has the same information as text.':
+    '按组显示的全部槽位。下方表格以文字列出相同内容。',
   'Slots 0 to 1023, row by row. Striped slots are moving.': '槽位 0 到 1023，逐行排列。带条纹的正在迁移。',
   'Moves': '迁移',
   'No slots are moving.': '没有槽位在迁移。',
@@ -93,7 +94,8 @@ export const chinese = {
   'Cancel moves': '取消迁移',
   'Cancel moves…': '取消迁移…',
   'Cancel all moves': '取消全部迁移',
-  'Slots that have not switched over stay in their group. Copied keys are removed.': '尚未切换的槽位留在原处，已复制的数据会被删除。',
+  'Slots that have not switched over stay in their group. Copied keys are removed.':
+    '尚未切换的槽位留在原处，已复制的数据会被删除。',
   'The moves are cancelled.': '迁移已取消。',
   'Move slots': '迁移槽位',
   'A range': '一段范围',
@@ -116,17 +118,20 @@ export const chinese = {
   'before': '之前',
   'after': '之后',
   'These client requests work now, but would be refused after the moves:': '客户端的以下请求现在可用，迁移后会被拒绝：',
-  'Clients keep working while keys are copied. When slots switch over, requests wait for a few milliseconds.': '复制期间客户端照常工作。槽位切换时请求会等待几毫秒。',
+  'Clients keep working while keys are copied. When slots switch over, requests wait for a few milliseconds.':
+    '复制期间客户端照常工作。槽位切换时请求会等待几毫秒。',
   'Move 1 slot': '迁移 1 个槽位',
   'Move {0} slots': '迁移 {0} 个槽位',
   '{0} slots are queued to move.': '{0} 个槽位已开始迁移。',
   'Take offline': '下线',
   'Take offline…': '下线…',
   'Take slots {0} to {1} offline': '将槽位 {0} 到 {1} 下线',
-  'Requests for their keys get errors until the slots are assigned again. The keys stay on their servers.': '在重新分配之前，对这些键的请求会返回错误。键仍保留在服务器上。',
+  'Requests for their keys get errors until the slots are assigned again. The keys stay on their servers.':
+    '在重新分配之前，对这些键的请求会返回错误。键仍保留在服务器上。',
   'The slots are offline.': '槽位已下线。',
   'Rebalance': '均衡',
-  'Plans the fewest moves that balance the groups. Nothing moves until you confirm.': '计算使各组均衡的最少迁移。在您确认之前不会迁移任何槽位。',
+  'Plans the fewest moves that balance the groups. Nothing moves until you confirm.':
+    '计算使各组均衡的最少迁移。在您确认之前不会迁移任何槽位。',
   'By slots': '按槽位',
   'By bytes': '按字节',
   'By keys': '按键数',
@@ -166,7 +171,8 @@ export const chinese = {
   'Manage…': '管理…',
   '{0} is becoming the master.': '{0} 正在成为主节点。',
   'It has no server yet.': '还没有服务器。',
-  'There is no group yet. Create one, add its servers, then assign slots to it.': '还没有组。请先创建组、添加服务器，然后分配槽位。',
+  'There is no group yet. Create one, add its servers, then assign slots to it.':
+    '还没有组。请先创建组、添加服务器，然后分配槽位。',
   'Find a group or a server': '查找组或服务器',
   'Number or address': '编号或地址',
   '{0} more groups: find them by number or address.': '还有 {0} 个组：请按编号或地址查找。',
@@ -180,7 +186,8 @@ export const chinese = {
   'Add a master or a replica': '添加主节点或从节点',
   'Add a server…': '添加服务器…',
   'Add a server to group {0}': '向组 {0} 添加服务器',
-  'The first server of a group is its master. Others are its replicas once they are synced.': '组的第一台服务器是主节点，其他服务器同步后成为从节点。',
+  'The first server of a group is its master. Others are its replicas once they are synced.':
+    '组的第一台服务器是主节点，其他服务器同步后成为从节点。',
   'Address': '地址',
   'Data center': '机房',
   'Optional. Proxies prefer replicas in their own data center.': '可以为空。代理优先读取同机房的从节点。',
@@ -189,7 +196,8 @@ export const chinese = {
   '{0} replicas confirm each write': '每次写入需 {0} 个从节点确认',
   'Change…': '修改…',
   'Confirmed writes of group {0}': '组 {0} 的写入确认',
-  'How many replicas must confirm a write before the client gets its reply. With fewer replicas, writes are refused.': '客户端收到回复之前必须有多少个从节点收到写入。从节点不足时不接受写入。',
+  'How many replicas must confirm a write before the client gets its reply. With fewer replicas, writes are refused.':
+    '客户端收到回复之前必须有多少个从节点收到写入。从节点不足时不接受写入。',
   'Replicas': '从节点数',
   'Empty for the value of the setting write_acks.': '留空则按设置 write_acks。',
   'Set': '设置',
@@ -212,8 +220,10 @@ export const chinese = {
   'Promote…': '提升…',
   'Promote': '提升为主节点',
   'Make {0} the master of group {1}': '将 {0} 提升为组 {1} 的主节点',
-  'The current master does not respond. Writes that this server has not received are lost.': '当前主节点没有响应。它有而此服务器没有的数据会丢失。',
-  'No acknowledged writes are lost. Clients wait for a moment, without errors.': '已确认的写入不会丢失。客户端会短暂等待，不会收到错误。',
+  'The current master does not respond. Writes that this server has not received are lost.':
+    '当前主节点没有响应。它有而此服务器没有的数据会丢失。',
+  'No acknowledged writes are lost. Clients wait for a moment, without errors.':
+    '已确认的写入不会丢失。客户端会短暂等待，不会收到错误。',
   'Promote without the current master': '在没有当前主节点的情况下执行',
   '{0} is the master of group {1}.': '{0} 已成为组 {1} 的主节点。',
   "Copy the master's data to it": '从主节点复制数据',
@@ -233,14 +243,16 @@ export const chinese = {
   'Take over': '接管',
   'Take over {0}': '接管 {0}',
   '{0} has no marks of another metadata group.': '{0} 上没有阻止本组使用的标记。',
-  'Another metadata group has used this server and left its marks there. It has {0} keys.': '另一个元数据组使用过此服务器并留下了标记。它有 {0} 个键。',
+  'Another metadata group has used this server and left its marks there. It has {0} keys.':
+    '另一个元数据组使用过此服务器并留下了标记。它有 {0} 个键。',
   'Proxies of that group are using it now: {0}. Stop them first.': '那个组的代理正在使用它：{0}。请先停止它们。',
   '{0} is taken over. Repeat the request that was refused.': '{0} 已接管。请重试刚才被拒绝的操作。',
   'Take it out of the group': '将其移出组',
   'Take out…': '移出…',
   'Take out': '移出',
   'Take {0} out of group {1}': '将 {0} 移出组 {1}',
-  'The server keeps running and keeps its data. Proxies no longer use it.': '服务器继续运行并保留数据，但代理不再使用它。',
+  'The server keeps running and keeps its data. Proxies no longer use it.':
+    '服务器继续运行并保留数据，但代理不再使用它。',
   '{0} was removed from group {1}.': '{0} 已移出组 {1}。',
 
   // Proxies
@@ -264,9 +276,11 @@ export const chinese = {
   '{0} more groups.': '还有 {0} 个组。',
   '{0} more proxies.': '还有 {0} 个代理。',
   'up {0}': '已运行 {0}',
-  'No proxies yet. Start one with meta_addr set to the members.': '还没有代理跟随此组。请将 meta_addr 设为各成员地址并启动代理。',
+  'No proxies yet. Start one with meta_addr set to the members.':
+    '还没有代理跟随此组。请将 meta_addr 设为各成员地址并启动代理。',
   'Remove the proxy at {0}': '移除代理 {0}',
-  'It may still be running. It will be shut out of every server, and its clients will get errors. It comes back if it registers again.': '它可能仍在运行。它会被所有服务器拒绝，其客户端会收到错误。重新注册后会恢复。',
+  'It may still be running. It will be shut out of every server, and its clients will get errors. It comes back if it registers again.':
+    '它可能仍在运行。它会被所有服务器拒绝，其客户端会收到错误。重新注册后会恢复。',
   'It has stopped, so it is only removed from the list.': '它已停止：仅从列表中移除。',
   'The proxy is removed.': '代理已移除。',
   'Slow requests of all proxies': '所有代理的慢请求',
@@ -280,7 +294,8 @@ export const chinese = {
   'Bytes/s': '字节/秒',
   'User': '用户',
   'None': '无',
-  'None. A request is slow if it takes longer than slowlog_log_slower_than of its proxy.': '没有。耗时超过代理的 slowlog_log_slower_than 的请求为慢请求。',
+  'None. A request is slow if it takes longer than slowlog_log_slower_than of its proxy.':
+    '没有。耗时超过代理的 slowlog_log_slower_than 的请求为慢请求。',
   'When': '时间',
   'Took': '耗时',
   'Request': '请求',
@@ -304,11 +319,13 @@ export const chinese = {
   'Clients of the proxies are not affected. Changes wait for a moment.': '代理的客户端不受影响。变更会短暂等待。',
   'Member {0} is the leader.': '成员 {0} 已成为领导者。',
   'Remove member {0}': '移除成员 {0}',
-  'It must not come back with this number. From now on, the majority is counted without it.': '它不能再以此编号加入。此后多数派按其余成员计算。',
+  'It must not come back with this number. From now on, the majority is counted without it.':
+    '它不能再以此编号加入。此后多数派按其余成员计算。',
   'Member {0} is removed.': '成员 {0} 已移除。',
   'Add a member…': '添加成员…',
   'Add a member': '添加成员',
-  'Start it first, with the complete list of members in its configuration. It gets a vote once it has caught up.': '请先启动它，并在其配置中写明全部成员。追上日志后它会获得投票权。',
+  'Start it first, with the complete list of members in its configuration. It gets a vote once it has caught up.':
+    '请先启动它，并在其配置中写明全部成员。追上日志后它会获得投票权。',
   'Number, never used before': '从未使用过的编号',
   'Member {0} is added.': '成员 {0} 已添加。',
   'Download a backup': '下载备份',
@@ -316,10 +333,12 @@ export const chinese = {
   'None. The metadata group itself replaces masters that fail.': '没有。元数据组会自行替换宕机的主节点。',
   'Add a sentinel…': '添加哨兵…',
   'Add a sentinel': '添加哨兵',
-  'It monitors the master of every group. While there are sentinels, they decide whether a master is down.': '它会监视每个组的主节点。有哨兵时，由哨兵判断主节点是否宕机。',
+  'It monitors the master of every group. While there are sentinels, they decide whether a master is down.':
+    '它会监视每个组的主节点。有哨兵时，由哨兵判断主节点是否宕机。',
   'The sentinel is added.': '哨兵已添加。',
   'Remove the sentinel {0}': '移除哨兵 {0}',
-  'It forgets the masters of this product. Without sentinels, the metadata group decides whether a master is down.': '它会忘记此产品的主节点。没有哨兵时，由元数据组自行判断主节点是否宕机。',
+  'It forgets the masters of this product. Without sentinels, the metadata group decides whether a master is down.':
+    '它会忘记此产品的主节点。没有哨兵时，由元数据组自行判断主节点是否宕机。',
   'The sentinel is removed.': '哨兵已移除。',
 
   // Settings
@@ -328,9 +347,12 @@ export const chinese = {
   'empty': '空',
   '{0} unsaved changes': '{0} 项设置已修改但未保存',
   'Changes apply to the whole product immediately.': '设置对整个产品立即生效。',
-  'How long clients of a slot wait at a barrier before the change is rolled back': '变更回滚之前，槽位的客户端在屏障处等待多久',
-  'How long a master must be silent before a replica replaces it; 0 leaves that to operators': '主节点无响应多久后由从节点接替；0 表示由运维人员处理',
-  'Leave a replaced master alone if it has writes that the new master lacks': '被替换的主节点若有新主节点缺少的写入，则保持原样',
+  'How long clients of a slot wait at a barrier before the change is rolled back':
+    '变更回滚之前，槽位的客户端在屏障处等待多久',
+  'How long a master must be silent before a replica replaces it; 0 leaves that to operators':
+    '主节点无响应多久后由从节点接替；0 表示由运维人员处理',
+  'Leave a replaced master alone if it has writes that the new master lacks':
+    '被替换的主节点若有新主节点缺少的写入，则保持原样',
   'No effect: accepted for compatibility with Codis': '不起作用：仅为兼容 Codis',
   'How many slots may move at a time': '同时可迁移多少个槽位',
   'The most bytes in one step': '每一步最多迁移的字节数',
@@ -339,7 +361,8 @@ export const chinese = {
   'The pause between steps': '步骤之间的停顿',
   'Pauses all moves of slots and discards unfinished copies': '不迁移任何槽位；已复制的数据作废',
   'Where copies must be stored before slots are handed over': '槽位切换之前副本必须到达何处',
-  'Whether keys are copied from a snapshot of the source, for which it forks': '是否从源服务器的快照复制键（源服务器会为此 fork）',
+  'Whether keys are copied from a snapshot of the source, for which it forks':
+    '是否从源服务器的快照复制键（源服务器会为此 fork）',
   'No longer has an effect: see `migration_async_numkeys`': '已不起作用：请看 `migration_async_numkeys`',
   'Larger keys are copied in pieces': '更大的键会分块复制',
   'No longer has an effect: see `migration_big_bytes`': '已不起作用：请看 `migration_big_bytes`',
@@ -349,14 +372,17 @@ export const chinese = {
   'How long a server must be silent to be down': '服务器无响应多久视为宕机',
   'How long a failover may take': '故障切换的最长时间',
   'Passed on to the sentinels': '哨兵自己的设置，原样传递',
-  'How many replicas must confirm a write before the client gets its reply': '客户端收到回复之前需要多少个从节点确认写入',
-  'How long the replicas may take to confirm it; then the client gets an error': '确认的最长时间；超时后客户端收到错误',
+  'How many replicas must confirm a write before the client gets its reply':
+    '客户端收到回复之前需要多少个从节点确认写入',
+  'How long the replicas may take to confirm it; then the client gets an error':
+    '确认的最长时间；超时后客户端收到错误',
 
   // History
   'Find changes': '查找变更',
   'Change or name': '内容或人员',
   'No matches.': '没有符合的记录。',
-  'The latest changes, from the replicated log. A restarted member only has those that are still in its log.': '来自复制日志的最近变更。重启过的成员只有其日志中仍保留的部分。',
+  'The latest changes, from the replicated log. A restarted member only has those that are still in its log.':
+    '来自复制日志的最近变更。重启过的成员只有其日志中仍保留的部分。',
   'an operator': '运维人员',
   'automatic': '自动',
 };

@@ -12,7 +12,9 @@ const drawn = new Map();
 
 /** Redraws the open dialogs. */
 export function redrawDialogs() {
-  for (const [dialog, draw] of drawn) update(dialog.lastChild, h('div', { class: 'content' }, draw()));
+  for (const [dialog, draw] of drawn) {
+    update(dialog.lastChild, h('div', { class: 'content' }, draw()));
+  }
 }
 
 /** Shows a notification at the bottom of the page. */
@@ -36,7 +38,8 @@ export const reason = (error) => (error instanceof Refused ? refused(error) : St
 function show(title, content, onclose) {
   const close = h('button', { type: 'button', class: 'quiet', 'aria-label': t('Close') }, '✕');
   const heading = h('h2', { id: `dialog-${Math.random().toString(36).slice(2)}` }, title);
-  const dialog = h('dialog', { 'aria-labelledby': heading.id }, h('header', {}, heading, close), content);
+  const dialog = h('dialog', { 'aria-labelledby': heading.id }, h('header', {}, heading, close),
+    content);
   close.onclick = () => dialog.close();
   dialog.onclose = () => {
     drawn.delete(dialog);
@@ -50,7 +53,10 @@ function show(title, content, onclose) {
   return dialog;
 }
 
-/** Opens a dialog with live details. `draw` returns the content, and gets a function that closes the dialog. */
+/**
+ * Opens a dialog with live details. `draw` returns the content, and gets a function that closes the
+ * dialog.
+ */
 export function details(title, draw) {
   const close = () => dialog.close();
   const dialog = show(title, h('div', { class: 'content' }));
@@ -63,19 +69,22 @@ export function field({ name, label, hint, options, type = 'text', value = '', .
   const id = `field-${name}`;
   const about = hint && { 'aria-describedby': `${id}-hint` };
   if (type === 'checkbox') {
-    return h('label', { class: 'check' }, h('input', { id, name, type, ...rest }), h('span', {}, label));
+    return h('label', { class: 'check' }, h('input', { id, name, type, ...rest }),
+      h('span', {}, label));
   }
   const input = options
     ? h('select', { id, name, ...about, ...rest },
-      options.map(([key, text]) => h('option', { value: key, selected: String(key) === String(value) }, text)))
-    : h('input', { id, name, type, value, autocomplete: 'off', spellcheck: 'false', ...about, ...rest });
+      options.map(([key, text]) =>
+          h('option', { value: key, selected: String(key) === String(value) }, text)))
+    : h('input',
+      { id, name, type, value, autocomplete: 'off', spellcheck: 'false', ...about, ...rest });
   return h('p', { class: 'field' }, h('label', { for: id }, label), input,
     hint && h('span', { id: `${id}-hint`, class: 'soft small' }, hint));
 }
 
 /**
- * Asks for confirmation. `run` performs the action with the values of the `fields`. Its result is shown as a
- * notification. If it fails, the dialog stays open and shows the error.
+ * Asks for confirmation. `run` performs the action with the values of the `fields`. Its result is
+ * shown as a notification. If it fails, the dialog stays open and shows the error.
  */
 export function ask({ title, text = [], fields = [], action, danger = false, run }) {
   const alert = h('p', { class: 'alert', role: 'alert' });
@@ -106,7 +115,9 @@ export function ask({ title, text = [], fields = [], action, danger = false, run
   (form.querySelector('input, select') ?? submit).focus();
 }
 
-/** Copies a command. Browsers have no clipboard API on unencrypted pages, so there is a fallback. */
+/**
+ * Copies a command. Browsers have no clipboard API on unencrypted pages, so there is a fallback.
+ */
 export async function copy(text) {
   try {
     await navigator.clipboard.writeText(text);

@@ -4,7 +4,8 @@ const SVG = 'http://www.w3.org/2000/svg';
 
 /** The event handlers that elements can have. */
 const HANDLERS = [
-  'onclick', 'oninput', 'onchange', 'onsubmit', 'onkeydown', 'onpointerdown', 'onpointermove', 'onpointerup',
+  'onclick', 'oninput', 'onchange', 'onsubmit', 'onkeydown', 'onpointerdown', 'onpointermove',
+  'onpointerup',
   'onpointerleave', 'onclose',
 ];
 
@@ -28,18 +29,20 @@ function fill(element, properties, children) {
 }
 
 /** Creates an HTML element. */
-export const h = (tag, properties, ...children) => fill(document.createElement(tag), properties, children);
+export const h = (tag, properties, ...children) =>
+  fill(document.createElement(tag), properties, children);
 
 /** Creates an SVG element. */
 export const svg = (tag, properties, ...children) =>
   fill(document.createElementNS(SVG, tag), properties, children);
 
-const keyOf = (node) => (node.nodeType === Node.ELEMENT_NODE ? node.getAttribute('data-key') : null);
+const keyOf = (node) =>
+  (node.nodeType === Node.ELEMENT_NODE ? node.getAttribute('data-key') : null);
 
 /**
- * Updates `old`, which is in the page, to match `fresh`. Existing elements are kept where possible, so that focus,
- * input and scroll positions are preserved. Elements with the same `data-key` count as the same. If both have
- * the same `data-content`, their children are assumed to be equal.
+ * Updates `old`, which is in the page, to match `fresh`. Existing elements are kept where possible,
+ * so that focus, input and scroll positions are preserved. Elements with the same `data-key` count
+ * as the same. If both have the same `data-content`, their children are assumed to be equal.
  */
 export function update(old, fresh) {
   if (old.nodeName !== fresh.nodeName || keyOf(old) !== keyOf(fresh)) {
@@ -59,13 +62,17 @@ export function update(old, fresh) {
     else old.setAttribute(name, value);
   }
   for (const { name } of [...old.attributes]) {
-    if (!fresh.hasAttribute(name) && !(old.nodeName === 'DETAILS' && name === 'open')) old.removeAttribute(name);
+    if (!fresh.hasAttribute(name) && !(old.nodeName === 'DETAILS' && name === 'open')) {
+      old.removeAttribute(name);
+    }
   }
   for (const name of HANDLERS) {
     if (old[name] !== fresh[name]) old[name] = fresh[name];
   }
   if (!isSame) updateChildren(old, fresh);
-  if ('value' in fresh && old !== document.activeElement && old.value !== fresh.value) old.value = fresh.value;
+  if ('value' in fresh && old !== document.activeElement && old.value !== fresh.value) {
+    old.value = fresh.value;
+  }
   if ('checked' in fresh && old.checked !== fresh.checked) old.checked = fresh.checked;
   return old;
 }

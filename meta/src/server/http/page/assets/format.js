@@ -10,7 +10,9 @@ const SCALES = {
   zh: [[1e12, '万亿'], [1e8, '亿'], [1e4, '万']],
 };
 
-/** An integer with digit grouping. `Intl` would take longer to load than the whole page to appear. */
+/**
+ * An integer with digit grouping. `Intl` would take longer to load than the whole page to appear.
+ */
 export const whole = (number) => String(Math.round(number ?? 0)).replace(/\B(?=(\d{3})+$)/g, ',');
 
 /** A number of any size with few digits. */
@@ -62,6 +64,7 @@ export function ranges(slots) {
     if (last && last[1] === slot - 1) last[1] = slot;
     else runs.push([slot, slot]);
   }
-  const text = runs.slice(0, 12).map(([first, last]) => (first === last ? `${first}` : `${first}–${last}`));
+  const text = runs.slice(0,
+    12).map(([first, last]) => (first === last ? `${first}` : `${first}–${last}`));
   return text.join(', ') + (runs.length > 12 ? ', …' : '');
 }

@@ -23,7 +23,9 @@ function serverState(group, addr) {
   if (server.error) return ['bad', t('does not answer')];
   if (server.sync === 'running' || server.sync_left) return ['warn', t('is being synced')];
   if (server.sync) return ['warn', t('waits to be synced')];
-  if (isMaster !== (server.role === 'master')) return ['bad', isMaster ? t('should be a master') : t('follows no master')];
+  if (isMaster !== (server.role === 'master')) {
+    return ['bad', isMaster ? t('should be a master') : t('follows no master')];
+  }
   if (!isMaster && !server.link_up) return ['bad', t('no connection to its master')];
   if (server.trouble) return ['warn', server.trouble];
   return ['good', t('ok')];
@@ -44,21 +46,28 @@ function memory(server) {
     bar(part, t('Memory in use'), part > 0.9 ? 'bad' : part > 0.75 ? 'warn' : '')];
 }
 
-/** The cells of a table row. On narrow screens the table becomes a list, where each cell is labelled with its column. */
+/**
+ * The cells of a table row. On narrow screens the table becomes a list, where each cell is labelled
+ * with its column.
+ */
 export const cells = (labels, values) =>
   values.map((value, place) => h('td', { 'data-label': labels[place] }, value));
 
-const SERVER_COLUMNS = () => [t('Role'), t('State'), t('Lag'), t('Memory'), t('Keys'), t('Hit rate'), t('Requests/s'), t('Version')];
+const SERVER_COLUMNS = () => [t('Role'), t('State'), t('Lag'), t('Memory'), t('Keys'),
+  t('Hit rate'), t('Requests/s'), t('Version')];
 
 function serverRow(gid, group, addr) {
   const server = group.servers[addr];
   const isMaster = group.order[0] === addr;
   return h('tr', { 'data-key': addr },
-    h('th', { scope: 'row' }, h('button', { class: 'link', onclick: () => openServer(gid, addr) }, addr)),
+    h('th', { scope: 'row' },
+      h('button', { class: 'link', onclick: () => openServer(gid, addr) }, addr)),
     cells(SERVER_COLUMNS(), [
       isMaster ? t('master') : server.replica_reads ? t('replica, serves reads') : t('replica'),
-      badge(serverState(group, addr)), isMaster ? '–' : lag(server), memory(server), count(server.keys),
-      server.looked_up ? `${server.hit_percent ?? 0} %` : '–', count(server.ops), server.version ?? '–',
+      badge(serverState(group, addr)), isMaster ? '–' : lag(server), memory(server),
+      count(server.keys),
+      server.looked_up ? `${server.hit_percent ?? 0} %` : '–', count(server.ops),
+      server.version ?? '–',
     ]));
 }
 
@@ -66,19 +75,23 @@ function groupPanel([gid, group]) {
   const order = group.order ?? [];
   return h('section', { class: 'panel group', 'data-key': `group-${gid}`, id: `group-${gid}` },
     h('div', { class: 'row' },
-      h('h2', {}, swatch(gid), t('Group {0}', gid), h('span', { class: 'soft' }, ` ${t('{0} slots', whole(group.slots))}`)),
+      h('h2', {}, swatch(gid), t('Group {0}', gid),
+        h('span', { class: 'soft' }, ` ${t('{0} slots', whole(group.slots))}`)),
       h('button', { onclick: () => openGroup(gid) }, t('Manage…'))),
-    group.promotion && h('p', { class: 'warn' }, t('{0} is becoming the master.', group.promotion.target)),
+    group.promotion
+      && h('p', { class: 'warn' }, t('{0} is becoming the master.', group.promotion.target)),
     order.length
       ? h('div', { class: 'scroll' }, h('table', { class: 'stacks servers' },
-        h('thead', {}, h('tr', {}, [t('Server'), ...SERVER_COLUMNS()].map((name) => h('th', { scope: 'col' }, name)))),
+        h('thead', {}, h('tr', {},
+            [t('Server'), ...SERVER_COLUMNS()].map((name) => h('th', { scope: 'col' }, name)))),
         h('tbody', {}, order.map((addr) => serverRow(gid, group, addr)))))
       : h('p', { class: 'soft' }, t('It has no server yet.')));
 }
 
 /** An available action: its description and its button. */
 const option = (text, label, onclick, danger = false) =>
-  h('li', { class: 'row' }, h('span', {}, text), h('button', { class: danger ? 'danger-quiet' : '', onclick }, label));
+  h('li', { class: 'row' }, h('span', {}, text),
+    h('button', { class: danger ? 'danger-quiet' : '', onclick }, label));
 
 function addServer(gid) {
   ask({
@@ -86,11 +99,13 @@ function addServer(gid) {
     text: t('The first server of a group is its master. Others are its replicas once they are synced.'),
     fields: [
       { name: 'addr', label: t('Address'), placeholder: '10.0.0.1:6379', required: true },
-      { name: 'datacenter', label: t('Data center'), hint: t('Optional. Proxies prefer replicas in their own data center.') },
+      { name: 'datacenter', label: t('Data center'),
+        hint: t('Optional. Proxies prefer replicas in their own data center.') },
     ],
     run: async ({ addr, datacenter }) => {
       try {
-        const changed = await change('AddServer', { gid: Number(gid), addr: addr.trim(), datacenter });
+        const changed = await change('AddServer',
+          { gid: Number(gid), addr: addr.trim(), datacenter });
         return report(t('{0} is a server of group {1}.', addr, gid), changed);
       } catch (error) {
         if (error.message.includes('take-over')) takeOver(addr.trim());
@@ -116,8 +131,12 @@ async function takeOver(addr) {
   ask({
     title: t('Take over {0}', addr), action: t('Take over'), danger: true,
     text: [
-      t('Another metadata group has used this server and left its marks there. It has {0} keys.', whole(found.keys)),
-      found.strangers.length ? t('Proxies of that group are using it now: {0}. Stop them first.', found.strangers.join(', ')) : '',
+      t('Another metadata group has used this server and left its marks there. It has {0} keys.',
+        whole(found.keys)),
+      found.strangers.length
+        ? t('Proxies of that group are using it now: {0}. Stop them first.',
+          found.strangers.join(', '))
+        : '',
     ],
     run: async () => {
       await askMember('TakeOver', { addr, confirm: true });
@@ -133,9 +152,11 @@ function promote(gid, addr, master) {
     text: isGone
       ? t('The current master does not respond. Writes that this server has not received are lost.')
       : t('No acknowledged writes are lost. Clients wait for a moment, without errors.'),
-    fields: isGone ? [{ name: 'force', type: 'checkbox', required: true, label: t('Promote without the current master') }] : [],
+    fields: isGone ? [{ name: 'force', type: 'checkbox', required: true,
+        label: t('Promote without the current master') }] : [],
     run: async ({ force }) => {
-      const changed = await change('PromoteServer', { gid: Number(gid), addr, force: Boolean(force) });
+      const changed = await change('PromoteServer',
+        { gid: Number(gid), addr, force: Boolean(force) });
       return report(t('{0} is the master of group {1}.', addr, gid), changed);
     },
   });
@@ -170,12 +191,16 @@ export function openServer(gid, addr) {
     const isMaster = group.order[0] === addr;
     const master = group.servers[group.order[0]];
     const facts = [
-      [t('Group'), gid], [t('Role'), isMaster ? t('master') : t('replica')], [t('State'), badge(serverState(group, addr))],
-      server.error && [t('Error'), server.error], server.deposed && [t('Replaced because'), server.deposed],
+      [t('Group'), gid], [t('Role'), isMaster ? t('master') : t('replica')],
+      [t('State'), badge(serverState(group, addr))],
+      server.error && [t('Error'), server.error],
+      server.deposed && [t('Replaced because'), server.deposed],
       server.sync_failure && [t('Last sync'), server.sync_failure],
       !isMaster && [t('Follows'), server.master ?? '–'], !isMaster && [t('Lag'), lag(server)],
-      server.sync_left && [t('Left to copy'), `${bytes(server.sync_left)} / ${bytes(server.sync_total)}`],
-      [t('Memory'), memory(server)], [t('Keys'), whole(server.keys)], [t('Clients'), whole(server.clients)],
+      server.sync_left
+        && [t('Left to copy'), `${bytes(server.sync_left)} / ${bytes(server.sync_total)}`],
+      [t('Memory'), memory(server)], [t('Keys'), whole(server.keys)],
+      [t('Clients'), whole(server.clients)],
       [t('Data center'), server.datacenter ?? '–'], [t('Version'), server.version ?? '–'],
     ];
     const remove = () => ask({
@@ -189,17 +214,23 @@ export function openServer(gid, addr) {
     });
     const setReads = async () => {
       try {
-        await make('server_set_replica_reads', { group: Number(gid), address: addr, enabled: !server.replica_reads });
+        await make('server_set_replica_reads',
+          { group: Number(gid), address: addr, enabled: !server.replica_reads });
       } catch (error) {
         tell(reason(error), 'bad');
       }
     };
     return [
-      h('dl', {}, facts.filter(Boolean).map(([name, value]) => [h('dt', {}, name), h('dd', {}, value)])),
+      h('dl', {}, facts.filter(Boolean).map(([name, value]) =>
+          [h('dt', {}, name), h('dd', {}, value)])),
       h('ul', { class: 'plain options' },
-        !isMaster && option(t('Make it the master of its group'), t('Promote…'), () => promote(gid, addr, master)),
-        !isMaster && option(t("Copy the master's data to it"), t('Sync…'), () => sync(addr, server)),
-        !isMaster && option(server.replica_reads ? t('It serves reads') : t('It does not serve reads'),
+        !isMaster && option(t('Make it the master of its group'), t('Promote…'),
+          () => promote(gid, addr, master)),
+        !isMaster && option(t("Copy the master's data to it"), t('Sync…'),
+          () => sync(addr, server)),
+        !isMaster && option(server.replica_reads
+            ? t('It serves reads')
+            : t('It does not serve reads'),
           server.replica_reads ? t('Stop reads') : t('Allow reads'), setReads),
         option(t('Clear marks of another metadata group'), t('Take over…'), () => takeOver(addr)),
         option(t('Take it out of the group'), t('Take out…'), remove, true)),
@@ -213,12 +244,15 @@ export function openGroup(gid) {
     if (!group) return h('p', {}, t('The group is removed.'));
     const setAcks = () => ask({
       title: t('Confirmed writes of group {0}', gid), action: t('Set'),
-      text: t('How many replicas must confirm a write before the client gets its reply. With fewer replicas, writes are refused.'),
-      fields: [{ name: 'replicas', label: t('Replicas'), type: 'number', min: 0, max: 16, value: group.write_acks ?? 0,
+      text:
+        t('How many replicas must confirm a write before the client gets its reply. With fewer replicas, writes are refused.'),
+      fields: [{ name: 'replicas', label: t('Replicas'), type: 'number', min: 0, max: 16,
+          value: group.write_acks ?? 0,
         hint: t('Empty for the value of the setting write_acks.') }],
       run: async ({ replicas }) => {
         const set = replicas === '' ? {} : { replicas: Number(replicas) };
-        return report(t('Saved.'), await make('group_set_write_acks', { group: Number(gid), ...set }));
+        return report(t('Saved.'),
+          await make('group_set_write_acks', { group: Number(gid), ...set }));
       },
     });
     const remove = () => ask({
@@ -235,8 +269,10 @@ export function openGroup(gid) {
       rebalance('slots', Number(gid), redrawPage);
     };
     return [
-      h('p', { class: 'soft' }, t('Slots: {0}. Servers: {1}.', whole(group.slots), whole(group.order?.length))),
-      group.promotion_failure && h('p', { class: 'warn' }, t('Its master was not changed: {0}', group.promotion_failure)),
+      h('p', { class: 'soft' },
+        t('Slots: {0}. Servers: {1}.', whole(group.slots), whole(group.order?.length))),
+      group.promotion_failure
+        && h('p', { class: 'warn' }, t('Its master was not changed: {0}', group.promotion_failure)),
       h('ul', { class: 'plain options' },
         option(t('Add a master or a replica'), t('Add a server…'), () => addServer(gid)),
         option(t('{0} replicas confirm each write', group.write_acks ?? 0), t('Change…'), setAcks),
@@ -250,7 +286,8 @@ function createGroup() {
   const next = Math.max(0, ...groups().map(([gid]) => Number(gid))) + 1;
   ask({
     title: t('New group'), action: t('Create'),
-    fields: [{ name: 'gid', label: t('Number'), type: 'number', min: 1, max: 9999, value: next, required: true }],
+    fields: [{ name: 'gid', label: t('Number'), type: 'number', min: 1, max: 9999, value: next,
+        required: true }],
     run: async ({ gid }) => {
       const changed = await make('group_create', { group: Number(gid) });
       setTimeout(() => addServer(gid));
@@ -261,18 +298,22 @@ function createGroup() {
 
 export function groupsView(redraw) {
   redrawPage = redraw;
-  const isMeant = ([gid, group]) => !groupFilter || gid === groupFilter || group.order?.some((addr) => addr.includes(groupFilter));
+  const isMeant = ([gid, group]) => !groupFilter || gid === groupFilter
+    || group.order?.some((addr) => addr.includes(groupFilter));
   const meant = groups().filter(isMeant);
   return [
     h('div', { class: 'row' }, h('h1', {}, t('Groups')),
       h('div', { class: 'buttons' },
         groups().length > 5 && h('input', {
-          type: 'search', value: groupFilter, 'aria-label': t('Find a group or a server'), placeholder: t('Number or address'),
+          type: 'search', value: groupFilter, 'aria-label': t('Find a group or a server'),
+          placeholder: t('Number or address'),
           oninput: (event) => { groupFilter = event.target.value.trim(); redraw(); },
         }),
         h('button', { class: 'primary', onclick: createGroup }, t('New group…')))),
     meant.slice(0, GROUPS_MAX).map(groupPanel),
-    !groups().length && h('p', { class: 'panel soft' }, t('There is no group yet. Create one, add its servers, then assign slots to it.')),
-    meant.length > GROUPS_MAX && h('p', { class: 'soft' }, t('{0} more groups: find them by number or address.', meant.length - GROUPS_MAX)),
+    !groups().length && h('p', { class: 'panel soft' },
+      t('There is no group yet. Create one, add its servers, then assign slots to it.')),
+    meant.length > GROUPS_MAX && h('p', { class: 'soft' },
+      t('{0} more groups: find them by number or address.', meant.length - GROUPS_MAX)),
   ];
 }

@@ -20,10 +20,13 @@ const withNames = (text) => text.replace(/\b[0-9a-f]{32}\b/g, (token) => {
 });
 
 function entry({ index, command, text }) {
-  const kind = Object.keys(command).find((name) => command[name] !== null && typeof command[name] === 'object');
+  const kind = Object.keys(command).find((name) =>
+      command[name] !== null && typeof command[name] === 'object');
   const what = withNames(said(text).text);
-  const isOperator = !['product_create', 'proxy_register', 'proxy_online', 'proxy_offline'].includes(kind);
-  const who = command.operator || (command.client && isOperator ? t('an operator') : t('automatic'));
+  const isOperator = !['product_create', 'proxy_register', 'proxy_online',
+    'proxy_offline'].includes(kind);
+  const who = command.operator
+    || (command.client && isOperator ? t('an operator') : t('automatic'));
   return { index, at: command.time_unix_ms, what, who };
 }
 
@@ -50,16 +53,19 @@ export function historyView(redraw, isNew) {
     .slice(0, SHOWN_MAX);
   return [
     h('div', { class: 'row' }, h('h1', {}, t('History')), h('input', {
-      type: 'search', value: changeFilter, 'aria-label': t('Find changes'), placeholder: t('Change or name'),
+      type: 'search', value: changeFilter, 'aria-label': t('Find changes'),
+      placeholder: t('Change or name'),
       oninput: (event) => { changeFilter = event.target.value; redraw(); },
     })),
     historyTrouble && h('p', { class: 'panel alert', role: 'alert' }, historyTrouble),
     h('section', { class: 'panel' },
       shown.length
-        ? h('ol', { class: 'plain history' }, shown.map((one) => h('li', { 'data-key': `change-${one.index}` },
+        ? h('ol', { class: 'plain history' },
+          shown.map((one) => h('li', { 'data-key': `change-${one.index}` },
           h('time', { class: 'soft', datetime: new Date(one.at).toISOString() }, moment(one.at)),
           h('span', { class: 'grow' }, one.what), h('span', { class: 'soft' }, one.who))))
         : h('p', { class: 'soft' }, t('No matches.')),
-      h('p', { class: 'soft small' }, t('The latest changes, from the replicated log. A restarted member only has those that are still in its log.'))),
+      h('p', { class: 'soft small' },
+        t('The latest changes, from the replicated log. A restarted member only has those that are still in its log.'))),
   ];
 }

@@ -134,13 +134,16 @@ document.addEventListener('visibilitychange', () => {
 let [sortedGroups, sortedProxies] = [];
 
 /** All groups, sorted by number: `[gid, group]`. */
-export const groups = () => sortedGroups ??= Object.entries(product.groups ?? {}).sort(([a], [b]) => a - b);
+export const groups = () =>
+  sortedGroups ??= Object.entries(product.groups ?? {}).sort(([a], [b]) => a - b);
 
 /** All proxies, sorted by number: `[token, proxy]`. */
-export const proxies = () => sortedProxies ??= Object.entries(product.proxies ?? {}).sort(([, a], [, b]) => a.id - b.id);
+export const proxies = () =>
+  sortedProxies ??= Object.entries(product.proxies ?? {}).sort(([, a], [, b]) => a.id - b.id);
 
 /** Every slot: `{ slot, group, target, phase }`. */
 export function slots() {
   return (product.slots ?? []).flatMap(([first, last, group, target = 0, phase = 0]) =>
-    Array.from({ length: last - first + 1 }, (_, place) => ({ slot: first + place, group, target, phase })));
+    Array.from({ length: last - first + 1 },
+      (_, place) => ({ slot: first + place, group, target, phase })));
 }

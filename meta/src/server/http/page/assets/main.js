@@ -39,7 +39,8 @@ function redraw() {
 }
 
 function header(name) {
-  const link = ([key, [title]]) => h('a', { href: `#/${key}`, 'aria-current': key === name ? 'page' : undefined }, title());
+  const link = ([key, [title]]) =>
+    h('a', { href: `#/${key}`, 'aria-current': key === name ? 'page' : undefined }, title());
   const other = language === 'zh' ? 'en' : 'zh';
   const switchLanguage = () => { setLanguage(other); redraw(); };
   const nameYourself = () => ask({
@@ -50,16 +51,21 @@ function header(name) {
   });
   const leave = async () => { await logOut().catch(() => {}); location.reload(); };
   return h('header', { class: 'top' },
-    h('a', { class: 'skip', href: '#view', onclick: (event) => { event.preventDefault(); document.getElementById('view').focus(); } }, t('Skip to content')),
-    h('p', { class: 'name' }, h('img', { src: 'assets/icon.svg', alt: '', width: 22, height: 22 }), product.product || 'Codis'),
+    h('a', { class: 'skip', href: '#view',
+        onclick: (event) => { event.preventDefault(); document.getElementById('view').focus(); } },
+        t('Skip to content')),
+    h('p', { class: 'name' }, h('img', { src: 'assets/icon.svg', alt: '', width: 22, height: 22 }),
+      product.product || 'Codis'),
     h('nav', { 'aria-label': t('Views') }, Object.entries(VIEWS).map(link)),
     h('div', { class: 'buttons' },
-      h('button', { class: 'quiet', lang: other, onclick: switchLanguage }, other === 'zh' ? '中文' : 'English'),
+      h('button', { class: 'quiet', lang: other, onclick: switchLanguage },
+        other === 'zh' ? '中文' : 'English'),
       h('button', { class: 'quiet', onclick: nameYourself }, operator() || t('Your name')),
       product.asks_password && h('button', { class: 'quiet', onclick: leave }, t('Log out'))));
 }
 
-const others = () => Object.entries(product.members?.list ?? {}).filter(([id]) => Number(id) !== product.me);
+const others = () =>
+  Object.entries(product.members?.list ?? {}).filter(([id]) => Number(id) !== product.me);
 const pageAt = (member) => `//${member.addr}/${location.hash}`;
 
 /** A member may restart within this time. After that, another member shows the page. */
@@ -73,7 +79,8 @@ let search;
  */
 function searchMember() {
   if (stream !== 'lost') return;
-  const isOpen = ([, { addr }]) => !product.asks_password || new URL(`//${addr}`, location).hostname === location.hostname;
+  const isOpen = ([, { addr }]) =>
+    !product.asks_password || new URL(`//${addr}`, location).hostname === location.hostname;
   for (const [, member] of others().filter(isOpen)) {
     const image = new Image();
     image.onload = () => {
@@ -89,8 +96,10 @@ function outage() {
   if (stream !== 'lost') search = clearTimeout(search);
   else search ??= setTimeout(searchMember, RESTART_MS);
   if (stream === 'lost' && product.epoch !== undefined) {
-    return h('p', { class: 'outage', role: 'alert' }, t('This member does not respond. The page shows old data.'),
-      others().map(([id, member]) => [' ', h('a', { href: pageAt(member) }, t('Switch to member {0}', id))]));
+    return h('p', { class: 'outage', role: 'alert' },
+      t('This member does not respond. The page shows old data.'),
+      others().map(([id, member]) =>
+          [' ', h('a', { href: pageAt(member) }, t('Switch to member {0}', id))]));
   }
   return product.trouble && h('p', { class: 'outage', role: 'alert' }, said(product.trouble).text,
     ' ', t('The page shows old data.'));
@@ -113,9 +122,11 @@ function passwordForm() {
   };
   return h('main', { class: 'login' }, h('form', { class: 'panel', onsubmit },
     h('h1', {}, h('img', { src: 'assets/icon.svg', alt: '', width: 28, height: 28 }), 'Codis'),
-    field({ name: 'password', label: t('Password'), type: 'password', required: true, autocomplete: 'current-password',
+    field({ name: 'password', label: t('Password'), type: 'password', required: true,
+        autocomplete: 'current-password',
       hint: t("The product's password, product_auth.") }),
-    field({ name: 'name', label: t('Your name'), value: operator(), maxlength: 60, hint: t('Optional. Shown in the history.') }),
+    field({ name: 'name', label: t('Your name'), value: operator(), maxlength: 60,
+        hint: t('Optional. Shown in the history.') }),
     alert, submit));
 }
 
@@ -124,7 +135,8 @@ function draw() {
   const name = wanted in VIEWS ? wanted : 'overview';
   const [title, view] = VIEWS[name];
   document.documentElement.lang = language === 'zh' ? 'zh-CN' : 'en';
-  document.title = [product.severe ? '▲' : '', title(), product.product ?? 'Codis'].filter(Boolean).join(' ');
+  document.title = [product.severe ? '▲' : '', title(), product.product ?? 'Codis']
+    .filter(Boolean).join(' ');
   const root = document.getElementById('root');
   if (stream === 'password') {
     if (!root.querySelector('.login')) {
@@ -136,7 +148,9 @@ function draw() {
   const isNew = drawnView !== name;
   drawnView = name;
   const why = refusal || product.trouble;
-  const nothing = why ? said(why).text : stream === 'lost' ? t('This member does not respond yet.') : t('Loading…');
+  const nothing = why ? said(why).text
+    : stream === 'lost' ? t('This member does not respond yet.')
+    : t('Loading…');
   const waits = product.epoch === undefined || (product.part && name !== 'overview');
   const content = waits ? h('p', { class: 'soft wait' }, nothing) : view(redraw, isNew);
   update(root, h('div', { id: 'root' }, header(name), outage(),

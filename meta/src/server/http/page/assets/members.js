@@ -9,7 +9,8 @@ import { product } from './live.js';
 import { t } from './words.js';
 
 const ROLES = () => ({
-  leader: t('leader'), follower: t('follower'), candidate: t('candidate'), learner: t('learner, without a vote'),
+  leader: t('leader'), follower: t('follower'), candidate: t('candidate'),
+  learner: t('learner, without a vote'),
 });
 
 function memberState(id, member) {
@@ -44,13 +45,16 @@ function add() {
   const next = Math.max(0, ...Object.keys(product.members?.list ?? {}).map(Number)) + 1;
   ask({
     title: t('Add a member'), action: t('Add'),
-    text: t('Start it first, with the complete list of members in its configuration. It gets a vote once it has caught up.'),
+    text:
+      t('Start it first, with the complete list of members in its configuration. It gets a vote once it has caught up.'),
     fields: [
-      { name: 'id', label: t('Number, never used before'), type: 'number', min: 1, value: next, required: true },
+      { name: 'id', label: t('Number, never used before'), type: 'number', min: 1, value: next,
+        required: true },
       { name: 'addr', label: t('Address'), placeholder: '10.0.0.4:18080', required: true },
     ],
     run: async ({ id, addr }) => {
-      await askMember('AddMember', { id: Number(id), addr: addr.trim(), wait_ms: 8000, call: { operator: operator() } });
+      await askMember('AddMember',
+        { id: Number(id), addr: addr.trim(), wait_ms: 8000, call: { operator: operator() } });
       return t('Member {0} is added.', id);
     },
   });
@@ -60,9 +64,11 @@ function add() {
 async function backup() {
   try {
     const parts = [];
-    await listen('Backup', {}, ({ data }) => parts.push(Uint8Array.from(atob(data), (letter) => letter.charCodeAt(0))));
+    await listen('Backup', {},
+      ({ data }) => parts.push(Uint8Array.from(atob(data), (letter) => letter.charCodeAt(0))));
     const url = URL.createObjectURL(new Blob(parts));
-    h('a', { href: url, download: `${product.product}-${new Date().toISOString().slice(0, 10)}.backup` }).click();
+    h('a', { href: url,
+        download: `${product.product}-${new Date().toISOString().slice(0, 10)}.backup` }).click();
     setTimeout(() => URL.revokeObjectURL(url), 1000);
   } catch (error) {
     tell(reason(error), 'bad');
@@ -73,21 +79,26 @@ function sentinels() {
   const list = product.sentinels ?? [];
   const removeOne = (addr) => ask({
     title: t('Remove the sentinel {0}', addr), action: t('Remove'),
-    text: t('It forgets the masters of this product. Without sentinels, the metadata group decides whether a master is down.'),
-    run: async () => report(t('The sentinel is removed.'), await change('RemoveSentinel', { addr })),
+    text:
+      t('It forgets the masters of this product. Without sentinels, the metadata group decides whether a master is down.'),
+    run: async () =>
+      report(t('The sentinel is removed.'), await change('RemoveSentinel', { addr })),
   });
   const addOne = () => ask({
     title: t('Add a sentinel'), action: t('Add'),
     text: t('It monitors the master of every group. While there are sentinels, they decide whether a master is down.'),
     fields: [{ name: 'addr', label: t('Address'), placeholder: '10.0.0.1:26379', required: true }],
-    run: async ({ addr }) => report(t('The sentinel is added.'), await change('AddSentinel', { addr: addr.trim() })),
+    run: async ({ addr }) =>
+      report(t('The sentinel is added.'), await change('AddSentinel', { addr: addr.trim() })),
   });
   return h('section', { class: 'panel' },
-    h('div', { class: 'row' }, h('h2', {}, t('Sentinels')), h('button', { onclick: addOne }, t('Add a sentinel…'))),
+    h('div', { class: 'row' }, h('h2', {}, t('Sentinels')),
+      h('button', { onclick: addOne }, t('Add a sentinel…'))),
     list.length
       ? h('ul', { class: 'plain options' }, list.map((addr) => h('li', { class: 'row' }, addr,
         h('button', { onclick: () => removeOne(addr) }, t('Remove…')))))
-      : h('p', { class: 'soft' }, t('None. The metadata group itself replaces masters that fail.')));
+      : h('p', { class: 'soft' },
+        t('None. The metadata group itself replaces masters that fail.')));
 }
 
 export function membersView() {
@@ -102,7 +113,8 @@ export function membersView() {
       member.version ?? '–',
       h('span', { class: 'buttons' },
         Number(id) !== leader && h('button', { onclick: () => lead(id) }, t('Make leader…')),
-        Object.keys(list).length > 1 && h('button', { class: 'danger-quiet', onclick: () => removeMember(id) }, t('Remove…'))),
+        Object.keys(list).length > 1
+          && h('button', { class: 'danger-quiet', onclick: () => removeMember(id) }, t('Remove…'))),
     ]));
   return [
     h('div', { class: 'row' }, h('h1', {}, t('Members')),
@@ -114,7 +126,8 @@ export function membersView() {
         h('thead', {}, h('tr', {}, [t('Member'), ...columns].map((name) =>
           (name ? h('th', { scope: 'col' }, name) : h('td', {}))))),
         h('tbody', {}, Object.entries(list).map(row)))),
-      h('p', { class: 'soft small' }, t('Term {0}, topology epoch {1}, group {2}', whole(term), whole(product.epoch), product.cluster))),
+      h('p', { class: 'soft small' }, t('Term {0}, topology epoch {1}, group {2}', whole(term),
+          whole(product.epoch), product.cluster))),
     sentinels(),
   ];
 }

@@ -24,7 +24,8 @@ function warning(sentence, severe) {
   const [label, run] = step ? STEPS[step[0]](...step.slice(1)) : [];
   return h('li', { class: severe ? 'bad' : 'warn' },
     h('span', { class: 'sign', 'aria-hidden': 'true' }, severe ? '▲' : '●'),
-    h('span', { class: 'grow' }, h('span', { class: 'hidden' }, severe ? t('Problem: ') : t('Note: ')), text),
+    h('span', { class: 'grow' },
+      h('span', { class: 'hidden' }, severe ? t('Problem: ') : t('Note: ')), text),
     label && h('button', { onclick: run }, label));
 }
 
@@ -45,12 +46,16 @@ function health(redraw) {
   const drawn = drawsAll ? all : all.slice(0, WARNINGS_MAX);
   return h('section', { class: `panel health ${tone}`, 'aria-live': 'polite' },
     h('div', { class: 'row' },
-      h('h2', {}, h('span', { class: 'sign', 'aria-hidden': 'true' }, { good: '✓', warn: '●', bad: '▲' }[tone]), title),
+      h('h2', {}, h('span', { class: 'sign', 'aria-hidden': 'true' },
+          { good: '✓', warn: '●', bad: '▲' }[tone]), title),
       h('p', { class: 'soft' }, [
-        [t('Groups'), groups().length], [t('Servers'), servers], [t('Proxies'), product.proxy_count ?? 0], [t('Members'), members],
+        [t('Groups'), groups().length], [t('Servers'), servers],
+        [t('Proxies'), product.proxy_count ?? 0], [t('Members'), members],
       ].map(([name, number]) => `${name} ${whole(number)}`).join(' · '))),
-    all.length > 0 && h('ul', { class: 'warnings' }, drawn.map(([one, isSevere]) => warning(one, isSevere))),
-    drawn.length < all.length && h('button', { onclick: () => { drawsAll = true; redraw(); } }, t('Show all {0}', whole(all.length))));
+    all.length > 0
+      && h('ul', { class: 'warnings' }, drawn.map(([one, isSevere]) => warning(one, isSevere))),
+    drawn.length < all.length && h('button', { onclick: () => { drawsAll = true; redraw(); } },
+      t('Show all {0}', whole(all.length))));
 }
 
 /** The samples of the last hour, followed by the current figures: `[unix seconds, ...]`. */

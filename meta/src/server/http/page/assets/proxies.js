@@ -1,4 +1,5 @@
-// The proxies with their load, and what they report about their traffic: hot and big keys, busy clients, slow requests.
+// The proxies with their load, and what they report about their traffic: hot and big keys, busy
+// clients, slow requests.
 
 import { change } from './api.js';
 import { bar } from './charts.js';
@@ -17,7 +18,9 @@ let proxyFilter = '';
 function proxyState(proxy) {
   if (proxy.presence === 'stopped') return ['warn', t('stopped')];
   if (!proxy.connected) return ['bad', t('not connected')];
-  if ((proxy.acked ?? 0) < product.epoch) return ['warn', t('behind, at epoch {0}', proxy.acked ?? 0)];
+  if ((proxy.acked ?? 0) < product.epoch) {
+    return ['warn', t('behind, at epoch {0}', proxy.acked ?? 0)];
+  }
   return ['good', t('serving')];
 }
 
@@ -28,26 +31,32 @@ function removeProxy(token, proxy) {
     text: mayRun
       ? t('It may still be running. It will be shut out of every server, and its clients will get errors. It comes back if it registers again.')
       : t('It has stopped, so it is only removed from the list.'),
-    run: async () => report(t('The proxy is removed.'), await change('RemoveProxy', { token, force: mayRun })),
+    run: async () =>
+      report(t('The proxy is removed.'), await change('RemoveProxy', { token, force: mayRun })),
   });
 }
 
-const PROXY_COLUMNS = () => [t('State'), t('Requests/s'), t('Errors/s'), t('Latency'), t('Clients'), t('Memory'), t('Shards'), t('Version'), ''];
+const PROXY_COLUMNS = () => [t('State'), t('Requests/s'), t('Errors/s'), t('Latency'), t('Clients'),
+  t('Memory'), t('Shards'), t('Version'), ''];
 
 /** The CPU usage of each shard. */
-const shards = (list = []) => h('span', { class: 'shards' }, list.map(([ops, percent], place) => h('span', {
-  title: t('Shard {0}: {1} requests/s, {2} % of its core', place, whole(ops), percent),
-}, bar(percent / 100, t('Load of shard {0}', place), percent > 90 ? 'bad' : percent > 70 ? 'warn' : ''))));
+const shards = (list = []) => h('span', { class: 'shards' }, list.map(([ops, percent], place) =>
+  h('span', {
+    title: t('Shard {0}: {1} requests/s, {2} % of its core', place, whole(ops), percent),
+  }, bar(percent / 100, t('Load of shard {0}', place),
+    percent > 90 ? 'bad' : percent > 70 ? 'warn' : ''))));
 
 function proxyRow([token, proxy]) {
   const [ops = 0, errors = 0, median, worst, clients] = proxy.load ?? [];
   return h('tr', { 'data-key': token },
     h('th', { scope: 'row' }, proxy.addr, h('span', { class: 'soft small block' },
-      [proxy.hostname, proxy.datacenter, proxy.connected && t('up {0}', span(product.at - proxy.started)),
+      [proxy.hostname, proxy.datacenter,
+        proxy.connected && t('up {0}', span(product.at - proxy.started)),
         t('epoch {0}', proxy.acked ?? 0)]
         .filter(Boolean).join(' · '))),
     cells(PROXY_COLUMNS(), [
-      badge(proxyState(proxy)), count(ops), count(errors), `${micros(median)} / ${micros(worst)}`, whole(clients),
+      badge(proxyState(proxy)), count(ops), count(errors), `${micros(median)} / ${micros(worst)}`,
+      whole(clients),
       bytes(proxy.memory), shards(proxy.shards), proxy.version ?? '–',
       h('button', { onclick: () => removeProxy(token, proxy) }, t('Remove…')),
     ]));
@@ -59,8 +68,10 @@ function traffic(title, [first, ...columns], rows, none) {
     h('h2', {}, title),
     rows.length
       ? h('div', { class: 'scroll' }, h('table', { class: 'stacks' },
-        h('thead', {}, h('tr', {}, [first, ...columns].map((name) => h('th', { scope: 'col' }, name)))),
-        h('tbody', {}, rows.map(([head, ...rest]) => h('tr', {}, h('th', { scope: 'row' }, head), cells(columns, rest))))))
+        h('thead', {},
+          h('tr', {}, [first, ...columns].map((name) => h('th', { scope: 'col' }, name)))),
+        h('tbody', {}, rows.map(([head, ...rest]) =>
+            h('tr', {}, h('th', { scope: 'row' }, head), cells(columns, rest))))))
       : h('p', { class: 'soft' }, none));
 }
 
@@ -78,18 +89,21 @@ function slowLog() {
 
 function hotKeys() {
   return traffic(t('Hot keys'), [t('Key'), t('Requests/s'), t('Database'), t('Server')],
-    (product.hot_keys ?? []).map(([database, key, ops, server]) => [code(key), count(ops), whole(database), server]),
+    (product.hot_keys ?? []).map(([database, key, ops, server]) =>
+        [code(key), count(ops), whole(database), server]),
     t('None. No key gets a noticeable share of the requests.'));
 }
 
 function bigKeys() {
   return traffic(t('Big keys'), [t('Key'), t('Memory'), t('Database'), t('Server')],
-    (product.big_keys ?? []).map(([database, key, size, server]) => [code(key), bytes(size), whole(database), server]),
+    (product.big_keys ?? []).map(([database, key, size, server]) =>
+        [code(key), bytes(size), whole(database), server]),
     t('None among the keys that were used in the last minutes.'));
 }
 
 function clients() {
-  return traffic(t('Clients with the most traffic'), [t('Client'), t('Requests/s'), t('Bytes/s'), t('User'), t('Proxy')],
+  return traffic(t('Clients with the most traffic'),
+    [t('Client'), t('Requests/s'), t('Bytes/s'), t('User'), t('Proxy')],
     (product.busy_clients ?? []).map(([client, name, user, ops, size, proxy]) =>
       [clientName(client, name), count(ops), bytes(size), user, proxy]),
     t('None'));
@@ -97,12 +111,14 @@ function clients() {
 
 export function proxiesView(redraw) {
   const isMeant = ([token, proxy]) => !proxyFilter ||
-    [token, proxy.addr, proxy.hostname, proxy.datacenter].some((text) => text?.includes(proxyFilter));
+    [token, proxy.addr, proxy.hostname, proxy.datacenter]
+      .some((text) => text?.includes(proxyFilter));
   const meant = proxies().filter(isMeant);
   return [
     h('div', { class: 'row' }, h('h1', {}, t('Proxies')),
       proxies().length > 5 && h('input', {
-        type: 'search', value: proxyFilter, 'aria-label': t('Find a proxy'), placeholder: t('Address, host or data center'),
+        type: 'search', value: proxyFilter, 'aria-label': t('Find a proxy'),
+        placeholder: t('Address, host or data center'),
         oninput: (event) => { proxyFilter = event.target.value.trim(); redraw(); },
       })),
     h('section', { class: 'panel' },
@@ -111,8 +127,10 @@ export function proxiesView(redraw) {
           h('thead', {}, h('tr', {}, [t('Address'), ...PROXY_COLUMNS()].map((name) =>
             (name ? h('th', { scope: 'col' }, name) : h('td', {}))))),
           h('tbody', {}, meant.slice(0, PROXIES_MAX).map(proxyRow))))
-        : h('p', { class: 'soft' }, t('No proxies yet. Start one with meta_addr set to the members.')),
-      meant.length > PROXIES_MAX && h('p', { class: 'soft' }, t('{0} more proxies.', meant.length - PROXIES_MAX))),
+        : h('p', { class: 'soft' },
+          t('No proxies yet. Start one with meta_addr set to the members.')),
+      meant.length > PROXIES_MAX
+        && h('p', { class: 'soft' }, t('{0} more proxies.', meant.length - PROXIES_MAX))),
     h('div', { class: 'cards' }, hotKeys(), bigKeys()),
     clients(),
     slowLog(),

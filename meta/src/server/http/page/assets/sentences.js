@@ -1,8 +1,8 @@
 // The sentences that members say in English, their Chinese translations, and a remedy for each.
 //
-// `{}` matches any text, `{role}` the role of a server, and `{0}` inserts the text that the first one matched. The first matching
-// sentence is used. A remedy is the name of a step in overview.js with its arguments; a number
-// refers to the text that the `{}` at that position matched.
+// `{}` matches any text, `{role}` the role of a server, and `{0}` inserts the text that the first
+// one matched. The first matching sentence is used. A remedy is the name of a step in overview.js
+// with its arguments; a number refers to the text that the `{}` at that position matched.
 
 const SERVER = ['server', 2, 1];
 const ALL_GROUPS = ['view', 'groups'];
@@ -16,16 +16,19 @@ export const SENTENCES = [
     '组 {2} 的{0} {1} 恢复响应后会成为 {3} 的从节点；它于 {4} 被替换，原因：{5}', SERVER],
   ['{role} {} of group {} has not been checked yet', '组 {2} 的{0} {1} 尚未被查询', SERVER],
   ['{role} {} of group {} does not answer ({})', '组 {2} 的{0} {1} 没有响应（{3}）', SERVER],
-  ['{role} {} of group {} follows {}, but should be a master', '组 {2} 的{0} {1} 正在跟随 {3}，但它应当是主节点', SERVER],
+  ['{role} {} of group {} follows {}, but should be a master', '组 {2} 的{0} {1} 正在跟随 {3}，但它应当是主节点',
+    SERVER],
   ['{role} {} of group {} follows {}, but should follow {}: sync it',
     '组 {2} 的{0} {1} 正在跟随 {3}，但应当跟随 {4}：请同步', SERVER],
   ['{role} {} of group {} is a master, but should follow {}: sync it',
     '组 {2} 的{0} {1} 目前是主节点，但应当跟随 {3}：请同步', SERVER],
   ['{role} {} of group {} is a master, but should follow {}: {}',
     '组 {2} 的{0} {1} 目前是主节点，但应当跟随 {3}：{4}', SERVER],
-  ['{role} {} of group {} has lost the connection to its master', '组 {2} 的{0} {1} 与主节点失去连接', SERVER],
+  ['{role} {} of group {} has lost the connection to its master', '组 {2} 的{0} {1} 与主节点失去连接',
+    SERVER],
   ['{role} {} of group {} could not be synced ({})', '组 {2} 的{0} {1} 同步失败（{3}）', SERVER],
-  ['{} more servers have problems: see codis-admin group list', '另有 {0} 台服务器存在问题：请查看组列表', ALL_GROUPS],
+  ['{} more servers have problems: see codis-admin group list', '另有 {0} 台服务器存在问题：请查看组列表',
+    ALL_GROUPS],
   ['group {} accepts no writes: {} replicas follow its master, but write_acks requires {}',
     '组 {0} 不接受写入：只有 {1} 个从节点跟随主节点，而 write_acks 要求 {2} 个', GROUP],
   ["group {}'s master is being changed to {}", '组 {0} 的主节点正在切换为 {1}', GROUP],
@@ -33,7 +36,8 @@ export const SENTENCES = [
     '组 {0} 上一次切换主节点于 {1} 失败，已回滚：{2}', GROUP],
   ['the failover of group {} to {} began at {} ({}). Its old master: {}',
     '组 {0} 于 {2} 开始故障切换到 {1}（{3}）。原主节点：{4}', GROUP],
-  ['{} slots belong to no group, the first is {}: assign them', '{0} 个槽位不在任何组上，第一个是 {1}：请分配', ['assign']],
+  ['{} slots belong to no group, the first is {}: assign them', '{0} 个槽位不在任何组上，第一个是 {1}：请分配',
+    ['assign']],
   ['the moves of {} slots were abandoned, the first is slot {}: {}',
     '{0} 个槽位留在原处，第一个是 {1}，因为迁移已放弃：{2}', TO_SLOTS],
   ['{} slots are waiting to move after a failure, the first is {}: {}',
@@ -49,7 +53,8 @@ export const SENTENCES = [
   ['proxies have not applied epoch {} yet: {}', '这些代理尚未采用版本 {0} 的拓扑：{1}', PROXIES],
   ['proxies were removed by force but are not shut out of every server yet: {}',
     '这些代理已被强制移除，但尚未被所有服务器拒绝：{0}', PROXIES],
-  ['placement rules are not in force yet: {}', '放置规则尚未生效：{0}', ['copy', 'codis-admin placement list']],
+  ['placement rules are not in force yet: {}', '放置规则尚未生效：{0}',
+    ['copy', 'codis-admin placement list']],
   ['{} is not synced: {}', '{0} 未能同步：{1}'],
   ['{} of group {} and {} of group {} lead to one server{}',
     '组 {1} 的 {0} 与组 {3} 的 {2} 指向同一台服务器{4}', ['server', 1, 0]],
@@ -63,11 +68,13 @@ export const SENTENCES = [
   ['{} of group {} is not protected: if its master is restarted without its data, it copies that ({})',
     '组 {1} 的 {0} 未受保护：如果主节点重启后丢失数据，它会复制空数据（{2}）', ['server', 1, 0]],
   ['{} of group {} follows no master: {}', '组 {1} 的 {0} 没有跟随主节点：{2}', ['server', 1, 0]],
-  ['{} is the master of group {}, but follows {}: {}', '{0} 是组 {1} 的主节点，却在跟随 {2}：{3}', ['server', 1, 0]],
+  ['{} is the master of group {}, but follows {}: {}', '{0} 是组 {1} 的主节点，却在跟随 {2}：{3}',
+    ['server', 1, 0]],
   ['the sentinel {} is out of sync: {}', '哨兵 {0} 未同步：{1}', MEMBERS],
   ['proxies removed by force are not shut out yet ({}): {}', '被强制移除的代理尚未被拒绝（{0}）：{1}', PROXIES],
   ['{role} {} of group {} {}', '组 {2} 的{0} {1}：{3}', SERVER],
-  ['the master of group {} is being changed: its slots will move after that', '正在切换组 {0} 的主节点：其槽位将在此后迁移', GROUP],
+  ['the master of group {} is being changed: its slots will move after that',
+    '正在切换组 {0} 的主节点：其槽位将在此后迁移', GROUP],
   ['these keys have their own hash tags, which take precedence over rules: give them the same hash tag',
     '这些键自带哈希标签，优先于放置规则：请使用相同的哈希标签'],
   ['the names of these keys have nothing in common: give the program its own database, as in {}, whose keys are all in one slot: {}',
@@ -77,7 +84,8 @@ export const SENTENCES = [
   ['{} of them are moving to group {}: cancel these moves first', '其中 {0} 个正在迁往组 {1}：请先取消这些迁移'],
   ['no leader is known: {}', '目前没有领导者：{0}', MEMBERS],
   ['{} slots are waiting to move, {} are moving', '{0} 个槽位等待迁移，{1} 个正在迁移'],
-  ['moves are paused: resume them (migration_disabled = false)', '迁移已暂停：请恢复（migration_disabled = false）', ['resume']],
+  ['moves are paused: resume them (migration_disabled = false)',
+    '迁移已暂停：请恢复（migration_disabled = false）', ['resume']],
   ["this is not the product's password", '密码不正确'],
   ['too many wrong passwords came from this address: wait a minute', '此地址输错密码的次数过多：请等一分钟'],
   ['a whole number from {} to {}', '{0} 到 {1} 的整数'],
@@ -99,7 +107,8 @@ export const SENTENCES = [
   ['{} may not serve reads as a replica', '{0} 不响应读请求'],
   ['writes to group {} are acknowledged as soon as the master has them', '组 {0} 的写入在主节点收到后即确认'],
   ['writes to group {} are acknowledged when {} replicas have them', '组 {0} 的写入在 {1} 个从节点收到后确认'],
-  ['writes to group {} are acknowledged according to the setting write_acks', '组 {0} 的写入按设置 write_acks 确认'],
+  ['writes to group {} are acknowledged according to the setting write_acks',
+    '组 {0} 的写入按设置 write_acks 确认'],
   ['slots {} to {} are on group {}', '槽位 {0}–{1} 已分配到组 {2}'],
   ['slots {} to {} are offline', '槽位 {0}–{1} 已下线'],
   ['slots {} to {} will move to group {}', '槽位 {0}–{1} 将迁移到组 {2}'],
@@ -131,7 +140,10 @@ export const SENTENCES = [
   ['a backup is restored', '备份已恢复'],
 ];
 
-/** Why changes are refused, in Chinese, by the rule that refuses them. docs/meta-state.md has them in English. */
+/**
+ * Why changes are refused, in Chinese, by the rule that refuses them. docs/meta-state.md has them
+ * in English.
+ */
 export const REFUSALS = {
   MALFORMED: '无法读取此命令：这是程序的错误，请报告',
   UNSUPPORTED_VERSION: '命令的版本高于各成员约定的版本：请先升级所有成员',

@@ -42,10 +42,13 @@ function settingRow(setting, redraw) {
   return h('li', { class: setting.name in typed ? 'typed' : '', 'data-key': setting.name },
     h('label', { for: id }, setting.name),
     words
-      ? h('select', { ...common, onchange: type }, words.map((word) => h('option', { value: word, selected: word === value }, word)))
+      ? h('select', { ...common, onchange: type },
+        words.map((word) => h('option', { value: word, selected: word === value }, word)))
       : h('input', { ...common, value, oninput: type, autocomplete: 'off', spellcheck: 'false' }),
-    h('p', { id: `${id}-about` }, t(setting.about), h('span', { class: 'soft small block' }, said(setting.values).text,
-      setting.value !== setting.default && ` · ${t('default: {0}', setting.default || t('empty'))}`)));
+    h('p', { id: `${id}-about` }, t(setting.about),
+      h('span', { class: 'soft small block' }, said(setting.values).text,
+      setting.value !== setting.default
+        && ` · ${t('default: {0}', setting.default || t('empty'))}`)));
 }
 
 export function settingsView(redraw, isNew) {
@@ -54,11 +57,14 @@ export function settingsView(redraw, isNew) {
   return [
     h('h1', {}, t('Settings')),
     settingsTrouble && h('p', { class: 'panel alert', role: 'alert' }, settingsTrouble),
-    settings && h('form', { class: 'panel settings', onsubmit: (event) => { event.preventDefault(); save(redraw); } },
+    settings && h('form',
+      { class: 'panel settings', onsubmit: (event) => { event.preventDefault(); save(redraw); } },
       h('ul', { class: 'plain' }, settings.map((setting) => settingRow(setting, redraw))),
       h('footer', { class: changed ? 'sticky' : '' },
-        h('span', { class: 'soft grow' }, changed ? t('{0} unsaved changes', changed) : t('Changes apply to the whole product immediately.')),
-        changed > 0 && h('button', { type: 'button', onclick: () => { typed = {}; redraw(); } }, t('Discard')),
+        h('span', { class: 'soft grow' }, changed ? t('{0} unsaved changes',
+            changed) : t('Changes apply to the whole product immediately.')),
+        changed > 0 && h('button', { type: 'button', onclick: () => { typed = {}; redraw(); } },
+          t('Discard')),
         h('button', { class: 'primary', disabled: !changed }, t('Save')))),
   ];
 }

@@ -32,29 +32,37 @@ const paint = (gid) => {
   return place < 0 ? 'c-none' : `c-${place % COLOURS} mark-${Math.floor(place / COLOURS) % MARKS}`;
 };
 
-export const swatch = (gid) => h('i', { class: `swatch ${paint(Number(gid))}`, 'aria-hidden': 'true' });
+export const swatch = (gid) =>
+  h('i', { class: `swatch ${paint(Number(gid))}`, 'aria-hidden': 'true' });
 
 const groupName = (gid) => (gid === 0 ? t('no group') : t('group {0}', gid));
 
 const PHASES = () => ['', t('waiting to move'), t('copying keys'), t('switching over')];
 
 function about({ slot, group, target, phase }) {
-  const where = phase ? `${groupName(group)} → ${groupName(target)}, ${PHASES()[phase]}` : groupName(group);
+  const where = phase
+    ? `${groupName(group)} → ${groupName(target)}, ${PHASES()[phase]}`
+    : groupName(group);
   return t('Slot {0}: {1}', slot, where);
 }
 
 /** The slots as a picture, with a square for each. */
 function map(all, redraw) {
   const [first, last] = [Number(form.first), Number(form.last)];
-  const picked = ({ slot }) => form.kind === 'range' && form.first !== '' && slot >= first && slot <= last;
-  const content = JSON.stringify([product.slots, form.kind, form.first, form.last, shown, groups().length]);
+  const picked = ({ slot }) => form.kind === 'range' && form.first !== '' && slot >= first
+    && slot <= last;
+  const content = JSON.stringify([product.slots, form.kind, form.first, form.last, shown,
+      groups().length]);
   const slotAt = (event) => {
     const cell = document.elementFromPoint(event.clientX, event.clientY);
-    const place = cell?.parentElement?.id === 'map' ? [...cell.parentElement.children].indexOf(cell) : -1;
+    const place = cell?.parentElement?.id === 'map'
+      ? [...cell.parentElement.children].indexOf(cell)
+      : -1;
     return place < 0 ? undefined : place;
   };
   const pick = (from, to) => {
-    Object.assign(form, { kind: 'range', first: String(Math.min(from, to)), last: String(Math.max(from, to)) });
+    Object.assign(form,
+      { kind: 'range', first: String(Math.min(from, to)), last: String(Math.max(from, to)) });
     redraw();
   };
   const handlers = {
@@ -77,12 +85,14 @@ function map(all, redraw) {
   const isDrawn = document.getElementById('map')?.getAttribute('data-content') === content;
   const cell = (one) => h('i', {
     class: [
-      paint(one.group), one.phase && `moves to-${placeOf(one.target) % COLOURS}`, picked(one) && 'picked',
+      paint(one.group), one.phase && `moves to-${placeOf(one.target) % COLOURS}`,
+      picked(one) && 'picked',
       shown && one.group !== shown && one.target !== shown && 'dim',
     ].filter(Boolean).join(' '),
   });
   const label = t('All slots by group. The table below has the same information as text.');
-  return h('div', { id: 'map', role: 'img', 'aria-label': label, 'data-content': content, ...handlers },
+  return h('div',
+    { id: 'map', role: 'img', 'aria-label': label, 'data-content': content, ...handlers },
     isDrawn ? [] : all.map(cell));
 }
 
@@ -98,7 +108,8 @@ function legend(all, redraw) {
     h('td', { class: 'number' }, whole(list.length)),
     h('td', { class: 'soft ranges' }, ranges(list)));
   return h('div', { class: 'scroll legend' }, h('table', {},
-    h('thead', {}, h('tr', {}, h('th', { scope: 'col' }, t('Group')), h('th', { scope: 'col', class: 'number' }, t('Slots')),
+    h('thead', {}, h('tr', {}, h('th', { scope: 'col' }, t('Group')),
+        h('th', { scope: 'col', class: 'number' }, t('Slots')),
       h('th', { scope: 'col', class: 'ranges' }, t('Which')))),
     h('tbody', {}, [...of].filter(([gid, list]) => gid !== 0 || list.length).map(row))));
 }
@@ -116,7 +127,8 @@ export async function setPaused(paused) {
 export function movesPanel(brief = false) {
   const moves = product.moves ?? {};
   const under = (product.slots ?? []).filter((run) => run[4]);
-  const slotsIn = (phase) => under.filter((run) => phase(run[4])).reduce((sum, run) => sum + run[1] - run[0] + 1, 0);
+  const slotsIn = (phase) =>
+    under.filter((run) => phase(run[4])).reduce((sum, run) => sum + run[1] - run[0] + 1, 0);
   const [waiting, moving] = [slotsIn((phase) => phase === 1), slotsIn((phase) => phase > 1)];
   if (waiting + moving === 0) {
     return !brief && h('section', { class: 'panel', id: 'moves' }, h('h2', {}, t('Moves')),
@@ -128,44 +140,51 @@ export function movesPanel(brief = false) {
   const source = ([gid, one]) => {
     const left = (one.keys_total ?? 0) - (one.keys_moved ?? 0);
     const rate = one.keys_per_s
-      ? t('{0} keys/s, {1}/s, done in {2}', count(one.keys_per_s), bytes(one.bytes_per_s), span(left / one.keys_per_s))
+      ? t('{0} keys/s, {1}/s, done in {2}', count(one.keys_per_s), bytes(one.bytes_per_s),
+        span(left / one.keys_per_s))
       : '';
     const part = one.keys_total ? (one.keys_moved ?? 0) / one.keys_total : 0;
     return h('li', { 'data-key': `source-${gid}` },
       h('p', { class: 'row' }, h('strong', {}, swatch(gid), t('From group {0}', gid)),
         h('span', { class: 'soft' }, t(one.doing ?? ''))),
       bar(part, t('Moved from group {0}', gid)),
-      h('p', { class: 'soft small' }, t('{0} of {1} keys', whole(one.keys_moved), whole(one.keys_total)), rate && ` · ${rate}`),
+      h('p', { class: 'soft small' },
+        t('{0} of {1} keys', whole(one.keys_moved), whole(one.keys_total)), rate && ` · ${rate}`),
       one.trouble && h('p', { class: 'bad small' }, t('Waiting: {0}', said(one.trouble).text)));
   };
   const cancel = () => ask({
     title: t('Cancel all moves'), action: t('Cancel moves'), danger: true,
     text: t('Slots that have not switched over stay in their group. Copied keys are removed.'),
-    run: async () => report(t('The moves are cancelled.'), await make('slot_action_cancel', { slots: { first: 0, last: SLOTS - 1 } })),
+    run: async () => report(t('The moves are cancelled.'),
+      await make('slot_action_cancel', { slots: { first: 0, last: SLOTS - 1 } })),
   });
   return h('section', { class: 'panel', id: 'moves' },
     h('div', { class: 'row' },
       h('h2', {}, moves.paused ? t('Moves are paused') : t('Slots are moving')),
       h('div', { class: 'buttons' },
-        h('button', { onclick: () => setPaused(!moves.paused) }, moves.paused ? t('Resume moves') : t('Pause moves')),
+        h('button', { onclick: () => setPaused(!moves.paused) },
+          moves.paused ? t('Resume moves') : t('Pause moves')),
         h('button', { onclick: cancel }, t('Cancel moves…')))),
     h('p', {}, t('Moving: {0}. Waiting: {1}.', whole(moving), whole(waiting)),
       moves.slowest_barrier_us
         ? ` ${t('Clients waited for at most {0} when slots switched over.', micros(moves.slowest_barrier_us))}` : ''),
     h('ul', { class: 'plain' }, sources.slice(0, most).map(source)),
-    sources.length > most && h('p', { class: 'soft' }, t('{0} more groups.', sources.length - most)));
+    sources.length > most
+      && h('p', { class: 'soft' }, t('{0} more groups.', sources.length - most)));
 }
 
 /** The number of slots of each group before and after `moves`. */
 function sharesOf(moves) {
   const before = new Map(groups().map(([gid]) => [Number(gid), 0]));
-  slots().forEach(({ group, target }) => before.set(target || group, (before.get(target || group) ?? 0) + 1));
+  slots().forEach(({ group, target }) =>
+      before.set(target || group, (before.get(target || group) ?? 0) + 1));
   const after = new Map(before);
   for (const { from, to } of moves) {
     after.set(from, after.get(from) - 1);
     after.set(to, after.get(to) + 1);
   }
-  return [...before].filter(([gid]) => gid).map(([gid, count]) => ({ gid, before: count, after: after.get(gid) }));
+  return [...before].filter(([gid]) => gid).map(([gid, count]) =>
+      ({ gid, before: count, after: after.get(gid) }));
 }
 
 /** Shows a plan, and checks which client requests it would break. */
@@ -190,13 +209,16 @@ function chosen(all) {
   const some = form.kind === 'range'
     ? all.slice(Number(form.first), Number(form.last) + 1)
       .filter((one) => one.group && one.group !== target && one.target !== target)
-    : all.filter((one) => one.group === Number(form.source) && !one.phase).slice(0, Number(form.count));
+    : all.filter((one) => one.group === Number(form.source) && !one.phase).slice(0,
+      Number(form.count));
   return some.map(({ slot, group }) => ({ slot, from: group, to: target }));
 }
 
 export async function rebalance(by, drain, redraw) {
   location.hash = '#/slots';
-  const title = drain ? t('Move all slots of group {0} to the others', drain) : t('Balance the groups');
+  const title = drain
+    ? t('Move all slots of group {0} to the others', drain)
+    : t('Balance the groups');
   plan = { title, busy: true };
   redraw();
   try {
@@ -238,24 +260,29 @@ function planPanel(redraw) {
   };
   return h('section', { class: 'panel plan', id: 'plan', 'aria-busy': String(Boolean(busy)) },
     h('h2', {}, title),
-    busy && !moves.length && h('p', { class: 'soft' }, t('Calculating the plan. By bytes or keys, this scans every server.')),
+    busy && !moves.length && h('p', { class: 'soft' },
+      t('Calculating the plan. By bytes or keys, this scans every server.')),
     !busy && !error && !moves.length && h('p', {}, t('There is nothing to move.')),
     moves.length > 0 && h('p', {}, t('Slots to move ({0}): {1}', whole(moves.length),
       ranges(moves.map((move) => move.slot).sort((a, b) => a - b)))),
     moves.length > 0 && h('div', { class: 'scroll' },
       h('table', { class: 'shares' }, h('caption', { class: 'soft small' }, {
-        slots: t('Slots before and after'), bytes: t('Bytes before and after'), keys: t('Keys before and after'),
-      }[unit]), h('tbody', {}, shares.filter((share) => share.before !== share.after || shares.length < 12).map(row)))),
+        slots: t('Slots before and after'), bytes: t('Bytes before and after'),
+        keys: t('Keys before and after'),
+      }[unit]), h('tbody', {},
+      shares.filter((share) => share.before !== share.after || shares.length < 12).map(row)))),
     notes.map((note) => h('p', { class: 'warn small' }, said(note).text)),
     refused.length > 0 && h('div', { class: 'warn' },
       h('p', {}, t('These client requests work now, but would be refused after the moves:')),
       h('ul', {}, refused.map((one) => h('li', {},
-        h('code', {}, one.requests.map((request) => request.command.toUpperCase()).join(', ')), ` – ${said(one.remedy).text}`)))),
+        h('code', {}, one.requests.map((request) => request.command.toUpperCase()).join(', ')),
+        ` – ${said(one.remedy).text}`)))),
     error && h('p', { class: 'alert', role: 'alert' }, error),
     moves.length > 0 && h('p', { class: 'soft small' },
       t('Clients keep working while keys are copied. When slots switch over, requests wait for a few milliseconds.')),
     h('footer', {}, h('button', { onclick: close }, t('Discard')),
-      moves.length > 0 && h('button', { class: 'primary', id: 'confirm-plan', disabled: Boolean(busy), onclick: confirm },
+      moves.length > 0 && h('button',
+        { class: 'primary', id: 'confirm-plan', disabled: Boolean(busy), onclick: confirm },
         moves.length === 1 ? t('Move 1 slot') : t('Move {0} slots', whole(moves.length)))));
 }
 
@@ -264,22 +291,27 @@ function moveForm(all, redraw) {
   const input = (name, label, rest) => h('label', { class: 'inline' }, label, h('input', {
     type: 'number', name, value: form[name], oninput: set(name), required: true, ...rest,
   }));
-  const groupList = (name, label) => h('label', { class: 'inline' }, label, h('select', { name, onchange: set(name), required: true },
+  const groupList = (name, label) => h('label', { class: 'inline' }, label,
+    h('select', { name, onchange: set(name), required: true },
     h('option', { value: '' }, '–'),
-    groups().map(([gid]) => h('option', { value: gid, selected: form[name] === gid }, t('Group {0}', gid)))));
+    groups().map(([gid]) =>
+        h('option', { value: gid, selected: form[name] === gid }, t('Group {0}', gid)))));
   const kind = (value, label) => h('label', {}, h('input', {
     type: 'radio', name: 'kind', value, checked: form.kind === value, onchange: set('kind'),
   }), label);
   const onsubmit = (event) => {
     event.preventDefault();
     const moves = chosen(all);
-    look({ title: t('Move slots to group {0}', form.target), moves, shares: sharesOf(moves) }, redraw);
+    look({ title: t('Move slots to group {0}', form.target), moves, shares: sharesOf(moves) },
+      redraw);
   };
   const offline = () => ask({
-    title: t('Take slots {0} to {1} offline', form.first, form.last), action: t('Take offline'), danger: true,
+    title: t('Take slots {0} to {1} offline', form.first, form.last), action: t('Take offline'),
+    danger: true,
     text: t('Requests for their keys get errors until the slots are assigned again. The keys stay on their servers.'),
     run: async () => report(t('The slots are offline.'),
-      await make('slots_offline', { slots: { first: Number(form.first), last: Number(form.last) } })),
+      await make('slots_offline',
+        { slots: { first: Number(form.first), last: Number(form.last) } })),
   });
   const limits = { min: 0, max: SLOTS - 1 };
   return h('form', { class: 'panel', id: 'move-form', onsubmit },
@@ -288,7 +320,8 @@ function moveForm(all, redraw) {
     form.kind === 'range'
       ? h('p', { class: 'fields', 'data-key': 'range' }, input('first', t('Slots from'), limits),
         input('last', t('to'), { ...limits, min: form.first || 0 }))
-      : h('p', { class: 'fields', 'data-key': 'count' }, input('count', t('Slots'), { min: 1, max: SLOTS }),
+      : h('p', { class: 'fields', 'data-key': 'count' },
+        input('count', t('Slots'), { min: 1, max: SLOTS }),
         groupList('source', t('of'))),
     h('p', { class: 'fields' }, groupList('target', t('to group'))),
     h('p', { class: 'soft small' }, t('Or drag over the slots above to select them.')),
@@ -316,11 +349,13 @@ export function assignSlots() {
       const targets = gid ? [gid] : able.map(([one]) => one);
       let changed;
       for (const [place, target] of targets.entries()) {
-        const [from, to] = [place, place + 1].map((part) => Math.floor(free.length * part / targets.length));
+        const [from, to] = [place,
+          place + 1].map((part) => Math.floor(free.length * part / targets.length));
         const part = free.slice(from, to);
         for (let begin = 0, end = 1; end <= part.length; end += 1) {
           if (part[end] === part[end - 1] + 1) continue;
-          changed = await change('AssignSlots', { beg: part[begin], end: part[end - 1], gid: Number(target) });
+          changed = await change('AssignSlots',
+            { beg: part[begin], end: part[end - 1], gid: Number(target) });
           begin = end;
         }
       }
@@ -347,7 +382,9 @@ export function slotsView(redraw) {
       h('section', { class: 'panel' },
         h('h2', {}, t('Rebalance')),
         h('p', {}, t('Plans the fewest moves that balance the groups. Nothing moves until you confirm.')),
-        h('div', { class: 'buttons' }, by('slots', t('By slots')), by('bytes', t('By bytes')), by('keys', t('By keys'))),
-        isFree && h('p', { class: 'free' }, h('button', { class: 'primary', onclick: assignSlots }, t('Assign free slots…'))))),
+        h('div', { class: 'buttons' }, by('slots', t('By slots')), by('bytes', t('By bytes')),
+          by('keys', t('By keys'))),
+        isFree && h('p', { class: 'free' },
+          h('button', { class: 'primary', onclick: assignSlots }, t('Assign free slots…'))))),
   ];
 }

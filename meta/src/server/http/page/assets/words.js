@@ -27,7 +27,8 @@ const HOLES = { '{}': '([^]*?)', '{role}': '(master|replica)' };
 
 const patterns = SENTENCES.map(([english, ...rest]) => {
   const parts = english.split(/(\{(?:role)?\})/);
-  const expression = parts.map((part) => HOLES[part] ?? part.replace(/[.*+?^${}()|[\]\\]/g, '\\$&')).join('');
+  const expression = parts.map((part) =>
+      HOLES[part] ?? part.replace(/[.*+?^${}()|[\]\\]/g, '\\$&')).join('');
   return [new RegExp(`^${expression}$`), ...rest];
 });
 
@@ -37,9 +38,11 @@ export function said(sentence) {
     const found = sentence.match(pattern);
     if (!found) continue;
     const values = found.slice(1);
-    const known = step && [step[0], ...step.slice(1).map((one) => (typeof one === 'number' ? values[one] : one))];
+    const known = step
+      && [step[0], ...step.slice(1).map((one) => (typeof one === 'number' ? values[one] : one))];
     if (language !== 'zh') return { text: sentence, step: known };
-    return { text: place(inChinese, values.map((value) => chinese[value] ?? said(value).text)), step: known };
+    return { text: place(inChinese, values.map((value) => chinese[value] ?? said(value).text)),
+      step: known };
   }
   return { text: sentence };
 }
