@@ -29,19 +29,19 @@ struct Depth {
     pipeline: u32,
     /// Large enough that the 10 ms ticks of CPU times do not affect the result.
     requests: u64,
-    /// The goal for the CPU time per request, relative to nutcracker.
-    ratio_goal: f64,
+    /// The goals for the CPU time per request, relative to each of [`PEERS`].
+    ratio_goals: [f64; 2],
     /// The goal for the user-space CPU time per request, in microseconds.
     user_goal_us: Option<f64>,
 }
 
 const DEPTHS: [Depth; 3] = [
-    Depth { pipeline: 1, requests: 200_000, ratio_goal: 0.70, user_goal_us: None },
-    Depth { pipeline: 16, requests: 1_000_000, ratio_goal: 0.28, user_goal_us: Some(0.30) },
-    Depth { pipeline: 100, requests: 2_000_000, ratio_goal: 0.10, user_goal_us: Some(0.30) },
+    Depth { pipeline: 1, requests: 200_000, ratio_goals: [0.70, 0.50], user_goal_us: None },
+    Depth { pipeline: 16, requests: 1_000_000, ratio_goals: [0.28, 0.35], user_goal_us: Some(0.3) },
+    Depth { pipeline: 100, requests: 2_000_000, ratio_goals: [0.1, 0.35], user_goal_us: Some(0.3) },
 ];
-/// The peer that the goals refer to.
-const PEER: &str = "nutcracker";
+/// The peers that the goals refer to.
+const PEERS: [&str; 2] = ["nutcracker", "predixy"];
 /// The goal for the CPU time per request by epoll at P=1, relative to io_uring.
 const EPOLL_GOAL: f64 = 1.5;
 const COMMANDS: [&str; 2] = ["set", "get"];
@@ -70,9 +70,10 @@ fn main() {
         options.rounds
     );
     println!(
-        "| P | | through | requests/s | p50 ms | p99 ms | CPU | user | system | of nutcracker's |"
+        "| P | | through | requests/s | p50 ms | p99 ms | CPU | user | system | of nutcracker's \
+         | of predixy's |"
     );
-    println!("|--:|---|---|--:|--:|--:|--:|--:|--:|--:|");
+    println!("|--:|---|---|--:|--:|--:|--:|--:|--:|--:|--:|");
     let mut verdicts = Vec::new();
     for depth in &DEPTHS {
         for command in COMMANDS {
@@ -129,19 +130,19 @@ fn of_name(results: &[(String, Sample)], name: &str) -> Option<Sample> {
 }
 
 fn print_rows(depth: &Depth, command: &str, results: &[(String, Sample)]) {
-    let peer = of_name(results, PEER);
+    let peers = PEERS.map(|peer| of_name(results, peer));
     for (name, sample) in results {
         let Sample { per_second, p50_ms, p99_ms, user_us, system_us } = *sample;
         let head = format!("| {} | {} | {}", depth.pipeline, command.to_uppercase(), name);
         let load = format!("{per_second:.0} | {p50_ms:.3} | {p99_ms:.3}");
         if name == DIRECT {
-            println!("{head} | {load} | | | | |");
+            println!("{head} | {load} | | | | | |");
             continue;
         }
-        let ratio =
-            peer.map_or(String::new(), |peer| format!("{:.2}", sample.cpu_us() / peer.cpu_us()));
+        let ratio = |peer: Sample| format!("{:.2}", sample.cpu_us() / peer.cpu_us());
+        let ratios = peers.map(|peer| peer.map(ratio).unwrap_or_default()).join(" | ");
         println!(
-            "{head} | {load} | {:.3} | {user_us:.3} | {system_us:.3} | {ratio} |",
+            "{head} | {load} | {:.3} | {user_us:.3} | {system_us:.3} | {ratios} |",
             sample.cpu_us()
         );
     }
@@ -154,10 +155,11 @@ fn verdict(depth: &Depth, command: &str, results: &[(String, Sample)]) -> Vec<St
         return Vec::new();
     };
     let mut verdicts = Vec::new();
-    if let Some(peer) = of_name(results, PEER) {
-        let (ratio, goal) = (ours.cpu_us() / peer.cpu_us(), depth.ratio_goal);
+    for (name, goal) in PEERS.into_iter().zip(depth.ratio_goals) {
+        let Some(peer) = of_name(results, name) else { continue };
+        let ratio = ours.cpu_us() / peer.cpu_us();
         verdicts.push(format!(
-            "{what}: {ratio:.3} of nutcracker's CPU, at most {goal}: {}",
+            "{what}: {ratio:.3} of {name}'s CPU, at most {goal}: {}",
             met(ratio <= goal)
         ));
     }

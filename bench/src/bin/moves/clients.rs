@@ -2,7 +2,6 @@
 //! from the time when it was due.
 
 use crate::Options;
-use crate::cluster::{Cluster, names};
 use codis_testbed::Client;
 use hdrhistogram::Histogram;
 use std::sync::Arc;
@@ -11,6 +10,17 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 pub(crate) const COUNT: u32 = 4;
+
+/// What the clients use: a proxy, or the nodes of a Valkey Cluster.
+pub(crate) trait Service {
+    /// A connection to each address. A client goes on with the next one when it gets `MOVED`.
+    fn connect(&self) -> Vec<Client>;
+    /// The keys that move.
+    fn keys(&self) -> Arc<Vec<String>>;
+    /// Moves the keys to the server with this index, and waits until the other one has removed its
+    /// copies. Returns how long the move itself took.
+    fn move_to(&self, place: usize) -> Duration;
+}
 
 /// Running clients.
 pub(crate) struct Paced {
@@ -26,13 +36,12 @@ pub(crate) struct Seen {
 
 impl Paced {
     /// Runs the clients while `what` is executed.
-    pub(crate) fn start(cluster: &Cluster, options: &Options, what: impl FnOnce()) -> Seen {
+    pub(crate) fn start(service: &dyn Service, options: &Options, what: impl FnOnce()) -> Seen {
         let stop = Arc::<AtomicBool>::default();
         let every = Duration::from_secs(1) * COUNT / options.rate;
-        let all: Arc<Vec<String>> = Arc::new(names(options.keys.max(1000)).collect());
         let clients = (0..COUNT).map(|number| {
-            let (stop, all, client) = (Arc::clone(&stop), Arc::clone(&all), cluster.proxy.client());
-            std::thread::spawn(move || pace(client, &all, every, u64::from(number), &stop))
+            let (stop, keys, nodes) = (Arc::clone(&stop), service.keys(), service.connect());
+            std::thread::spawn(move || pace(nodes, &keys, every, u64::from(number), &stop))
         });
         let clients = clients.collect();
         let paced = Self { stop, clients };
@@ -59,14 +68,18 @@ pub(crate) fn head() {
 }
 
 impl Seen {
+    /// A percentile of the latencies, in milliseconds.
+    pub(crate) fn ms(&self, quantile: f64) -> f64 {
+        self.times.value_at_quantile(quantile) as f64 / 1e3
+    }
+
     pub(crate) fn row(&self, what: &str, speed: Option<f64>) {
-        let ms = |quantile: f64| self.times.value_at_quantile(quantile) as f64 / 1e3;
         let speed = speed.map_or(String::new(), |speed| format!("{speed:.0}"));
         println!(
             "| {what} | {speed} | {:.2} | {:.2} | {:.2} | {:.2} | {} |",
-            ms(0.5),
-            ms(0.99),
-            ms(0.999),
+            self.ms(0.5),
+            self.ms(0.99),
+            self.ms(0.999),
             self.times.max() as f64 / 1e3,
             self.errors
         );
@@ -78,7 +91,7 @@ fn histogram() -> Histogram<u64> {
 }
 
 fn pace(
-    mut client: Client,
+    mut nodes: Vec<Client>,
     names: &[String],
     every: Duration,
     mut seed: u64,
@@ -92,10 +105,13 @@ fn pace(
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let name = &names[(seed >> 33) as usize % names.len()];
-        let answer = match seed >> 63 {
-            0 => client.call(&["GET", name]),
-            _ => client.call(&["SET", name, &value]),
-        };
+        let request: &[&str] =
+            if seed >> 63 == 0 { &["GET", name] } else { &["SET", name, &value] };
+        let mut answer = nodes[0].call(request);
+        while answer.error().is_some_and(|error| error.starts_with("MOVED")) {
+            nodes.rotate_left(1);
+            answer = nodes[0].call(request);
+        }
         errors += u64::from(answer.error().is_some());
         times.saturating_record(due.elapsed().as_micros() as u64);
     }

@@ -1,7 +1,9 @@
 //! The cluster whose slots are migrated.
 
-use crate::{Options, set};
-use codis_testbed::{Admin, Member, Proxy, Redis, RedisOptions};
+use crate::clients::Service;
+use crate::{Options, fill};
+use codis_testbed::{Admin, Client, Member, Proxy, Redis, RedisOptions};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The slots to migrate: half of all.
@@ -14,11 +16,13 @@ const RESERVED_MAX: i64 = 10;
 pub(crate) struct Cluster {
     pub(crate) proxy: Proxy,
     pub(crate) servers: [Redis; 2],
+    keys: Arc<Vec<String>>,
     admin: Admin,
     _member: Member,
 }
 
 impl Cluster {
+    /// Starts it, and writes keys of 100 bytes in the slots to migrate.
     pub(crate) fn start(options: &Options) -> Self {
         let (member, admin) = options.programs.member();
         let server = || {
@@ -41,28 +45,8 @@ impl Cluster {
         while client.run("GET a").error().is_some() {
             std::thread::sleep(Duration::from_millis(10));
         }
-        Self { proxy, servers, admin, _member: member }
-    }
-
-    /// Writes keys of 100 bytes in the slots to migrate.
-    pub(crate) fn fill(&self, keys: usize) {
-        let mut client = self.servers[0].client();
-        let names: Vec<String> = names(keys).collect();
-        let taken: usize = names.chunks(1000).map(|names| set(&mut client, names)).sum();
-        assert_eq!(taken, keys);
-    }
-
-    /// Migrates the slots to a group, and waits until the other one has removed its old copies.
-    /// Returns how long the migration took.
-    pub(crate) fn move_to(&self, gid: usize) -> Duration {
-        let began = Instant::now();
-        self.admin.run(&format!("slots migrate {SLOTS} --gid {gid} --wait"));
-        let took = began.elapsed();
-        let mut source = self.servers[2 - gid].client();
-        while source.run("DBSIZE").integer() > RESERVED_MAX {
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        took
+        let keys = fill(&servers[0], names(options.keys), options.keys);
+        Self { proxy, servers, keys, admin, _member: member }
     }
 
     /// The longest time that clients waited while a slot changed its group.
@@ -73,6 +57,27 @@ impl Cluster {
         let digits: String = digits.take_while(char::is_ascii_digit).collect();
         let us: f64 = digits.parse().unwrap_or_default();
         format!("The slowest barrier held clients for {:.1} ms.", us / 1e3)
+    }
+}
+
+impl Service for Cluster {
+    fn connect(&self) -> Vec<Client> {
+        vec![self.proxy.client()]
+    }
+
+    fn keys(&self) -> Arc<Vec<String>> {
+        Arc::clone(&self.keys)
+    }
+
+    fn move_to(&self, place: usize) -> Duration {
+        let began = Instant::now();
+        self.admin.run(&format!("slots migrate {SLOTS} --gid {} --wait", place + 1));
+        let took = began.elapsed();
+        let mut source = self.servers[1 - place].client();
+        while source.run("DBSIZE").integer() > RESERVED_MAX {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        took
     }
 }
 

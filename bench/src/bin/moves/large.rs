@@ -2,7 +2,7 @@
 //! these keys.
 
 use crate::Options;
-use crate::clients::{self, Paced};
+use crate::clients::{self, Paced, Service};
 use crate::cluster::{Cluster, names};
 use codis_testbed::{Redis, Value};
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub(crate) fn measure(cluster: &Cluster, options: &Options) {
     clients::head();
     let writers = ["hash", "list", "string"].map(|kind| Writer::start(cluster, named(kind), kind));
     let mut took = Duration::ZERO;
-    let seen = Paced::start(cluster, options, || took = cluster.move_to(2));
+    let seen = Paced::start(cluster, options, || took = cluster.move_to(1));
     seen.row("other keys", Some(options.keys as f64 / took.as_secs_f64()));
     println!();
     for writer in writers {

@@ -7,11 +7,11 @@ mod cluster;
 mod large;
 mod valkey;
 
-use clap::Parser;
-use clients::Paced;
+use clap::{Parser, ValueEnum};
+use clients::{Paced, Service};
 use cluster::Cluster;
 use codis_bench::{Programs, describe_machine, median_of};
-use codis_testbed::{Client, Value, encode};
+use codis_testbed::{Redis, Value, encode};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -45,7 +45,23 @@ struct Options {
     /// Size of the large string in bytes
     #[arg(long, default_value_t = 256 << 20)]
     string_bytes: usize,
+    /// What to measure
+    #[arg(long, value_delimiter = ',', default_value = "speed,clients,large")]
+    parts: Vec<Part>,
 }
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Part {
+    /// Keys per second
+    Speed,
+    /// Latencies of clients
+    Clients,
+    /// Latencies of clients while large keys move; must be the last part
+    Large,
+}
+
+/// How long clients are measured without a move.
+const IDLE: Duration = Duration::from_secs(3);
 
 /// The number of programs that keep the cores busy during migrations.
 const BUSY: usize = 2;
@@ -54,60 +70,77 @@ fn main() {
     let options = Options::parse();
     println!("# Moves of slots\n\n{}.\n", describe_machine(&[]));
     let cluster = Cluster::start(&options);
-    cluster.fill(options.keys);
-    measure_speed(&cluster, &options);
-    measure_clients(&cluster, &options);
-    large::measure(&cluster, &options);
+    let valkey = options.valkey.as_deref().map(|valkey| ValkeyCluster::start(valkey, options.keys));
+    let mut services: Vec<(&str, &dyn Service)> = vec![("Codis", &cluster)];
+    services.extend(valkey.as_ref().map(|valkey| ("Valkey", valkey as &dyn Service)));
+    for part in &options.parts {
+        match part {
+            Part::Speed => measure_speed(&services, &options),
+            Part::Clients => measure_clients(&services, &options),
+            Part::Large => large::measure(&cluster, &options),
+        }
+    }
+    println!("\n{}", cluster.slowest_barrier());
 }
 
-/// Measures keys per second, in turns with Valkey, on an idle and on a busy machine.
-fn measure_speed(cluster: &Cluster, options: &Options) {
-    let valkey = options.valkey.as_deref().map(ValkeyCluster::start);
-    if let Some(valkey) = &valkey {
-        valkey.fill(options.keys);
-    }
+/// Measures keys per second, in turns, on an idle and on a busy machine.
+fn measure_speed(services: &[(&str, &dyn Service)], options: &Options) {
     println!("## {} keys of 100 bytes, no clients: keys/s\n", options.keys);
     println!("| the machine | Codis | Valkey | ratio |\n|---|--:|--:|--:|");
     for busy in [0, BUSY] {
         let _busy = Busy::start(busy);
-        let speed = |took: Duration| options.keys as f64 / took.as_secs_f64();
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let mut speeds = vec![Vec::new(); services.len()];
         for round in 0..2 * options.rounds {
-            ours.push(speed(cluster.move_to(2 - round % 2)));
-            theirs.extend(valkey.as_ref().map(|valkey| speed(valkey.move_to(1 - round % 2))));
+            for ((_, service), speeds) in services.iter().zip(&mut speeds) {
+                speeds.push(options.keys as f64 / service.move_to(1 - round % 2).as_secs_f64());
+            }
         }
         let machine = if busy == 0 { "quiet".to_owned() } else { format!("{busy} busy programs") };
-        let ours = median_of(ours);
-        if theirs.is_empty() {
-            println!("| {machine} | {ours:.0} | | |");
-        } else {
-            let theirs = median_of(theirs);
-            println!("| {machine} | {ours:.0} | {theirs:.0} | {:.2} |", ours / theirs);
+        match speeds.into_iter().map(median_of).collect::<Vec<_>>()[..] {
+            [ours, theirs] => {
+                println!("| {machine} | {ours:.0} | {theirs:.0} | {:.2} |", ours / theirs);
+            }
+            [ours, ..] => println!("| {machine} | {ours:.0} | | |"),
+            [] => {}
         }
     }
     println!();
 }
 
-/// Measures the effect of the same migrations on clients.
-fn measure_clients(cluster: &Cluster, options: &Options) {
+/// Measures the effect of the same migrations on clients, until the old copies are removed.
+fn measure_clients(services: &[(&str, &dyn Service)], options: &Options) {
     println!("## The same with {} clients, {} requests/s together\n", clients::COUNT, options.rate);
     clients::head();
+    let mut ratios = vec![Vec::new(); services.len()];
     for round in 0..2 * options.rounds {
-        let idle = Paced::start(cluster, options, || std::thread::sleep(Duration::from_secs(3)));
-        idle.row("no move", None);
-        let mut took = Duration::ZERO;
-        let seen = Paced::start(cluster, options, || took = cluster.move_to(2 - round % 2));
-        seen.row("a move", Some(options.keys as f64 / took.as_secs_f64()));
+        for ((name, service), ratios) in services.iter().zip(&mut ratios) {
+            let idle = Paced::start(*service, options, || std::thread::sleep(IDLE));
+            idle.row(&format!("{name}, no move"), None);
+            let mut took = Duration::ZERO;
+            let seen = Paced::start(*service, options, || took = service.move_to(1 - round % 2));
+            seen.row(&format!("{name}, a move"), Some(options.keys as f64 / took.as_secs_f64()));
+            ratios.push(seen.ms(0.99) / idle.ms(0.99));
+        }
     }
-    println!("\n{}\n", cluster.slowest_barrier());
+    println!();
+    for ((name, _), ratios) in services.iter().zip(ratios) {
+        println!("{name}: p99 is {:.2} times that without a move (median).", median_of(ratios));
+    }
+    println!();
 }
 
-/// Writes keys of 100 bytes. Returns how many of them the server accepted.
-fn set(client: &mut Client, names: &[String]) -> usize {
-    let value = "x".repeat(100);
-    let bytes: Vec<u8> = names.iter().flat_map(|name| encode(&["SET", name, &value])).collect();
-    client.send(&bytes);
-    names.iter().filter(|_| client.read() == Value::ok()).count()
+/// Writes keys of 100 bytes until the server has accepted `count` of them. Returns their names.
+fn fill(server: &Redis, mut names: impl Iterator<Item = String>, count: usize) -> Arc<Vec<String>> {
+    let (mut client, value) = (server.client(), "x".repeat(100));
+    let mut accepted = Vec::new();
+    while accepted.len() < count {
+        let next: Vec<String> = names.by_ref().take((count - accepted.len()).min(1000)).collect();
+        assert!(!next.is_empty(), "the server has refused keys");
+        let bytes: Vec<u8> = next.iter().flat_map(|name| encode(&["SET", name, &value])).collect();
+        client.send(&bytes);
+        accepted.extend(next.into_iter().filter(|_| client.read() == Value::ok()));
+    }
+    Arc::new(accepted)
 }
 
 /// Threads that only use CPU time.

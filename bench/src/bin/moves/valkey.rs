@@ -1,8 +1,10 @@
 //! A Valkey Cluster with atomic slot migration.
 
-use crate::set;
-use codis_testbed::{Redis, RedisOptions, Value};
+use crate::clients::Service;
+use crate::fill;
+use codis_testbed::{Client, Redis, RedisOptions, Value};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long the cluster may take to start, and slots to migrate.
@@ -12,10 +14,12 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub(crate) struct ValkeyCluster {
     servers: [Redis; 2],
     ids: [String; 2],
+    keys: Arc<Vec<String>>,
 }
 
 impl ValkeyCluster {
-    pub(crate) fn start(program: &Path) -> Self {
+    /// Starts it, and writes this many keys of 100 bytes in the slots to migrate.
+    pub(crate) fn start(program: &Path, keys: usize) -> Self {
         let server = || {
             // Otherwise, a master that has given away its last slot would become a replica of the
             // other one.
@@ -37,25 +41,22 @@ impl ValkeyCluster {
         };
         wait("the cluster is up", || is_up(0) && is_up(1));
         let ids = [0, 1].map(|place| run(place, "CLUSTER MYID").text());
-        Self { servers, ids }
+        // Keys in the other half of the slots are refused.
+        let keys = fill(&servers[0], (0..).map(|number| format!("key:{number}")), keys);
+        Self { servers, ids, keys }
+    }
+}
+
+impl Service for ValkeyCluster {
+    fn connect(&self) -> Vec<Client> {
+        self.servers.iter().map(Redis::client).collect()
     }
 
-    /// Writes keys of 100 bytes in the slots to migrate.
-    pub(crate) fn fill(&self, keys: usize) {
-        let mut client = self.servers[0].client();
-        let (mut taken, mut number) = (0, 0);
-        while taken < keys {
-            let count = (keys - taken).min(1000);
-            let names: Vec<String> =
-                (0..count).map(|one| format!("key:{}", number + one)).collect();
-            number += count;
-            // Keys in the other half are refused.
-            taken += set(&mut client, &names);
-        }
+    fn keys(&self) -> Arc<Vec<String>> {
+        Arc::clone(&self.keys)
     }
 
-    /// Migrates the slots to the server with this index.
-    pub(crate) fn move_to(&self, place: usize) -> Duration {
+    fn move_to(&self, place: usize) -> Duration {
         let mut client = self.servers[1 - place].client();
         let began = Instant::now();
         let ask = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 8191 NODE {}", self.ids[place]);
@@ -72,6 +73,7 @@ impl ValkeyCluster {
             let slots = self.servers[place].client().run("CLUSTER NODES").text();
             slots.lines().any(|line| line.contains("myself") && line.contains("0-"))
         });
+        wait("the old copies are removed", || client.run("DBSIZE").integer() == 0);
         took
     }
 }
