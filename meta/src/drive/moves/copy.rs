@@ -438,8 +438,8 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let measures = size_requests(self.source.abilities, &new);
         let measured = measures.len();
         requests.extend(measures);
-        let scan =
-            (self.keys.found.len() < SCAN_COUNT).then(|| self.walk.question(SCAN_COUNT)).flatten();
+        let count = self.rules.scan_count(SCAN_COUNT);
+        let scan = (self.keys.found.len() < count).then(|| self.walk.question(count)).flatten();
         let scans = scan.is_some();
         requests.extend(scan);
         let asks_time = self.snapshot.as_ref().is_some_and(|snapshot| snapshot.needs_clock(began));

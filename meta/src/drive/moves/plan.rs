@@ -49,6 +49,11 @@ pub(super) struct Place {
     pub(super) held: bool,
 }
 
+/// Limits of the settings that slow moves down, for scans. A scan visits all keys of a server, not
+/// only those that move. Smaller steps or longer pauses would not help clients any further.
+const SCAN_COUNT_MIN: usize = 16;
+const SCAN_PAUSE_MAX: Duration = Duration::from_millis(1);
+
 /// The settings for moves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Rules {
@@ -88,7 +93,17 @@ pub(super) enum Snapshots {
 }
 
 impl Rules {
-    fn of(state: &pb::State) -> Rules {
+    /// How many buckets one SCAN visits: `most`, unless steps must be smaller.
+    pub(super) fn scan_count(&self, most: usize) -> usize {
+        usize::try_from(self.batch_keys).map_or(most, |keys| keys.clamp(SCAN_COUNT_MIN, most))
+    }
+
+    /// The pause between two steps of a scan that copies nothing.
+    pub(super) fn scan_pause(&self) -> Duration {
+        self.interval.min(SCAN_PAUSE_MAX)
+    }
+
+    pub(super) fn of(state: &pb::State) -> Rules {
         let number = |setting| settings::number(state, setting);
         let time = |setting| Duration::from_micros(number(setting));
         Rules {

@@ -15,9 +15,9 @@ use super::exclusion::Moment;
 use super::guests::Guests;
 use super::link::{CALL_MAX, Link};
 use super::names::shown;
-use super::plan::{Place, Plan, SlotMove, are_in_force};
+use super::plan::{Place, Plan, Rules, SlotMove, are_in_force};
 use super::trouble::Trouble;
-use super::walk::{Page, Walk};
+use super::walk::{Page, SCAN_COUNT, Walk};
 use super::{Member, Mover, Servers};
 use crate::drive::redis::{Net, Request, Value, request};
 use crate::drive::server::Marks;
@@ -198,19 +198,23 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let mut left = Guests::left();
         loop {
             let inside = self.exclusion.enter(moment, [plan.source.group, target.group]);
-            let _inside = inside.ok_or(Trouble::Stale)?;
+            let inside = inside.ok_or(Trouble::Stale)?;
             let still = still.clone();
-            if !self.member.peek(move |state| still(state)).await? {
-                return Err(Trouble::Stale);
-            }
+            let rules = self.member.peek(move |state| still(state).then(|| Rules::of(state)));
+            let rules = rules.await?.ok_or(Trouble::Stale)?;
             let databases: Vec<u32> = removals.iter().map(|(database, _)| *database).collect();
-            let (answers, page) = walk.next(&mut link, std::mem::take(&mut removals)).await?;
+            let (count, requests) = (rules.scan_count(SCAN_COUNT), std::mem::take(&mut removals));
+            let (answers, page) = walk.next_of(count, &mut link, requests).await?;
             left.removed(&databases, &answers);
             if let Some(Value::Error(why)) = answers.first() {
                 return Err(link.refused("UNLINK", why));
             }
             let Some(page) = page else { break };
             removals.extend(unlink(left_over(page, &judge, &mut foreign)));
+            drop(inside);
+            if !rules.scan_pause().is_zero() {
+                self.net.sleep(rules.scan_pause()).await;
+            }
         }
         link.ask(left.tell(self.net.now()), CALL_MAX).await?;
         self.note_cleared((plan.source.group, target.group), &link.run_id);

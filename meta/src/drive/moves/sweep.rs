@@ -1,9 +1,9 @@
 //! Removes the leftover keys of slots that belong to another group: keys that stayed behind after a
 //! move, and copies of moves that were cancelled.
 //!
-//! No client reads them, so this is done slowly: the server rests half of the time. The state that
-//! was read before the scan decides what may be removed. If new moves have started since then, the
-//! state is read again, because their slots may be moving here.
+//! No client reads them, so this is done slowly: the server rests at least half of the time. The
+//! state that was read before the scan decides what may be removed. If new moves have started since
+//! then, the state is read again, because their slots may be moving here.
 //!
 //! Slots that may leave the group go first: the scan is interrupted for them, and then goes on.
 
@@ -218,7 +218,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             Some(sweep) => sweep,
             None => Sweep::begin(aim, moments, &mut link).await?,
         };
-        let mut rest = Duration::ZERO;
+        let (mut rest, mut rules) = (Duration::ZERO, plan.rules.clone());
         loop {
             let began = self.net.now();
             {
@@ -237,7 +237,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 let mut requests = std::mem::take(&mut sweep.removals);
                 let databases: Vec<u32> = requests.iter().map(|(database, _)| *database).collect();
                 requests.extend(sweep.left.tell(began));
-                let (answers, page) = sweep.walk.next_of(SCAN_COUNT, &mut link, requests).await?;
+                let count = rules.scan_count(SCAN_COUNT);
+                let (answers, page) = sweep.walk.next_of(count, &mut link, requests).await?;
                 sweep.count(&link, &databases, &answers)?;
                 let Some(Page { database, mut keys }) = page else {
                     // No copy to this group begins before this has ended, so its mark is safe.
@@ -247,16 +248,17 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 keys.retain(|key| is_left(database, key));
                 sweep.removals.extend(unlink(Page { database, keys }));
             }
-            rest += self.net.now().saturating_sub(began);
+            rest += self.net.now().saturating_sub(began).max(rules.scan_pause());
             if rest >= REST_MIN {
                 self.net.sleep(std::mem::take(&mut rest)).await;
             }
             // The plan of the sweep may be old: moves may have been paused then.
-            let newest = self.known_plan(group).await?;
-            if newest.is_some_and(|newest| self.admission.would_admit(&newest, self.net.now())) {
+            let Some(newest) = self.known_plan(group).await? else { continue };
+            if self.admission.would_admit(&newest, self.net.now()) {
                 *begun = Some(sweep);
                 return Ok(false);
             }
+            rules = newest.rules.clone();
         }
     }
 
