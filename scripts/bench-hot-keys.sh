@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# `make bench-hot-keys`: the effect of `hot_keys`. Two Redis servers, a proxy with two shards and the
-# load generator share the machine's first two cores. One server asked directly, the proxy without the
-# cache and the proxy with it take turns. Prints medians as Markdown.
+# `make bench-hot-keys`: the effect of `hot_keys`. Two Redis servers, a proxy with two shards and
+# the load generator share the machine's first two cores. One server asked directly, the proxy
+# without the cache and the proxy with it take turns. Prints medians as Markdown.
 #
-# CODIS_BIN is a folder with existing builds of codis-proxy and codis-loadtest. ROUNDS=3, SECONDS_EACH=4.
+# CODIS_BIN is a folder with existing builds of codis-proxy and codis-loadtest.
+# ROUNDS=3, SECONDS_EACH=4.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -23,8 +24,8 @@ first=$((20000 + RANDOM % 10000))
 servers=()
 for number in 0 1; do
     port=$((first + number))
-    taskset -c 0,1 redis-server --port "$port" --bind 127.0.0.1 --dir "$scratch" --save "" --appendonly no \
-        >"$scratch/server-$number" &
+    taskset -c 0,1 redis-server --port "$port" --bind 127.0.0.1 --dir "$scratch" --save "" \
+        --appendonly no >"$scratch/server-$number" &
     started+=($!)
     servers+=("127.0.0.1:$port")
 done
@@ -39,68 +40,92 @@ import sys
 
 path, *servers = sys.argv[1:]
 slots = [
-    {"id": slot, "backend_addr": servers[slot % 2], "backend_addr_group_id": slot % 2 + 1} for slot in range(1024)
+    {"id": slot, "backend_addr": servers[slot % 2], "backend_addr_group_id": slot % 2 + 1}
+    for slot in range(1024)
 ]
 json.dump(slots, open(path, "w"))
 PYTHON
-taskset -c 0,1 "$bin/codis-proxy" --ncpu=2 -c "$scratch/proxy.toml" --fillslots "$scratch/slots.json" \
-    >"$scratch/proxy" 2>&1 &
+taskset -c 0,1 "$bin/codis-proxy" --ncpu=2 -c "$scratch/proxy.toml" \
+    --fillslots "$scratch/slots.json" >"$scratch/proxy" 2>&1 &
 started+=($!)
 until redis-cli -p "$proxy_port" PING 2>/dev/null | grep -q PONG; do
     kill -0 "${started[2]}" || { cat "$scratch/proxy" >&2 && exit 1; }
     sleep 0.05
 done
 
-# CPU time of the servers so far, in microseconds.
-servers_us() {
-    awk -v hz="$(getconf CLK_TCK)" '{ used += $14 + $15 } END { printf "%d", used * 1000000 / hz }' \
-        "/proc/${started[0]}/stat" "/proc/${started[1]}/stat"
+# cpu_us PID...: the CPU time of these processes so far, in microseconds.
+cpu_us() {
+    local pid
+    for pid in "$@"; do cat "/proc/$pid/stat"; done |
+        awk -v hz="$(getconf CLK_TCK)" '{ sum += $14 + $15 } END { printf "%d", sum * 1e6 / hz }'
 }
 
-# load PORT OPTION...: requests per second, and the servers' CPU time per request in microseconds.
+# load PORT OPTION...: requests per second, then the CPU time per request of the servers, the proxy
+# and the load generator, in microseconds.
 load() {
-    local port=$1 before
+    local port=$1 servers_us proxy_us TIMEFORMAT='%U %S'
     shift
-    before=$(servers_us)
-    taskset -c 0,1 "$bin/codis-loadtest" run -t "127.0.0.1:$port" -q --json --warmup 0s --duration "${seconds}s" \
-        --threads 2 -c 100 "$@" 2>/dev/null >"$scratch/result"
-    python3 - "$scratch/result" "$before" "$(servers_us)" <<'PYTHON'
+    servers_us=$(cpu_us "${started[@]:0:2}") proxy_us=$(cpu_us "${started[2]}")
+    {
+        time taskset -c 0,1 "$bin/codis-loadtest" run -t "127.0.0.1:$port" -q --json --warmup 0s \
+            --duration "${seconds}s" --threads 2 -c 100 "$@" 2>/dev/null >"$scratch/result"
+    } 2>"$scratch/time"
+    python3 - "$scratch" "$(($(cpu_us "${started[@]:0:2}") - servers_us))" \
+        "$(($(cpu_us "${started[2]}") - proxy_us))" <<'PYTHON'
 import json
 import sys
 
-path, before, after = sys.argv[1:]
-result = json.load(open(path))["all"]
-print(round(result["per_second"]), round((int(after) - int(before)) / result["replies"], 2))
+folder, servers_us, proxy_us = sys.argv[1:]
+result = json.load(open(f"{folder}/result"))["all"]
+load_us = 1e6 * sum(map(float, open(f"{folder}/time").read().split()))
+each = [f"{float(us) / result['replies']:.2f}" for us in (servers_us, proxy_us, load_us)]
+print(round(result["per_second"]), *each)
 PYTHON
 }
-# median COLUMN FILE
-median() { sort -n -k "$1" "$2" | awk -v c="$1" -v n="$(((rounds + 1) / 2))" 'NR == n { print $c }'; }
 
-# compare TITLE OPTION...: a row with the medians of all contenders.
+# median COLUMN FILE
+median() {
+    sort -n -k "$1" "$2" | awk -v c="$1" -v n="$(((rounds + 1) / 2))" 'NR == n { print $c }'
+}
+
+# compare TITLE OPTION...: a row for each contender, with its medians.
 compare() {
-    local title=$1 port setting contender cells=""
+    local title=$1 port setting contender column
+    local contenders=("one Redis" "hot_keys off" "hot_keys on")
     shift
     for ((round = 0; round < rounds; round++)); do
-        for contender in direct off on; do
-            port=$proxy_port setting=$contender
-            [ "$contender" != direct ] || port=$first setting=off
+        for contender in "${contenders[@]}"; do
+            port=$proxy_port setting=${contender#hot_keys }
+            [ "$contender" != "one Redis" ] || port=$first setting=off
             redis-cli -p "$proxy_port" CONFIG SET hot_keys "$setting" >/dev/null
             # Keys become hot within some seconds.
-            load "$port" "$@" >/dev/null
+            [ "$setting" = off ] || load "$port" "$@" >/dev/null
             load "$port" "$@" >>"$scratch/$title-$contender"
         done
     done
-    for contender in direct off on; do
-        cells+=" $(median 1 "$scratch/$title-$contender") | $(median 2 "$scratch/$title-$contender") |"
+    for contender in "${contenders[@]}"; do
+        printf '| %s | %s |' "$title" "$contender"
+        for column in 1 2 3 4; do
+            printf ' %s |' "$(median "$column" "$scratch/$title-$contender")"
+        done
+        echo
     done
-    echo "| $title |$cells"
 }
 
-echo "| load | one Redis, directly | its CPU, us | hot_keys off | servers' CPU, us | hot_keys on | servers' CPU, us |"
-echo "|---|--:|--:|--:|--:|--:|--:|"
+# fill PORT: writes the keys that are read below.
+fill() {
+    "$bin/codis-loadtest" run -t "127.0.0.1:$1" -q --warmup 0s --keys 1000000 --distribution seq \
+        --mix set -P 64 -n 1000000 >/dev/null 2>&1
+}
+
+# The first server gets all keys, as it is also asked directly.
+fill "$first"
+fill "$proxy_port"
+echo "| load | | requests/s | CPU us: servers | proxy | load generator |"
+echo "|---|---|--:|--:|--:|--:|"
 compare "one key" --keys 1 --mix get
 compare "one key, P=16" --keys 1 --mix get -P 16
-"$bin/codis-loadtest" run -t "127.0.0.1:$proxy_port" -q --warmup 0s --keys 1000000 --distribution seq --mix set -P 64 \
-    -n 1000000 >/dev/null 2>&1
-compare "zipf 0.99 over 1,000,000 keys, 95 % reads" --keys 1000000 --distribution zipf:0.99 --mix get=95,set=5
-compare "the same, uniform" --keys 1000000 --mix get=95,set=5
+mixed=(--keys 1000000 --mix "get=95,set=5")
+compare "zipf" "${mixed[@]}" --distribution zipf:0.99
+compare "zipf, P=16" "${mixed[@]}" --distribution zipf:0.99 -P 16
+compare "uniform" "${mixed[@]}"

@@ -15,7 +15,8 @@ rounds=${ROUNDS:-3}
 
 scratch=$(mktemp -d)
 port=$((20000 + RANDOM % 12000))
-redis-server --port "$port" --bind 127.0.0.1 --dir "$scratch" --save "" --appendonly no >"$scratch/log" &
+redis-server --port "$port" --bind 127.0.0.1 --dir "$scratch" --save "" --appendonly no \
+    >"$scratch/log" &
 server=$!
 trap 'kill -KILL "$server" 2>/dev/null || true; rm -rf "$scratch"' EXIT
 until redis-cli -p "$port" PING >/dev/null 2>&1; do
@@ -43,13 +44,15 @@ for depth in 1 16; do
     requests=400000
     [ "$depth" -eq 1 ] || requests=4000000
     for ((round = 0; round < rounds; round++)); do
-        cpu "$requests" redis-benchmark -p "$port" -c 50 -P "$depth" -n "$requests" -t get -r 100000 -q >>"$scratch/theirs-$depth"
+        cpu "$requests" redis-benchmark -p "$port" -c 50 -P "$depth" -n "$requests" -t get \
+            -r 100000 -q >>"$scratch/theirs-$depth"
         echo >>"$scratch/theirs-$depth"
-        cpu "$requests" "$program" run -t "127.0.0.1:$port" -c 50 -P "$depth" -n "$requests" --warmup 0s --mix get -q \
-            >>"$scratch/ours-$depth"
+        cpu "$requests" "$program" run -t "127.0.0.1:$port" -c 50 -P "$depth" -n "$requests" \
+            --warmup 0s --mix get -q >>"$scratch/ours-$depth"
         echo >>"$scratch/ours-$depth"
     done
     theirs=$(median <"$scratch/theirs-$depth")
     ours=$(median <"$scratch/ours-$depth")
-    echo "| $depth | $theirs | $ours | $(awk -v a="$theirs" -v b="$ours" 'BEGIN { printf "%.2f", a / b }') |"
+    ratio=$(awk -v a="$theirs" -v b="$ours" 'BEGIN { printf "%.2f", a / b }')
+    echo "| $depth | $theirs | $ours | $ratio |"
 done

@@ -8,7 +8,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-scripts/install.sh redis-server=redis-server redis-benchmark=redis-tools nutcracker=nutcracker openssl=openssl
+scripts/install.sh redis-server=redis-server redis-benchmark=redis-tools nutcracker=nutcracker \
+    openssl=openssl
 cargo build --release --locked --workspace --bins
 bin=${CARGO_TARGET_DIR:-target}/release
 mkdir -p bench/results
@@ -21,7 +22,11 @@ fill() {
     local doc=docs/performance.md scratch
     scratch=$(mktemp)
     awk -v begin="<!-- bench: $1 -->" -v end="<!-- end: $1 -->" -v file="$2" '
-        $0 == begin { print; print ""; while ((getline line < file) > 0) if (line !~ /^# /) print line; print ""; skip = 1 }
+        $0 == begin {
+            print; print ""
+            while ((getline line < file) > 0) if (line !~ /^# /) print line
+            print ""; skip = 1
+        }
         $0 == end { skip = 0 }
         !skip && $0 != begin { print }' "$doc" | cat -s >"$scratch"
     mv "$scratch" "$doc"
@@ -56,15 +61,21 @@ asleep() {
     was=
 }
 
-part peers "$bin/codis-bench-peers" --proxy "$bin/codis-proxy" --rounds 3 --percent "$([ -n "$quick" ] && echo 2 || echo 25)"
-part tls "$bin/codis-bench-tls" --proxy "$bin/codis-proxy" --percent "$([ -n "$quick" ] && echo 5 || echo 100)"
+# size USUAL QUICK
+size() {
+    if [ -z "$quick" ]; then echo "$1"; else echo "$2"; fi
+}
+
+proxy=(--proxy "$bin/codis-proxy")
+part peers "$bin/codis-bench-peers" "${proxy[@]}" --rounds 3 --percent "$(size 25 2)"
+part tls "$bin/codis-bench-tls" "${proxy[@]}" --percent "$(size 100 5)"
 awake
-part latency "$bin/codis-bench-latency" --proxy "$bin/codis-proxy" --plots docs/plots \
-    --threads 2 --load-core 1 --rounds "$([ -n "$quick" ] && echo 3 || echo 201)"
-part connections "$bin/codis-bench-connections" --proxy "$bin/codis-proxy" --rounds "$([ -n "$quick" ] && echo 1 || echo 5)"
+part latency "$bin/codis-bench-latency" "${proxy[@]}" --plots docs/plots \
+    --threads 2 --load-core 1 --rounds "$(size 201 3)"
+part connections "$bin/codis-bench-connections" "${proxy[@]}" --rounds "$(size 5 1)"
 asleep
-part waiting "$bin/codis-bench-waiting" --proxy "$bin/codis-proxy" --rounds "$([ -n "$quick" ] && echo 1 || echo 5)"
-part memory "$bin/codis-bench-memory" --proxy "$bin/codis-proxy"
+part waiting "$bin/codis-bench-waiting" "${proxy[@]}" --rounds "$(size 5 1)"
+part memory "$bin/codis-bench-memory" "${proxy[@]}"
 export CODIS_LOADTEST_BINARY=$bin/codis-loadtest
 part load scripts/bench-load.sh
 part engine bench/engine.sh
