@@ -309,6 +309,30 @@ fn a_replica_that_becomes_the_master_keeps_no_connection_under_another_database(
 }
 
 #[test]
+fn replies_wait_only_for_later_ones_of_the_same_pipeline() {
+    let mut rig = Rig::new(settings());
+    let backend = rig.backend("a:1", 0);
+    let reply = |rig: &mut Rig, reply: &str| {
+        rig.sent(backend);
+        rig.engine.on_backend_bytes(backend, reply.as_bytes());
+        rig.engine.awaits_rest_of_pipeline(rig.session)
+    };
+    rig.ask(&GET.repeat(3));
+    assert!(reply(&mut rig, "$-1\r\n") && reply(&mut rig, "$-1\r\n"));
+    assert!(!reply(&mut rig, "$-1\r\n"), "the pipeline is complete");
+    rig.replies();
+
+    rig.ask(GET);
+    rig.ask(GET);
+    assert!(!reply(&mut rig, "$-1\r\n"), "the requests came one by one");
+    rig.answer();
+    rig.replies();
+
+    rig.ask(&GET.repeat(2));
+    assert!(!reply(&mut rig, &bulk(&"x".repeat(20_000))), "the reply is worth a send by itself");
+}
+
+#[test]
 fn a_steady_stream_of_requests_does_not_keep_a_frozen_server_alive() {
     let mut rig = Rig::new(settings());
     let backend = rig.backend("a:1", 0);

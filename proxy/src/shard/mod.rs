@@ -11,6 +11,7 @@
 //! through its mailbox.
 
 mod accept;
+mod batching;
 mod connections;
 mod effects;
 mod guard;
@@ -32,6 +33,7 @@ use crate::ids::SessionId;
 use crate::messages::{Accepted, ControlMessage};
 use crate::net::{Driver, Event, Sockets, Token};
 use crate::tls::Tls;
+use batching::Batching;
 use monitored::Monitored;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -88,6 +90,7 @@ struct Shard {
     tls: Arc<Tls>,
     engine: Guarded,
     connections: Connections,
+    batching: Batching,
     mailbox: Mailbox,
     control: UnboundedSender<ControlMessage>,
     loads: Arc<[AtomicUsize]>,
@@ -177,6 +180,7 @@ impl Shard {
                 config.shard,
             ),
             connections: Connections::default(),
+            batching: Batching::default(),
             mailbox: config.mailbox,
             control: config.control,
             loads: config.loads,
@@ -283,7 +287,12 @@ impl Shard {
     /// How long the next wait may take.
     fn timeout(&self) -> Option<Duration> {
         let lingering = self.lingering.front().map(|(until, _)| *until);
-        let deadlines = [self.engine.next_deadline(), self.accept_again_us, lingering];
+        let deadlines = [
+            self.engine.next_deadline(),
+            self.batching.deadline_us(),
+            self.accept_again_us,
+            lingering,
+        ];
         let deadline = deadlines.into_iter().flatten().min()?;
         Some(Duration::from_micros(deadline.saturating_sub(self.now_us)))
     }
@@ -395,7 +404,7 @@ impl Shard {
     /// Sends once on every connection that has output and is not sending.
     #[inline]
     fn send_all(&mut self) {
-        let Self { engine, connections, sockets, .. } = self;
+        let Self { engine, connections, sockets, batching, now_us, .. } = self;
         let sent = engine.run(None, |engine| {
             while let Some(backend) = engine.next_dirty_backend() {
                 if let Some(token) = connections.backend(backend)
@@ -405,7 +414,7 @@ impl Shard {
                     sockets.send(token, segment);
                 }
             }
-            while let Some(session) = engine.next_dirty_session() {
+            while let Some(session) = next_to_send(engine, batching, *now_us) {
                 if let Some(token) = connections.session(session)
                     && sockets.can_send(token)
                     && let Some(segment) = engine.take_client_output(session)
@@ -456,6 +465,19 @@ impl Shard {
             self.loads[shard].fetch_sub(1, Ordering::Relaxed);
         }
     }
+}
+
+/// The next session whose output is sent in this turn.
+#[inline]
+fn next_to_send(engine: &mut Engine, batching: &mut Batching, now_us: u64) -> Option<SessionId> {
+    while let Some(session) = engine.next_dirty_session() {
+        if !engine.awaits_rest_of_pipeline(session) {
+            batching.release(session);
+            return Some(session);
+        }
+        batching.hold(session, now_us);
+    }
+    batching.next_due(now_us)
 }
 
 /// How many bytes a shard receives between two checks of the memory that clients use. Clients'

@@ -48,6 +48,22 @@ fn nothing_runs_before_auth_and_the_errors_are_those_of_redis() {
 }
 
 #[test]
+fn the_first_replies_to_a_pipeline_arrive_while_another_server_hangs() {
+    // Without these timeouts, nothing but the end of the wait for more replies sends the first.
+    let cluster = Cluster::with(|options| {
+        options.set("backend_ping_timeout = \"0s\"").set("backend_recv_timeout = \"0s\"")
+    });
+    let mut client = cluster.client();
+    let [first, second] = [0, 1].map(|server| cluster.key_on(server, "k"));
+    assert_eq!(client.call(&["MSET", &first, "1", &second, "2"]), Value::ok());
+    cluster.backends[1].process().freeze();
+    client.send([encode(&["GET", &first]), encode(&["GET", &second])].concat());
+    assert_eq!(client.read(), Value::bulk("1"));
+    cluster.backends[1].process().thaw();
+    assert_eq!(client.read(), Value::bulk("2"));
+}
+
+#[test]
 fn hello_can_authenticate_a_fresh_session() {
     let mut pair = with_passwords();
     pair.same("HELLO 2 AUTH default wrong");

@@ -16,6 +16,9 @@ use crate::ids::SessionId;
 use crate::resp::write;
 use std::rc::Rc;
 
+/// Output of this size is worth a send by itself.
+const BATCH_BYTES_MAX: usize = 16 * 1024;
+
 /// The reply to a local command, or the text of an error.
 pub(in crate::engine) type Answer = Result<Vec<u8>, String>;
 
@@ -108,6 +111,22 @@ impl Engine {
                 self.make_resumable(session);
             }
         }
+    }
+
+    /// Whether a session's output is the short beginning of the replies to a pipeline, and servers
+    /// are working on the rest. The driver may then wait a moment, to send them together.
+    ///
+    /// This is false for clients that go on sending before they have all replies. Their requests
+    /// are usually independent, and there would always be a next reply to wait for.
+    #[inline]
+    #[must_use]
+    pub fn awaits_rest_of_pipeline(&self, session: SessionId) -> bool {
+        self.sessions.get(session).is_some_and(|target| {
+            target.in_flight() > 0
+                && target.flags.has(Flags::ONE_READ)
+                && target.stall == Stall::None
+                && (1..BATCH_BYTES_MAX).contains(&target.output.unsent())
+        })
     }
 
     /// The driver has sent bytes of a session's output.

@@ -71,6 +71,9 @@ impl Flags {
     /// A master has too few replicas for `write_acks`, so writes to it are refused.
     pub(in crate::engine) const WARY: Self = Self(1 << 26);
 
+    /// All requests in flight have arrived in one read.
+    pub(in crate::engine) const ONE_READ: Self = Self(1 << 29);
+
     /// If any of these is set, requests are checked before they are routed.
     const SPECIAL: Self = Self(
         Self::MULTI.0
@@ -103,6 +106,11 @@ impl Flags {
     #[inline]
     pub(in crate::engine) fn unset(&mut self, flag: Self) {
         self.0 &= !flag.0;
+    }
+
+    #[inline]
+    pub(in crate::engine) fn set_to(&mut self, flag: Self, is_set: bool) {
+        self.0 = self.0 & !flag.0 | if is_set { flag.0 } else { 0 };
     }
 
     /// Sets the flag and returns whether it was unset before.
@@ -158,6 +166,7 @@ mod tests {
             Flags::LEAVING,
             Flags::READS_REPLICAS,
             Flags::READS_MASTERS,
+            Flags::ONE_READ,
         ];
         let together = all.iter().fold(0, |bits, flag| bits | flag.0);
         assert_eq!(together.count_ones() as usize, all.len());

@@ -33,6 +33,7 @@ impl Engine {
         }
         target.active_s = now_s;
         target.bytes_in += bytes.len() as u64;
+        target.flags.set_to(Flags::ONE_READ, target.in_flight() == 0);
         let large = bytes.len() >= LARGE_BYTES;
         if target.input.is_empty() && target.stall == Stall::None && !large {
             let used = self.consume(session, bytes, None);
