@@ -207,6 +207,16 @@ fn moves_that_separate_keys_used_together_are_made_only_on_request() {
 }
 
 #[test]
+fn the_plan_of_a_drain_shows_the_requests_that_it_would_break() {
+    let fake = two_groups();
+    let served = fake.serve();
+    suggest(&fake);
+    let planned = at(&served.address, "group drain --gid 1").done().stdout;
+    let advice = "RENAME \"my:a\" \"my:b\"\n  before the moves: codis-admin placement add";
+    assert!(planned.contains(advice) && queued(&fake).is_empty(), "{planned}");
+}
+
+#[test]
 fn keys_that_moves_leave_behind_are_named_before_the_moves() {
     let fake = two_groups();
     let served = fake.serve();

@@ -1,7 +1,7 @@
-//! Publish and subscribe while slots are migrated.
+//! Publish and subscribe through several proxies, and while slots are migrated.
 
 use crate::bed::{Bed, key_of};
-use codis_testbed::{Client, Value, encode};
+use codis_testbed::{Client, Value, encode, eventually};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -68,4 +68,22 @@ fn no_published_message_is_lost_duplicated_or_reordered_while_slots_move() {
     for client in clients.iter_mut().chain(&mut by_pattern) {
         receive_all(client, channels.len(), last);
     }
+}
+
+#[test]
+fn numsub_counts_the_subscribers_of_all_proxies() {
+    let bed = Bed::start(1);
+    let news = ["news".to_owned()];
+    let mut subscribers = [0, 0, 0, 1, 1].map(|proxy| bed.proxies[proxy].client());
+    subscribers.iter_mut().for_each(|client| subscribe(client, "SUBSCRIBE", &news));
+    let counts = |expected: i64| {
+        for proxy in &bed.proxies {
+            let mut client = proxy.client();
+            let mut count = || client.run("PUBSUB NUMSUB news").items()[1].integer();
+            eventually("each subscriber counts once", || count() == expected);
+        }
+    };
+    counts(5);
+    subscribers[0].run("UNSUBSCRIBE news");
+    counts(4);
 }

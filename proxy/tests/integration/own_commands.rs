@@ -275,6 +275,28 @@ fn info_has_the_figures_that_only_servers_have_and_errors_by_their_code() {
 }
 
 #[test]
+fn info_adds_up_the_hits_and_evictions_of_all_servers() {
+    let cluster = Cluster::start();
+    let mut client = cluster.client();
+    for (index, server) in cluster.backends.iter().enumerate() {
+        let key = cluster.key_on(index, "key");
+        client.call(&["SET", &key, "text", "EX", "1000"]);
+        for _ in 0..3 {
+            assert_eq!(client.call(&["GET", &key]), Value::bulk("text"));
+        }
+        let mut server = server.client();
+        server.run("CONFIG SET maxmemory-policy volatile-random");
+        server.run("CONFIG SET maxmemory 1");
+        eventually("the key is evicted", || server.run("DBSIZE") == Value::Integer(0));
+        server.run("CONFIG SET maxmemory 0");
+    }
+    let info = client.run("INFO").text();
+    for line in ["keyspace_hits:6", "evicted_keys:2"] {
+        assert!(info.lines().any(|shown| shown == line), "no {line} in {info}");
+    }
+}
+
+#[test]
 fn latency_histogram_is_the_proxys_own() {
     let cluster = Cluster::start();
     let mut client = cluster.client();
