@@ -16,7 +16,7 @@ mod programs;
 use codis_conventions::slots::{self, SLOT_COUNT, hash_tag};
 use codis_proto::meta::v1 as pb;
 
-pub use advice::{Advice, Suggestion, advise, merged, stem, suggest};
+pub use advice::{Advice, Suggestion, advise, merged, slots_of, stem, suggest};
 pub use programs::{Program, programs};
 
 /// How many names a pattern can have.
@@ -48,6 +48,8 @@ type Found = [(usize, usize); NAMES_MAX];
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Rule {
     database: Option<u32>,
+    /// The pattern as operators wrote it.
+    text: String,
     keys: Vec<Part>,
     /// Whether the pattern ends with a `*`.
     open: bool,
@@ -153,7 +155,7 @@ impl Rule {
             [Part::Text(tag)] => Some(slots::slot(tag)),
             _ => None,
         };
-        Ok(Rule { database: rule.database, keys, open, tag, slot })
+        Ok(Rule { database: rule.database, text: rule.keys.clone(), keys, open, tag, slot })
     }
 
     /// What the names match in `key`, or `None` if the rule does not apply to it.
@@ -307,6 +309,32 @@ impl Placement {
         rules.find(|rule| rule.database == Some(database) && rule.keys.is_empty())?.slot
     }
 
+    /// The slot of all keys without a hash tag that start with `prefix`, if a rule gives them one.
+    #[must_use]
+    pub fn of_prefix(&self, database: u32, prefix: &[u8]) -> Option<u16> {
+        let mut rules =
+            self.rules.iter().filter(|rule| rule.database.is_none_or(|of| of == database));
+        // The first rule that may apply to any of these keys must apply to all of them.
+        let rule = rules
+            .find(|rule| rule.start().starts_with(prefix) || prefix.starts_with(rule.start()))?;
+        Some(rule.slot(prefix, &rule.find(prefix).filter(|_| rule.open)?))
+    }
+
+    /// The commands that remove the rules which apply to a key in only one of these databases.
+    #[must_use]
+    pub fn removal(&self, key: &[u8], databases: [u32; 2]) -> String {
+        let rules = self.rules.iter().filter(|rule| rule.find(key).is_some());
+        let commands = rules.map_while(|rule| Some((rule.database?, &rule.text)));
+        let commands = commands.filter(|(of, _)| databases.contains(of)).map(|(of, text)| {
+            let keys = format!(" --keys '{}'", text.replace('\'', r"'\''"));
+            format!(
+                "codis-admin placement remove --db {of}{}",
+                if text.is_empty() { "" } else { &keys }
+            )
+        });
+        commands.collect::<Vec<_>>().join("; ")
+    }
+
     /// Whether the same key may be in different slots in these two databases.
     #[must_use]
     pub fn tells_apart(&self, one: u32, other: u32) -> bool {
@@ -406,6 +434,22 @@ mod tests {
                 (0..random.usize(..6)).map(|_| *random.choice(b"abz:{}").expect("some")).collect();
             let database = random.u32(2..4);
             assert_eq!(rules.slot(database, &key), rules.find(database, &key), "{key:?}");
+        }
+    }
+
+    #[test]
+    fn keys_with_a_prefix_share_a_slot_only_if_one_rule_applies_to_all_of_them() {
+        let rules = [
+            rule(None, "q:<name>:*", "q:<name>"),
+            rule(None, "my:own:*", "own"),
+            rule(None, "my:*", "my"),
+            rule(None, "only", "only"),
+        ];
+        let slot = |prefix: &str| placement(&rules).of_prefix(0, prefix.as_bytes());
+        assert_eq!(slot("q:mail:w_"), Some(slots::slot(b"q:mail")));
+        assert_eq!(slot("my:w_"), Some(slots::slot(b"my")));
+        for prefix in ["q:mail", "my:", "my:o", "only", "other", ""] {
+            assert_eq!(slot(prefix), None, "{prefix}");
         }
     }
 }

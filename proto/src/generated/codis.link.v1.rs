@@ -195,10 +195,11 @@ pub struct CrossSlot {
     #[prost(uint32, tag = "2")]
     pub database: u32,
     /// Two keys of the latest request that are in different slots, at most 256 bytes of each. Only one
-    /// if the other is a watched key.
+    /// if the other is a watched key, and none if the command needs all data on one server. For MOVE,
+    /// its key and the number of the other database.
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub keys: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
-    /// The name of the client that sent it, or else the name of the client's library; may be empty.
+    /// The name of the client that sent it, or else the name of its library, or else its host.
     #[prost(string, tag = "4")]
     pub client: ::prost::alloc::string::String,
     /// How many requests of this kind were refused since the first one.

@@ -287,8 +287,8 @@ pub(crate) const LOCAL: &[(&str, &str, &str)] = &[
 pub(crate) const DIFFERENCES: &[(&str, &str)] = &[
     (
         "sort sort_ro",
-        "BY and GET need a pattern with a hash tag in the key's slot, or one server with all \
-         slots; GET # always works",
+        "BY, GET and STORE may name keys on any servers, for at most 10,000 values (elements times \
+         patterns) and 16 MB; not in a transaction, nor if STORE names the sorted key",
     ),
     (
         "eval eval_ro evalsha evalsha_ro fcall fcall_ro",

@@ -64,7 +64,7 @@ fn answer(class: &Class) -> &'static str {
 /// The notes on the command.
 fn note(class: &Class) -> String {
     match (class.route.as_str(), class.note.as_str()) {
-        ("Route::Keys", "") => "all keys on one server".to_owned(),
+        ("Route::Keys" | "Route::Blocking", "") => "all keys on one server".to_owned(),
         ("Route::Local(Local::Help)", _) => "Redis's own text".to_owned(),
         (_, note) => note.to_owned(),
     }

@@ -74,7 +74,7 @@ fn read(stream: &[u8], step: usize) -> Vec<Said> {
 fn look_up(request: &Request<'_>) {
     match command::resolve(request) {
         Ok(id) => {
-            let _ = command::refusal(id, request, codis_proxy::slots::slot);
+            let _ = command::Sort::parse(id, request).map(|sort| sort.patterns().count());
             let mut keys = Vec::new();
             if command::keys(id, request, &mut keys).is_ok() {
                 assert!(keys.iter().all(|key| (*key as usize) < request.len()));

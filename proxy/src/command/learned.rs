@@ -290,7 +290,7 @@ mod tests {
         let request = Request { bytes: line.as_bytes(), args: &args };
         let name = request.arg(0).to_ascii_lowercase();
         let id = learn(&name, info.as_bytes()).expect("the server knows it");
-        if let Some(text) = refusal(id, &request, crate::slots::slot) {
+        if let Some(text) = refusal(id) {
             return Err(text);
         }
         if id.command().route != Route::Keys {

@@ -25,6 +25,7 @@ mod lookup;
 mod modules;
 mod refusal;
 mod reply;
+mod sort;
 #[rustfmt::skip]
 mod table;
 
@@ -37,8 +38,9 @@ pub use glob::{
 pub use keys::{KeysError, Streams, keys};
 pub use learned::{LEARNED_MAX, find as find_learned, learn};
 pub use lookup::{by_full_name as lookup_full_name, lookup, resolve};
-pub use refusal::{copies_to, crossslot, database, refusal, sort_patterns};
+pub use refusal::{copies_to, crossslot, crossslot_of_move, database, refusal};
 pub use reply::{CATEGORIES, in_category, is_in_category, reply};
+pub use sort::{By, Pattern, Sort, sort_patterns};
 pub use table::{COMMANDS, REDIS_VERSION, SERVERS, ids};
 
 /// A command or subcommand: its index in [`COMMANDS`]. Learned commands have the indexes after the

@@ -1,26 +1,32 @@
 //! Requests that Redis supports but the proxy cannot serve.
 
-use codis_state::placement;
+use codis_state::placement::{self, Placement};
 
-use super::{CommandId, Route, ids};
+use super::{CommandId, Route};
 use crate::resp::Request;
-use crate::slots;
 
 /// How much of a key is shown in an error, in bytes.
 const SHOWN_BYTES_MAX: usize = 64;
 
-/// The error for a request that needs all its keys on one server although these two are on
-/// different servers. It has the text of Redis Cluster, which client libraries know, followed by
-/// advice. `None` stands for an unknown key, of WATCH or of a script.
-#[must_use]
-pub fn crossslot(database: u16, keys: [Option<&[u8]>; 2]) -> String {
-    let shown = |key: Option<&[u8]>| match key {
+/// How every refusal of keys on several servers starts. It is the text of Redis Cluster, which
+/// client libraries know.
+const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+
+fn shown(key: Option<&[u8]>) -> String {
+    match key {
         None => "a watched key or a script without keys".to_owned(),
         Some(key) if key.len() > SHOWN_BYTES_MAX => {
             format!("\"{}...\"", key[..SHOWN_BYTES_MAX].escape_ascii())
         }
         Some(key) => format!("\"{}\"", key.escape_ascii()),
-    };
+    }
+}
+
+/// The error for a request that needs all its keys on one server although these two are on
+/// different servers, with advice. `None` stands for an unknown key, of WATCH or of a script. `why`
+/// is the reason if other requests of its command are served.
+#[must_use]
+pub fn crossslot(database: u16, keys: [Option<&[u8]>; 2], why: Option<&str>) -> String {
     let known: Vec<&[u8]> = keys.into_iter().flatten().collect();
     let rule = placement::advise(database.into(), &known).arguments();
     let rule = rule.map(|arguments| {
@@ -28,9 +34,21 @@ pub fn crossslot(database: u16, keys: [Option<&[u8]>; 2]) -> String {
     });
     let [one, other] = keys.map(shown);
     format!(
-        "CROSSSLOT Keys in request don't hash to the same slot: {one} and {other} are on different \
-         servers; give them the same hash tag, as in {{user:42}}:name{}",
+        "{CROSSSLOT}: {one} and {other} are on different servers{}; give them the same hash tag, \
+         as in {{user:42}}:name{}",
+        why.map(|why| format!(", and {why}")).unwrap_or_default(),
         rule.unwrap_or_default()
+    )
+}
+
+/// The error for a MOVE between two databases in which rules place the key on different servers.
+#[must_use]
+pub fn crossslot_of_move(placement: &Placement, key: &[u8], [from, to]: [u16; 2]) -> String {
+    let removal = placement.removal(key, [from.into(), to.into()]);
+    let key = shown(Some(key));
+    format!(
+        "{CROSSSLOT}: {key} of database {from} and {key} of database {to} are on different \
+         servers; give the key a hash tag, use COPY with DB, or place them together: {removal}"
     )
 }
 
@@ -48,65 +66,12 @@ pub fn copies_to(request: &Request<'_>) -> Option<u16> {
     database(request.arg(place + 1))
 }
 
-/// The error text for a request that is refused, without the leading `-` and the line end. `slot`
-/// returns the slot of a key.
-///
-/// Always `None` for [`Route::Key`] and [`Route::Split`], so callers can skip it for these.
+/// The error text for a command that is not supported, without the leading `-` and the line end.
 #[must_use]
-pub fn refusal(
-    id: CommandId,
-    request: &Request<'_>,
-    slot: impl Fn(&[u8]) -> u16,
-) -> Option<String> {
+pub fn refusal(id: CommandId) -> Option<String> {
     let command = id.command();
-    let (what, why) = match id {
-        _ if command.route == Route::Unsupported => ("", command.why),
-        ids::SORT | ids::SORT_RO if sort_reads_elsewhere(request, &slot) => {
-            (" with BY or GET of keys in other slots", "they may be on other servers")
-        }
-        _ => return None,
-    };
-    Some(format!("ERR '{}'{what} is not supported by this proxy: {why}", command.name))
-}
-
-/// Whether SORT's BY or GET may read keys outside the slot of the sorted key.
-fn sort_reads_elsewhere(request: &Request<'_>, slot: impl Fn(&[u8]) -> u16) -> bool {
-    let slot = slot(request.arg(1));
-    sort_patterns(request).iter().any(|(_, pattern)| !stays_in(slot, pattern))
-}
-
-/// The patterns in the BY and GET options of a SORT, each with the option's name.
-#[must_use]
-pub fn sort_patterns<'a>(request: &Request<'a>) -> Vec<(&'static str, &'a [u8])> {
-    let mut patterns = Vec::new();
-    let mut i = 2;
-    while i < request.len() {
-        let is = |word: &str| request.arg(i).eq_ignore_ascii_case(word.as_bytes());
-        if let Some(option) = ["BY", "GET"].into_iter().find(|option| is(option))
-            && i + 1 < request.len()
-        {
-            patterns.push((option, request.arg(i + 1)));
-        }
-        i += match () {
-            () if is("limit") => 3,
-            () if is("store") || is("by") || is("get") => 2,
-            () => 1,
-        };
-    }
-    patterns
-}
-
-/// Whether all keys that a pattern can produce are in the slot, whatever replaces its `*`. A
-/// pattern without `*` produces no key.
-fn stays_in(slot: u16, pattern: &[u8]) -> bool {
-    let Some(star) = memchr::memchr(b'*', pattern) else {
-        return true;
-    };
-    // The hash tag must be closed before the `*`, because the inserted element may contain braces.
-    let before = &pattern[..star];
-    let open = memchr::memchr(b'{', before);
-    let closed = open.is_some_and(|open| memchr::memchr(b'}', &before[open..]).is_some());
-    closed && slots::slot(pattern) == slot
+    (command.route == Route::Unsupported)
+        .then(|| format!("ERR '{}' is not supported by this proxy: {}", command.name, command.why))
 }
 
 #[cfg(test)]
@@ -127,7 +92,7 @@ mod tests {
             })
             .collect();
         let request = Request { bytes: request.as_bytes(), args: &spans };
-        refusal(resolve(&request).expect("a valid call"), &request, slots::slot)
+        refusal(resolve(&request).expect("a valid call"))
     }
 
     #[test]
@@ -143,7 +108,7 @@ mod tests {
 
     #[test]
     fn keys_on_different_servers_are_named_and_long_ones_cut() {
-        let text = crossslot(0, [Some(b"a\r\n"), Some(&[b'x'; 100])]);
+        let text = crossslot(0, [Some(b"a\r\n"), Some(&[b'x'; 100])], None);
         assert!(
             text.starts_with("CROSSSLOT Keys in request don't hash to the same slot: "),
             "{text}"
@@ -158,10 +123,10 @@ mod tests {
             ("my:job:1", "my:queue", "--keys 'my:*' --tag 'my'"),
             ("a", "b", "--db 1 --tag one"),
         ] {
-            let text = crossslot(0, [Some(one.as_bytes()), Some(other.as_bytes())]);
+            let text = crossslot(0, [Some(one.as_bytes()), Some(other.as_bytes())], None);
             assert!(text.contains(&format!("codis-admin placement add {rule}")), "{text}");
         }
-        let text = crossslot(0, [Some(b"{a}"), Some(b"{b}")]);
+        let text = crossslot(0, [Some(b"{a}"), Some(b"{b}")], None);
         assert!(!text.contains("placement"), "hash tags win: {text}");
     }
 
@@ -171,30 +136,6 @@ mod tests {
             let must = !command.supported() && !command.container();
             assert!(!must || !command.why.is_empty(), "{} has no reason", command.name);
             assert!(!command.supported() || command.why.is_empty(), "{}", command.name);
-        }
-    }
-
-    #[test]
-    fn sort_is_refused_when_its_patterns_may_lead_to_other_slots() {
-        for allowed in [
-            "SORT k",
-            "SORT k BY nosort GET #",
-            "SORT k LIMIT 0 BY BY plain",
-            "SORT {t}k BY {t}w_* GET {t}o_*->f STORE {t}d",
-            "SORT_RO {t}k BY w{t}_*",
-            "SORT k STORE by",
-        ] {
-            assert_eq!(refused(allowed), None, "{allowed}");
-        }
-        for foreign in [
-            "SORT k BY w_*",
-            "SORT {t}k GET o_*",
-            "SORT {t}k BY w_*{t}",
-            "SORT {t}k BY {t*}",
-            "SORT {t}k BY {u}w_*",
-            "SORT_RO k GET # GET *",
-        ] {
-            assert!(refused(foreign).is_some(), "{foreign}");
         }
     }
 

@@ -17,6 +17,7 @@ mod pubsub;
 mod server_user;
 mod settle;
 mod several;
+mod sort;
 mod tracking;
 mod traffic;
 mod transactions;

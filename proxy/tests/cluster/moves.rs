@@ -377,3 +377,23 @@ fn commands_with_several_keys_or_databases_are_correct_during_and_after_a_move()
     eventually("every slot has moved", || has_all(&bed, 2));
     is_right();
 }
+
+#[test]
+fn sort_finds_the_keys_of_its_patterns_on_all_servers_while_slots_move() {
+    let bed = Bed::start(1);
+    let mut client = bed.proxies[0].client();
+    for id in 0..40 {
+        client.run(&format!("RPUSH ids {id}"));
+        client.run(&format!("MSET weight_{id} -{id} name_{id} n{id}"));
+    }
+    let names = Value::Array((0..40).rev().map(|id| Value::bulk(format!("n{id}"))).collect());
+    for gid in [2, 1] {
+        bed.admin.run(&format!("slots migrate --beg 0 --end 511 --gid {gid}"));
+        eventually("every slot has moved", || {
+            assert_eq!(client.run("SORT ids BY weight_* GET name_*"), names);
+            assert_eq!(client.run("SORT ids BY weight_* GET name_* STORE all"), Value::Integer(40));
+            assert_eq!(client.run("LRANGE all 0 -1"), names);
+            has_all(&bed, gid)
+        });
+    }
+}

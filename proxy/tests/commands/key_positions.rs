@@ -189,12 +189,7 @@ fn the_keys_found_match_the_servers_and_errors_come_from_the_command_itself() {
                     assert_eq!(reply, expected, "{}", call.text());
                     refused += 1;
                 }
-                Ok(keys)
-                    if misleads(&call)
-                        || refusal(id, &call.request(), codis_proxy::slots::slot).is_some() =>
-                {
-                    drop(keys)
-                }
+                Ok(keys) if misleads(&call) || refusal(id).is_some() => drop(keys),
                 Ok(keys) => {
                     let args = [vec![b"COMMAND".to_vec(), b"GETKEYS".to_vec()], call.args.clone()]
                         .concat();

@@ -30,6 +30,7 @@ mod protocol;
 mod pubsub;
 mod resp3;
 mod sessions;
+mod sort;
 mod tls;
 mod tracking;
 mod transactions;

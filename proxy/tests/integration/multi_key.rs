@@ -71,7 +71,7 @@ fn keys_of_different_servers_are_refused_where_one_server_must_see_them_all() {
     let (a, b) = (cluster.key_on(0, "a"), cluster.key_on(1, "b"));
     let keys = [Some(a.as_bytes()), Some(b.as_bytes())];
     let refusals = [(0, 1), (1, 0)].map(|(one, other)| {
-        Value::Error(codis_proxy::command::crossslot(0, [keys[one], keys[other]]).into())
+        Value::Error(codis_proxy::command::crossslot(0, [keys[one], keys[other]], None).into())
     });
     for line in [
         "RENAME A B",
@@ -80,7 +80,6 @@ fn keys_of_different_servers_are_refused_where_one_server_must_see_them_all() {
         "RENAMENX A B",
         "SMOVE A B member",
         "RPOPLPUSH A B",
-        "SORT A STORE B",
         "EVAL \"return 1\" 2 A B",
     ] {
         let line = line.replace('A', "{a}").replace('B', "{b}");
@@ -210,7 +209,20 @@ fn values_that_are_too_large_are_not_sent_from_server_to_server() {
     assert_eq!(client.call(&["SETRANGE", &there, "20000000", "x"]), Value::Integer(20_000_001));
     let reply = client.call(&["BITOP", "OR", &here, &here, &there]);
     assert!(reply.error().is_some_and(|text| text.starts_with("CROSSSLOT ")), "{reply:?}");
+    let names = format!("\"{here}\" and \"{there}\"");
+    let helps = |text: &str| text.contains(&names) && text.contains("codis-admin placement add");
+    assert!(reply.error().is_some_and(|text| helps(&text)), "{reply:?}");
     assert_eq!(client.call(&["GET", &here]), Value::bulk("small"));
+}
+
+#[test]
+fn a_small_value_is_sent_to_the_server_of_a_large_one() {
+    let cluster = Cluster::start();
+    let mut client = cluster.client();
+    let (small, large) = (cluster.key_on(0, "small"), cluster.key_on(1, "large"));
+    client.call(&["SADD", &small, "a", "b"]);
+    client.call(&["SADD", &large, "a", &"x".repeat(20_000_000)]);
+    assert_eq!(client.call(&["SINTERCARD", "2", &small, &large]), Value::Integer(1));
 }
 
 #[test]

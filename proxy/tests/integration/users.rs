@@ -224,6 +224,24 @@ fn scripts_of_a_restricted_user_cannot_write_the_reserved_keys() {
 }
 
 #[test]
+fn sort_reads_other_servers_only_for_a_user_who_may_read_all_keys() {
+    let cluster = scripting();
+    let (mut app, mut calm) = (cluster.client(), cluster.client());
+    app.run("AUTH app secret");
+    calm.run("AUTH calm secret");
+    let keys = [cluster.key_on(0, "secret"), cluster.key_on(1, "secret")];
+    for key in &keys {
+        calm.call(&["SET", key, "value"]);
+        calm.call(&["RPUSH", "app:ids", key]);
+    }
+    // After a script, servers run the session's requests with the user's permissions.
+    eval(&mut calm, "return 1");
+    let sort = "SORT app:ids BY nosort GET *";
+    assert_eq!(calm.run(sort), Value::Array(vec![Value::bulk("value"); 2]));
+    assert!(is_refused(&app.run(sort), "GET option of SORT denied"));
+}
+
+#[test]
 fn scripts_of_a_user_run_again_after_its_server_has_lost_the_user() {
     let cluster = scripting();
     let mut app = cluster.client();

@@ -19,6 +19,10 @@ pub enum Advice {
     Database(pb::PlacementRule),
     /// Only different names would help, because the keys have different hash tags.
     Names,
+    /// Rules for single databases separate the two ends of a MOVE. These commands remove them.
+    Removal(String),
+    /// No rule helps, because the request has no keys and needs all data on one server.
+    OneGroup,
 }
 
 impl Advice {
@@ -40,7 +44,7 @@ impl Advice {
                     rule.tag
                 ))
             }
-            Self::Names => None,
+            Self::Names | Self::Removal(_) | Self::OneGroup => None,
         }
     }
 
@@ -51,7 +55,7 @@ impl Advice {
             Self::Program(program) => &program.rules,
             Self::Rule(rule) => std::slice::from_ref(rule),
             // Not for a whole database, because other programs may use it.
-            Self::Database(_) | Self::Names => &[],
+            Self::Database(_) | Self::Names | Self::Removal(_) | Self::OneGroup => &[],
         }
     }
 }
@@ -101,6 +105,21 @@ pub fn merged<'a>(kinds: impl IntoIterator<Item = &'a CrossSlot>) -> Vec<CrossSl
         known.refused = refused;
     }
     found.into_values().collect()
+}
+
+/// The key of a MOVE, and its two databases.
+fn moved(request: &CrossSlot) -> Option<(&[u8], [u32; 2])> {
+    let ("move", [key, to]) = (&request.command[..], &request.keys[..]) else { return None };
+    Some((key, [request.database, std::str::from_utf8(to).ok()?.parse().ok()?]))
+}
+
+/// The slots that a request needs on one server, as far as they are known.
+#[must_use]
+pub fn slots_of(placement: &Placement, request: &CrossSlot) -> BTreeSet<u16> {
+    match moved(request) {
+        Some((key, databases)) => databases.map(|of| placement.place(of, key)).into(),
+        None => request.keys.iter().map(|key| placement.place(request.database, key)).collect(),
+    }
 }
 
 /// Whether rules put all these keys of a database in one slot. For a single key: whether a rule
@@ -171,12 +190,24 @@ pub fn suggest(
     let mut programs: BTreeMap<&str, Suggestion> = BTreeMap::new();
     let mut stems: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     let mut databases: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
-    let mut names = Vec::new();
+    let mut removals: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    let (mut names, mut keyless) = (Vec::new(), Vec::new());
     for (place, request) in requests.iter().enumerate() {
+        if let Some((key, databases)) = moved(request) {
+            if slots_of(&known, request).len() > 1 {
+                removals.entry(known.removal(key, databases)).or_default().push(place);
+            }
+            continue;
+        }
         if joins(&known, request.database, &request.keys) {
             continue;
         }
-        match advise(request.database, &request.keys) {
+        // An EXEC without known keys has scripts, which a rule for their database places.
+        let advice = match request.keys.is_empty() && request.command != "exec" {
+            true => Advice::OneGroup,
+            false => advise(request.database, &request.keys),
+        };
+        match advice {
             Advice::Program(program) => {
                 let advice = Advice::Program(program);
                 let new = || Suggestion { advice, requests: Vec::new() };
@@ -188,6 +219,7 @@ pub fn suggest(
             }
             Advice::Database(_) => databases.entry(request.database).or_default().push(place),
             Advice::Names => names.push(place),
+            Advice::OneGroup | Advice::Removal(_) => keyless.push(place),
         }
     }
     let by_stem = joined(stems).into_iter().map(|(rule, of)| {
@@ -214,9 +246,10 @@ pub fn suggest(
         Suggestion { advice, requests }
     });
     all.extend(by_database);
-    if !names.is_empty() {
-        all.push(Suggestion { advice: Advice::Names, requests: names });
-    }
+    let others = removals.into_iter().map(|(commands, of)| (Advice::Removal(commands), of));
+    let others = others.chain([(Advice::Names, names), (Advice::OneGroup, keyless)]);
+    let others = others.filter(|(_, requests)| !requests.is_empty());
+    all.extend(others.map(|(advice, requests)| Suggestion { advice, requests }));
     Ok(all)
 }
 
@@ -326,6 +359,19 @@ mod tests {
         ];
         let expected = expected.map(|(text, requests)| (text.to_owned(), requests));
         assert_eq!(suggested(&known, &more), expected);
+    }
+
+    #[test]
+    fn a_move_between_databases_needs_the_removal_of_the_rules_that_separate_them() {
+        let of = |database, keys| pb::PlacementRule { database: Some(database), ..rule(keys, "t") };
+        let known = [of(1, ""), of(2, "my:*"), of(3, "")];
+        let to = |database| CrossSlot { command: "move".into(), ..request(0, &["my:a", database]) };
+        let all = suggest(&known, &[to("2"), to("4")]).expect("the rules are good");
+        let [Suggestion { advice: Advice::Removal(commands), requests }] = &all[..] else {
+            panic!("{all:?}")
+        };
+        assert_eq!(commands, "codis-admin placement remove --db 2 --keys 'my:*'");
+        assert_eq!(requests, &[0], "no rule separates databases 0 and 4");
     }
 
     #[test]

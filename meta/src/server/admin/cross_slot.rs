@@ -63,6 +63,12 @@ fn show(
             ))
         }
         Advice::Database(_) => advice.arguments().map(command),
+        Advice::Removal(commands) => Some(commands.clone()),
+        Advice::OneGroup => Some(
+            "these requests need all data on one server, and no rule helps: stop sending them, or \
+             keep one group"
+                .to_owned(),
+        ),
         Advice::Names => None,
     };
     api::PlacementSuggestion {
@@ -151,8 +157,8 @@ fn parted(homes: &Homes, after: &[u32], kinds: Vec<CrossSlot>) -> Result<Vec<Cro
     // not.
     let begins_to_have_several = count(&homes.groups) == 1 && count(after) > 1;
     let are_together = |groups: &[u32], kind: &CrossSlot| {
-        let slots = kind.keys.iter().map(|key| placement.place(kind.database, key));
-        slots.map(|slot| groups[usize::from(slot)]).collect::<BTreeSet<u32>>().len() == 1
+        let slots = placement::slots_of(&placement, kind).into_iter();
+        slots.map(|slot| groups[usize::from(slot)]).collect::<BTreeSet<u32>>().len() <= 1
     };
     let is_parted = |kind: &CrossSlot| {
         are_together(&homes.groups, kind) && (begins_to_have_several || !are_together(after, kind))
@@ -187,6 +193,16 @@ mod tests {
         assert_eq!(second, kinds()[..1]);
         let known = parted(&homes(after.clone()), &after, kinds()).expect("no rules");
         assert_eq!(known, [], "what is refused already is no news");
+    }
+
+    #[test]
+    fn a_second_group_breaks_requests_that_need_all_data() {
+        let search = vec![CrossSlot { command: "ft.search".into(), ..CrossSlot::default() }];
+        let mut after = vec![1; 1024];
+        after[7] = 2;
+        assert_eq!(parted(&homes(vec![1; 1024]), &after, search.clone()), Ok(search.clone()));
+        let suggestions = placement::suggest(&[], &search).expect("no rules");
+        assert!(show(&suggestions[0], &search).remedy.contains("no rule helps"));
     }
 
     #[test]

@@ -106,6 +106,11 @@ impl Blocked {
 }
 
 impl Engine {
+    /// Whether a session's blocking request is served if its keys are on several servers.
+    fn can_spread(&self, session: SessionId, id: CommandId, keys: &[u32]) -> bool {
+        Spread::is_served(id, keys) && !self.would_lose_watch(session)
+    }
+
     /// Runs a request that may block. Returns `None` if this one does not.
     pub(super) fn block(
         &mut self,
@@ -124,6 +129,10 @@ impl Engine {
         let flow = match self.find_keys(session, id, request, &mut keys) {
             Ok(slots) => match self.routes.meeting(&slots) {
                 Meeting::At(server) => {
+                    if self.notes_cross_slots() && !self.can_spread(session, id, &keys) {
+                        let database = self.sessions[session].database;
+                        self.find_cross_slot(session, (id, request, database), &keys);
+                    }
                     self.block_at(session, id, (server, slots), &arguments, request)
                 }
                 Meeting::Nowhere(slot, reason) => {
@@ -133,7 +142,7 @@ impl Engine {
                 }
                 Meeting::Apart(one, other) => {
                     let spread = Spread { id, keys: &keys, arguments: Some(&arguments), request };
-                    match Spread::is_served(id, &keys) && !self.would_lose_watch(session) {
+                    match self.can_spread(session, id, &keys) {
                         true => self.block_apart(session, slots, &spread),
                         false => self.refuse_apart(session, id, request, &keys, (one, other)),
                     }

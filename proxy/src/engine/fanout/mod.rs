@@ -353,6 +353,7 @@ impl Engine {
             };
             return self.reject(session, id, &text);
         }
+        self.note_one_group(session, id);
         self.ask_first(session, id, request)
     }
 

@@ -75,7 +75,7 @@ impl Engine {
                 None => self.forward_keys(session, id, request),
             },
             Route::Unsupported => {
-                let text = self.refusal(session, id, request).unwrap_or_else(|| {
+                let text = self.refusal(id).unwrap_or_else(|| {
                     format!("ERR '{}' is not supported by this proxy", command.name)
                 });
                 self.reject(session, id, &text)
@@ -138,12 +138,8 @@ impl Engine {
         if id == ids::MOVE {
             let slots = self.routes.slots_in(database, id, request, &[1]);
             match self.routes.meeting(&slots) {
-                Meeting::At(_) => {}
-                Meeting::Apart(..) => {
-                    let text = "CROSSSLOT The key would be on another server in that database \
-                                because of a placement rule";
-                    return self.reject(session, id, text);
-                }
+                Meeting::At(_) => self.note_together(session, id, request, &[1]),
+                Meeting::Apart(..) => return self.refuse_move(session, id, database, request),
                 Meeting::Nowhere(slot, reason) => return self.no_route(session, id, slot, reason),
             }
         }

@@ -3,7 +3,7 @@
 //! If they are on several servers, some requests can still be served ([`super::super::blocking`],
 //! [`super::super::lending`]). The others are refused.
 
-use crate::command::{CommandId, Route};
+use crate::command::{CommandId, Sort, ids};
 use crate::engine::connections::session::Flow;
 use crate::engine::routing::keys::Meeting;
 use crate::engine::{Engine, blocking, lending};
@@ -13,9 +13,9 @@ use crate::slots::SlotSet;
 
 /// Whether a request outside a transaction is served even if its keys are on several servers.
 fn is_served_apart(id: CommandId, keys: &[u32]) -> bool {
-    matches!(id.command().route, Route::Split(_))
-        || blocking::is_served_apart(id, keys)
-        || lending::is_served(id)
+    blocking::is_served_apart(id, keys)
+        || lending::is_served(id) && keys.len() <= lending::KEYS_MAX
+        || id == ids::SORT
 }
 
 impl Engine {
@@ -52,6 +52,11 @@ impl Engine {
         keys: &[u32],
         request: &Request<'_>,
     ) -> Flow {
+        if matches!(id, ids::SORT | ids::SORT_RO)
+            && let Some(flow) = self.forward_sort(session, id, slots, request)
+        {
+            return flow;
+        }
         if let Some(slot) = slots.only() {
             return self.forward(session, id, slot, request);
         }
@@ -83,6 +88,44 @@ impl Engine {
         flow
     }
 
+    /// Handles a SORT whose keys may be on several servers, including those that its patterns name.
+    /// Returns `None` if one server has them all.
+    #[inline(never)]
+    fn forward_sort(
+        &mut self,
+        session: SessionId,
+        id: CommandId,
+        slots: &SlotSet,
+        request: &Request<'_>,
+    ) -> Option<Flow> {
+        let database = self.sessions[session].database;
+        let Some(sort) = Sort::parse(id, request) else {
+            // The server reports the error before it uses any key.
+            let slot = self.routes.slot(database, request.arg(1));
+            return Some(self.forward(session, id, slot, request));
+        };
+        let pattern = self.routes.pattern_elsewhere(database, &sort);
+        let other = pattern.or(sort.store)?;
+        let is_apart = matches!(self.routes.meeting(slots), Meeting::Apart(..))
+            || pattern.is_some() && !self.routes.has_one_server();
+        let obstacle = if sort.store == Some(sort.key) {
+            Some("STORE would overwrite concurrent changes of the sorted key")
+        } else {
+            self.would_lose_watch(session).then_some("the client both tracks and watches keys")
+        };
+        let named = [Some(sort.key), Some(other)];
+        match (is_apart, obstacle) {
+            (true, None) => Some(self.sort_apart(session, id, &sort, other)),
+            (true, why) => Some(self.refuse_keys(session, id, (id, database), named, why)),
+            (false, why) => {
+                if why.is_some() && pattern.is_some() && self.notes_cross_slots() {
+                    self.note_cross_slot(session, (id, database), named, false);
+                }
+                None
+            }
+        }
+    }
+
     /// Records a request with keys of several slots that runs because one server has them all.
     #[inline]
     pub(in crate::engine) fn note_together(
@@ -92,7 +135,9 @@ impl Engine {
         request: &Request<'_>,
         keys: &[u32],
     ) {
-        if self.notes_cross_slots() && !is_served_apart(id, keys) {
+        if self.notes_cross_slots()
+            && (!is_served_apart(id, keys) || self.would_lose_watch(session))
+        {
             let database = self.sessions[session].database;
             self.find_cross_slot(session, (id, request, database), keys);
         }

@@ -5,7 +5,7 @@
 //! suggest`), and which requests would be refused if slots moved. So a shard remembers these
 //! requests by kind: the command, the database and the prefixes of the keys.
 
-use crate::command::CommandId;
+use crate::command::{CommandId, ids};
 use crate::engine::Engine;
 use crate::ids::SessionId;
 use crate::resp::Request;
@@ -83,11 +83,23 @@ impl Engine {
         (id, request, database): (CommandId, &Request<'_>, u16),
         keys: &[u32],
     ) {
+        if id == ids::MOVE && self.routes.slots_in(database, id, request, keys).only().is_none() {
+            let named = [Some(request.arg(1)), Some(request.arg(2))];
+            return self.note_cross_slot(session, (id, database), named, false);
+        }
         let slot = |key: &u32| self.routes.slot_in(database, id, request, *key);
         let Some(first) = keys.first() else { return };
         let Some(other) = keys.iter().find(|key| slot(key) != slot(first)) else { return };
         let keys = [first, other].map(|key| Some(request.arg(*key as usize)));
         self.note_cross_slot(session, (id, database), keys, false);
+    }
+
+    /// Records a successful request that needs all data on one server.
+    pub(in crate::engine) fn note_one_group(&mut self, session: SessionId, id: CommandId) {
+        if self.notes_cross_slots() {
+            let database = self.sessions[session].database;
+            self.note_cross_slot(session, (id, database), [None, None], false);
+        }
     }
 
     /// Records a request that needs keys of different slots on one server. `None` stands for an
@@ -100,10 +112,11 @@ impl Engine {
         is_refused: bool,
     ) {
         let cut = |key: &[u8]| key[..key.len().min(KEY_BYTES_MAX)].to_vec();
-        let client = self.sessions[session].identity.as_ref().map(|identity| {
-            let name = if identity.name.is_empty() { &identity.lib_name } else { &identity.name };
-            name.clone()
-        });
+        let target = &self.sessions[session];
+        let mut names =
+            target.identity.iter().flat_map(|identity| [&identity.name, &identity.lib_name]);
+        let name = names.find(|name| !name.is_empty()).cloned();
+        let client = name.or_else(|| target.peer.map(|peer| peer.ip().to_string()));
         let is_known = self.cross_slots.add(CrossSlot {
             command: id.command().name.to_owned(),
             database: database.into(),

@@ -4,13 +4,14 @@
 //! are. This is always so for a product with one group.
 
 use super::route::{NoRoute, Route, Routes, is_reserved};
-use crate::command::{self, CommandId, FanOut};
+use crate::command::{self, CommandId, FanOut, Pattern, Sort, ids};
 use crate::engine::Engine;
 use crate::engine::connections::session::Flow;
 use crate::engine::servers::scripts::runs_script;
 use crate::ids::SessionId;
 use crate::resp::Request;
 use crate::slots::SlotSet;
+use codis_conventions::slots::hash_tag;
 
 /// Where a request's keys are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,49 +49,64 @@ impl Routes {
             (None, None) => Meeting::Nowhere(0, NoRoute::Offline),
         }
     }
+
+    /// The master that serves a slot. The error tells why none does.
+    pub(in crate::engine) fn master_of(&self, slot: u16) -> Result<u16, (u16, NoRoute)> {
+        match self.meeting(&SlotSet::of(slot)) {
+            Meeting::At(server) => Ok(server),
+            Meeting::Nowhere(slot, reason) => Err((slot, reason)),
+            Meeting::Apart(..) => Err((slot, NoRoute::Offline)),
+        }
+    }
+
+    /// Whether one server has all keys, whatever their names are. Slots that are locked or moving
+    /// may have their keys in any group.
+    pub(in crate::engine) fn has_one_server(&self) -> bool {
+        let mut routes = self.slots.iter().filter(|route| **route != Route::Offline);
+        let first = routes.next();
+        self.topology.groups.len() <= 1
+            || matches!(first, Some(Route::Server { .. }))
+                && routes.all(|route| Some(route) == first)
+    }
+
+    /// The first pattern of a SORT that may name keys outside the slot of the sorted key, without
+    /// its field.
+    pub(in crate::engine) fn pattern_elsewhere<'a>(
+        &self,
+        database: u16,
+        sort: &Sort<'a>,
+    ) -> Option<&'a [u8]> {
+        let slot = Some(self.slot(database, sort.key));
+        let found = sort.patterns().find(|pattern| self.slot_of_pattern(database, pattern) != slot);
+        found.map(|pattern| pattern.keys)
+    }
+
+    /// The slot of all keys that a pattern names, if they share one.
+    fn slot_of_pattern(&self, database: u16, pattern: &Pattern<'_>) -> Option<u16> {
+        // A hash tag must be closed before the `*`, because an element may contain braces.
+        if hash_tag(pattern.prefix()).is_some() {
+            return Some(self.slot(database, pattern.prefix()));
+        }
+        if pattern.keys.contains(&b'{') {
+            return None;
+        }
+        let (placement, database) = (&self.topology.placement, database.into());
+        placement.of_prefix(database, pattern.prefix()).or_else(|| placement.of_database(database))
+    }
 }
 
 impl Engine {
-    /// [`Engine::refusal_in`] for the session's database.
-    pub(in crate::engine) fn refusal(
-        &self,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Option<String> {
-        self.refusal_in(self.sessions[session].database, id, request)
-    }
-
-    /// The error for a request that is refused in this database wherever its keys are; see
-    /// [`command::refusal`]. Some requests are refused only if there are several groups. Groups
-    /// whose slots are locked or moving count, because they have keys too.
-    pub(in crate::engine) fn refusal_in(
-        &self,
-        database: u16,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Option<String> {
+    /// The error for a command that is refused wherever its keys are. Some commands are refused
+    /// only if there are several groups. Groups whose slots are locked or moving count, because
+    /// they have keys too.
+    pub(in crate::engine) fn refusal(&self, id: CommandId) -> Option<String> {
         let command = id.command();
-        let has_several_groups = self.routes.topology.groups.len() > 1;
-        if command.route == command::Route::FanOut(FanOut::Single) {
-            let is_refused = has_several_groups && !command.why.is_empty();
-            return is_refused.then(|| {
-                format!("ERR '{}' is not supported by this proxy: {}", command.name, command.why)
-            });
+        if command.route != command::Route::FanOut(FanOut::Single) {
+            return command::refusal(id);
         }
-        let text = command::refusal(id, request, |key| self.routes.slot(database, key))?;
-        if command.route == command::Route::Unsupported {
-            return Some(text);
-        }
-        (has_several_groups && !self.sorts_in_one_slot(database, request)).then_some(text)
-    }
-
-    /// Whether a placement rule puts all keys that a SORT may read into one slot.
-    fn sorts_in_one_slot(&self, database: u16, request: &Request<'_>) -> bool {
-        let all = self.routes.topology.placement.of_database(database.into());
-        let patterns = command::sort_patterns(request);
-        all == Some(self.routes.slot(database, request.arg(1)))
-            && patterns.iter().all(|(_, pattern)| !pattern.contains(&b'{'))
+        (self.routes.topology.groups.len() > 1 && !command.why.is_empty()).then(|| {
+            format!("ERR '{}' is not supported by this proxy: {}", command.name, command.why)
+        })
     }
 
     /// Finds the keys of a request and returns their slots. At least one key is required. The error
@@ -102,7 +118,7 @@ impl Engine {
         request: &Request<'_>,
         keys: &mut Vec<u32>,
     ) -> Result<SlotSet, Flow> {
-        if let Some(text) = self.refusal(session, id, request) {
+        if let Some(text) = self.refusal(id) {
             return Err(self.reject(session, id, &text));
         }
         keys.clear();
@@ -144,7 +160,35 @@ impl Engine {
             key.map(|key| request.arg(key as usize))
         };
         let named = [in_slot(one), in_slot(other)];
-        self.note_cross_slot(session, (id, database), named, true);
-        self.reject(session, id, &command::crossslot(database, named))
+        self.refuse_keys(session, id, (id, database), named, None)
+    }
+
+    /// Refuses a request because these keys of a command are on different servers, and records
+    /// that. See [`command::crossslot`].
+    pub(in crate::engine) fn refuse_keys(
+        &mut self,
+        session: SessionId,
+        id: CommandId,
+        (command, database): (CommandId, u16),
+        keys: [Option<&[u8]>; 2],
+        why: Option<&str>,
+    ) -> Flow {
+        self.note_cross_slot(session, (command, database), keys, true);
+        self.reject(session, id, &command::crossslot(database, keys, why))
+    }
+
+    /// Refuses a request because this MOVE would take its key to another server, and records that.
+    pub(in crate::engine) fn refuse_move(
+        &mut self,
+        session: SessionId,
+        id: CommandId,
+        database: u16,
+        request: &Request<'_>,
+    ) -> Flow {
+        let (key, to) = (request.arg(1), request.arg(2));
+        self.note_cross_slot(session, (ids::MOVE, database), [Some(key), Some(to)], true);
+        let databases = [database, command::database(to).unwrap_or(database)];
+        let text = command::crossslot_of_move(&self.routes.topology.placement, key, databases);
+        self.reject(session, id, &text)
     }
 }

@@ -16,7 +16,7 @@ fn two_servers() -> Rig {
 }
 
 /// The recorded commands, each with its keys and how often it was refused.
-fn remembered(rig: &Rig) -> Vec<String> {
+pub(super) fn remembered(rig: &Rig) -> Vec<String> {
     let shown = |kind: CrossSlot| {
         let keys: Vec<String> =
             kind.keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
@@ -66,5 +66,61 @@ fn transactions_that_a_move_of_slots_would_break_are_remembered() {
         let mut rig = Rig::new(Settings { transactions, ..settings() });
         rig.runs(&["MULTI", queue[0], queue[1], "EXEC"]);
         assert_eq!(remembered(&rig).join(", "), expected, "{transactions:?}: {queue:?}");
+    }
+}
+
+#[test]
+fn whatever_works_with_one_group_but_not_with_two_is_remembered() {
+    let many: Vec<String> = (0..1025).map(|key| format!("s{key}")).collect();
+    let many = format!("SUNION {}", many.join(" "));
+    let tracks = ["HELLO 3", "CLIENT TRACKING ON", "WATCH x", "SUNION x y"];
+    for (transactions, requests, expected) in [
+        (Transactions::Split, &["BLMOVE x y LEFT LEFT 0"][..], "blmove x y 0"),
+        (Transactions::Split, &[&many[..]], "sunion s0 s1 0"),
+        (Transactions::Split, &["MEMORY STATS"], "memory|stats  0"),
+        (Transactions::Split, &tracks, "sunion x y 0"),
+        (Transactions::Split, &["SORT x BY w_* STORE y"], ""),
+        (Transactions::Split, &["MULTI", "SORT x STORE y", "EXEC"], "sort x y 0"),
+        (Transactions::Strict, &["MULTI", "FLUSHDB", "EXEC"], "flushdb  0"),
+        (Transactions::Strict, &["WATCH x", "MULTI", "SET y 1", "EXEC"], "set y 0"),
+    ] {
+        let mut rig = Rig::new(Settings { transactions, ..settings() });
+        for request in requests {
+            rig.runs(&[request]);
+            rig.answer();
+            rig.turn();
+        }
+        assert_eq!(remembered(&rig).join(", "), expected, "{:.80}", requests.join("; "));
+    }
+}
+
+#[test]
+fn a_divided_transaction_is_checked_for_what_further_moves_would_break() {
+    let mut rig = two_servers();
+    rig.runs(&["MULTI", "SET k 1", "RENAME x y", "EXEC"]);
+    assert_eq!(remembered(&rig), ["rename x y 0"]);
+}
+
+#[test]
+fn a_restricted_user_s_transaction_with_a_script_needs_one_server() {
+    for (slots, refused) in [(&[][..], 0), (&[("app:2", ON_B)], 1)] {
+        let mut rig = Rig::of_user("+@all");
+        rig.change(2, slots);
+        rig.runs(&["MULTI", "EVAL x 1 app:1", "SET app:2 1", "EXEC"]);
+        let kinds = rig.engine.stats().cross_slots;
+        assert!(matches!(&kinds[..], [kind] if kind.refused == refused), "{kinds:?}");
+        let replies = rig.replies();
+        assert_eq!(replies.contains("-CROSSSLOT "), refused > 0, "{replies}");
+        assert_eq!(replies.contains("placement add --keys 'app:*'"), refused > 0, "{replies}");
+    }
+}
+
+#[test]
+fn a_client_is_known_by_its_name_or_else_by_its_host() {
+    let mut rig = two_servers();
+    rig.session = rig.engine.on_client_open(2, "10.1.2.3:4567".parse().ok());
+    for (first, expected) in [("PING", "10.1.2.3"), ("CLIENT SETNAME shop", "shop")] {
+        rig.runs(&[first, "RENAME x k"]);
+        assert_eq!(rig.engine.stats().cross_slots[0].client, expected);
     }
 }

@@ -1,5 +1,6 @@
 //! Commands with keys on several servers, where values are lent to one of them.
 
+use super::cross_slot::remembered;
 use super::several::two_servers;
 use super::waits::ON_B;
 use super::*;
@@ -223,5 +224,48 @@ fn a_transaction_is_refused_if_it_changes_a_value_before_it_would_be_lent() {
         rig.runs(&["PING"]);
         assert_eq!(rig.replies(), "+PONG\r\n", "the transaction is over");
         rig.turn();
+    }
+}
+
+#[test]
+fn a_read_runs_on_the_server_with_most_of_the_data() {
+    for (of_k, dumped_at_a, dumped_at_b) in [(":90000000\r\n", 4, 0), (":100\r\n", 0, 2)] {
+        let mut rig = two_servers();
+        rig.runs(&["SINTER x y k"]);
+        let (a, b) = (rig.backend("a:1", 0), rig.backend("b:1", 0));
+        assert_eq!(rig.lines(a), ["MEMORY USAGE x", "MEMORY USAGE y"]);
+        assert_eq!(rig.lines(b), ["MEMORY USAGE k"]);
+        rig.says(a, ":60\r\n:60\r\n");
+        rig.says(b, of_k);
+        rig.turn();
+        assert_eq!((rig.lines(a).len(), rig.lines(b).len()), (dumped_at_a, dumped_at_b));
+        let (lender, home) = if dumped_at_a > 0 { (a, b) } else { (b, a) };
+        rig.says(lender, &"$2\r\nvv\r\n:-1\r\n".repeat((dumped_at_a + dumped_at_b) / 2));
+        rig.turn();
+        assert!(rig.lines(home).iter().any(|line| line.starts_with("SINTER ")));
+    }
+}
+
+#[test]
+fn a_loan_that_is_too_large_is_refused_with_its_keys_and_a_rule_and_is_remembered() {
+    for (requests, kind) in
+        [(&["SUNIONSTORE l l k"][..], "sunionstore l k 1"), (&SEARCH, "zinterstore l k 1")]
+    {
+        let mut rig = two_servers();
+        rig.runs(requests);
+        rig.replies();
+        let b = rig.backend("b:1", 0);
+        rig.lines(b);
+        rig.says(b, ":20000000\r\n");
+        rig.turn();
+        let refused = rig.replies();
+        assert!(refused.starts_with("-CROSSSLOT ") && refused.contains("\"l\" and \"k\""));
+        assert!(
+            refused.contains("20000000 bytes") && refused.contains("placement add"),
+            "{refused}"
+        );
+        assert_eq!(remembered(&rig), [kind]);
+        rig.runs(&["PING"]);
+        assert_eq!(rig.replies(), "+PONG\r\n");
     }
 }

@@ -1,8 +1,10 @@
 //! Keys that placement rules put into other slots than their own.
 
+use super::cross_slot::remembered;
 use super::settle::groups;
 use super::waits::ON_B;
 use super::*;
+use crate::topology::GroupIndex;
 use codis_proto::meta::v1::PlacementRule;
 use codis_state::placement::Placement;
 
@@ -57,35 +59,50 @@ fn reserved_keys_stay_out_of_reach_whatever_rules_say() {
 fn a_key_does_not_go_to_a_database_that_is_on_another_server() {
     let mut rig = placed(&[(Some(1), "")]);
     rig.runs(&["MOVE x 1", "MOVE x 2", "MOVE k 1"]);
-    assert!(rig.replies().starts_with("-CROSSSLOT The key would be on another server"));
+    let error = rig.replies();
+    assert!(error.starts_with("-CROSSSLOT "), "{error}");
+    assert!(error.contains(r#""x" of database 0 and "x" of database 1"#), "{error}");
+    assert!(error.ends_with("codis-admin placement remove --db 1\r\n"), "{error}");
     let (a, b) = (rig.backend("a:1", 0), rig.backend("b:1", 0));
     assert_eq!((rig.lines(a), rig.lines(b)), (vec!["MOVE x 2".into()], vec!["MOVE k 1".into()]));
     rig.answer();
     rig.replies();
     rig.runs(&["MULTI", "MOVE x 1", "EXEC"]);
     let refused = rig.replies();
-    assert!(refused.contains("-CROSSSLOT") && rig.lines(a).is_empty(), "{refused}");
+    assert!(refused.ends_with(&error) && rig.lines(a).is_empty(), "{refused}");
+    assert_eq!(remembered(&rig), ["move x 1 2"]);
 }
 
 #[test]
-fn sort_reads_only_keys_on_the_server_of_the_sorted_key() {
-    // The key is in the slot of the rule's tag, and the weights are in that of their hash tag.
+fn a_move_to_another_slot_of_the_same_server_is_remembered() {
+    for requests in [&["MOVE x 1"][..], &["MULTI", "MOVE x 1", "EXEC"]] {
+        let mut rig = placed_with(&[(Some(1), "")], SlotState::Stable(GroupIndex(0)));
+        rig.runs(requests);
+        assert_eq!(remembered(&rig), ["move x 1 0"]);
+    }
+}
+
+#[test]
+fn sort_runs_unchanged_only_if_a_rule_has_its_weights_with_the_sorted_key() {
     let mut rig = placed(&[(None, "shop:*")]);
-    rig.runs(&["SORT shop:ids BY w:{shop:ids}:*"]);
-    let (a, b) = (rig.backend("a:1", 0), rig.backend("b:1", 0));
-    let refused = rig.replies();
-    assert!(refused.starts_with("-ERR 'sort' with BY or GET of keys in other slots"), "{refused}");
-    assert!(rig.lines(a).is_empty() && rig.lines(b).is_empty());
+    // The key is in the slot of the rule's tag, and the last weights in that of their hash tag.
+    rig.runs(&["SORT shop:ids BY shop:w_*", "SORT shop:ids BY w:{shop:ids}:*"]);
+    let b = rig.backend("b:1", 0);
+    assert_eq!(rig.lines(b), ["SORT shop:ids BY shop:w_*"]);
+    rig.says(b, "*0\r\n");
+    rig.turn();
+    assert_eq!(rig.lines(b), ["SORT shop:ids LIMIT 0 10001 BY nosort"]);
 }
 
 #[test]
 fn sort_in_a_transaction_is_checked_for_the_database_that_is_selected_there() {
     let mut rig = placed(&[(Some(1), "")]);
-    rig.runs(&["MULTI", "SELECT 1", "SORT ids BY w_*"]);
-    assert_eq!(rig.replies(), "+OK\r\n+QUEUED\r\n+QUEUED\r\n", "one server has the database");
-    rig.runs(&["SELECT 0", "SORT ids BY w_*"]);
+    rig.runs(&["MULTI", "SELECT 1", "SORT ids BY w_*", "SELECT 0", "SORT ids BY w_*", "EXEC"]);
     let refused = rig.replies();
-    assert!(refused.starts_with("+QUEUED\r\n-ERR 'sort' with BY or GET"), "{refused}");
+    assert!(refused.contains("+QUEUED\r\n-CROSSSLOT "), "{refused}");
+    rig.runs(&["MULTI", "SELECT 1", "SORT ids BY w_*", "EXEC"]);
+    let b = rig.backend("b:1", 0);
+    assert!(rig.lines(b).contains(&"SORT ids BY w_*".into()), "one server has the database");
 }
 
 #[test]

@@ -360,7 +360,7 @@ fn client_unblock_ends_a_wait_whose_keys_are_moving_to_one_server() {
 }
 
 #[test]
-fn sort_by_keys_of_two_servers_is_refused_though_the_slots_of_one_wait() {
+fn sort_looks_for_weights_on_other_servers_though_their_slots_wait() {
     for master_changes in [false, true] {
         let mut rig = two_servers();
         rig.runs(&["GET k"]);
@@ -371,8 +371,8 @@ fn sort_by_keys_of_two_servers_is_refused_though_the_slots_of_one_wait() {
         rig.engine.on_topology(&Arc::new(topology));
         rig.session = rig.engine.on_client_open(2, None);
         rig.runs(&["SORT l BY w_*"]);
-        let refused = rig.replies();
-        assert!(refused.starts_with("-ERR 'sort' with BY or GET of keys in other"), "{refused}");
+        let a = rig.backend("a:1", 0);
+        assert_eq!(rig.lines(a), ["SORT l LIMIT 0 10001 BY nosort"]);
         rig.turn();
     }
 }
@@ -447,4 +447,13 @@ fn a_wait_whose_keys_move_to_one_server_has_only_the_time_that_is_left() {
     rig.change(3, &[("k", ON_B), ("l", ON_B)]);
     let own = rig.only_dedicated("b:1");
     assert_eq!(rig.lines(own), ["BLPOP l k 7"]);
+}
+
+#[test]
+fn a_script_without_keys_goes_where_its_first_argument_would() {
+    let mut rig = two_servers();
+    rig.runs(&["EVAL x 0 k l", "EVAL x 0 l k", "EVAL x 0"]);
+    let (a, b) = (rig.backend("a:1", 0), rig.backend("b:1", 0));
+    assert_eq!(rig.lines(b), ["EVAL x 0 k l"]);
+    assert_eq!(rig.lines(a), ["EVAL x 0 l k", "EVAL x 0"]);
 }

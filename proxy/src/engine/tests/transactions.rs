@@ -210,7 +210,10 @@ fn sort_in_a_transaction_is_checked_again_when_it_runs() {
     rig.change(2, &[("k", ON_B)]);
     rig.runs(&["EXEC"]);
     let refused = rig.replies();
-    assert!(refused.starts_with("-EXECABORT ") && refused.contains("'sort' with BY"), "{refused}");
+    assert!(
+        refused.starts_with("-CROSSSLOT ") && refused.contains("\"l\" and \"w_*\""),
+        "{refused}"
+    );
     let a = rig.backend("a:1", 0);
     assert!(rig.lines(a).is_empty());
 }

@@ -1,8 +1,8 @@
 //! Divides a transaction among the servers that have its keys, and joins their replies.
 
 use super::exec::elements;
-use super::{Item, Queued, Transaction};
-use crate::command::{self, CommandId, Route, Split, ids};
+use super::{Item, Queued, Transaction, concerns_all};
+use crate::command::{self, CommandId, FanOut, Route, Split, ids};
 use crate::config::Transactions;
 use crate::engine::Engine;
 use crate::engine::connections::flags::Flags;
@@ -229,7 +229,7 @@ impl Engine {
             (Err(Indivisible::Apart(one, other)), _) if may_lend => {
                 let mut keys = Vec::new();
                 let _ = command::keys(command, request, &mut keys);
-                let plan = match self.plan_loan(database, command, &keys, request) {
+                let plan = match self.plan_loan(database, command, &keys, request, None) {
                     Some(Ok(plan)) => plan,
                     Some(Err((slot, reason))) => return Err(Indivisible::Nowhere(slot, reason)),
                     None => return Err(Indivisible::Apart(one, other)),
@@ -259,6 +259,12 @@ impl Engine {
     fn may_lend(&self, session: SessionId, database: u16) -> bool {
         let target = &self.sessions[session];
         database == target.database && !target.flags.has(Flags::ACTS)
+    }
+
+    /// Whether a transaction has scripts that one server must run with the permissions of the
+    /// session's user. Such a transaction is not divided.
+    pub(super) fn restricts_scripts(&self, session: SessionId, transaction: &Transaction) -> bool {
+        self.sessions[session].flags.has(Flags::RESTRICTED) && transaction.runs_script()
     }
 
     /// Decides which servers run the requests of a transaction. The guard always has a part, which
@@ -349,7 +355,15 @@ impl Engine {
     /// Records what EXEC would refuse if the keys of the transaction were on several servers.
     #[cold]
     pub(super) fn note_queue(&mut self, session: SessionId, transaction: &Transaction) {
-        if self.settings.transactions == Transactions::Strict {
+        let is_strict = self.settings.transactions == Transactions::Strict;
+        let needs_one_group = |command: &CommandId| {
+            command.command().route == Route::FanOut(FanOut::Single)
+                || is_strict && concerns_all(*command)
+        };
+        if let Some(command) = transaction.commands().find(needs_one_group) {
+            self.note_one_group(session, command);
+        }
+        if is_strict || self.restricts_scripts(session, transaction) {
             return self.note_whole_queue(session, transaction);
         }
         let takes_values = |queued: &Queued| match queued {
@@ -386,14 +400,19 @@ impl Engine {
             for key in keys {
                 let slot = self.routes.slot_in(database, id, request, key);
                 let name = || request.arg(key as usize).to_vec();
-                let (known, one) = first.get_or_insert_with(|| (slot, name()));
+                let (known, one, _) = first.get_or_insert_with(|| (slot, name(), (id, database)));
                 if *known != slot && found.is_none() {
                     found = Some(((id, database), one.clone(), name()));
                 }
             }
         });
+        let watched = self.watched_slots(session);
         if let Some((known_as, one, other)) = found {
             self.note_cross_slot(session, known_as, [Some(&one), Some(&other)], false);
+        } else if let Some((slot, key, known_as)) = first
+            && watched.is_some_and(|watched| watched.only() != Some(slot))
+        {
+            self.note_cross_slot(session, known_as, [Some(&key), None], false);
         }
     }
 
@@ -404,13 +423,21 @@ impl Engine {
         id: CommandId,
         transaction: &Transaction,
         (one, other): (u16, u16),
+        why: Option<&str>,
     ) -> Flow {
+        let mut refused = None;
         let mut named = [None, None];
         let mut known_as = (id, transaction.begins_in);
         transaction.each(|item| {
             let Item::Request(command, request, database) = item else { return };
             let mut keys = Vec::new();
             let _ = command::keys(command, request, &mut keys);
+            if command == ids::MOVE && refused.is_none() {
+                let slots = self.routes.slots_in(database, command, request, &keys);
+                if matches!(self.routes.meeting(&slots), Meeting::Apart(..)) {
+                    refused = Some(self.refuse_move(session, id, database, request));
+                }
+            }
             for key in keys {
                 for (named, slot) in named.iter_mut().zip([one, other]) {
                     if named.is_none()
@@ -423,8 +450,7 @@ impl Engine {
             }
         });
         let named = [named[0].as_deref(), named[1].as_deref()];
-        self.note_cross_slot(session, known_as, named, true);
-        self.reject(session, id, &command::crossslot(known_as.1, named))
+        refused.unwrap_or_else(|| self.refuse_keys(session, id, known_as, named, why))
     }
 }
 

@@ -83,6 +83,10 @@ impl Engine {
         if let Some(text) = self.refusal_of_queue(&transaction) {
             return self.refuse_exec(session, &text);
         }
+        if let Some(flow) = self.refuse_queued_sort(session, id, &transaction) {
+            self.end_watch(session);
+            return flow;
+        }
         if self.sessions[session].flags.has(Flags::ACTS)
             && let Some(command) = transaction.forbidden_to_user()
         {
@@ -160,6 +164,10 @@ impl Engine {
         apart: (u16, u16),
     ) -> Flow {
         let flow = match (self.settings.transactions, transaction.first_for_all()) {
+            (Transactions::Split, _) if self.restricts_scripts(session, &transaction) => {
+                let why = "a restricted user has a script in the transaction";
+                self.refuse_queue(session, id, &transaction, apart, Some(why))
+            }
             (Transactions::Split, _) => self.exec_apart(session, id, transaction, watcher),
             (Transactions::Strict, Some(command)) => {
                 let text = format!(
@@ -169,7 +177,9 @@ impl Engine {
                 );
                 self.reject(session, id, &text)
             }
-            (Transactions::Strict, None) => self.refuse_queue(session, id, &transaction, apart),
+            (Transactions::Strict, None) => {
+                self.refuse_queue(session, id, &transaction, apart, None)
+            }
         };
         if flow == Flow::Next {
             self.end_watch(session);

@@ -24,7 +24,6 @@ use super::{Queued, Transaction};
 use crate::command::{CommandId, ids};
 use crate::engine::Engine;
 use crate::engine::connections::backend::Body;
-use crate::engine::connections::flags::Flags;
 use crate::engine::connections::in_flight::{InFlight, Kind};
 use crate::engine::connections::session::{Flow, Session, Stall};
 use crate::engine::routing::keys::Meeting;
@@ -110,17 +109,11 @@ impl Engine {
         if self.wait_until_quiet(session).is_some() {
             return self.offer_exec_again(session, transaction);
         }
-        let restricted = self.sessions[session].flags.has(Flags::RESTRICTED);
-        if restricted && transaction.runs_script() {
-            let text = "ERR a restricted user can run scripts in a transaction only if one server \
-                        runs all of it";
-            return self.reject(session, id, text);
-        }
         let guard = watcher.and_then(|watcher| self.server_at(watcher));
         let division = match self.divide(session, &transaction, guard) {
             Ok(division) => division,
             Err(Indivisible::Apart(one, other)) => {
-                return self.refuse_queue(session, id, &transaction, (one, other));
+                return self.refuse_queue(session, id, &transaction, (one, other), None);
             }
             Err(Indivisible::Nowhere(slot, reason)) => {
                 return match self.no_route(session, id, slot, reason) {
@@ -146,6 +139,9 @@ impl Engine {
         for (part, share) in parts.iter().zip(&shares) {
             self.load_queued_scripts(part.lease, &transaction);
             self.queue_share(session, part.lease, share);
+        }
+        if self.notes_cross_slots() {
+            self.note_queue(session, &transaction);
         }
         let missing = parts.len();
         self.sessions[session].stall = Stall::Queuing;

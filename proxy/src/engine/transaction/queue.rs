@@ -1,7 +1,7 @@
 //! Requests between MULTI and EXEC.
 
 use super::{Item, Queued, Transaction, concerns_all};
-use crate::command::{self, CommandId, FanOut, Flags, Local, Route, ids};
+use crate::command::{self, CommandId, FanOut, Flags, Local, Route, Sort, ids};
 use crate::engine::Engine;
 use crate::engine::connections::flags::Flags as SessionFlags;
 use crate::engine::connections::session::Flow;
@@ -48,7 +48,7 @@ impl Engine {
             Route::Unsupported => return None,
             _ => {}
         }
-        if let Some(text) = self.refusal_in(self.next_database(session), id, request) {
+        if let Some(text) = self.refusal(id) {
             return Some(self.reject(session, id, &text));
         }
         Some(match command.route {
@@ -65,27 +65,40 @@ impl Engine {
         })
     }
 
-    /// The error for a queued request that has to be refused at EXEC, because groups or placement
-    /// rules have changed since it was queued.
+    /// The error for a queued request that has to be refused at EXEC, because groups have been
+    /// added since it was queued.
     pub(super) fn refusal_of_queue(&self, transaction: &Transaction) -> Option<String> {
-        let may_be_refused = |queued: &Queued| match *queued {
-            Queued::Server { command, .. } => {
-                matches!(command, ids::SORT | ids::SORT_RO) || concerns_all(command)
-            }
-            Queued::Select { .. } | Queued::After(_) => false,
-        };
-        if !transaction.queue.iter().any(may_be_refused) {
+        let mut for_all = transaction.commands().filter(|command| concerns_all(*command));
+        for_all.find_map(|command| self.refusal(command))
+    }
+
+    /// Refuses EXEC if a pattern of a queued SORT may name keys of other servers. The elements are
+    /// not known before the transaction runs, so their values cannot be lent.
+    pub(super) fn refuse_queued_sort(
+        &mut self,
+        session: SessionId,
+        id: CommandId,
+        transaction: &Transaction,
+    ) -> Option<Flow> {
+        if !transaction.commands().any(|command| matches!(command, ids::SORT | ids::SORT_RO)) {
             return None;
         }
-        let mut refusal = None;
+        let mut found = None;
         transaction.each(|item| {
-            if let Item::Request(id, request, database) = item
-                && refusal.is_none()
+            if let Item::Request(command, request, database) = item
+                && let Some(sort) = Sort::parse(command, request)
+                && let Some(pattern) = self.routes.pattern_elsewhere(database, &sort)
             {
-                refusal = self.refusal_in(database, id, request);
+                found = Some(((command, database), sort.key.to_vec(), pattern.to_vec()));
             }
         });
-        refusal
+        let (known_as, key, pattern) = found?;
+        let named = [Some(&key[..]), Some(&pattern[..])];
+        if self.routes.has_one_server() {
+            self.note_cross_slot(session, known_as, named, false);
+            return None;
+        }
+        Some(self.refuse_keys(session, id, known_as, named, Some("SORT is in a transaction")))
     }
 
     /// Adds a request that takes `bytes` of memory to the queue and replies `QUEUED`. Refuses the

@@ -45,8 +45,8 @@ fn requests(of: &api::PlacementSuggestion) -> impl Iterator<Item = String> {
 }
 
 fn request(CrossSlot { command, database, keys, client, refused, unix_ms }: &CrossSlot) -> String {
-    let keys: Vec<String> = keys.iter().map(|key| format!("\"{}\"", key.escape_ascii())).collect();
-    let mut text = format!("{} {}", command.to_uppercase(), keys.join(" "));
+    let keys = keys.iter().map(|key| format!("\"{}\"", key.escape_ascii()));
+    let mut text = [command.to_uppercase()].into_iter().chain(keys).collect::<Vec<_>>().join(" ");
     if *database != 0 {
         text.push_str(&format!(" in database {database}"));
     }

@@ -1,7 +1,7 @@
 //! Commands such as SUNION that read several keys on different servers and write at most one.
 //!
 //! The command runs on one server: the one with the key that it writes, or else the one with most
-//! of the keys. The values of the other keys are lent to that server. They are read by DUMP,
+//! of the data. The values of the other keys are lent to that server. They are read by DUMP,
 //! restored there under hidden names, and removed again, all within the transaction that runs the
 //! command. So no client ever sees them, and nothing is left behind.
 //!
@@ -11,19 +11,22 @@
 //! A command that removes something from a key (LMOVE, SMOVE, RENAME) is not served like this. For
 //! a moment an element would be on both servers, or on neither.
 //!
+//! SORT finds its keys by patterns, and has steps of its own ([`sort`]).
+//!
 //! Like every request that needs several replies, the request is offered again for each step.
+
+mod sort;
 
 use crate::command::{self, CommandId, ids};
 use crate::engine::Engine;
 use crate::engine::connections::backend::Body;
 use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
 use crate::engine::connections::session::{Flow, Session, Stall};
-use crate::engine::routing::keys::Meeting;
 use crate::engine::routing::route::{LENT_START, NoRoute};
 use crate::engine::servers::requests::{EXEC, MULTI};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{Request, read, write};
-use crate::slots::SlotSet;
+use sort::Sorting;
 
 /// How many keys such a request may have, and how many may be lent for a transaction.
 pub(super) const KEYS_MAX: usize = 1024;
@@ -51,10 +54,15 @@ pub(super) struct Loan {
     missing: usize,
     /// By lent key, for one command after the other.
     values: Vec<Value>,
+    /// The size of each key that was weighed, in bytes.
+    sizes: Vec<u64>,
+    sorting: Sorting,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
+    /// Reading the elements of a sorted key.
+    Elements,
     /// Reading the sizes of the values.
     Sizes,
     /// Reading the values and when they expire.
@@ -135,16 +143,9 @@ fn tried_name(place: usize) -> Vec<u8> {
     [LENT_START, b"try:", place.to_string().as_bytes()].concat()
 }
 
-/// The error when the values are too large to send from server to server.
-fn too_large(bytes: u64) -> Vec<u8> {
-    let mut error = Vec::new();
-    let text = format!(
-        "CROSSSLOT Keys in request don't hash to the same slot: they are on different servers, and \
-         {bytes} bytes would have to be sent from one to the other, more than {LENT_BYTES_MAX}; \
-         give them the same hash tag"
-    );
-    write::error(&mut error, &text);
-    error
+/// Why a request is refused whose values are too large to send from server to server.
+fn too_large(bytes: u64) -> String {
+    format!("{bytes} bytes would have to be sent from one to the other, more than {LENT_BYTES_MAX}")
 }
 
 fn encode(args: &[&[u8]]) -> Vec<u8> {
@@ -163,8 +164,24 @@ pub(super) fn outcome(mut replies: Vec<Vec<u8>>) -> Vec<u8> {
     place.map(|place| replies.swap_remove(place)).unwrap_or_default()
 }
 
+/// The command's reply, extracted from the reply to the transaction around it.
+fn of_transaction(whole: &[u8]) -> Vec<u8> {
+    match read::elements(whole) {
+        Some(elements) => outcome(elements.map(<[u8]>::to_vec).collect()),
+        None => read::refusal(whole).unwrap_or_else(|| whole.to_vec()),
+    }
+}
+
+/// Why the values of a loan are not read to the end.
+enum Failure<'a> {
+    /// A server's error, for the client.
+    Error(Vec<u8>),
+    /// They have this many bytes. The largest is that of this key.
+    TooLarge(u64, &'a Plan, &'a Lent),
+}
+
 /// A key that is lent to another server.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Lent {
     /// Its index among the keys of the request.
     place: usize,
@@ -189,8 +206,13 @@ pub(super) struct Plan {
     request: Vec<u8>,
     /// The server that runs it, and one of that server's slots.
     pub(super) home: (u16, u16),
+    /// A key on that server.
+    home_key: Vec<u8>,
     /// The keys that are on other servers.
     lent: Vec<Lent>,
+    /// The keys whose sizes are read: all if they decide where the command runs, else the lent
+    /// ones.
+    weighed: Vec<Lent>,
     writes: bool,
 }
 
@@ -212,7 +234,7 @@ impl Plan {
 
     fn sizes(&self) -> Vec<Question> {
         let ask = |lent: &Lent| lent.ask(ids::MEMORY_USAGE, &[b"MEMORY", b"USAGE"]);
-        self.lent.iter().map(ask).collect()
+        self.weighed.iter().map(ask).collect()
     }
 
     fn values(&self) -> Vec<Question> {
@@ -276,23 +298,44 @@ impl Loan {
     /// Bytes that it holds.
     pub(super) fn held(&self) -> usize {
         let values = self.values.iter().flatten().map(|(value, _)| value.len());
-        values.sum::<usize>() + self.replies.iter().flatten().map(Vec::len).sum::<usize>()
+        let replies = self.replies.iter().flatten().map(Vec::len);
+        values.chain(replies).sum::<usize>() + self.sorting.held()
+    }
+
+    fn take_replies(&mut self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut self.replies).into_iter().flatten().collect()
+    }
+
+    /// The sizes of the keys that were weighed. All replies must have arrived.
+    fn sizes(&mut self) -> &[u64] {
+        if self.step == Step::Sizes {
+            let size = |reply: &Vec<u8>| read::integer(reply).map_or(0, i64::unsigned_abs);
+            self.sizes = self.replies.iter().flatten().map(size).collect();
+        }
+        &self.sizes
     }
 
     /// The next step and its requests, once all replies have arrived. `None` if all values are
-    /// known and accepted. The error is for the client.
-    fn next(&mut self, plans: &[Plan]) -> Result<Option<(Step, Vec<Question>)>, Vec<u8>> {
-        let replies: Vec<Vec<u8>> =
-            std::mem::take(&mut self.replies).into_iter().flatten().collect();
+    /// known and accepted.
+    fn next<'a>(
+        &mut self,
+        plans: &'a [Plan],
+    ) -> Result<Option<(Step, Vec<Question>)>, Failure<'a>> {
+        let sizes = self.sizes().to_vec();
+        let replies = self.take_replies();
         if let Some(error) = replies.iter().find(|reply| reply.starts_with(b"-")) {
-            return Err(error.clone());
+            return Err(Failure::Error(error.clone()));
         }
         match self.step {
             Step::Sizes => {
-                let sizes = replies.iter().filter_map(|reply| read::integer(reply));
-                let bytes: u64 = sizes.map(i64::unsigned_abs).sum();
-                if bytes > LENT_BYTES_MAX {
-                    return Err(too_large(bytes));
+                let keys =
+                    plans.iter().flat_map(|plan| plan.weighed.iter().map(move |key| (plan, key)));
+                let lent = keys.zip(sizes).filter(|((plan, key), _)| key.at.0 != plan.home.0);
+                let bytes: u64 = lent.clone().map(|(_, size)| size).sum();
+                if bytes > LENT_BYTES_MAX
+                    && let Some(((plan, key), _)) = lent.max_by_key(|(_, size)| *size)
+                {
+                    return Err(Failure::TooLarge(bytes, plan, key));
                 }
                 Ok(Some((Step::Values, plans.iter().flat_map(Plan::values).collect())))
             }
@@ -312,21 +355,12 @@ impl Loan {
                     .collect();
                 Ok((!tries.is_empty()).then_some((Step::Tries, tries)))
             }
-            Step::Tries | Step::Runs => Ok(None),
+            Step::Elements | Step::Tries | Step::Runs => Ok(None),
         }
     }
 
     fn is_awaited(&self) -> bool {
         self.missing > 0
-    }
-
-    /// The command's reply, extracted from the reply to the transaction around it.
-    fn outcome(&self) -> Vec<u8> {
-        let whole = self.replies.iter().flatten().next().map_or(&b""[..], Vec::as_slice);
-        match read::elements(whole) {
-            Some(elements) => outcome(elements.map(<[u8]>::to_vec).collect()),
-            None => read::refusal(whole).unwrap_or_else(|| whole.to_vec()),
-        }
     }
 }
 
@@ -352,7 +386,7 @@ impl Engine {
         if loan.step != Step::Runs {
             return None;
         }
-        let reply = loan.outcome();
+        let reply = of_transaction(loan.replies.iter().flatten().next().map_or(&[], Vec::as_slice));
         self.count_local(id);
         self.reply(session, &reply);
         self.end_loan(session);
@@ -378,7 +412,10 @@ impl Engine {
         request: &Request<'_>,
     ) -> Option<Flow> {
         let database = self.sessions[session].database;
-        let plan = match self.plan_loan(database, id, keys, request)? {
+        let epoch = self.routes.topology.epoch;
+        let loan = self.loan(session).filter(|loan| loan.epoch == epoch);
+        let sizes = loan.map(|loan| loan.sizes().to_vec()).unwrap_or_default();
+        let plan = match self.plan_loan(database, id, keys, request, Some(&sizes))? {
             Ok(plan) => plan,
             Err((slot, reason)) => return Some(self.no_route(session, id, slot, reason)),
         };
@@ -426,7 +463,12 @@ impl Engine {
                 let values = values.unwrap_or_default();
                 Ok(with_values(plans, &values).map(|(plan, values)| plan.run(values)).collect())
             }
-            Err(error) => {
+            Err(Failure::TooLarge(bytes, plan, lent)) => {
+                let known_as = (plan.id, self.sessions[session].database);
+                let named = [Some(&plan.home_key[..]), Some(&lent.key[..])];
+                Err(self.refuse_keys(session, id, known_as, named, Some(&too_large(bytes))))
+            }
+            Err(Failure::Error(error)) => {
                 self.count_local(id);
                 self.reply(session, &error);
                 Err(Flow::Next)
@@ -436,44 +478,45 @@ impl Engine {
 
     /// Decides where a command runs and what is lent for it. Returns `None` if the command cannot
     /// be served in this way, and an error if one of its slots is not served now.
+    ///
+    /// `sizes` has the size of each key, or is empty until they have been read. It is `None` in a
+    /// transaction, which is divided before anything is read. Then the number of keys decides.
     pub(super) fn plan_loan(
         &self,
         database: u16,
         id: CommandId,
         keys: &[u32],
         request: &Request<'_>,
+        sizes: Option<&[u64]>,
     ) -> Option<Result<Plan, (u16, NoRoute)>> {
         let written = written(id).filter(|_| keys.len() <= KEYS_MAX)?;
         let slot = |key: &u32| self.routes.slot_in(database, id, request, *key);
-        let server = |slot: u16| match self.routes.meeting(&SlotSet::of(slot)) {
-            Meeting::At(server) => Ok((server, slot)),
-            Meeting::Nowhere(slot, reason) => Err((slot, reason)),
-            Meeting::Apart(..) => Err((slot, NoRoute::Offline)),
-        };
+        let server = |slot: u16| self.routes.master_of(slot).map(|server| (server, slot));
         let places: Result<Vec<(u16, u16)>, _> = keys.iter().map(slot).map(server).collect();
         let places = match places {
             Ok(places) => places,
             Err(why) => return Some(Err(why)),
         };
-        let most = |(server, _): &&(u16, u16)| places.iter().filter(|(at, _)| at == server).count();
-        let home = match written {
-            Some(place) => places[place],
-            None => places.iter().rev().max_by_key(most).copied().unwrap_or_default(),
+        let size = |place: usize| sizes.and_then(|sizes| sizes.get(place)).copied().unwrap_or(0);
+        let most = |of: &usize| {
+            let there = (0..keys.len()).filter(|place| places[*place].0 == places[*of].0);
+            there.fold((0, 0), |(bytes, count), place| (bytes + size(place), count + 1))
         };
+        let stays = written.or_else(|| (0..keys.len()).rev().max_by_key(most))?;
+        let home = places[stays];
         let mut words: Vec<&[u8]> = (0..request.len()).map(|at| request.arg(at)).collect();
-        let away = (0..keys.len()).filter(|place| places[*place].0 != home.0);
-        let lent: Vec<Lent> = away
-            .map(|place| Lent {
-                place,
-                key: words[keys[place] as usize].to_vec(),
-                at: places[place],
-            })
-            .collect();
+        let key = |place: usize| words[keys[place] as usize].to_vec();
+        let home_key = key(stays);
+        let all = (0..keys.len()).map(|place| Lent { place, key: key(place), at: places[place] });
+        let all: Vec<Lent> = all.collect();
+        let lent: Vec<Lent> = all.iter().filter(|key| key.at.0 != home.0).cloned().collect();
+        let weighed = if sizes.is_some() && written.is_none() { all } else { lent.clone() };
         let names: Vec<Vec<u8>> = lent.iter().map(|lent| lent_name(lent.place)).collect();
         for (lent, name) in lent.iter().zip(&names) {
             words[keys[lent.place] as usize] = name;
         }
-        Some(Ok(Plan { id, request: encode(&words), home, lent, writes: written.is_some() }))
+        let (request, writes) = (encode(&words), written.is_some());
+        Some(Ok(Plan { id, request, home, home_key, lent, weighed, writes }))
     }
 
     /// Sends the questions, and has the request offered again when all have been answered.
@@ -514,9 +557,11 @@ impl Engine {
         if let Some(tracking) = target.own.as_mut().and_then(|own| own.tracking.as_mut()) {
             tracking.splits(next);
         }
-        let values = target.own_mut().loan.take().map(|loan| loan.values).unwrap_or_default();
+        let known = target.own_mut().loan.take().map(|loan| (loan.values, loan.sizes));
+        let (values, sizes) = known.unwrap_or_default();
         let missing = questions.len();
-        let loan = Loan { step, epoch, round, replies: vec![None; missing], missing, values };
+        let (replies, sorting) = (vec![None; missing], Sorting::default());
+        let loan = Loan { step, epoch, round, replies, missing, values, sizes, sorting };
         target.own_mut().loan = Some(Box::new(loan));
         target.stall = Stall::Queuing;
         for (place, (question, backend)) in questions.into_iter().zip(backends).enumerate() {
