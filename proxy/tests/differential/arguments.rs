@@ -83,6 +83,13 @@ impl Arguments<'_> {
     /// # Panics
     /// There is no such type. Templates are written by hand.
     pub fn make(&mut self, sort: &str) -> Vec<u8> {
+        // Such a key does not change what `same` stands for.
+        if let Some(family) = sort.strip_prefix("other-") {
+            let same = self.last_key.clone();
+            let other = self.make(family);
+            self.last_key = same;
+            return other;
+        }
         if FAMILIES.contains(&sort) || sort == "any" {
             let wrong = sort == "any" || self.rng.usize(..WRONG_FAMILY) == 0;
             let family = if wrong { *self.pick(&FAMILIES) } else { sort };
@@ -167,7 +174,12 @@ impl Arguments<'_> {
             "unit" => (*self.pick(&["m", "km", "mi", "ft", "yd"])).to_owned(),
             "pattern" => (*self.pick(&["*", "m*", "f?", "[0-9]*", "nothing"])).to_owned(),
             "tagpattern" => format!("*{start}:{}", self.pick(&["*", "s*", "?ist[01]"])),
-            "weight" => format!("{start}:str*"),
+            "weight" => {
+                let pattern = *self.pick(&["str*", "str*", "hash*->f0", "hash*->f1", "bits*", "*"]);
+                format!("{start}:{pattern}")
+            }
+            // With the patterns above, such an element names a key.
+            "element" => self.rng.usize(..=KEYS_A_FAMILY).to_string(),
             "db" => (*self.pick(&["0", "1", "1", "15", "16", "-1"])).to_owned(),
             "proto" => (*self.pick(&["2", "3"])).to_owned(),
             "sha" => "ffffffffffffffffffffffffffffffffffffffff".to_owned(),

@@ -233,6 +233,13 @@ pub const TEMPLATES: &[&str] = &[
     "^?SORT <list> BY <weight> [ ALPHA ] [ GET # ]",
     "SORT_RO <set> ALPHA [ LIMIT <count> <count> ]",
     "?SORT <set> BY nosort",
+    "^SADD <set> { <element> } ; SORT <same> [ BY <weight> ] [ DESC ] [ LIMIT <count> <index> ] \
+     { GET ( # | <weight> ) } [ STORE <list> ]",
+    "^SORT ( <set> | <zset> ) BY nosort [ DESC ] GET <weight> STORE <list> ; LRANGE <same> 0 -1",
+    "^DEL <list> ; RPUSH <same> { <element> <element> } ; \
+     MSET <other-str> <int> <other-str> <float> ; HSET <other-hash> f0 <int> f1 <val> ; \
+     ( SORT | SORT_RO ) <same> [ BY ( nosort | <weight> ) ] [ ALPHA ] [ DESC ] \
+     [ LIMIT <index> <index> ] { GET ( # | <weight> ) }",
     // Scripts.
     "^EVAL <script1> 1 <any> <val>",
     "^EVAL <script2> 2 <str> <str> <val>",
@@ -259,6 +266,13 @@ pub const TEMPLATES: &[&str] = &[
     "^ZADD <zset> 1 <member> ; BZPOPMAX <same> 0.001",
     "^ZADD <zset> 1 <member> ; BZMPOP 0.001 1 <same> MAX",
     "^XADD <stream> <id> <field> <val> ; XREAD BLOCK 1 STREAMS <same> 0",
+    "^LPUSH <list> <val> ; ( BLPOP | BRPOP ) { <other-list> } <same> <other-list> 0.001",
+    "^LPUSH <list> <val> ; BLMPOP 0.001 3 <other-list> <same> <other-list> ( LEFT | RIGHT ) [ \
+     COUNT <small> ]",
+    "^ZADD <zset> 1 <member> ; ( BZPOPMIN | BZPOPMAX ) { <other-zset> } <same> 0.001",
+    "^ZADD <zset> 1 <member> ; BZMPOP 0.001 2 <other-zset> <same> ( MIN | MAX ) [ COUNT <small> ]",
+    "^XADD <stream> <id> <field> <val> ; XREAD BLOCK 1 STREAMS <other-stream> <same> ( <id> | $ \
+     ) 0",
     "^BLPOP <any> ( -1 | abc | 1e400 )",
     // Transactions.
     "^MULTI ; SET <str> <val> ; LPUSH <list> <val> ; ZADD <zset> <score> <member> ; EXEC",
@@ -268,6 +282,12 @@ pub const TEMPLATES: &[&str] = &[
     "^MULTI ; SADD <set> <member> ; SCARD <same> ; PING ; ECHO <val> ; GET <str> ; EXEC",
     "^MULTI ; ZADD <zset> 1 a ; ZSCORE <same> a ; TYPE <any> ; DISCARD ; TYPE <same>",
     "^MULTI ; BLPOP <list> 0 ; LPOP <list> 2 ; GETDEL <str> ; EXEC",
+    "^MULTI ; ( SUNIONSTORE | SINTERSTORE | SDIFFSTORE ) <set> { <other-set> } ; SCARD <same> ; \
+     EXEC",
+    "^MULTI ; ZUNION 2 <zset> <zset> WITHSCORES ; ZINTERSTORE <zset> 2 <other-zset> <other-set> \
+     ; ZRANGE <same> 0 -1 ; DEL { <any> } ; EXEC",
+    "^MULTI ; MGET { <str> } ; BITOP OR <bits> { <str> } ; MSET { <str> <val> } ; EXEC",
+    "^WATCH <set> ; SADD <set> <member> ; MULTI ; SUNIONSTORE <set> { <set> } ; INCR <str> ; EXEC",
     "^WATCH <any> ; GET <str> ; MULTI ; SET <str> <val> ; EXEC",
     "^WATCH <str> ; SET <same> <val> ; MULTI ; GET <same> ; EXEC",
     "^WATCH <str> ; UNWATCH ; MULTI ; EXEC",

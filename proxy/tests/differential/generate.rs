@@ -5,8 +5,9 @@ use crate::compare::Comparison;
 use crate::families::TEMPLATES;
 use crate::grammar::{Part, parse};
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
-use codis_proxy::command::{self, COMMANDS, CommandId, Route};
+use codis_proxy::command::{self, COMMANDS, CommandId, Pattern, Route, Sort};
 use codis_proxy::resp::{Request, Span};
 use codis_proxy::slots::slot;
 use fastrand::Rng;
@@ -122,7 +123,7 @@ impl Generator {
             let mut arguments = Arguments { rng, start, dump, last_key: Vec::new() };
             let calls = self.draw(&mut arguments);
             // If only the proxy refused them, the data of the servers would differ from then on.
-            if is_served(&calls) {
+            if calls.iter().all(is_served) {
                 return calls;
             }
         }
@@ -184,49 +185,23 @@ fn is_harmless(id: CommandId) -> bool {
         && !command.flags.any(command::Flags::BLOCKING)
 }
 
-/// Commands that need all their keys on one server.
-const TOGETHER: [&str; 22] = [
-    "rename",
-    "renamenx",
-    "smove",
-    "lmove",
-    "blmove",
-    "rpoplpush",
-    "brpoplpush",
-    "msetnx",
-    "sort",
-    "sort_ro",
-    "eval",
-    "eval_ro",
-    "evalsha",
-    "evalsha_ro",
-    "fcall",
-    "fcall_ro",
-    "georadius",
-    "georadiusbymember",
-    "watch",
-    "exec",
-    "msetex",
-    "object",
-];
+/// The page that tells users which commands need their keys on one server. Only those are left out,
+/// so any other refusal is a difference.
+const PAGE: &str = include_str!("../../../docs/commands.md");
 
-/// Whether the proxy accepts these commands, wherever their keys are.
-fn is_served(calls: &[Call]) -> bool {
-    let is = |call: &Call, name: &str| call.args[0].eq_ignore_ascii_case(name.as_bytes());
-    let watches = calls.iter().any(|call| is(call, "WATCH"));
-    let queues = calls.iter().any(|call| is(call, "MULTI"));
-    if watches {
-        let keys: Vec<Vec<u8>> =
-            calls.iter().flat_map(|call| call.args[1..].iter().cloned()).collect();
-        let tagged = keys.iter().all(|key| !key.starts_with(b"t"));
-        return tagged && calls.iter().all(has_one_slot);
-    }
-    let may_be_apart = |call: &Call| !queues && !TOGETHER.iter().any(|name| is(call, name));
-    calls.iter().all(|call| may_be_apart(call) || has_one_slot(call))
+/// Whether the page says that a command needs its keys on one server.
+fn needs_one_server(id: CommandId) -> bool {
+    static NAMES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+        let rows = PAGE.lines().filter(|row| row.contains("keys on one server"));
+        let names = rows.filter_map(|row| row.split('|').nth(1));
+        names.map(|name| name.trim().to_lowercase().replace(' ', "|")).collect()
+    });
+    NAMES.contains(id.command().name)
 }
 
-/// Whether all keys of a command are in one slot, or do not have to be.
-fn has_one_slot(call: &Call) -> bool {
+/// Whether the proxy accepts a command, wherever its keys are. Templates of transactions do not
+/// change a key before another server needs its value.
+fn is_served(call: &Call) -> bool {
     let mut bytes = Vec::new();
     let mut args = Vec::new();
     for arg in &call.args {
@@ -234,14 +209,13 @@ fn has_one_slot(call: &Call) -> bool {
         bytes.extend_from_slice(arg);
     }
     let request = Request { bytes: &bytes, args: &args };
-    // The patterns of SORT also refer to keys.
-    if call.args.iter().any(|arg| arg.starts_with(b"t") && arg.ends_with(b":str*")) {
-        return false;
-    }
     let Ok(id) = command::resolve(&request) else { return true };
+    if let Some(sort) = Sort::parse(id, &request) {
+        let is_away = |pattern: Pattern<'_>| !pattern.keys.starts_with(b"{");
+        return sort.store != Some(sort.key) || !sort.patterns().any(is_away);
+    }
     let mut keys = Vec::new();
-    let needs_one = matches!(id.command().route, Route::Keys | Route::Blocking);
-    if !needs_one || command::keys(id, &request, &mut keys).is_err() {
+    if !needs_one_server(id) || command::keys(id, &request, &mut keys).is_err() {
         return true;
     }
     let mut slots = keys.iter().map(|key| slot(request.arg(*key as usize)));
