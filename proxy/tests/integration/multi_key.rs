@@ -314,3 +314,19 @@ fn one_server_down_makes_a_split_command_one_error() {
         );
     }
 }
+
+#[test]
+fn a_transaction_that_does_not_run_leaves_no_lent_value_behind() {
+    let cluster = Cluster::start();
+    let mut client = cluster.client();
+    let (here, there) = (cluster.key_on(0, "here"), cluster.key_on(1, "there"));
+    client.call(&["SADD", &there, "a"]);
+    for _ in 0..10 {
+        client.call(&["WATCH", &here]);
+        client.call(&["SET", &here, "changed"]);
+        client.run("MULTI");
+        client.call(&["SUNIONSTORE", &here, &there]);
+        assert_eq!(client.run("EXEC"), Value::NullArray);
+        assert_eq!(client.run("DBSIZE"), Value::Integer(2));
+    }
+}

@@ -154,6 +154,13 @@ fn encode(args: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
+/// The request that removes these keys.
+fn removal(names: &[Vec<u8>]) -> (CommandId, Vec<u8>) {
+    let mut words: Vec<&[u8]> = vec![b"DEL"];
+    words.extend(names.iter().map(Vec::as_slice));
+    (ids::DEL, encode(&words))
+}
+
 /// The command's reply, among the replies to all requests of [`Plan::run`]. If a value could not be
 /// restored, that error.
 pub(super) fn outcome(mut replies: Vec<Vec<u8>>) -> Vec<u8> {
@@ -214,6 +221,8 @@ pub(super) struct Plan {
     /// ones.
     weighed: Vec<Lent>,
     writes: bool,
+    /// It is part of a client's transaction.
+    is_queued: bool,
 }
 
 impl Plan {
@@ -260,10 +269,15 @@ impl Plan {
     /// Requests that check whether the server accepts the values. Only needed if the command
     /// writes, because it must not run with one of them missing.
     fn tries(&self, values: &[Value]) -> Vec<Question> {
-        let restores = if self.writes { self.restores(values, true) } else { Vec::new() };
+        let mut requests = if self.writes { self.restores(values, true) } else { Vec::new() };
+        if self.is_queued && !requests.is_empty() {
+            // The transaction that removes the values does not run if a watched key has changed.
+            let names: Vec<_> = self.lent.iter().map(|lent| tried_name(lent.place)).collect();
+            requests.push(removal(&names));
+        }
         // They count as reads, because nothing that they write has to reach replicas.
-        let ask = |(_, restore)| self.at_home(vec![(ids::DUMP, restore)]);
-        restores.into_iter().map(ask).collect()
+        let ask = |(_, request)| self.at_home(vec![(ids::DUMP, request)]);
+        requests.into_iter().map(ask).collect()
     }
 
     /// The command, between restoring and removing the lent values. They run in one transaction.
@@ -273,11 +287,9 @@ impl Plan {
             // Otherwise DBSIZE counts them until the server has noticed that they have expired.
             names.extend(self.lent.iter().map(|lent| tried_name(lent.place)));
         }
-        let mut removal: Vec<&[u8]> = vec![b"DEL"];
-        removal.extend(names.iter().map(Vec::as_slice));
         let mut requests = self.restores(values, false);
         requests.push((self.id, self.request.clone()));
-        requests.push((ids::DEL, encode(&removal)));
+        requests.push(removal(&names));
         requests
     }
 }
@@ -516,7 +528,16 @@ impl Engine {
             words[keys[lent.place] as usize] = name;
         }
         let (request, writes) = (encode(&words), written.is_some());
-        Some(Ok(Plan { id, request, home, home_key, lent, weighed, writes }))
+        Some(Ok(Plan {
+            id,
+            request,
+            home,
+            home_key,
+            lent,
+            weighed,
+            writes,
+            is_queued: sizes.is_none(),
+        }))
     }
 
     /// Sends the questions, and has the request offered again when all have been answered.

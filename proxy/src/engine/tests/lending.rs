@@ -135,8 +135,9 @@ fn a_command_in_a_transaction_gets_the_values_of_another_server() {
         let (mut rig, a, b) = with_values_for(&SEARCH);
         rig.says(b, "$2\r\nvv\r\n:-1\r\n");
         rig.turn();
-        assert_eq!(rig.lines(a), ["RESTORE __codis_{lent}__:try:2 1 vv REPLACE"]);
-        rig.says(a, "+OK\r\n");
+        let tries = ["RESTORE __codis_{lent}__:try:2 1 vv REPLACE", "DEL __codis_{lent}__:try:2"];
+        assert_eq!(rig.lines(a), tries);
+        rig.says(a, "+OK\r\n:1\r\n");
         rig.turn();
         let own = rig.only_dedicated("a:1");
         let part = [
@@ -170,8 +171,9 @@ fn each_command_in_a_transaction_gets_its_own_values() {
     assert_eq!(rig.lines(b), ["DUMP k", "PTTL k", "DUMP k", "PTTL k"]);
     rig.says(b, "$2\r\nv1\r\n:-1\r\n$2\r\nv2\r\n:-1\r\n");
     rig.turn();
-    assert_eq!(rig.lines(a), ["RESTORE __codis_{lent}__:try:2 1 v1 REPLACE"], "only for the write");
-    rig.says(a, "+OK\r\n");
+    let tries = ["RESTORE __codis_{lent}__:try:2 1 v1 REPLACE", "DEL __codis_{lent}__:try:2"];
+    assert_eq!(rig.lines(a), tries, "only for the write");
+    rig.says(a, "+OK\r\n:1\r\n");
     rig.turn();
     let (a, b) = (rig.only_dedicated("a:1"), rig.only_dedicated("b:1"));
     let part = [
