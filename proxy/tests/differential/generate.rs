@@ -5,6 +5,7 @@ use crate::compare::Comparison;
 use crate::families::TEMPLATES;
 use crate::grammar::{Part, parse};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use codis_proxy::command::{self, COMMANDS, CommandId, Pattern, Route, Sort};
@@ -121,9 +122,12 @@ impl Generator {
     pub fn next(&self, rng: &mut Rng, start: &str, dump: &[u8]) -> Vec<Call> {
         loop {
             let mut arguments = Arguments { rng, start, dump, last_key: Vec::new() };
-            let calls = self.draw(&mut arguments);
+            let mut calls = self.draw(&mut arguments);
             // If only the proxy refused them, the data of the servers would differ from then on.
             if calls.iter().all(is_served) {
+                if calls.iter().flat_map(|call| &call.args).any(|arg| is_out_of_range(arg)) {
+                    calls.extend(clear_errno());
+                }
                 return calls;
             }
         }
@@ -164,6 +168,22 @@ impl Generator {
         }
         Call { args, comparison: Comparison::Shape }
     }
+}
+
+/// Whether an argument is a number that is too large for any type.
+fn is_out_of_range(arg: &[u8]) -> bool {
+    let number = std::str::from_utf8(arg).ok().and_then(|text| text.parse::<f64>().ok());
+    number.is_some_and(|number| number > u64::MAX as f64) && arg[0].is_ascii_digit()
+}
+
+/// Commands that change nothing, but make each server parse a valid number. SORT of Redis 7.0 does
+/// not clear `errno`, and would take the error of an earlier number for its own.
+fn clear_errno() -> impl Iterator<Item = Call> {
+    let halves = [0..512, 512..1024].into_iter();
+    let key = |half: Range<u16>| {
+        (0..).map(|n| format!("none{n}")).find(|key| half.contains(&slot(key.as_bytes())))
+    };
+    halves.filter_map(key).map(|key| Call::exact(&["ZADD", &key, "XX", "1.5", "member"]))
 }
 
 /// Whether the server knows this command, or no server does.
