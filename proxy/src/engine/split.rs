@@ -5,7 +5,7 @@ use crate::clients::CutReason;
 use crate::command::{CommandId, Split};
 use crate::engine::Engine;
 use crate::engine::connections::backend::Body;
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::{InFlight, since_us};
 use crate::engine::connections::session::Flow;
 use crate::engine::routing::route::{Way, is_reserved};
 use crate::ids::{BackendId, SessionId};
@@ -354,12 +354,7 @@ impl Engine {
             plan.counts[usize::from(part)] += stride;
         }
         for (part, (&backend, &count)) in plan.backends.iter().zip(&plan.counts).enumerate() {
-            let entry = InFlight {
-                since_us: since_us(self.now_us),
-                offset: 0,
-                command,
-                kind: Kind::Part { gather, part: part as u16 },
-            };
+            let entry = InFlight::part(command, gather, part as u16, self.now_us);
             if self.caching.is_some() {
                 self.push_caching(backend);
             }

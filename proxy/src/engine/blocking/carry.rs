@@ -8,10 +8,9 @@
 //! nothing is blocked, and is asked again.
 
 use super::{Blocked, State, Waiting};
-use crate::command::ids;
 use crate::engine::Engine;
 use crate::engine::connections::backend::Body;
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::{InFlight, Kind};
 use crate::engine::connections::lane::Lane;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::write;
@@ -76,12 +75,7 @@ impl Engine {
         let mut bytes = Vec::new();
         // Also used if the client gets an error, because the proxy itself sends the error.
         write::request(&mut bytes, &[b"CLIENT", b"UNBLOCK", client.as_bytes(), b"TIMEOUT"]);
-        let entry = InFlight {
-            since_us: since_us(self.now_us),
-            offset: 0,
-            command: ids::CLIENT_UNBLOCK,
-            kind: Kind::Unblock { waiting: lease },
-        };
+        let entry = InFlight::unblock(lease, self.now_us);
         self.push(asked, entry, Body::Copy(&bytes));
     }
 

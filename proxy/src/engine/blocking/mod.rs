@@ -24,11 +24,11 @@ mod several;
 pub(super) use carry::UNBLOCKED;
 pub(super) use lookout::Lookouts;
 
-use crate::command::{CommandId, ids};
+use crate::command::CommandId;
 use crate::engine::Engine;
 use crate::engine::connections::backend::{Body, State as Connection};
 use crate::engine::connections::flags::Flags;
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::InFlight;
 use crate::engine::connections::session::{Flow, Stall};
 use crate::engine::routing::keys::Meeting;
 use crate::ids::{BackendId, SessionId};
@@ -296,7 +296,7 @@ impl Engine {
         for &(key, _) in &arguments.from_end {
             let mut bytes = Vec::new();
             write::request(&mut bytes, &[b"XINFO", b"STREAM", request.arg(key as usize)]);
-            let entry = self.waits_on(ids::XINFO_STREAM, Kind::StreamEnd { session });
+            let entry = InFlight::stream_end(session, self.now_us);
             self.push(lease, entry, Body::Copy(&bytes));
         }
         self.sessions[session].stall = Stall::Blocked;
@@ -323,16 +323,12 @@ impl Engine {
         blocked.state = State::Waiting(Waiting { lease, leaves: false, released: None });
         self.sessions[session].stall = Stall::Blocked;
         let patience_us = arguments.timeout_us.unwrap_or(u64::MAX);
-        let entry = self.waits_on(id, Kind::Blocked { session });
+        let entry = InFlight::blocked(id, session, self.now_us);
         if let Some(backend) = self.leased(lease) {
             backend.patience_us = patience_us;
         }
         let bytes = rewritten.as_deref().unwrap_or(request.bytes);
         self.push(lease, entry, Body::Copy(bytes));
-    }
-
-    fn waits_on(&self, command: CommandId, kind: Kind) -> InFlight {
-        InFlight { since_us: since_us(self.now_us), offset: 0, command, kind }
     }
 
     /// The session's blocking request, if it uses this connection.

@@ -18,7 +18,7 @@ use crate::command::{CommandId, ids};
 use crate::engine::Engine;
 use crate::engine::connections::backend::Body;
 use crate::engine::connections::flags::Flags;
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::InFlight;
 use crate::engine::connections::lane::Lane;
 use crate::engine::connections::session::{Flow, Stall};
 use crate::engine::routing::keys::Meeting;
@@ -386,9 +386,8 @@ impl Engine {
             self.splits_next(session);
         }
         for (place, backend) in places.iter().zip(backends) {
-            let kind = Kind::OfSeveral { session, round, key: *place as u16 };
             let ask =
-                |command| InFlight { since_us: since_us(self.now_us), offset: 0, command, kind };
+                |command| InFlight::of_several(command, session, round, *place as u16, self.now_us);
             let mut bytes = Vec::new();
             match step {
                 Step::Looks => {

@@ -9,7 +9,7 @@ use super::read::Read;
 use crate::command::{CommandId, ids};
 use crate::engine::Engine;
 use crate::engine::connections::backend::{Body, Role, State};
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::InFlight;
 use crate::engine::connections::session::Stall;
 use crate::engine::routing::route::Route;
 use crate::ids::BackendId;
@@ -86,8 +86,7 @@ impl Engine {
     }
 
     fn ask_source(&mut self, source: BackendId, command: CommandId, request: &[u8], asked: Asked) {
-        let kind = Kind::Cache;
-        let entry = InFlight { since_us: since_us(self.now_us), offset: 0, command, kind };
+        let entry = InFlight::cache(command, self.now_us);
         self.cache.ask(source, asked, self.now_us);
         self.push(source, entry, Body::Copy(request));
     }

@@ -4,7 +4,7 @@
 use crate::command::ids;
 use crate::engine::Engine;
 use crate::engine::connections::backend::{Body, State};
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::InFlight;
 use crate::engine::connections::lane::Lane;
 use crate::engine::effect::Effect;
 use crate::engine::fanout::guests;
@@ -39,12 +39,7 @@ impl Engine {
             let mut ask = |command, words: &[&[u8]]| {
                 let mut bytes = Vec::new();
                 write::request(&mut bytes, words);
-                let entry = InFlight {
-                    since_us: since_us(self.now_us),
-                    offset: 0,
-                    command,
-                    kind: Kind::Figures,
-                };
+                let entry = InFlight::figures(command, self.now_us);
                 self.census.missing += 1;
                 self.push(backend, entry, Body::Copy(&bytes));
             };

@@ -12,7 +12,7 @@
 use crate::command::{self, CommandId, ids};
 use crate::engine::Engine;
 use crate::engine::connections::backend::Body;
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::InFlight;
 use crate::engine::connections::lane::Lane;
 use crate::engine::connections::session::{Flow, Stall};
 use crate::ids::{BackendId, SessionId};
@@ -201,12 +201,7 @@ impl Engine {
             Asked { name: name.into(), missing: asked.len(), error: down, waiters: Vec::new() };
         self.learned.known[place as usize] = Known::Asked(question);
         for backend in asked {
-            let entry = InFlight {
-                since_us: since_us(self.now_us),
-                offset: 0,
-                command: ids::COMMAND_INFO,
-                kind: Kind::Learn { place },
-            };
+            let entry = InFlight::learn(place, self.now_us);
             self.push(backend, entry, Body::Copy(&bytes));
         }
         Some(self.wait_for_facts(session, name))

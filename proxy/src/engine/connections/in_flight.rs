@@ -76,13 +76,118 @@ impl Kind {
 pub(in crate::engine) struct InFlight {
     /// When its last byte was read, on the engine's clock (microseconds, wrapping).
     pub(in crate::engine) since_us: u32,
-    /// The offset of its first byte in everything ever written to this connection (wrapping).
-    pub(in crate::engine) offset: u32,
+    /// See [`InFlight::offset`].
+    pub(super) offset: u32,
     pub(in crate::engine) command: CommandId,
     pub(in crate::engine) kind: Kind,
 }
 
+/// One constructor per [`Kind`]. `now_us` is the time on the engine's clock. A client's own request
+/// takes its place in the session's order, so it comes from
+/// [`Session::entry`](super::session::Session::entry). If it is an EXEC, the transaction then
+/// changes its kind.
 impl InFlight {
+    /// The backend sets the offset when it takes the request.
+    #[inline(always)]
+    pub(super) fn new(command: CommandId, kind: Kind, now_us: u64) -> Self {
+        Self { since_us: since_us(now_us), offset: 0, command, kind }
+    }
+
+    /// The EXEC of one part of the transaction that `exec` ends. Its time counts from `exec`.
+    pub(in crate::engine) fn exec_part(
+        command: CommandId,
+        (session, sequence, part): (SessionId, u32, u16),
+        exec: &Self,
+    ) -> Self {
+        Self { command, kind: Kind::ExecPart { session, sequence, part }, ..*exec }
+    }
+
+    #[inline]
+    pub(in crate::engine) fn part(command: CommandId, gather: u32, part: u16, now_us: u64) -> Self {
+        Self::new(command, Kind::Part { gather, part }, now_us)
+    }
+
+    pub(in crate::engine) fn queued(command: CommandId, session: SessionId, now_us: u64) -> Self {
+        Self::new(command, Kind::Queued { session }, now_us)
+    }
+
+    pub(in crate::engine) fn swallow(command: CommandId, now_us: u64) -> Self {
+        Self::new(command, Kind::Swallow, now_us)
+    }
+
+    pub(in crate::engine) fn of_several(
+        command: CommandId,
+        session: SessionId,
+        round: u32,
+        key: u16,
+        now_us: u64,
+    ) -> Self {
+        Self::new(command, Kind::OfSeveral { session, round, key }, now_us)
+    }
+
+    pub(in crate::engine) fn blocked(command: CommandId, session: SessionId, now_us: u64) -> Self {
+        Self::new(command, Kind::Blocked { session }, now_us)
+    }
+
+    pub(in crate::engine) fn stream_end(session: SessionId, now_us: u64) -> Self {
+        Self::new(ids::XINFO_STREAM, Kind::StreamEnd { session }, now_us)
+    }
+
+    pub(in crate::engine) fn unblock(waiting: BackendId, now_us: u64) -> Self {
+        Self::new(ids::CLIENT_UNBLOCK, Kind::Unblock { waiting }, now_us)
+    }
+
+    pub(in crate::engine) fn fan(command: CommandId, fan: u32, part: u32, now_us: u64) -> Self {
+        Self::new(command, Kind::Fan { fan, part }, now_us)
+    }
+
+    pub(in crate::engine) fn acks(line: u32, part: u32, now_us: u64) -> Self {
+        Self::new(ids::WAIT, Kind::Acks { line, part }, now_us)
+    }
+
+    pub(in crate::engine) fn topic(topic: u32, now_us: u64) -> Self {
+        Self::new(ids::SUBSCRIBE, Kind::Topic { topic }, now_us)
+    }
+
+    pub(in crate::engine) fn flush(hold: u32, now_us: u64) -> Self {
+        Self::new(ids::SUBSCRIBE, Kind::Flush { hold }, now_us)
+    }
+
+    pub(in crate::engine) fn subscriber_ping(now_us: u64) -> Self {
+        Self::new(ids::SUBSCRIBE, Kind::Ping, now_us)
+    }
+
+    pub(in crate::engine) fn ping(now_us: u64) -> Self {
+        Self::new(ids::PING, Kind::Ping, now_us)
+    }
+
+    pub(in crate::engine) fn look(now_us: u64) -> Self {
+        Self::new(ids::INFO, Kind::Look, now_us)
+    }
+
+    pub(in crate::engine) fn learn(place: u32, now_us: u64) -> Self {
+        Self::new(ids::COMMAND_INFO, Kind::Learn { place }, now_us)
+    }
+
+    pub(in crate::engine) fn figures(command: CommandId, now_us: u64) -> Self {
+        Self::new(command, Kind::Figures, now_us)
+    }
+
+    pub(in crate::engine) fn weight(now_us: u64) -> Self {
+        Self::new(ids::MEMORY_USAGE, Kind::Weight, now_us)
+    }
+
+    pub(in crate::engine) fn cache(command: CommandId, now_us: u64) -> Self {
+        Self::new(command, Kind::Cache, now_us)
+    }
+}
+
+impl InFlight {
+    /// Where its first byte is in everything ever written to its connection (wrapping).
+    pub(in crate::engine) fn offset(&self) -> u32 {
+        self.offset
+    }
+
     /// The command that statistics count. An EXEC is in flight under a command of its transaction.
     pub(in crate::engine) fn counted(&self) -> CommandId {
         match self.kind {

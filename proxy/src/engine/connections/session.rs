@@ -1,7 +1,7 @@
 //! One client's connection: its input, its requests in order and its output.
 
 use super::flags::Flags;
-use super::in_flight::{InFlight, Kind, since_us};
+use super::in_flight::{InFlight, Kind};
 use super::lane::Row;
 use super::output::{Output, Pool};
 use super::reorder::ReorderBuffer;
@@ -219,7 +219,7 @@ impl Session {
             false => Kind::Reply { session, sequence },
             true => Kind::Silent { session, sequence },
         };
-        InFlight { since_us: since_us(now_us), offset: 0, command, kind }
+        InFlight::new(command, kind, now_us)
     }
 
     /// Whether the request that is being read gets no reply (CLIENT REPLY OFF or SKIP). SKIP

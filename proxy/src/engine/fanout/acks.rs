@@ -24,7 +24,7 @@ use crate::engine::Engine;
 use crate::engine::blocking::UNBLOCKED;
 use crate::engine::connections::backend::Body;
 use crate::engine::connections::flags::Flags;
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::InFlight;
 use crate::engine::connections::session::{Flow, Stall};
 use crate::engine::servers::server::{Server, WAITERS};
 use crate::ids::{BackendId, SessionId};
@@ -369,12 +369,7 @@ impl Engine {
         for (part, words) in (0..).zip([mark, question]).skip(usize::from(is_marked)) {
             let mut bytes = Vec::new();
             write::request(&mut bytes, words);
-            let entry = InFlight {
-                since_us: since_us(self.now_us),
-                offset: 0,
-                command: ids::WAIT,
-                kind: Kind::Acks { line: index, part },
-            };
+            let entry = InFlight::acks(index, part, self.now_us);
             self.push(backend, entry, Body::Copy(&bytes));
         }
     }

@@ -37,7 +37,7 @@ use crate::engine::Engine;
 use crate::engine::connections::backend::Body;
 use crate::engine::connections::backend::busy_refusal;
 use crate::engine::connections::flags::Flags;
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::{InFlight, since_us};
 use crate::engine::connections::lane::Lane;
 use crate::engine::connections::session::{Flow, Stall};
 use crate::engine::effect::Effect;
@@ -296,12 +296,7 @@ impl Engine {
     fn put(&mut self, fan: u32, group: u16, backend: BackendId, request: &[u8]) {
         let target = &mut self.fans.fans[fan as usize];
         let part = target.expect(group);
-        let entry = InFlight {
-            since_us: since_us(self.now_us),
-            offset: 0,
-            command: target.command,
-            kind: Kind::Fan { fan, part },
-        };
+        let entry = InFlight::fan(target.command, fan, part, self.now_us);
         self.push(backend, entry, Body::Copy(request));
     }
 

@@ -166,8 +166,7 @@ mod tests {
     #[test]
     fn a_pop_from_several_servers_that_took_nothing_is_not_a_write() {
         let session = SessionId::from_bits(1 << 32).expect("an id");
-        let kind = Kind::OfSeveral { session, round: 0, key: 0 };
-        let entry = InFlight { since_us: 0, offset: 0, command: ids::EXEC, kind };
+        let entry = InFlight::of_several(ids::EXEC, session, 0, 0, 0);
         for (reply, is_write) in [
             ("*1\r\n*-1\r\n", false),
             ("*1\r\n_\r\n", false),
@@ -181,10 +180,10 @@ mod tests {
     #[test]
     fn a_part_of_a_transaction_counts_as_a_write_if_any_of_its_commands_writes() {
         let session = SessionId::from_bits(1 << 32).expect("an id");
-        let kind = Kind::ExecPart { session, sequence: 0, part: 0 };
+        let exec = InFlight::swallow(ids::EXEC, 0);
         let entry = |commands: &[CommandId]| {
             let command = Engine::command_of_exec(commands.iter().copied());
-            InFlight { since_us: 0, offset: 0, command, kind }
+            InFlight::exec_part(command, (session, 0, 0), &exec)
         };
         let writes = entry(&[ids::SORT_RO, ids::SET]);
         assert!(tells_of_write(&writes, b"*2\r\n*0\r\n+OK\r\n"));

@@ -82,7 +82,7 @@ impl Engine {
             && let Kind::Reply { session, sequence } = entry.kind
         {
             #[cfg(feature = "fault-injection")]
-            self.injected.saw(&source.address, source.sent_bytes(entry.offset), bytes);
+            self.injected.saw(&source.address, source.sent_bytes(entry.offset()), bytes);
             source.in_flight.pop_front();
             self.record_latency(entry.command, entry.since_us, backend, &entry);
             return self.deliver_inline(session, sequence, bytes);

@@ -85,7 +85,7 @@ impl Engine {
             return;
         }
         let source = &self.backends[backend];
-        let args = match source.sent_bytes(entry.offset) {
+        let args = match source.sent_bytes(entry.offset()) {
             Some(bytes) => logged_args(bytes),
             None => vec![entry.command.command().name.as_bytes().to_vec()],
         };

@@ -24,8 +24,8 @@ impl Session {
 impl Backend {
     /// Each request in flight and its size. Its bytes are kept until it has been answered.
     fn requests(&self) -> impl Iterator<Item = (&InFlight, usize)> {
-        let ends = self.in_flight.iter().skip(1).map(|next| next.offset).chain([self.written]);
-        let bytes = |(entry, end): (&InFlight, u32)| end.wrapping_sub(entry.offset);
+        let ends = self.in_flight.iter().skip(1).map(|next| next.offset()).chain([self.written]);
+        let bytes = |(entry, end): (&InFlight, u32)| end.wrapping_sub(entry.offset());
         self.in_flight.iter().zip(ends).map(move |pair| (pair.0, bytes(pair) as usize))
     }
 }

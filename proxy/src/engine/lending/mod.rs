@@ -20,7 +20,7 @@ mod sort;
 use crate::command::{self, CommandId, ids};
 use crate::engine::Engine;
 use crate::engine::connections::backend::Body;
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::InFlight;
 use crate::engine::connections::session::{Flow, Session, Stall};
 use crate::engine::routing::route::{LENT_START, NoRoute};
 use crate::engine::servers::requests::{EXEC, MULTI};
@@ -591,11 +591,12 @@ impl Engine {
             }
             let last = question.requests.len() - 1;
             for (at, (command, bytes)) in question.requests.into_iter().enumerate() {
-                let mut entry = self.swallowed(command);
-                if at == last {
-                    let kind = Kind::OfSeveral { session, round, key: place as u16 };
-                    entry = InFlight { since_us: since_us(self.now_us), offset: 0, command, kind };
-                }
+                let entry = match at == last {
+                    true => {
+                        InFlight::of_several(command, session, round, place as u16, self.now_us)
+                    }
+                    false => self.swallowed(command),
+                };
                 self.push(backend, entry, Body::Copy(&bytes));
             }
         }

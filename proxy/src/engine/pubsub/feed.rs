@@ -2,10 +2,9 @@
 
 use super::message;
 use super::topic::{Place, Topic, Word};
-use crate::command::ids;
 use crate::engine::Engine;
 use crate::engine::connections::backend::{Body, State};
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::{InFlight, Kind};
 use crate::ids::BackendId;
 use crate::resp::write;
 use std::rc::Rc;
@@ -61,7 +60,7 @@ impl Engine {
         place.word = word;
         let mut request = Vec::with_capacity(name.len() + 48);
         write::request(&mut request, &[command, &name]);
-        self.push_to_feed(backend, Kind::Topic { topic }, &request);
+        self.push(backend, InFlight::topic(topic, self.now_us), Body::Copy(&request));
     }
 
     /// Whether the server at this address has confirmed all of its subscriptions.
@@ -74,13 +73,6 @@ impl Engine {
             let word = backend.and_then(|backend| topic.word(backend));
             !is_meant || word == Some(&Word::Confirmed)
         })
-    }
-
-    /// Sends one of the proxy's own requests on a subscriber connection.
-    pub(super) fn push_to_feed(&mut self, backend: BackendId, kind: Kind, request: &[u8]) {
-        let entry =
-            InFlight { since_us: since_us(self.now_us), offset: 0, command: ids::SUBSCRIBE, kind };
-        self.push(backend, entry, Body::Copy(request));
     }
 
     /// Unsubscribes a topic from the servers if it is no longer needed.
@@ -200,7 +192,7 @@ impl Engine {
         if is_open && self.group_has_left(backend) && !self.hub.is_idle() {
             // The connection stays open until the reply has come, behind everything that was
             // published there.
-            return self.push_to_feed(backend, Kind::Ping, PING);
+            return self.push(backend, InFlight::subscriber_ping(self.now_us), Body::Copy(PING));
         }
         self.end_holds_of(backend);
     }

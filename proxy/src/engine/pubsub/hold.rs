@@ -10,8 +10,9 @@ use super::feed::PING;
 use super::message::{self, Message};
 use super::topic::is_of_keyspace;
 use crate::engine::Engine;
+use crate::engine::connections::backend::Body;
 use crate::engine::connections::backend::{Role, State};
-use crate::engine::connections::in_flight::Kind;
+use crate::engine::connections::in_flight::InFlight;
 use crate::ids::BackendId;
 use crate::slots;
 use crate::topology::{Address, SlotState};
@@ -137,7 +138,7 @@ impl Engine {
         self.hub.holds.next = number.wrapping_add(1);
         self.hub.holds.by_slot.extend(slots.iter().map(|slot| (*slot, number)));
         self.hub.holds.holds.insert(number, Hold { backend, slots });
-        self.push_to_feed(backend, Kind::Flush { hold: number }, PING);
+        self.push(backend, InFlight::flush(number, self.now_us), Body::Copy(PING));
     }
 
     /// The subscriber connection to a server whose group has left the topology, if its last

@@ -39,7 +39,7 @@ pub(in crate::engine) struct Unanswered {
 impl Unanswered {
     /// Whether it is this one.
     pub(in crate::engine) fn is_of(&self, entry: &InFlight) -> bool {
-        self.entry.offset == entry.offset
+        self.entry.offset() == entry.offset()
     }
 }
 
@@ -139,7 +139,7 @@ impl Engine {
 
     /// The bytes of a request that was sent, if they are still kept, and the slots of its keys.
     fn read_again(&self, backend: BackendId, entry: &InFlight) -> Option<(Vec<u8>, SlotSet)> {
-        let bytes = self.backends[backend].sent_bytes(entry.offset)?;
+        let bytes = self.backends[backend].sent_bytes(entry.offset())?;
         let mut progress = Progress::default();
         let Parsed::Complete(len) = parse(bytes, &mut progress, &self.settings.limits) else {
             return None;

@@ -7,10 +7,9 @@
 //! for a connection only during the first attempt.
 
 use super::requests::down_text;
-use crate::command::ids;
 use crate::engine::Engine;
 use crate::engine::connections::backend::{Body, Role, State};
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::{InFlight, since_us};
 use crate::engine::connections::session::Stall;
 use crate::engine::effect::Effect;
 use crate::ids::BackendId;
@@ -312,12 +311,7 @@ impl Engine {
     }
 
     pub(super) fn ping(&mut self, backend: BackendId) {
-        let entry = InFlight {
-            since_us: since_us(self.now_us),
-            offset: 0,
-            command: ids::PING,
-            kind: Kind::Ping,
-        };
+        let entry = InFlight::ping(self.now_us);
         self.push(backend, entry, Body::Copy(b"*1\r\n$4\r\nPING\r\n"));
     }
 

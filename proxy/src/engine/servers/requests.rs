@@ -3,7 +3,7 @@
 use crate::command::{CommandId, Route, ids};
 use crate::engine::Engine;
 use crate::engine::connections::backend::{Body, State, passing_refusal};
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::InFlight;
 use crate::engine::connections::lane::Lane;
 use crate::engine::connections::session::{Flow, Session, Stall};
 use crate::ids::{Arena, BackendId, OfSession, SessionId};
@@ -212,7 +212,7 @@ impl Engine {
 
     /// The in-flight entry of a request whose reply is ignored.
     pub(in crate::engine) fn swallowed(&self, command: CommandId) -> InFlight {
-        InFlight { since_us: since_us(self.now_us), offset: 0, command, kind: Kind::Swallow }
+        InFlight::swallow(command, self.now_us)
     }
 
     /// Handles the reply to a request whose reply is ignored.

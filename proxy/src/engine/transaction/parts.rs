@@ -192,17 +192,15 @@ impl Engine {
         let database = self.sessions[session].database;
         self.select_on(lease, database);
         self.push_caching(lease);
-        let mut entry = self.swallowed(ids::MULTI);
-        if share.requests.is_empty() {
-            entry.kind = Kind::Queued { session };
-        }
-        self.push(lease, entry, Body::Copy(MULTI));
+        let now_us = self.now_us;
+        let entry = |command, is_last| match is_last {
+            true => InFlight::queued(command, session, now_us),
+            false => InFlight::swallow(command, now_us),
+        };
+        self.push(lease, entry(ids::MULTI, share.requests.is_empty()), Body::Copy(MULTI));
         let mut start = 0;
         for (place, (command, end)) in share.requests.iter().enumerate() {
-            let mut entry = self.swallowed(*command);
-            if place + 1 == share.requests.len() {
-                entry.kind = Kind::Queued { session };
-            }
+            let entry = entry(*command, place + 1 == share.requests.len());
             self.push(lease, entry, Body::Copy(&share.bytes[start..*end]));
             start = *end;
         }
@@ -369,10 +367,9 @@ impl Engine {
         (lease, part, command): (BackendId, u16, CommandId),
         Guarded { entry, database, .. }: &Guarded,
     ) {
-        let kind = Kind::ExecPart { session, sequence, part };
         // The server has replied to the requests themselves. So this entry tells how long it can be
         // silent.
-        let entry = InFlight { command, kind, ..*entry };
+        let entry = InFlight::exec_part(command, (session, sequence, part), entry);
         self.push(lease, entry, Body::Copy(EXEC));
         let target = &mut self.backends[lease];
         (target.queues, target.promised) = (false, false);

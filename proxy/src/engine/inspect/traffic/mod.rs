@@ -12,11 +12,11 @@ mod clients;
 mod keys;
 mod writers;
 
-use crate::command::{self, CommandId, ids};
+use crate::command::{self, CommandId};
 use crate::engine::Engine;
 use crate::engine::cache::{READS_PER_S_MIN, Selected};
 use crate::engine::connections::backend::{Body, Role, State};
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::{InFlight, Kind};
 use crate::engine::connections::lane::Lane;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::request::{self, Limits, Parsed, Progress};
@@ -257,7 +257,7 @@ impl Engine {
     /// no longer kept.
     fn key_of(&mut self, backend: BackendId, entry: &InFlight) -> Option<Key> {
         let source = &self.backends[backend];
-        let bytes = source.sent_bytes(entry.offset)?;
+        let bytes = source.sent_bytes(entry.offset())?;
         let mut progress = Progress::default();
         let parsed = request::parse(bytes, &mut progress, &Limits::of(bytes.len()));
         let Parsed::Complete(len) = parsed else { return None };
@@ -292,12 +292,7 @@ impl Engine {
         let server = Address::clone(&target.address);
         let mut bytes = Vec::new();
         write::request(&mut bytes, &[b"MEMORY", b"USAGE", &key.name]);
-        let entry = InFlight {
-            since_us: since_us(self.now_us),
-            offset: 0,
-            command: ids::MEMORY_USAGE,
-            kind: Kind::Weight,
-        };
+        let entry = InFlight::weight(self.now_us);
         self.traffic.weighing = Some((key, server));
         self.traffic.weigh_us = self.now_us + WEIGH_US;
         self.push(backend, entry, Body::Copy(&bytes));

@@ -19,10 +19,9 @@ mod report;
 mod silence;
 pub(in crate::engine) use renew::says_read_only;
 
-use crate::command::ids;
 use crate::engine::Engine;
 use crate::engine::connections::backend::{Backend, Body, Role};
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::in_flight::{InFlight, since_us};
 use crate::ids::BackendId;
 use codis_service::lag::Offsets;
 use lag::Standing;
@@ -86,12 +85,7 @@ impl Engine {
             return server.health.look_us;
         }
         server.health.look_us = now_us + period_us;
-        let entry = InFlight {
-            since_us: since_us(now_us),
-            offset: 0,
-            command: ids::INFO,
-            kind: Kind::Look,
-        };
+        let entry = InFlight::look(now_us);
         self.push(backend, entry, Body::Copy(b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n"));
         now_us + period_us
     }
