@@ -1,9 +1,10 @@
 //! What proxies, the metadata group and imports agree on, besides their messages: the slot of a
-//! key, the keys that are reserved on servers, the fence there, how proxies name their connections
-//! to servers, and how messages write numbers.
+//! key, the keys that are reserved on servers, the fence there, ids of groups and tokens of
+//! proxies, how proxies name their connections to servers, and how messages write numbers.
 
 pub mod connection;
 pub mod fence;
+pub mod identity;
 pub mod reserved;
 pub mod slots;
 pub mod text;

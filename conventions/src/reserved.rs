@@ -49,6 +49,11 @@ pub const COPY_KEY: &str = "__codis_copy__";
 /// a full server may evict keys that do. Reserved, like the fence.
 pub const MARK_KEY: &str = "__codis_mark__";
 
+/// The prefix of the keys under which a proxy lends values to a server for one command. They are
+/// all in one slot. Proxies hide them from clients too. They last for one transaction or one
+/// millisecond, so they are not among [`RESERVED_KEYS`].
+pub const LENT_PREFIX: &[u8] = b"__codis_{lent}__:";
+
 /// The reserved keys that survive a flush of the server.
 pub const KEPT_KEYS: [&str; 6] = [FENCE_KEY, ORDER_KEY, TICK_KEY, ACKS_KEY, MOVER_KEY, WAIT_KEY];
 

@@ -1,6 +1,5 @@
 //! What the proxy knows about one client connection, as `CLIENT LIST` and `CLIENT INFO` show it.
 
-use crate::messages::KillFilter;
 use crate::resp::Protocol;
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -226,6 +225,27 @@ impl ClientInfo {
     pub fn is_subscribed(&self) -> bool {
         self.subscriptions != [0; 3]
     }
+}
+
+/// Which sessions `CLIENT KILL` closes. All given conditions must hold.
+#[derive(Debug, Clone, Default)]
+pub struct KillFilter {
+    /// The client's id.
+    pub id: Option<u64>,
+    /// `ip:port` of the client.
+    pub addr: Option<String>,
+    /// `ip:port` of the proxy's side.
+    pub laddr: Option<String>,
+    /// Not this client (SKIPME yes: the client that sent the command).
+    pub not: Option<u64>,
+    /// At least this old, in seconds.
+    pub max_age_s: Option<u64>,
+    /// Its user's name.
+    pub user: Option<String>,
+    /// Whether it is subscribed to channels (TYPE pubsub) or not (TYPE normal).
+    pub subscribed: Option<bool>,
+    /// No session matches (a TYPE that no session here can have).
+    pub none: bool,
 }
 
 impl KillFilter {

@@ -1,7 +1,7 @@
 //! The messages between the control thread and the shards. None is needed to forward an ordinary
 //! request.
 
-use crate::clients::{ClientInfo, SlowEntry};
+use crate::clients::{ClientInfo, KillFilter, SlowEntry};
 use crate::config::ProxyConfig;
 use crate::figures::Figures;
 use crate::ids::{BackendId, SessionId};
@@ -57,27 +57,6 @@ impl Drop for MonitorLines {
     fn drop(&mut self) {
         self.under_way.fetch_sub(self.lines.len(), Ordering::Relaxed);
     }
-}
-
-/// Which sessions `CLIENT KILL` closes. All given conditions must hold.
-#[derive(Debug, Clone, Default)]
-pub struct KillFilter {
-    /// The client's id.
-    pub id: Option<u64>,
-    /// `ip:port` of the client.
-    pub addr: Option<String>,
-    /// `ip:port` of the proxy's side.
-    pub laddr: Option<String>,
-    /// Not this client (SKIPME yes: the client that sent the command).
-    pub not: Option<u64>,
-    /// At least this old, in seconds.
-    pub max_age_s: Option<u64>,
-    /// Its user's name.
-    pub user: Option<String>,
-    /// Whether it is subscribed to channels (TYPE pubsub) or not (TYPE normal).
-    pub subscribed: Option<bool>,
-    /// No session matches (a TYPE that no session here can have).
-    pub none: bool,
 }
 
 /// The memory that clients use for unanswered requests and unsent replies, in bytes.

@@ -1,10 +1,9 @@
 //! The upper limits of the state. Even with all of them reached, a snapshot easily fits in memory.
 //! Real products stay far below them.
 
+pub use codis_conventions::identity::GROUP_ID_MAX;
 pub use codis_conventions::slots::SLOT_COUNT;
 
-/// The highest group id; the lowest is 1.
-pub const GROUP_ID_MAX: u32 = 9999;
 /// Servers in one group, including the master.
 pub const GROUP_SERVERS_MAX: usize = 64;
 /// Replicas that a write may have to wait for.

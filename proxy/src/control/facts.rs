@@ -1,6 +1,7 @@
 //! Facts that do not change while the process runs: its identity, its addresses, its start time.
 
 use crate::config::ProxyConfig;
+use codis_conventions::identity::{TOKEN_BYTES, TOKEN_DIGITS};
 use codis_service::address::host_port;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
@@ -15,9 +16,6 @@ use tokio::time::Instant;
 /// The version of Redis whose commands, replies and INFO fields the proxy follows. Client libraries
 /// check it to decide what they may send.
 pub const REDIS_COMPATIBLE_VERSION: &str = "7.0.15";
-
-/// Random bytes in a token.
-const TOKEN_BYTES: usize = 16;
 
 /// The version of this proxy.
 pub const CODIS_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -111,7 +109,7 @@ impl Facts {
             path.map(|path| path.display().to_string()).unwrap_or_default()
         };
         Self {
-            token: SharedToken::new(&run_id[..2 * TOKEN_BYTES]),
+            token: SharedToken::new(&run_id[..TOKEN_DIGITS]),
             process: u64::from_str_radix(&run_id[..16], 16).expect("they are hexadecimal digits"),
             run_id,
             started: OffsetDateTime::now_utc(),

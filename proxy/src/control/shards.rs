@@ -3,9 +3,9 @@
 //! A slow or dead shard never blocks the control thread. Every wait has a limit, and the result
 //! names the shards that did not answer.
 
-use crate::clients::{ClientInfo, SlowEntry};
+use crate::clients::{ClientInfo, KillFilter, SlowEntry};
 use crate::figures::Figures;
-use crate::messages::{KillFilter, ShardMessage};
+use crate::messages::ShardMessage;
 use crate::stats::ShardStats;
 use std::time::Duration;
 use tokio::sync::oneshot;

@@ -4,12 +4,12 @@
 use super::shards::Shards;
 use super::state::State;
 use super::{Control, Facts, Log, ShardGone, ShardMailbox, Signal, Source};
-use crate::clients::{ClientInfo, CutReason, SlowEntry};
+use crate::clients::{ClientInfo, CutReason, KillFilter, SlowEntry};
 use crate::config::ProxyConfig;
 use crate::figures::Figures;
 use crate::ids::{BackendId, SessionId};
 use crate::logging::Level;
-use crate::messages::{ClientsWeight, ControlMessage, KillFilter, ShardMessage};
+use crate::messages::{ClientsWeight, ControlMessage, ShardMessage};
 use crate::stats::{
     BackendMetrics, BackendState, BackendStats, CommandStats, Histogram, PubsubStats, ShardMetrics,
     ShardStats,

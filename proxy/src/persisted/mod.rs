@@ -21,6 +21,7 @@ mod tests;
 
 pub use file::{Damage, PersistedTopology};
 
+use codis_conventions::identity::is_token;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -32,9 +33,6 @@ use std::sync::{Mutex, PoisonError};
 const LOCK: &str = "LOCK";
 const TOKEN: &str = "token";
 const TOPOLOGY: &str = "topology";
-
-/// A token is this many hexadecimal digits.
-const TOKEN_DIGITS: usize = 32;
 
 /// Why the directory or a file in it cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -233,7 +231,7 @@ fn read_token(dir: &Path) -> Result<Found, PersistedError> {
     };
     let mut words = text.split_ascii_whitespace();
     let token = words.next().unwrap_or_default().to_owned();
-    if token.len() == TOKEN_DIGITS && token.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+    if is_token(&token) {
         return Ok(match words.next() {
             None => Found::Unmarked(token),
             Some(made_as) if made_as.parse::<u64>() == Ok(inode) => Found::Own(token),

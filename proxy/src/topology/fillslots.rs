@@ -3,6 +3,7 @@
 use super::{Address, Group, GroupIndex, Slot, SlotState, Topology};
 use crate::address::check_server;
 use crate::slots::SLOT_COUNT;
+use codis_conventions::identity::GROUP_ID_MAX;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
@@ -10,9 +11,6 @@ use std::sync::Arc;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct FillslotsError(pub String);
-
-/// The largest number that a group can have.
-const GROUP_ID_MAX: u64 = 9999;
 
 /// The fields that a slot can have.
 const FIELDS: [&str; 8] = [
@@ -141,7 +139,7 @@ impl<'a> Entry<'a> {
         id: &str,
         groups: &mut Vec<Group>,
     ) -> Result<Option<GroupIndex>, FillslotsError> {
-        let number = self.number(id, GROUP_ID_MAX)? as u32;
+        let number = self.number(id, GROUP_ID_MAX.into())? as u32;
         let given = self.field(master).map(|value| self.address(master, value)).transpose()?;
         let Some(address) = given.flatten() else {
             return match number {

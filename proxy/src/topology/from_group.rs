@@ -6,13 +6,11 @@
 use super::{Address, Group, GroupIndex, Slot, SlotState, Topology, WriteAcks};
 use crate::address::check_server;
 use crate::slots::SLOT_COUNT;
+use codis_conventions::identity::GROUP_ID_MAX;
 use codis_proto::meta::v1 as pb;
 use codis_state::placement::Placement;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
-
-/// The largest number that a group can have; the smallest is 1.
-const GROUP_ID_MAX: u32 = codis_state::limits::GROUP_ID_MAX;
 
 /// How the topology from the group is inconsistent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

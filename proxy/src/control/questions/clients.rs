@@ -2,8 +2,7 @@
 
 use super::super::state::State;
 use super::{Refusal, integer, is, reply, text};
-use crate::clients::{ClientInfo, line, named_address};
-use crate::messages::KillFilter;
+use crate::clients::{ClientInfo, KillFilter, line, named_address};
 use crate::resp::Protocol;
 use crate::users::Users;
 

@@ -22,10 +22,11 @@ use crate::engine::Engine;
 use crate::engine::connections::backend::Body;
 use crate::engine::connections::in_flight::InFlight;
 use crate::engine::connections::session::{Flow, Session, Stall};
-use crate::engine::routing::route::{LENT_START, NoRoute};
+use crate::engine::routing::route::NoRoute;
 use crate::engine::servers::requests::{EXEC, MULTI};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{Request, read, write};
+use codis_conventions::reserved::LENT_PREFIX;
 use sort::Sorting;
 
 /// How many keys such a request may have, and how many may be lent for a transaction.
@@ -135,12 +136,12 @@ pub(super) fn changes(id: CommandId, request: &Request<'_>) -> Option<Vec<Vec<u8
 
 /// The hidden name of a lent key. Each transaction that uses it also removes it.
 fn lent_name(place: usize) -> Vec<u8> {
-    [LENT_START, place.to_string().as_bytes()].concat()
+    [LENT_PREFIX, place.to_string().as_bytes()].concat()
 }
 
 /// The hidden name of a value that is only tried, outside of a transaction. No command reads it.
 fn tried_name(place: usize) -> Vec<u8> {
-    [LENT_START, b"try:", place.to_string().as_bytes()].concat()
+    [LENT_PREFIX, b"try:", place.to_string().as_bytes()].concat()
 }
 
 /// Why a request is refused whose values are too large to send from server to server.

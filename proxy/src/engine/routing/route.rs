@@ -12,25 +12,21 @@ use crate::resp::Request;
 use crate::slots::{self, SLOT_COUNT, SlotSet};
 use crate::topology::{Address, GroupIndex, SlotState, Topology};
 use ahash::AHashSet;
-use codis_conventions::reserved::{self, RESERVED_KEYS};
+use codis_conventions::reserved::{self, LENT_PREFIX, RESERVED_KEYS};
 use std::sync::Arc;
-
-/// The name prefix of keys that are lent to a server for one command; see
-/// [`crate::engine::lending`]. They are all in one slot.
-pub(in crate::engine) const LENT_START: &[u8] = b"__codis_{lent}__:";
 
 /// Whether a key belongs to the metadata group or to a slot migration. Clients must not touch it.
 #[inline]
 pub(in crate::engine) fn is_reserved(key: &[u8]) -> bool {
     key.starts_with(reserved::PREFIX.as_bytes())
-        && (reserved::is_reserved(key) || key.starts_with(LENT_START))
+        && (reserved::is_reserved(key) || key.starts_with(LENT_PREFIX))
 }
 
 /// The slots of all reserved keys, and of lent ones.
 type ReservedSlots = [u16; RESERVED_KEYS.len() + 1];
 
 fn reserved_slots() -> ReservedSlots {
-    let mut slots = [slots::slot(LENT_START); RESERVED_KEYS.len() + 1];
+    let mut slots = [slots::slot(LENT_PREFIX); RESERVED_KEYS.len() + 1];
     for (slot, key) in slots.iter_mut().zip(RESERVED_KEYS) {
         *slot = slots::slot(key.as_bytes());
     }
