@@ -1,21 +1,178 @@
-//! What the core tells features, and what it asks them.
+//! What features are told, and what they are asked.
 //!
 //! The core is [`connections`](super::connections), [`servers`](super::servers) and
-//! [`routing`](super::routing). Features are built on it, and it does not know them. Where a
-//! feature may have to act, the core calls a function of this file. So this is the one list of what
-//! features take part in, and in which order. `make lint` refuses any other call in that direction.
+//! [`routing`](super::routing). Features are built on it. It does not know them, and they do not
+//! know each other. Where a feature may have to act, the core or another feature calls a function
+//! of this file. So this is the one list of what features take part in, and in which order. `make
+//! lint` refuses any other way to a feature's functions and state.
 
 use super::Engine;
+use super::blocking::Blocked;
 use super::connections::backend::Role;
+use super::connections::flags::Flags;
 use super::connections::in_flight::{InFlight, Kind};
 use super::connections::lane::Lane;
-use super::connections::session::Flow;
+use super::connections::session::{Flow, Session};
+use super::pubsub::Subscriptions;
+use super::routing::lending::Loan;
+use super::servers::lookout;
+use super::settings::Settings;
+use super::tracking::{Sought, Tracking};
+use super::transaction::{Replay, Transaction, Watch};
 use crate::clients::CutReason;
 use crate::ids::{BackendId, SessionId};
-use crate::resp::Request;
-use crate::slots::SLOT_COUNT;
-use crate::topology::Topology;
+use crate::resp::{Protocol, Request};
+use crate::slots::{SLOT_COUNT, SlotSet};
+use crate::topology::{Address, Topology};
 use std::sync::Arc;
+
+/// State that only some sessions need, such as a transaction or dedicated connections.
+#[derive(Debug, Default)]
+pub(super) struct Own {
+    pub(super) transaction: Option<Transaction>,
+    pub(super) replay: Replay,
+    pub(super) watch: Option<Watch>,
+    pub(super) blocked: Option<Blocked>,
+    pub(super) loan: Option<Box<Loan>>,
+    pub(super) tracking: Option<Box<Tracking>>,
+    pub(super) subscriptions: Option<Subscriptions>,
+    /// A client that CLIENT TRACKING refers to. Whether it exists is being checked.
+    pub(super) sought: Option<Sought>,
+}
+
+impl Own {
+    /// Bytes of requests and replies that it holds.
+    pub(super) fn weight(&self) -> usize {
+        let lent = self.loan.as_ref().map_or(0, |loan| loan.held());
+        self.transaction.as_ref().map_or(0, Transaction::held) + self.replay.held() + lent
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.transaction.is_none()
+            && self.replay.is_empty()
+            && self.watch.is_none()
+            && self.blocked.is_none()
+            && self.loan.is_none()
+            && self.tracking.is_none()
+            && self.subscriptions.is_none()
+            && self.sought.is_none()
+    }
+
+    /// Whether the session has to stay in `Leases::sessions`.
+    pub(super) fn may_have_lease(&self) -> bool {
+        self.watch.is_some() || self.blocked.is_some()
+    }
+}
+
+/// What features keep for a session.
+impl Session {
+    /// The session's id, if its requests go to connections that track keys for it.
+    #[inline]
+    pub(super) fn tracker(&self) -> Option<SessionId> {
+        let tracking = self.own.as_ref()?.tracking.as_deref()?;
+        // In RESP2 nothing could be pushed to the session itself.
+        let in_resp3 = self.protocol == Protocol::Resp3;
+        (in_resp3 || tracking.redirect().is_some()).then(|| tracking.session())
+    }
+
+    /// Whether it watches keys.
+    #[inline]
+    pub(super) fn watches(&self) -> bool {
+        self.own.as_ref().is_some_and(|own| own.watch.is_some())
+    }
+
+    /// Whether it has a transaction that is prepared or running.
+    pub(super) fn has_transaction(&self) -> bool {
+        self.own.as_ref().is_some_and(|own| {
+            own.transaction.is_some() || own.watch.is_some() || own.replay.held() > 0
+        })
+    }
+
+    /// The elements of a reply to EXEC that the proxy runs as requests: how many have yet to run,
+    /// and the sequence of the last one once it has.
+    pub(super) fn exec_elements(&self) -> (usize, Option<u32>) {
+        self.own.as_ref().map_or((0, None), |own| (own.replay.len(), own.replay.last()))
+    }
+
+    /// Whether the control thread was asked for something that the next request needs.
+    pub(super) fn seeks(&self) -> bool {
+        let sought = self.own.as_ref().and_then(|own| own.sought.as_ref());
+        sought.is_some_and(|sought| sought.is_open())
+    }
+
+    /// How many requests are queued since MULTI.
+    pub(super) fn queued(&self) -> Option<usize> {
+        let own = self.own.as_ref().filter(|_| self.flags.has(Flags::MULTI))?;
+        own.transaction.as_ref().map(|transaction| transaction.len())
+    }
+
+    /// Push messages may arrive before the reply to this request is complete, although it was read
+    /// before them. For example, its parts come from several servers.
+    #[inline]
+    pub(super) fn on_reply_in_parts(&mut self, sequence: u32) {
+        if let Some(tracking) = self.own.as_mut().and_then(|own| own.tracking.as_mut()) {
+            tracking.splits(sequence);
+        }
+    }
+}
+
+/// Turns, timers and settings.
+impl Engine {
+    /// All events of this turn have been handed in. Sessions that waited have not yet resumed.
+    #[inline]
+    pub(super) fn on_events_handled(&mut self) {
+        self.ask_for_acks();
+    }
+
+    /// All requests of this turn have run.
+    #[inline]
+    pub(super) fn on_turn_finished(&mut self) {
+        self.send_monitor_lines();
+        self.sample_traffic();
+    }
+
+    /// When [`Engine::on_features_due`] has work, in microseconds on the engine's clock; `u64::MAX`
+    /// for never.
+    #[inline]
+    pub(super) fn features_due_us(&self) -> u64 {
+        self.pause_due_us()
+            .min(self.lookouts.due_us())
+            .min(self.failed_logins.due_us())
+            .min(self.failed_tls.due_us())
+            .min(self.retry_due_us())
+    }
+
+    /// Runs the timers of features that are due.
+    pub(super) fn on_features_due(&mut self) {
+        if self.pause_due_us() <= self.now_us {
+            self.unpause_clients();
+        }
+        self.ring_alarms();
+        if self.failed_logins.due_us() <= self.now_us {
+            self.log_failed_logins();
+        }
+        if self.failed_tls.due_us() <= self.now_us {
+            self.log_failed_tls();
+        }
+        if self.retry_due_us() <= self.now_us {
+            self.retry_refused();
+        }
+    }
+
+    /// Applies changed settings. Settings that are read once per connection (passwords, parallel
+    /// connections) apply to new connections only.
+    pub fn on_settings(&mut self, settings: Settings) {
+        self.take_settings(settings);
+        for (_, session) in self.sessions.iter_mut() {
+            session.window.limit(self.settings.session_requests_max);
+        }
+        self.reset_notice();
+        self.apply_hot_keys();
+        self.routes.forget_shortcuts();
+        self.schedule_sweep();
+        self.schedule_backends();
+    }
+}
 
 /// Requests and their replies.
 impl Engine {
@@ -132,6 +289,39 @@ impl Engine {
         }
     }
 
+    /// The session that gets the reply to a request in flight, in the order of its requests.
+    pub(super) fn asker_of(&self, entry: &InFlight) -> Option<SessionId> {
+        match entry.kind {
+            Kind::Reply { session, .. }
+            | Kind::Silent { session, .. }
+            | Kind::Whole { session, .. }
+            | Kind::Exec { session, .. } => Some(session),
+            Kind::Part { gather, .. } => Some(self.gathers[gather as usize].session),
+            Kind::Fan { fan, .. } => Some(self.fans.holder(fan).0),
+            _ => None,
+        }
+    }
+
+    /// Whether requests for this slot may go to its server without a look at their keys.
+    #[inline]
+    pub(super) fn may_take_shortcut(&self, slot: u16) -> bool {
+        !self.cache.has_slot(slot)
+    }
+
+    /// A session reads keys in all of these slots.
+    #[inline]
+    pub(super) fn on_reads(&mut self, session: SessionId, slots: &SlotSet) {
+        self.reads_slots(session, slots);
+    }
+
+    /// A write has run, and its reply is held until replicas have it.
+    pub(super) fn on_reply_held(&mut self, backend: BackendId, entry: &InFlight) {
+        if let Kind::ExecPart { session, sequence, .. } = entry.kind {
+            // The other parts of the transaction do not have to wait.
+            self.let_others_run(backend, session, sequence);
+        }
+    }
+
     /// Replicas have the write that this reply confirms.
     pub(super) fn on_confirmed(&mut self, backend: BackendId, entry: &InFlight, reply: &[u8]) {
         self.pass_on(backend, entry, reply);
@@ -150,6 +340,22 @@ impl Engine {
 
 /// Sessions.
 impl Engine {
+    /// A session is about to open with these flags.
+    pub(super) fn on_session_opens(&self, flags: &mut Flags) {
+        if self.pause.is_some() {
+            flags.set(Flags::HELD);
+        }
+        if self.monitors.on() {
+            flags.set(Flags::WATCHED);
+        }
+    }
+
+    /// A session is about to be removed.
+    pub(super) fn on_session_closed(&mut self, session: SessionId) {
+        self.trackers.forget_target(self.sessions[session].client);
+        self.end_own(session);
+    }
+
     /// A session's requests go to other connections from now on, because its user has changed, or
     /// because it begins to track keys.
     pub(super) fn on_other_connections(&mut self, session: SessionId) {
@@ -289,6 +495,14 @@ impl Engine {
             }
         }
     }
+
+    /// A master reports that keys have changed.
+    #[cold]
+    fn on_lookout_push(&mut self, backend: BackendId, push: &[u8]) {
+        let keys = lookout::changed_keys(push);
+        self.cache.on_change(backend, self.backends[backend].database, keys.as_deref());
+        self.wake_waiters_of(keys);
+    }
 }
 
 /// Servers and slots.
@@ -332,6 +546,21 @@ impl Engine {
     /// Slots have left their servers, and everything in flight for them there has been answered.
     pub(super) fn on_slots_left(&mut self, slots: &[u16]) {
         self.slots_left(slots);
+    }
+
+    /// A server's fence is newer than the topology, so this proxy may not use the server.
+    pub(super) fn on_fenced_out(&mut self, address: &Address) {
+        self.fans.history.lose_sight(address);
+    }
+
+    /// A server has no fence that is newer than the topology.
+    pub(super) fn on_fence_passed(&mut self, address: &Address) {
+        self.fans.history.see_again(address);
+    }
+
+    /// A server responds again after it was down. It may have other commands now.
+    pub(super) fn on_server_back(&mut self) {
+        self.learned.doubt();
     }
 
     /// A master reports that it is a replica. All connections to it are made again.

@@ -8,7 +8,7 @@ use crate::command::CommandId;
 use crate::engine::Engine;
 use crate::engine::connections::in_flight::Kind;
 use crate::engine::connections::session::Flow;
-use crate::engine::routing::route::Route;
+use crate::engine::servers::table::Route;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Request;
 use crate::slots;

@@ -11,13 +11,16 @@
 //! sends the output of every dirty connection.
 //!
 //! **The core** is [`connections`], [`servers`] and [`routing`]. **Features** are built on it:
-//! [`split`], [`lending`], [`transaction`], [`tracking`], [`blocking`], [`pubsub`], [`cache`],
-//! [`fanout`] and [`commands`]. The core does not know them. It tells them what happens through one
-//! list, [`events`]. [`inspect`] sees everything, for operators. [`flow`] is the way of a request
-//! through all of this: read it first.
+//! [`transaction`], [`tracking`], [`blocking`], [`pubsub`], [`cache`] and [`fanout`]. The core does
+//! not know them, and they do not know each other. They learn what happens through one list,
+//! [`events`]. What two features need belongs in the core.
 //!
-//! A folder may call those before it in this order, and the others only through [`events`]. `make
-//! lint` checks that.
+//! Above the features, [`commands`] answers the proxy's own commands, and [`inspect`] sees
+//! everything, for operators. [`flow`] is the way of a request through all of this: read it first.
+//! [`repair`] runs after a panic.
+//!
+//! A folder may use those before it in this order, and the others only through [`events`]. A field
+//! of [`Engine`] belongs to the folder of its type. `make lint` checks calls, imports and fields.
 //!
 //! Sessions and backends are identified by [`crate::ids`]. An id is never reused, so a stale id
 //! finds nothing. A session ends with `on_client_closed`, even if it has requests in flight. A
@@ -25,6 +28,7 @@
 
 mod blocking;
 mod cache;
+mod clock;
 mod commands;
 mod connections;
 mod effect;
@@ -34,26 +38,23 @@ mod fanout;
 mod fault_injection;
 mod flow;
 mod inspect;
-mod lending;
-mod own;
 mod pubsub;
+mod repair;
 mod routing;
 mod servers;
 mod settings;
-mod split;
 #[cfg(test)]
 mod tests;
 mod tracking;
 mod transaction;
 
-pub use cache::HotKeySettings;
 pub use connections::output::Segment;
 pub use effect::Effect;
 pub use inspect::audit::Audit;
-pub use settings::Settings;
+pub use settings::{HotKeySettings, Settings};
 
 use crate::clients::CutReason;
-use crate::command::{COMMANDS, CommandId};
+use crate::command::COMMANDS;
 use crate::ids::{Arena, BackendId, OfBackend, OfSession, SessionId};
 use crate::resp::request::Progress;
 use crate::stats::{CommandStats, ShardMetrics};
@@ -66,7 +67,7 @@ use commands::pause::Pause;
 use connections::backend::{self, Backend};
 use connections::flags::Flags;
 use connections::output::Pool;
-use connections::session::{Session, Stall};
+use connections::session::Session;
 use fanout::Fans;
 use flow::drain::Drain;
 use inspect::monitor::Monitors;
@@ -74,25 +75,18 @@ use inspect::slowlog::Slowlog;
 use inspect::traffic::Traffic;
 use pubsub::Hub;
 use routing::cross_slot::CrossSlots;
-use routing::route::Routes;
 use routing::settle::Settling;
+use routing::split::{Gather, Plan, SpareParts};
 use servers::dedicated::Leases;
 use servers::scripts::Scripts;
+use servers::table::Routes;
 use slab::Slab;
-use split::{Gather, Plan, SpareParts};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use tracking::Trackers;
 use transaction::Guards;
-
-/// How many distinct error codes are counted. There must be a limit because scripts can invent
-/// codes.
-const ERROR_CODES_MAX: usize = 128;
-
-/// The longest error code that is counted, in bytes.
-const ERROR_CODE_BYTES_MAX: usize = 64;
 
 /// The engine of one shard. See the module's documentation.
 #[derive(Debug)]
@@ -108,6 +102,8 @@ pub struct Engine {
     backends: Arena<OfBackend, Backend>,
     gathers: Slab<Gather>,
     spare_parts: SpareParts,
+    /// How many rounds of questions to several servers there have been.
+    rounds: u32,
     routes: Routes,
     settling: Settling,
     hub: Hub,
@@ -186,6 +182,7 @@ impl Engine {
             backends: Arena::default(),
             gathers: Slab::new(),
             spare_parts: SpareParts::default(),
+            rounds: 0,
             routes: Routes::new(),
             settling: Settling::new(),
             hub: Hub::default(),
@@ -235,42 +232,6 @@ impl Engine {
         }
     }
 
-    /// Sets the time, in microseconds since the driver's start. It must never go back.
-    #[inline]
-    pub fn set_now(&mut self, now_us: u64) {
-        debug_assert!(now_us >= self.now_us, "time went backwards");
-        self.now_us = now_us;
-    }
-
-    #[inline]
-    fn now_s(&self) -> u32 {
-        (self.now_us / 1_000_000) as u32
-    }
-
-    /// Sets the wall clock time, in microseconds since 1970. The clock may be changed at any time.
-    /// Only TIME and the slow log use it; no decision depends on it.
-    pub fn set_unix(&mut self, unix_us: u64) {
-        self.unix_us_at_start = unix_us.saturating_sub(self.now_us);
-    }
-
-    fn unix_us(&self) -> u64 {
-        self.unix_us_at_start + self.now_us
-    }
-
-    /// Applies changed settings. Settings that are read once per connection (passwords, parallel
-    /// connections) apply to new connections only.
-    pub fn on_settings(&mut self, settings: Settings) {
-        self.take_settings(settings);
-        for (_, session) in self.sessions.iter_mut() {
-            session.window.limit(self.settings.session_requests_max);
-        }
-        self.reset_notice();
-        self.apply_hot_keys();
-        self.routes.forget_shortcuts();
-        self.schedule_sweep();
-        self.schedule_backends();
-    }
-
     /// A client has connected. `client` is unique in the process.
     pub fn on_client_open(&mut self, client: u64, peer: Option<SocketAddr>) -> SessionId {
         let mut flags = Flags::default();
@@ -280,12 +241,7 @@ impl Engine {
         if !self.settings.users.get(0).is_all_powerful() {
             flags.set(Flags::RESTRICTED);
         }
-        if self.pause.is_some() {
-            flags.set(Flags::HELD);
-        }
-        if self.monitors.on() {
-            flags.set(Flags::WATCHED);
-        }
+        self.on_session_opens(&mut flags);
         if self.lacks_replicas() {
             flags.set(Flags::WARY);
         }
@@ -307,17 +263,6 @@ impl Engine {
         if let Some((session, _)) = session {
             self.on_client_closed(session);
         }
-    }
-
-    /// A client has sent its last byte. Its outstanding requests are still answered.
-    pub fn on_client_eof(&mut self, session: SessionId) {
-        let Some(target) = self.sessions.get_mut(session) else { return };
-        target.flags.set(Flags::EOF);
-        if target.stall == Stall::Blocked {
-            // Data for the blocked client may already be on its way. It waits for nothing else.
-            self.release_wait(session, false);
-        }
-        self.finish_if_drained(session);
     }
 
     /// Whether a closing session gets all its replies and should have time to read them. This is
@@ -343,34 +288,12 @@ impl Engine {
         let Some(target) = self.sessions.get_mut(session) else { return };
         target.flags.set(Flags::DEAD);
         target.release(&mut self.pool);
-        let client = target.client;
-        self.trackers.forget_target(client);
-        self.end_own(session);
+        self.on_session_closed(session);
         self.sessions.remove(session);
         if self.sessions.is_empty() {
             self.pool.shrink();
             self.spare_parts = SpareParts::default();
             self.sessions.shrink_if_empty();
-        }
-    }
-
-    /// The control thread has answered a question.
-    pub fn on_answer(&mut self, session: SessionId, sequence: u32, reply: &[u8]) {
-        if self.on_sought(session, reply) {
-            return;
-        }
-        if let Some(target) = self.sessions.get_mut(session) {
-            target.flags.unset(Flags::KILLS | Flags::ASKS);
-            let asks_monitor = target.flags.has(Flags::MONITOR);
-            let heard = !target.flags.has(Flags::UNHEARD);
-            target.flags.unset(Flags::UNHEARD);
-            if target.stall == Stall::Answer {
-                self.make_resumable(session);
-            }
-            self.deliver(session, sequence, if heard { reply } else { b"" });
-            if asks_monitor {
-                self.on_monitor_answer(session, reply);
-            }
         }
     }
 
@@ -401,15 +324,14 @@ impl Engine {
     /// Runs the work that became possible during this turn. Call it before taking effects and
     /// output.
     pub fn finish_turn(&mut self) {
-        self.ask_for_acks();
+        self.on_events_handled();
         if self.settling.pending {
             self.settle();
         }
         while let Some(session) = self.resumable.pop_front() {
             self.resume(session);
         }
-        self.send_monitor_lines();
-        self.sample_traffic();
+        self.on_turn_finished();
     }
 
     /// Returns the effects to carry out, in order. Passing in the emptied list saves an allocation.
@@ -511,11 +433,7 @@ impl Engine {
         let next = timer
             .min(self.sweep_us)
             .min(self.settling.due_us())
-            .min(self.pause_due_us())
-            .min(self.lookouts.due_us())
-            .min(self.retry_due_us())
-            .min(self.failed_logins.due_us())
-            .min(self.failed_tls.due_us())
+            .min(self.features_due_us())
             .min(self.drain_due_us());
         (next != u64::MAX).then_some(next)
     }
@@ -531,19 +449,7 @@ impl Engine {
                 self.backend_timer(backend);
             }
         }
-        if self.pause_due_us() <= self.now_us {
-            self.unpause_clients();
-        }
-        self.ring_alarms();
-        if self.failed_logins.due_us() <= self.now_us {
-            self.log_failed_logins();
-        }
-        if self.failed_tls.due_us() <= self.now_us {
-            self.log_failed_tls();
-        }
-        if self.retry_due_us() <= self.now_us {
-            self.retry_refused();
-        }
+        self.on_features_due();
         if self.drain_due_us() <= self.now_us {
             self.go_on_draining();
         }
@@ -554,22 +460,5 @@ impl Engine {
             self.sweep();
             self.schedule_sweep();
         }
-    }
-
-    /// Counts an error that is sent to a client.
-    #[cold]
-    fn count_error(&mut self, reply: &[u8]) {
-        let Some(text) = reply.strip_prefix(b"-") else { return };
-        let end = text.iter().position(|byte| matches!(byte, b' ' | b'\r')).unwrap_or(text.len());
-        let Ok(code) = std::str::from_utf8(&text[..end.min(ERROR_CODE_BYTES_MAX)]) else { return };
-        let errors = &mut self.errors;
-        if errors.contains_key(code) || errors.len() < ERROR_CODES_MAX {
-            *errors.entry(code.to_owned()).or_default() += 1;
-        }
-    }
-
-    /// A command's counters.
-    fn command_stats(&mut self, id: CommandId) -> &mut CommandStats {
-        &mut self.commands[usize::from(id.0)]
     }
 }

@@ -1,7 +1,6 @@
 //! The settings that the engine reads, in the units that it uses.
 
 use crate::config::{ProxyConfig, Transactions};
-use crate::engine::cache::HotKeySettings;
 use crate::resp::request::Limits;
 use std::time::Duration;
 
@@ -76,6 +75,19 @@ pub struct Settings {
     pub slow_us: u32,
     /// How many slow requests are kept.
     pub slowlog_len_max: usize,
+}
+
+/// See `hot_keys` and the settings after it.
+#[derive(Debug, Clone)]
+pub struct HotKeySettings {
+    /// The maximum age of a cached reply, in microseconds.
+    pub stale_us: u64,
+    /// Patterns of the keys that may be cached; empty for all keys.
+    pub include: Vec<String>,
+    /// Patterns of the keys that must not be cached.
+    pub exclude: Vec<String>,
+    /// The databases whose keys may be cached; empty for all.
+    pub databases: Vec<u16>,
 }
 
 fn us(duration: Duration) -> u64 {

@@ -1,6 +1,6 @@
 //! Parses servers' replies that are merged or inspected, in either protocol.
 
-use super::reply::{Scan, Scanner};
+use super::reply::{Scan, Scanner, take_bulk};
 use super::request::strict_integer;
 
 /// The number in `:n\r\n`.
@@ -72,6 +72,16 @@ impl<'a> Iterator for Elements<'a> {
             _ => None,
         }
     }
+}
+
+/// The keys in an invalidation message; `None` if it is for all keys, or is another kind of
+/// message.
+pub(crate) fn invalidated(push: &[u8]) -> Option<Vec<&[u8]>> {
+    let rest = push.strip_prefix(b">2\r\n$10\r\ninvalidate\r\n*")?;
+    let line_end = memchr::memchr(b'\r', rest)?;
+    let count = usize::try_from(strict_integer(&rest[..line_end])?).ok()?;
+    let mut rest = rest.get(line_end + 2..)?;
+    (0..count).map(|_| take_bulk(&mut rest)).collect()
 }
 
 #[cfg(test)]

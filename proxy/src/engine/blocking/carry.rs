@@ -9,14 +9,12 @@
 
 use super::{Blocked, State, Waiting};
 use crate::engine::Engine;
+use crate::engine::connections::answers::UNBLOCKED;
 use crate::engine::connections::backend::Body;
 use crate::engine::connections::in_flight::{InFlight, Kind};
 use crate::engine::connections::lane::Lane;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::write;
-
-/// The error for a client that another one has unblocked with CLIENT UNBLOCK ERROR.
-pub(in crate::engine) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
 impl Engine {
     /// Unblocks a session at its old server if its slot goes to another server.

@@ -1,10 +1,8 @@
 //! Notifications about keys on several servers that sessions wait for.
 //!
-//! A shard has a lookout connection to each master of such keys. The cache for hot keys
-//! ([`crate::engine::cache`]) uses these connections too. CLIENT TRACKING is on there, so the
-//! server reports once when a requested key has changed. A session that reads a key first and finds
-//! nothing therefore misses no change. All sessions share the connection, and each key has a line
-//! of waiting sessions.
+//! Keys are checked on their master's lookout connection ([`crate::engine::servers::lookout`]),
+//! where the server reports the next change. A session that reads a key first and finds nothing
+//! therefore misses no change. Each key has a line of waiting sessions.
 //!
 //! Sessions that take elements are woken one at a time. The first in line checks the key, and the
 //! next one does so when the first leaves the line. A new request checks immediately, so it may be
@@ -16,10 +14,8 @@
 use super::several::reads_streams;
 use crate::command::CommandId;
 use crate::engine::Engine;
-use crate::engine::connections::backend::Role;
 use crate::engine::connections::lane::Lane;
 use crate::ids::{BackendId, SessionId};
-use crate::resp::{Protocol, write};
 use ahash::AHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,8 +33,6 @@ pub(in crate::engine) struct Lookouts {
     alarms: BTreeSet<(u64, SessionId)>,
     /// How many sessions have entered lines.
     entered: u64,
-    /// How many rounds of questions there have been.
-    rounds: u32,
     /// How many questions have gone to servers that do not report changes.
     untracked: u64,
 }
@@ -61,13 +55,6 @@ struct Waiter {
 }
 
 impl Lookouts {
-    /// A new number for questions to several servers. It differs from those of all questions that
-    /// are still pending.
-    pub(in crate::engine) fn next_round(&mut self) -> u32 {
-        self.rounds = self.rounds.wrapping_add(1);
-        self.rounds
-    }
-
     /// When the next session has to check again; `u64::MAX` for never.
     pub(in crate::engine) fn due_us(&self) -> u64 {
         self.alarms.first().map_or(u64::MAX, |(at, _)| *at)
@@ -142,27 +129,13 @@ impl Lookouts {
 }
 
 impl Engine {
-    /// The connection that requests keys from a server and receives its notifications. It is
-    /// created on first use. For a server that does not support tracking, it is a shared connection
-    /// without notifications.
-    pub(in crate::engine) fn lookout(&mut self, server: u16, database: u16) -> BackendId {
-        let known = self.routes.servers[usize::from(server)].lookouts.iter().copied();
-        let mut known = known.filter(|known| self.backends.contains(*known));
-        let known = known.find(|known| self.backends[*known].database == database);
-        let lookout = known.unwrap_or_else(|| {
-            let lane = Lane { protocol: Protocol::Resp3, ..Lane::own(database) };
-            let backend = self.insert_backend(server, lane);
-            let target = &mut self.backends[backend];
-            target.role = Role::Lookout;
-            write::request(&mut target.tracking, &[b"CLIENT", b"TRACKING", b"ON"]);
-            self.routes.servers[usize::from(server)].lookouts.push(backend);
-            backend
-        });
-        if !self.is_resp2_only(lookout) {
-            return lookout;
-        }
-        self.lookouts.untracked += 1;
-        self.backend_at(server, Lane::own(database), 0)
+    /// The connection on which to check keys of a server: its lookout, or a shared connection if it
+    /// does not support tracking.
+    pub(super) fn backend_for_looks(&mut self, server: u16, database: u16) -> BackendId {
+        self.lookout(server, database).unwrap_or_else(|| {
+            self.lookouts.untracked += 1;
+            self.backend_at(server, Lane::own(database), 0)
+        })
     }
 
     /// Adds a session to the lines of its keys.
@@ -206,13 +179,8 @@ impl Engine {
         self.lookouts.to_tell(key).into_iter().for_each(|session| self.stir(session));
     }
 
-    /// Handles a notification that keys have changed.
-    #[cold]
-    pub(in crate::engine) fn on_lookout_push(&mut self, backend: BackendId, push: &[u8]) {
-        // The first releases of Redis 6.0 report a flush as this key.
-        let keys = crate::engine::tracking::invalidated(push).filter(|keys| keys[..] != [b"\0"]);
-        let database = self.backends[backend].database;
-        self.cache.on_change(backend, database, keys.as_deref());
+    /// Wakes sessions that wait for keys that have changed. `None` stands for all keys.
+    pub(in crate::engine) fn wake_waiters_of(&mut self, keys: Option<Vec<&[u8]>>) {
         match keys {
             Some(keys) => keys.into_iter().for_each(|key| self.tell_of(key)),
             None => self.on_lookout_lost(),

@@ -21,7 +21,6 @@ mod arguments;
 mod carry;
 mod lookout;
 mod several;
-pub(super) use carry::UNBLOCKED;
 pub(super) use lookout::Lookouts;
 
 use crate::command::CommandId;
@@ -390,7 +389,7 @@ impl Engine {
     pub(super) fn stop_waiting(&mut self, session: SessionId) {
         let Some(own) = &mut self.sessions[session].own else { return };
         let Some(blocked) = own.blocked.take() else { return };
-        if own.watch.is_none() {
+        if !own.may_have_lease() {
             self.leases.sessions.remove(&session);
         }
         self.sessions[session].tidy_own();

@@ -365,7 +365,7 @@ impl Engine {
                 Meeting::Apart(..) => return Err(Flow::Next),
             };
             let backend = match step {
-                Step::Looks => self.lookout(server, lane.database),
+                Step::Looks => self.backend_for_looks(server, lane.database),
                 Step::Ends => self.backend_at(server, Lane::own(lane.database), slot),
                 _ => self.backend_at(server, lane, slot),
             };
@@ -377,13 +377,14 @@ impl Engine {
             }
             backends.push(backend);
         }
-        let round = self.lookouts.next_round();
+        let round = self.new_round();
         let Some(several) = self.several(session) else { return Err(Flow::Next) };
         several.expect(step, spread.keys.len(), places.len(), round);
         let ends = self.blocked(session).map(|blocked| blocked.ends.clone()).unwrap_or_default();
         if spread.arguments.is_none() {
             // While a request blocks, invalidations do not wait for its reply.
-            self.splits_next(session);
+            let target = &mut self.sessions[session];
+            target.on_reply_in_parts(target.next);
         }
         for (place, backend) in places.iter().zip(backends) {
             let ask =

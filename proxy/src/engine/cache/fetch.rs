@@ -1,17 +1,17 @@
 //! Fetches replies for the cache.
 //!
-//! The requests go to the shard's lookout connection ([`crate::engine::blocking`]), on which the
-//! server tracks keys. Each read comes after a PTTL of its key. The server tracks the key from then
-//! on, so a change between the two replies is reported between them.
+//! The requests go to the shard's lookout connection ([`crate::engine::servers::lookout`]), on
+//! which the server tracks keys. Each read comes after a PTTL of its key. The server tracks the key
+//! from then on, so a change between the two replies is reported between them.
 
 use super::entries::{Asked, Fetch, REPLY_BYTES_MAX};
 use super::read::Read;
 use crate::command::{CommandId, ids};
 use crate::engine::Engine;
-use crate::engine::connections::backend::{Body, Role, State};
+use crate::engine::connections::backend::{Body, State};
 use crate::engine::connections::in_flight::InFlight;
 use crate::engine::connections::session::Stall;
-use crate::engine::routing::route::Route;
+use crate::engine::servers::table::Route;
 use crate::ids::BackendId;
 use crate::resp::write;
 
@@ -27,12 +27,8 @@ impl Engine {
         if self.routes.servers[usize::from(master)].write_acks.replicas > 0 {
             return None;
         }
-        let source = self.lookout(master, database);
-        let target = &self.backends[source];
-        if target.role != Role::Lookout {
-            return None;
-        }
-        if target.state == State::Idle {
+        let source = self.lookout(master, database)?;
+        if self.backends[source].state == State::Idle {
             self.connect(source);
         }
         let is_ready = self.backends[source].state == State::Ready

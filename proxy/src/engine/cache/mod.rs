@@ -29,15 +29,14 @@ mod read;
 mod resp2;
 mod select;
 pub(super) use entries::Cache;
-pub use select::HotKeySettings;
 pub(super) use select::{READS_PER_S_MIN, Selected};
 
 use crate::command::{self, CommandId, Route, Split, ids};
 use crate::engine::Engine;
 use crate::engine::connections::flags::Flags;
 use crate::engine::connections::session::{Flow, Session, Stall};
-use crate::engine::routing::route;
 use crate::engine::servers::scripts::runs_script;
+use crate::engine::servers::table;
 use crate::ids::SessionId;
 use crate::resp::{Request, write};
 use crate::slots::SLOT_COUNT;
@@ -189,7 +188,7 @@ impl Engine {
     /// may lag, the cache would show newer data in between. Requests for other slots wait or fail.
     fn reads_master(&self, session: SessionId, slot: u16) -> bool {
         match self.routes.slots[usize::from(slot) % SLOT_COUNT] {
-            route::Route::Server { replicas, .. } => {
+            table::Route::Server { replicas, .. } => {
                 replicas == 0 || !self.may_read_replicas(session, true)
             }
             _ => false,

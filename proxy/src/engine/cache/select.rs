@@ -9,6 +9,7 @@ use crate::command::glob_matches_exactly;
 use crate::engine::Engine;
 use crate::engine::connections::session::Stall;
 use crate::engine::routing::route::is_reserved;
+use crate::engine::settings::HotKeySettings;
 use crate::topology::Address;
 use codis_proto::link::v1::HotKey;
 
@@ -29,19 +30,6 @@ const READS_PER_FETCH_MIN: u64 = 4;
 /// A key with fewer fetches in a period is not judged by them: its server may have stopped for a
 /// while.
 const FETCHES_MIN: u64 = 10;
-
-/// See `hot_keys` and the settings after it.
-#[derive(Debug, Clone)]
-pub struct HotKeySettings {
-    /// The maximum age of a cached reply, in microseconds.
-    pub stale_us: u64,
-    /// Patterns of the keys that may be cached; empty for all keys.
-    pub include: Vec<String>,
-    /// Patterns of the keys that must not be cached.
-    pub exclude: Vec<String>,
-    /// The databases whose keys may be cached; empty for all.
-    pub databases: Vec<u16>,
-}
 
 impl HotKeySettings {
     fn allows(&self, database: u16, key: &[u8]) -> bool {

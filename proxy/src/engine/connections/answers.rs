@@ -14,10 +14,21 @@ use crate::engine::Engine;
 use crate::engine::effect::Effect;
 use crate::ids::SessionId;
 use crate::resp::write;
+use crate::stats::CommandStats;
 use std::rc::Rc;
 
 /// Output of this size is worth a send by itself.
 const BATCH_BYTES_MAX: usize = 16 * 1024;
+
+/// How many distinct error codes are counted. There must be a limit because scripts can invent
+/// codes.
+const ERROR_CODES_MAX: usize = 128;
+
+/// The longest error code that is counted, in bytes.
+const ERROR_CODE_BYTES_MAX: usize = 64;
+
+/// The error for a client that another one has unblocked with CLIENT UNBLOCK ERROR.
+pub(in crate::engine) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
 /// The reply to a local command, or the text of an error.
 pub(in crate::engine) type Answer = Result<Vec<u8>, String>;
@@ -361,5 +372,22 @@ impl Engine {
         }
         target.push_shared(&mut self.pool, bytes);
         self.after_output(session);
+    }
+
+    /// Counts an error that is sent to a client.
+    #[cold]
+    pub(in crate::engine) fn count_error(&mut self, reply: &[u8]) {
+        let Some(text) = reply.strip_prefix(b"-") else { return };
+        let end = text.iter().position(|byte| matches!(byte, b' ' | b'\r')).unwrap_or(text.len());
+        let Ok(code) = std::str::from_utf8(&text[..end.min(ERROR_CODE_BYTES_MAX)]) else { return };
+        let errors = &mut self.errors;
+        if errors.contains_key(code) || errors.len() < ERROR_CODES_MAX {
+            *errors.entry(code.to_owned()).or_default() += 1;
+        }
+    }
+
+    /// A command's counters.
+    pub(in crate::engine) fn command_stats(&mut self, id: CommandId) -> &mut CommandStats {
+        &mut self.commands[usize::from(id.0)]
     }
 }

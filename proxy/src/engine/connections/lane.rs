@@ -67,15 +67,11 @@ impl Lane {
 impl Session {
     #[inline]
     pub(in crate::engine) fn lane(&self) -> Lane {
-        let tracking = self.own.as_ref().and_then(|own| own.tracking.as_deref());
-        // In RESP2 nothing could be pushed to the session itself.
-        let in_resp3 = self.protocol == Protocol::Resp3;
-        let tracking = tracking.filter(|tracking| in_resp3 || tracking.redirect().is_some());
         Lane {
             database: self.database,
             protocol: self.protocol,
             no_touch: self.flags.has(Flags::NO_TOUCH),
-            tracker: tracking.map(|tracking| tracking.session()),
+            tracker: self.tracker(),
             user: if self.flags.has(Flags::ACTS) { self.user + 1 } else { 0 },
         }
     }

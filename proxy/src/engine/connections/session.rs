@@ -6,7 +6,7 @@ use super::lane::Row;
 use super::output::{Output, Pool};
 use super::reorder::ReorderBuffer;
 use crate::command::{CommandId, ids};
-use crate::engine::own::Own;
+use crate::engine::events::Own;
 use crate::ids::SessionId;
 use crate::resp::Protocol;
 use crate::resp::request::Progress;
@@ -181,12 +181,6 @@ impl Session {
         self.window.requests = fits.min(self.window.requests.saturating_mul(16)).min(max);
     }
 
-    /// Whether the control thread was asked for something that the next request needs.
-    pub(in crate::engine) fn seeks(&self) -> bool {
-        let sought = self.own.as_ref().and_then(|own| own.sought.as_ref());
-        sought.is_some_and(|sought| sought.is_open())
-    }
-
     /// Whether the request with this sequence has no reply yet.
     pub(in crate::engine) fn is_in_flight(&self, sequence: u32) -> bool {
         sequence.wrapping_sub(self.head) < self.in_flight()
@@ -299,11 +293,10 @@ impl Session {
     fn replies_before_push(&self) -> usize {
         // The elements of EXEC are separate replies here. To the client they are one reply, with
         // its header.
-        let elements = self.own.as_ref().map_or(0, |own| own.replay.len());
+        let (elements, last) = self.exec_elements();
         if elements > 0 {
             return self.in_flight() as usize + elements;
         }
-        let last = self.own.as_ref().and_then(|own| own.replay.last());
         let to_last = match last.filter(|last| self.is_in_flight(*last)) {
             Some(last) => last.wrapping_sub(self.head) as usize + 1,
             None => 0,
@@ -363,11 +356,7 @@ impl Session {
 
     /// Whether the session has no incomplete request and no open transaction.
     pub(in crate::engine) fn is_quiet(&self) -> bool {
-        let in_transaction =
-            |own: &Own| own.transaction.is_some() || own.watch.is_some() || own.replay.held() > 0;
-        self.input.is_empty()
-            && !self.flags.has(Flags::MULTI)
-            && !self.own.as_deref().is_some_and(in_transaction)
+        self.input.is_empty() && !self.flags.has(Flags::MULTI) && !self.has_transaction()
     }
 
     /// Whether its last request has only prepared or checked the connection. Such a client sends
@@ -394,12 +383,6 @@ impl Session {
 
     pub(in crate::engine) fn own_mut(&mut self) -> &mut Own {
         self.own.get_or_insert_default()
-    }
-
-    /// How many requests are queued since MULTI.
-    pub(in crate::engine) fn queued(&self) -> Option<usize> {
-        let own = self.own.as_ref().filter(|_| self.flags.has(Flags::MULTI))?;
-        own.transaction.as_ref().map(|transaction| transaction.len())
     }
 
     /// Frees `own` if it is empty.

@@ -21,7 +21,7 @@ use super::writes::Unsure;
 use super::{Part, Work};
 use crate::command::{CommandId, ids};
 use crate::engine::Engine;
-use crate::engine::blocking::UNBLOCKED;
+use crate::engine::connections::answers::UNBLOCKED;
 use crate::engine::connections::backend::Body;
 use crate::engine::connections::flags::Flags;
 use crate::engine::connections::in_flight::InFlight;

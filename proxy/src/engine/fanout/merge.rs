@@ -1,7 +1,7 @@
 //! Combines the replies of several masters.
 
 use super::Part;
-use crate::engine::pubsub::{is_note, read_note};
+use crate::engine::servers::notes::{is_note, read_note};
 use crate::resp::{Protocol, read, write};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -69,10 +69,7 @@ impl Engine {
 
     #[inline(never)]
     fn keep_back(&mut self, backend: BackendId, entry: &InFlight, reply: &[u8]) {
-        if let Kind::ExecPart { session, sequence, .. } = entry.kind {
-            // The other parts of the transaction do not have to wait.
-            self.let_others_run(backend, session, sequence);
-        }
+        self.on_reply_held(backend, entry);
         let round = self.expect_acks(backend);
         let source = &mut self.backends[backend];
         let kept = Unconfirmed { entry: *entry, reply: reply.into(), round };

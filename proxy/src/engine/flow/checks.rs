@@ -6,7 +6,7 @@ use crate::engine::Engine;
 use crate::engine::connections::flags::Flags;
 use crate::engine::connections::session::Flow;
 use crate::engine::pubsub::subscribes;
-use crate::engine::routing::route::Route;
+use crate::engine::servers::table::Route;
 use crate::engine::tracking::Tracking;
 use crate::ids::SessionId;
 use crate::resp::Request;

@@ -54,6 +54,17 @@ impl Engine {
         self.pause_if_stalled(session);
     }
 
+    /// A client has sent its last byte. Its outstanding requests are still answered.
+    pub fn on_client_eof(&mut self, session: SessionId) {
+        let Some(target) = self.sessions.get_mut(session) else { return };
+        target.flags.set(Flags::EOF);
+        if target.stall == Stall::Blocked {
+            // Data for the blocked client may already be on its way. It waits for nothing else.
+            self.release_wait(session, false);
+        }
+        self.finish_if_drained(session);
+    }
+
     /// Bytes have arrived from a client that is to be closed. If it is still read from, all of them
     /// are run before it may be closed.
     #[cold]

@@ -1,12 +1,13 @@
 //! Requests with several keys that must be on one server.
 //!
 //! If they are on several servers, some requests can still be served ([`super::super::blocking`],
-//! [`super::super::lending`]). The others are refused.
+//! [`crate::engine::routing::lending`]). The others are refused.
 
 use crate::command::{CommandId, Sort, ids};
 use crate::engine::connections::session::Flow;
 use crate::engine::routing::keys::Meeting;
-use crate::engine::{Engine, blocking, lending};
+use crate::engine::routing::lending;
+use crate::engine::{Engine, blocking};
 use crate::ids::SessionId;
 use crate::resp::Request;
 use crate::slots::SlotSet;

@@ -6,9 +6,10 @@ use crate::engine::Engine;
 use crate::engine::connections::backend::{Role, State};
 use crate::engine::connections::flags::Flags;
 use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::connections::session::Stall;
 use crate::engine::servers::handshake::REPLY_BYTES_MAX;
 use crate::engine::servers::health::says_read_only;
-use crate::ids::BackendId;
+use crate::ids::{BackendId, SessionId};
 use crate::resp::read;
 use crate::resp::reply::Scan;
 
@@ -376,5 +377,25 @@ impl Engine {
         let mut whole = std::mem::take(&mut source.partial);
         whole.extend_from_slice(end);
         self.on_push(backend, &whole);
+    }
+
+    /// The control thread has answered a question.
+    pub fn on_answer(&mut self, session: SessionId, sequence: u32, reply: &[u8]) {
+        if self.on_sought(session, reply) {
+            return;
+        }
+        if let Some(target) = self.sessions.get_mut(session) {
+            target.flags.unset(Flags::KILLS | Flags::ASKS);
+            let asks_monitor = target.flags.has(Flags::MONITOR);
+            let heard = !target.flags.has(Flags::UNHEARD);
+            target.flags.unset(Flags::UNHEARD);
+            if target.stall == Stall::Answer {
+                self.make_resumable(session);
+            }
+            self.deliver(session, sequence, if heard { reply } else { b"" });
+            if asks_monitor {
+                self.on_monitor_answer(session, reply);
+            }
+        }
     }
 }

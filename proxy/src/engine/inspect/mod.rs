@@ -2,10 +2,9 @@
 //!
 //! - [`show`] has the counters and the clients, [`weight`] their memory.
 //! - [`slowlog`], [`monitor`] and [`traffic`] look at requests.
-//! - [`audit`] checks the engine's invariants, [`fault`] repairs it after a panic.
+//! - [`audit`] checks the engine's invariants.
 
 pub(super) mod audit;
-mod fault;
 pub(super) mod monitor;
 mod show;
 pub(super) mod slowlog;

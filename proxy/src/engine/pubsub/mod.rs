@@ -28,7 +28,6 @@ mod servers;
 mod subscribe;
 mod subscriptions;
 mod topic;
-pub(super) use counts::{ask_for_notes, is_note, read_note};
 pub(super) use subscribe::{pong, subscribes};
 pub(super) use subscriptions::Subscriptions;
 

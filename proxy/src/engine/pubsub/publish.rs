@@ -3,7 +3,8 @@
 use crate::command::CommandId;
 use crate::engine::Engine;
 use crate::engine::connections::session::Flow;
-use crate::engine::routing::route::{NoRoute, Route};
+use crate::engine::routing::route::NoRoute;
+use crate::engine::servers::table::Route;
 use crate::ids::SessionId;
 use crate::resp::Request;
 use crate::slots;

@@ -3,7 +3,7 @@
 use crate::engine::Engine;
 use crate::engine::connections::backend::Role;
 use crate::engine::connections::lane::Lane;
-use crate::engine::routing::route::Routes;
+use crate::engine::servers::table::Routes;
 use crate::ids::BackendId;
 use crate::topology::{Address, SlotState};
 

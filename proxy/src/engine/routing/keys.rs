@@ -3,11 +3,12 @@
 //! If one master serves the slots of all keys, the request runs there unchanged, whatever the slots
 //! are. This is always so for a product with one group.
 
-use super::route::{NoRoute, Route, Routes, is_reserved};
+use super::route::{NoRoute, is_reserved};
 use crate::command::{self, CommandId, FanOut, Pattern, Sort, ids};
 use crate::engine::Engine;
 use crate::engine::connections::session::Flow;
 use crate::engine::servers::scripts::runs_script;
+use crate::engine::servers::table::{Route, Routes};
 use crate::ids::SessionId;
 use crate::resp::Request;
 use crate::slots::SlotSet;

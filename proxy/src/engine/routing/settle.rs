@@ -14,10 +14,10 @@
 //! They only change where the slot goes in the end. None of this is on the path of a request: marks
 //! are checked once per turn, and only while there are any.
 
-use super::route::Route;
 use crate::engine::Engine;
 use crate::engine::connections::backend::{Backend, Role};
 use crate::engine::effect::Effect;
+use crate::engine::servers::table::Route;
 use crate::ids::{Arena, BackendId, OfBackend};
 use crate::slots::SLOT_COUNT;
 use crate::topology::{Group, SlotState, Topology};

@@ -148,19 +148,6 @@ impl Engine {
         self.close_if_retired(backend);
     }
 
-    /// The session that gets the reply to a request in flight, in the order of its requests.
-    pub(in crate::engine) fn asker_of(&self, entry: &InFlight) -> Option<SessionId> {
-        match entry.kind {
-            Kind::Reply { session, .. }
-            | Kind::Silent { session, .. }
-            | Kind::Whole { session, .. }
-            | Kind::Exec { session, .. } => Some(session),
-            Kind::Part { gather, .. } => Some(self.gathers[gather as usize].session),
-            Kind::Fan { fan, .. } => Some(self.fans.holder(fan).0),
-            _ => None,
-        }
-    }
-
     /// Whether a request in flight must be given time to complete, because a client waits for it or
     /// it may write.
     fn is_owed(&self, entry: &InFlight) -> bool {

@@ -130,6 +130,33 @@ impl Engine {
         Ok(lease)
     }
 
+    /// A connection to a server that is dedicated to the session until it is given back. If the
+    /// session tracks keys, this is its existing tracking connection.
+    pub(in crate::engine) fn own_connection(
+        &mut self,
+        session: SessionId,
+        server: u16,
+        slots: SlotSet,
+    ) -> Result<BackendId, String> {
+        let lane = self.sessions[session].lane();
+        let Some(slot) = lane.tracker.and(slots.iter().next()) else {
+            return self.lend_connection(session, server, slots, lane);
+        };
+        self.on_reads(session, &slots);
+        let lease = self.own_connection_to(session, server, lane, slot);
+        match self.leased(lease) {
+            Some(_) => Ok(lease),
+            None => Err(self.down_text(lease)),
+        }
+    }
+
+    /// Whether a transaction that the proxy makes of a request would end the session's watch. A
+    /// session that tracks keys has one connection to each server, and watches keys there as well.
+    pub(in crate::engine) fn would_lose_watch(&self, session: SessionId) -> bool {
+        let target = self.sessions.get(session);
+        target.is_some_and(|target| target.watches() && target.own_lane().tracker.is_some())
+    }
+
     /// [`Engine::lend`] for a request whose reply ends the lease, whatever happens to the session.
     pub(in crate::engine) fn lend_connection(
         &mut self,

@@ -250,7 +250,7 @@ impl Engine {
         let secret = fence::secret_of(&self.settings.product_auth);
         let known = Fence::parse(FENCE_KEY, value, &secret);
         let Some(Fence { epoch: fence, run, group }) = known else {
-            self.fans.history.see_again(&address);
+            self.on_fence_passed(&address);
             return self.pass_run(backend, "");
         };
         let own = self.backends[backend].group;
@@ -263,7 +263,7 @@ impl Engine {
         let epoch = self.routes.topology.epoch;
         if fence > epoch {
             self.backends[backend].fenced = fence;
-            self.fans.history.lose_sight(&address);
+            self.on_fenced_out(&address);
             return Err(if self.settings.follows_group {
                 format!(
                     "{FENCED} {fence}, this proxy has the topology of epoch {epoch}: \
@@ -277,7 +277,7 @@ impl Engine {
                 )
             });
         }
-        self.fans.history.see_again(&address);
+        self.on_fence_passed(&address);
         // Requests that waited for the connection may have been routed by an older topology.
         let routed_by = self.oldest_epoch_on(backend);
         if fence > routed_by {
@@ -327,8 +327,9 @@ impl Engine {
                 attempts = target.attempts,
                 "a server is back"
             );
-            self.learned.doubt();
+            self.on_server_back();
         }
+        let target = &mut self.backends[backend];
         target.attempts = 0;
         target.resp2_only = false;
         target.since_us = self.now_us;

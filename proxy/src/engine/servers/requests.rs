@@ -210,6 +210,13 @@ impl Engine {
         self.push(backend, entry, Body::Copy(&bytes));
     }
 
+    /// A new number for questions to several servers. It differs from those of all questions that
+    /// are still pending.
+    pub(in crate::engine) fn new_round(&mut self) -> u32 {
+        self.rounds = self.rounds.wrapping_add(1);
+        self.rounds
+    }
+
     /// The in-flight entry of a request whose reply is ignored.
     pub(in crate::engine) fn swallowed(&self, command: CommandId) -> InFlight {
         InFlight::swallow(command, self.now_us)

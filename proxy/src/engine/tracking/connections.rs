@@ -41,21 +41,6 @@ impl Engine {
         }
     }
 
-    /// The tracking connection of a session to a server, for WATCH and other commands that need a
-    /// dedicated one.
-    pub(in crate::engine) fn tracker_for(
-        &mut self,
-        session: SessionId,
-        server: u16,
-        slots: &SlotSet,
-    ) -> Option<BackendId> {
-        let lane = self.sessions[session].lane();
-        let session = lane.tracker?;
-        self.reads_slots(session, slots);
-        let first = slots.iter().next()?;
-        Some(self.tracker_at(session, server, lane, first))
-    }
-
     fn tracker_of(&self, session: SessionId, server: u16) -> Option<BackendId> {
         let address = &self.routes.address(server);
         let mut connections = self.tracking(session)?.connections.iter();

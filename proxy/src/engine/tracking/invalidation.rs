@@ -1,19 +1,17 @@
-//! Parses a server's invalidation messages.
+//! Prepares a server's invalidation messages for clients.
 
 use crate::engine::routing::route::is_reserved;
-use crate::resp::reply::take_bulk;
-use crate::resp::request::strict_integer;
-use crate::resp::write;
+use crate::resp::{read, write};
 use std::borrow::Cow;
 
 /// What comes before the keys.
-const START: &[u8] = b">2\r\n$10\r\ninvalidate\r\n*";
+const START: &[u8] = b">2\r\n$10\r\ninvalidate\r\n";
 
 /// Removes reserved keys from a server's push message, because clients do not know about them. With
 /// BCAST, a server reports every key that changes. Returns `None` if no keys are left.
 pub(super) fn without_reserved(push: &[u8]) -> Option<Cow<'_, [u8]>> {
     // It invalidates all keys, or is another kind of message.
-    let Some(keys) = keys(push) else { return Some(Cow::Borrowed(push)) };
+    let Some(keys) = read::invalidated(push) else { return Some(Cow::Borrowed(push)) };
     let clients: Vec<&[u8]> = keys.iter().copied().filter(|key| !is_reserved(key)).collect();
     if clients.is_empty() {
         return None;
@@ -21,22 +19,12 @@ pub(super) fn without_reserved(push: &[u8]) -> Option<Cow<'_, [u8]>> {
     if clients.len() == keys.len() {
         return Some(Cow::Borrowed(push));
     }
-    let mut left = START[..START.len() - 1].to_vec();
+    let mut left = START.to_vec();
     write::array(&mut left, clients.len());
     for key in clients {
         write::bulk(&mut left, key);
     }
     Some(Cow::Owned(left))
-}
-
-/// The keys in an invalidation message; `None` if it is for all keys, or is another kind of
-/// message.
-pub(in crate::engine) fn keys(push: &[u8]) -> Option<Vec<&[u8]>> {
-    let rest = push.strip_prefix(START)?;
-    let line_end = memchr::memchr(b'\r', rest)?;
-    let count = usize::try_from(strict_integer(&rest[..line_end])?).ok()?;
-    let mut rest = rest.get(line_end + 2..)?;
-    (0..count).map(|_| take_bulk(&mut rest)).collect()
 }
 
 #[cfg(test)]

@@ -16,7 +16,6 @@ mod connections;
 mod invalidation;
 mod options;
 mod redirect;
-pub(super) use invalidation::keys as invalidated;
 pub(super) use redirect::Sought;
 
 use crate::command::{CommandId, Local};
@@ -133,19 +132,6 @@ impl Engine {
 
     fn tracking_mut(&mut self, session: SessionId) -> Option<&mut Tracking> {
         self.sessions.get_mut(session)?.own.as_mut()?.tracking.as_deref_mut()
-    }
-
-    /// Records that parts of the reply to the session's next request come from several servers.
-    pub(super) fn splits_next(&mut self, session: SessionId) {
-        self.splits(session, self.sessions[session].next);
-    }
-
-    /// Records that push messages may arrive before the reply to this request is complete, although
-    /// it was read before them.
-    pub(in crate::engine) fn splits(&mut self, session: SessionId, sequence: u32) {
-        if let Some(tracking) = self.tracking_mut(session) {
-            tracking.splits(sequence);
-        }
     }
 
     fn client_tracking(

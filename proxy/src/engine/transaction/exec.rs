@@ -137,7 +137,7 @@ impl Engine {
                 if slots.only().is_none() && self.notes_cross_slots() {
                     self.note_queue(session, &transaction);
                 }
-                self.reads_slots(session, &slots);
+                self.on_reads(session, &slots);
                 self.send_queue(session, backend, transaction);
                 self.end_watch_by_exec(session);
                 if self.takes_several_connections(&slots) {
@@ -305,7 +305,7 @@ impl Engine {
                 entry.kind = Kind::Whole { session, sequence };
                 if waits {
                     // A message that a key has changed must not overtake the reply.
-                    self.splits(session, sequence);
+                    target.on_reply_in_parts(sequence);
                 }
             }
             Kind::Reply { session, sequence } | Kind::Silent { session, sequence } => {

@@ -101,7 +101,7 @@ impl Engine {
         let lease = match self.watched(session) {
             Some((_, Some(lease))) => {
                 self.backends[lease].slots = slots;
-                self.reads_slots(session, &slots);
+                self.on_reads(session, &slots);
                 lease
             }
             _ => self.own_connection(session, server, slots)?,
@@ -109,24 +109,6 @@ impl Engine {
         self.leases.sessions.insert(session);
         self.sessions[session].own_mut().watch = Some(Watch { slots, lease, broken: false });
         Ok(lease)
-    }
-
-    /// A connection to a server that is dedicated to the session until it is given back. If the
-    /// session tracks keys, this is its existing tracking connection.
-    pub(super) fn own_connection(
-        &mut self,
-        session: SessionId,
-        server: u16,
-        slots: SlotSet,
-    ) -> Result<BackendId, String> {
-        match self.tracker_for(session, server, &slots) {
-            Some(lease) if self.leased(lease).is_none() => Err(self.down_text(lease)),
-            Some(lease) => Ok(lease),
-            None => {
-                let lane = self.sessions[session].lane();
-                self.lend_connection(session, server, slots, lane)
-            }
-        }
     }
 
     pub(super) fn unwatch(&mut self, session: SessionId, id: CommandId) -> Flow {
@@ -138,12 +120,6 @@ impl Engine {
     pub(in crate::engine) fn watched_slots(&self, session: SessionId) -> Option<SlotSet> {
         let own = self.sessions.get(session)?.own.as_ref()?;
         own.watch.as_ref().map(|watch| watch.slots)
-    }
-
-    /// Whether a transaction that the proxy makes of a request would end the session's watch. A
-    /// session that tracks keys has one connection to each server, and watches keys there as well.
-    pub(in crate::engine) fn would_lose_watch(&self, session: SessionId) -> bool {
-        self.watched_slots(session).is_some() && self.sessions[session].own_lane().tracker.is_some()
     }
 
     /// Ends the session's watch and gives its connection back.
@@ -169,7 +145,7 @@ impl Engine {
     fn take_watch(&mut self, session: SessionId) -> Option<Watch> {
         let own = self.sessions[session].own.as_mut()?;
         let watch = own.watch.take()?;
-        if own.blocked.is_none() {
+        if !own.may_have_lease() {
             self.leases.sessions.remove(&session);
         }
         self.sessions[session].tidy_own();

@@ -30,7 +30,7 @@ use codis_conventions::reserved::LENT_PREFIX;
 use sort::Sorting;
 
 /// How many keys such a request may have, and how many may be lent for a transaction.
-pub(super) const KEYS_MAX: usize = 1024;
+pub(in crate::engine) const KEYS_MAX: usize = 1024;
 
 /// How many bytes may be lent for a request or a transaction. A server is blocked while it
 /// serializes a value.
@@ -41,11 +41,11 @@ const LENT_BYTES_MAX: u64 = 16 << 20;
 type Value = Option<(Vec<u8>, i64)>;
 
 /// Requests for a server, in order.
-pub(super) type Requests = Vec<(CommandId, Vec<u8>)>;
+pub(in crate::engine) type Requests = Vec<(CommandId, Vec<u8>)>;
 
 /// The values lent for a session's next request.
 #[derive(Debug)]
-pub(super) struct Loan {
+pub(in crate::engine) struct Loan {
     step: Step,
     /// The topology by which the keys were found. With another one, all steps are repeated.
     epoch: u64,
@@ -98,13 +98,13 @@ fn written(id: CommandId) -> Option<Option<usize>> {
 }
 
 /// Whether a command can be served when its keys are on several servers.
-pub(super) fn is_served(id: CommandId) -> bool {
+pub(in crate::engine) fn is_served(id: CommandId) -> bool {
     written(id).is_some()
 }
 
 /// Whether a request can be served however its keys are divided among servers, if the keys for
 /// which `is_fixed` is true cannot be lent.
-pub(super) fn can_serve(
+pub(in crate::engine) fn can_serve(
     id: CommandId,
     keys: &[u32],
     request: &Request<'_>,
@@ -118,7 +118,7 @@ pub(super) fn can_serve(
 }
 
 /// The keys that a request may change; `None` if it may change any key.
-pub(super) fn changes(id: CommandId, request: &Request<'_>) -> Option<Vec<Vec<u8>>> {
+pub(in crate::engine) fn changes(id: CommandId, request: &Request<'_>) -> Option<Vec<Vec<u8>>> {
     if !command::may_write(id) {
         return Some(Vec::new());
     }
@@ -164,7 +164,7 @@ fn removal(names: &[Vec<u8>]) -> (CommandId, Vec<u8>) {
 
 /// The command's reply, among the replies to all requests of [`Plan::run`]. If a value could not be
 /// restored, that error.
-pub(super) fn outcome(mut replies: Vec<Vec<u8>>) -> Vec<u8> {
+pub(in crate::engine) fn outcome(mut replies: Vec<Vec<u8>>) -> Vec<u8> {
     // The last one is the reply to DEL.
     replies.pop();
     let refused = replies.iter().position(|reply| reply.starts_with(b"-"));
@@ -208,12 +208,12 @@ impl Lent {
 
 /// Where a command runs, and what it needs from other servers.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(in crate::engine) struct Plan {
     id: CommandId,
     /// The request, with the hidden names of the lent keys.
     request: Vec<u8>,
     /// The server that runs it, and one of that server's slots.
-    pub(super) home: (u16, u16),
+    pub(in crate::engine) home: (u16, u16),
     /// A key on that server.
     home_key: Vec<u8>,
     /// The keys that are on other servers.
@@ -228,12 +228,12 @@ pub(super) struct Plan {
 
 impl Plan {
     /// How many keys are lent for it.
-    pub(super) fn lends(&self) -> usize {
+    pub(in crate::engine) fn lends(&self) -> usize {
         self.lent.len()
     }
 
     /// The slots of its home and of the first lent key for which `holds` is true.
-    pub(super) fn find_lent(&self, holds: impl Fn(&[u8]) -> bool) -> Option<(u16, u16)> {
+    pub(in crate::engine) fn find_lent(&self, holds: impl Fn(&[u8]) -> bool) -> Option<(u16, u16)> {
         let found = self.lent.iter().find(|lent| holds(&lent.key))?;
         Some((self.home.1, found.at.1))
     }
@@ -309,7 +309,7 @@ fn with_values<'a>(
 
 impl Loan {
     /// Bytes that it holds.
-    pub(super) fn held(&self) -> usize {
+    pub(in crate::engine) fn held(&self) -> usize {
         let values = self.values.iter().flatten().map(|(value, _)| value.len());
         let replies = self.replies.iter().flatten().map(Vec::len);
         values.chain(replies).sum::<usize>() + self.sorting.held()
@@ -383,14 +383,18 @@ impl Engine {
     }
 
     /// Whether a session waits for lent values, or for the command that uses them.
-    pub(super) fn is_borrowing(&self, session: &Session) -> bool {
+    pub(in crate::engine) fn is_borrowing(&self, session: &Session) -> bool {
         let loan = session.own.as_ref().and_then(|own| own.loan.as_ref());
         loan.is_some_and(|loan| loan.is_awaited())
     }
 
     /// Continues the session's next request if values are lent for it. Returns `None` if the next
     /// step can begin.
-    pub(super) fn loan_goes_on(&mut self, session: SessionId, id: CommandId) -> Option<Flow> {
+    pub(in crate::engine) fn loan_goes_on(
+        &mut self,
+        session: SessionId,
+        id: CommandId,
+    ) -> Option<Flow> {
         let loan = self.sessions[session].own.as_ref()?.loan.as_ref()?;
         if loan.is_awaited() {
             self.sessions[session].stall = Stall::Queuing;
@@ -407,7 +411,7 @@ impl Engine {
     }
 
     /// Drops the lent values.
-    pub(super) fn end_loan(&mut self, session: SessionId) {
+    pub(in crate::engine) fn end_loan(&mut self, session: SessionId) {
         let target = &mut self.sessions[session];
         if let Some(own) = &mut target.own
             && own.loan.take().is_some()
@@ -417,7 +421,7 @@ impl Engine {
     }
 
     /// Runs a request whose keys are on different servers, if it can be served in this way.
-    pub(super) fn lend_keys(
+    pub(in crate::engine) fn lend_keys(
         &mut self,
         session: SessionId,
         id: CommandId,
@@ -437,7 +441,7 @@ impl Engine {
         }
         // Invalidations of these keys can come from any of these servers.
         let slots = self.routes.slots_in(database, id, request, keys);
-        self.reads_slots(session, &slots);
+        self.on_reads(session, &slots);
         let requests = match self.lend_values(session, id, std::slice::from_ref(&plan)) {
             Ok(requests) => requests,
             Err(flow) => return Some(flow),
@@ -453,7 +457,7 @@ impl Engine {
     /// Gets the values that commands need from other servers, for the session's next request.
     /// Returns what has to run in place of each command. The error is how the request was handled
     /// instead: it waits for the next step, or was refused.
-    pub(super) fn lend_values(
+    pub(in crate::engine) fn lend_values(
         &mut self,
         session: SessionId,
         id: CommandId,
@@ -494,7 +498,7 @@ impl Engine {
     ///
     /// `sizes` has the size of each key, or is empty until they have been read. It is `None` in a
     /// transaction, which is divided before anything is read. Then the number of keys decides.
-    pub(super) fn plan_loan(
+    pub(in crate::engine) fn plan_loan(
         &self,
         database: u16,
         id: CommandId,
@@ -572,13 +576,10 @@ impl Engine {
                 return flow;
             }
         }
-        let round = self.lookouts.next_round();
+        let round = self.new_round();
         let epoch = self.routes.topology.epoch;
         let target = &mut self.sessions[session];
-        let next = target.next;
-        if let Some(tracking) = target.own.as_mut().and_then(|own| own.tracking.as_mut()) {
-            tracking.splits(next);
-        }
+        target.on_reply_in_parts(target.next);
         let known = target.own_mut().loan.take().map(|loan| (loan.values, loan.sizes));
         let (values, sizes) = known.unwrap_or_default();
         let missing = questions.len();
@@ -606,7 +607,7 @@ impl Engine {
 
     /// Handles the reply to one of the questions, or its loss. Returns whether it belonged to a
     /// loan.
-    pub(super) fn on_lent(
+    pub(in crate::engine) fn on_lent(
         &mut self,
         session: SessionId,
         (round, place): (u32, u16),

@@ -28,19 +28,19 @@ const SPARE_BYTES_TOTAL: usize = 1 << 20;
 
 /// A split request that waits for the replies to its parts.
 #[derive(Debug)]
-pub(super) struct Gather {
-    pub(super) session: SessionId,
-    pub(super) sequence: u32,
-    pub(super) silent: bool,
+pub(in crate::engine) struct Gather {
+    pub(in crate::engine) session: SessionId,
+    pub(in crate::engine) sequence: u32,
+    pub(in crate::engine) silent: bool,
     command: CommandId,
     since_us: u32,
-    pub(super) missing: u16,
+    pub(in crate::engine) missing: u16,
     reply: Joined,
 }
 
 /// The reply to a split request while its parts arrive.
 #[derive(Debug)]
-pub(super) struct Joined {
+pub(in crate::engine) struct Joined {
     split: Split,
     parts: Parts,
     /// The result of DEL, EXISTS and similar commands.
@@ -51,7 +51,7 @@ pub(super) struct Joined {
 
 /// The data that MGET needs to put its values in order.
 #[derive(Debug, Default)]
-pub(super) struct Parts {
+pub(in crate::engine) struct Parts {
     /// For each key, the part that contains its value.
     order: Vec<u16>,
     /// The reply to each part, and how much of it was used. The list may be longer than the number
@@ -61,7 +61,7 @@ pub(super) struct Parts {
 
 /// Unused lists of parts, kept for their memory.
 #[derive(Debug, Default)]
-pub(super) struct SpareParts {
+pub(in crate::engine) struct SpareParts {
     list: Vec<Parts>,
     bytes: usize,
 }
@@ -87,7 +87,7 @@ impl SpareParts {
 
 /// How a request is split: one part per backend.
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(in crate::engine) struct Plan {
     /// The parts' backends.
     backends: Vec<BackendId>,
     /// For each key (or key and value), the index of its part.
@@ -146,21 +146,21 @@ impl Parts {
 
 impl Gather {
     /// Bytes of replies that wait for the other parts.
-    pub(super) fn held(&self) -> usize {
+    pub(in crate::engine) fn held(&self) -> usize {
         self.reply.parts.replies.iter().map(|(reply, _)| reply.len()).sum()
     }
 }
 
 impl Joined {
     /// Creates it for a request with this many parts. `order` maps each key to its part.
-    pub(super) fn new(split: Split, order: &[u16], count: usize) -> Self {
+    pub(in crate::engine) fn new(split: Split, order: &[u16], count: usize) -> Self {
         let mut parts = Parts::default();
         parts.prepare(order, count);
         Self { split, parts, sum: 0, error: None }
     }
 
     /// Handles the reply to a part.
-    pub(super) fn take(&mut self, part: u16, reply: &[u8]) {
+    pub(in crate::engine) fn take(&mut self, part: u16, reply: &[u8]) {
         if reply.first() == Some(&b'-') {
             self.error.get_or_insert_with(|| reply.to_vec());
             return;
@@ -173,7 +173,7 @@ impl Joined {
     }
 
     /// Writes the reply to the whole request.
-    pub(super) fn write(&mut self, out: &mut Vec<u8>) {
+    pub(in crate::engine) fn write(&mut self, out: &mut Vec<u8>) {
         match (&self.error, self.split) {
             (Some(error), _) => out.extend_from_slice(error),
             (None, Split::Sum) => write::integer(out, self.sum),
@@ -203,7 +203,7 @@ fn integer(reply: &[u8]) -> i64 {
 impl Engine {
     /// Runs MGET, MSET, DEL, UNLINK, EXISTS or TOUCH.
     #[inline(never)]
-    pub(super) fn split(
+    pub(in crate::engine) fn split(
         &mut self,
         session: SessionId,
         command: CommandId,
@@ -255,10 +255,7 @@ impl Engine {
             Split::Mset | Split::Sum => Parts::default(),
         };
         let target = &mut self.sessions[session];
-        let next = target.next;
-        if let Some(tracking) = target.own.as_mut().and_then(|own| own.tracking.as_mut()) {
-            tracking.splits(next);
-        }
+        target.on_reply_in_parts(target.next);
         let silent = target.wants_silence();
         let gather = self.gathers.insert(Gather {
             session,
@@ -367,7 +364,7 @@ impl Engine {
     }
 
     /// Handles the reply to a part, or the error in its place. The last one completes the request.
-    pub(super) fn on_part(&mut self, index: u32, part: u16, reply: &[u8]) {
+    pub(in crate::engine) fn on_part(&mut self, index: u32, part: u16, reply: &[u8]) {
         let gather = &mut self.gathers[index as usize];
         gather.missing -= 1;
         gather.reply.take(part, reply);

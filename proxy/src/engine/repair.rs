@@ -8,7 +8,7 @@
 //! - Sessions that wait for a reply that will not come.
 //!
 //! Clients see the same errors as when servers are lost, and stay connected. Then the engine runs
-//! its [audit](super::audit). If a rule is broken, the engine starts over without sessions
+//! its [audit](super::inspect::audit). If a rule is broken, the engine starts over without sessions
 //! ([`Engine::restart`]).
 
 use crate::clients::CutReason;

@@ -16,12 +16,13 @@ use super::{LENT_BYTES_MAX, Question, Requests, Step, encode, of_transaction, to
 use crate::command::{By, CommandId, Pattern, Sort, ids};
 use crate::engine::Engine;
 use crate::engine::connections::session::Flow;
-use crate::engine::routing::route::{LENT_START, NoRoute, is_reserved};
+use crate::engine::routing::route::{NoRoute, is_reserved};
 use crate::engine::servers::requests::{EXEC, MULTI};
 use crate::ids::SessionId;
 use crate::resp::read;
 use crate::slots::SlotSet;
 use ahash::AHashSet;
+use codis_conventions::reserved::LENT_PREFIX;
 use std::collections::BTreeMap;
 
 /// How many values may be read for a SORT: its elements times its patterns. Servers are blocked
@@ -61,12 +62,12 @@ impl From<(u16, NoRoute)> for Stop {
 
 /// The hidden name of the list of elements.
 fn list_name() -> Vec<u8> {
-    [LENT_START, b"sort"].concat()
+    [LENT_PREFIX, b"sort"].concat()
 }
 
 /// The hidden name of an element's value for the pattern with this index.
 fn value_name(pattern: usize, element: &[u8]) -> Vec<u8> {
-    [LENT_START, format!("sort:{pattern}:").as_bytes(), element].concat()
+    [LENT_PREFIX, format!("sort:{pattern}:").as_bytes(), element].concat()
 }
 
 fn elements_max(sort: &Sort<'_>) -> usize {
@@ -354,7 +355,7 @@ impl Engine {
         };
         questions.iter().for_each(|question| slots.insert(question.slot));
         // Invalidations can come from any of these servers.
-        self.reads_slots(session, &slots);
+        self.on_reads(session, &slots);
         Ok(questions)
     }
 }
