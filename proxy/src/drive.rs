@@ -1,5 +1,5 @@
-//! Carries out the engine's effects where there are no sockets: in simulations, fuzzers and
-//! benchmarks.
+//! Carries out the engine's effects where there are no sockets: in unit tests, simulations,
+//! fuzzers and benchmarks.
 //!
 //! Each of them is a world that implements [`Drive`], which says how its bytes travel. A shard does
 //! the same with sockets, in `shard/effects.rs`. Programs that do not drive an engine this way
@@ -13,6 +13,9 @@ use crate::ids::{BackendId, SessionId};
 pub trait Drive {
     /// Runs a piece of work in an engine. Returns `None` if it panicked.
     fn with_engine<T>(&mut self, node: usize, work: impl FnOnce(&mut Engine) -> T) -> Option<T>;
+
+    /// Sees each effect before it is carried out.
+    fn observe(&mut self, _node: usize, _effect: &Effect) {}
 
     /// Connects a backend. `on_backend_open` or `on_backend_closed` must follow.
     fn on_connect(&mut self, node: usize, backend: BackendId, address: &str) -> Result<(), String>;
@@ -90,6 +93,7 @@ pub trait Drive {
         let effects = effects.unwrap_or_default();
         let any = !effects.is_empty();
         for effect in effects {
+            self.observe(node, &effect);
             match effect {
                 Effect::Connect { backend, address } => self.on_connect(node, backend, &address)?,
                 Effect::CloseBackend { backend } => self.on_close_backend(node, backend)?,

@@ -28,6 +28,7 @@ use super::connections::in_flight::{InFlight, Kind};
 use super::connections::lane::Lane;
 use super::*;
 use crate::config::{ProxyConfig, Transactions};
+use crate::drive::Drive;
 use crate::resp::request::{Parsed, parse};
 use crate::slots::SLOT_COUNT;
 use crate::topology::{Group, GroupIndex, Slot, SlotState, Topology};
@@ -139,40 +140,11 @@ impl Rig {
         self.serve();
     }
 
-    /// Carries out the engine's effects: connects, closes, and answers each handshake and the
-    /// effects that concern clients.
+    /// Carries out the engine's effects on connections to servers. Returns all other effects.
     fn serve(&mut self) -> Vec<Effect> {
-        let mut left = Vec::new();
-        loop {
-            self.engine.finish_turn();
-            let effects = self.engine.take_effects(Vec::new());
-            if effects.is_empty() {
-                return left;
-            }
-            for effect in effects {
-                match effect {
-                    Effect::Connect { backend, address } => {
-                        self.engine.on_backend_open(backend);
-                        // A handshake may continue after it seemed complete.
-                        while matches!(
-                            self.engine.backends[backend].state,
-                            backend::State::Handshake(_)
-                        ) {
-                            let greeting = self.sent(backend);
-                            if greeting.is_empty() {
-                                break;
-                            }
-                            let replies = self.greet(&greeting, &address);
-                            self.engine.on_backend_bytes(backend, &replies);
-                        }
-                    }
-                    Effect::CloseBackend { backend } => {
-                        self.engine.on_backend_closed(backend, "closed");
-                    }
-                    other => left.push(other),
-                }
-            }
-        }
+        let mut servers = Servers { rig: self, left: Vec::new() };
+        while servers.carry_out(0).expect("every effect is accepted") {}
+        servers.left
     }
 
     /// The server's replies to a handshake.
@@ -261,6 +233,58 @@ impl Rig {
         let (backend, _) = found.next().expect("a backend");
         assert!(found.next().is_none(), "two backends");
         backend
+    }
+}
+
+/// Servers that accept every connection and answer its handshake. Clients and the control thread
+/// are played by the test.
+struct Servers<'a> {
+    rig: &'a mut Rig,
+    /// The effects that are left to the test.
+    left: Vec<Effect>,
+}
+
+impl Drive for Servers<'_> {
+    fn with_engine<T>(&mut self, _: usize, work: impl FnOnce(&mut Engine) -> T) -> Option<T> {
+        Some(work(&mut self.rig.engine))
+    }
+
+    fn observe(&mut self, _: usize, effect: &Effect) {
+        if !matches!(effect, Effect::Connect { .. } | Effect::CloseBackend { .. }) {
+            self.left.push(effect.clone());
+        }
+    }
+
+    fn on_connect(&mut self, _: usize, backend: BackendId, address: &str) -> Result<(), String> {
+        let rig = &mut *self.rig;
+        rig.engine.on_backend_open(backend);
+        // A handshake may continue after it seemed complete.
+        while matches!(rig.engine.backends[backend].state, backend::State::Handshake(_)) {
+            let greeting = rig.sent(backend);
+            if greeting.is_empty() {
+                break;
+            }
+            let replies = rig.greet(&greeting, address);
+            rig.engine.on_backend_bytes(backend, &replies);
+        }
+        Ok(())
+    }
+
+    fn on_close_backend(&mut self, _: usize, backend: BackendId) -> Result<(), String> {
+        self.rig.engine.on_backend_closed(backend, "closed");
+        Ok(())
+    }
+
+    fn on_close_client(&mut self, _: usize, _: SessionId) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn on_ask(&mut self, _: usize, _: SessionId, _: u32, _: &[Vec<u8>]) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn on_message(&mut self, _: usize, _: &Effect) -> Result<(), String> {
+        Ok(())
     }
 }
 

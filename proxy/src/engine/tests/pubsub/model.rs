@@ -390,16 +390,6 @@ impl World {
         self.publish_topology();
     }
 
-    fn on_settled(&mut self, epoch: u64) {
-        self.settled = epoch;
-        for server in 0..MASTERS.len() {
-            if !self.is_subscribed(server) {
-                // It was down, or late.
-                self.miss(server);
-            }
-        }
-    }
-
     /// Whether a server has confirmed all subscriptions that it should have.
     fn is_subscribed(&self, server: usize) -> bool {
         self.rig.engine.has_all_subscriptions(MASTERS[server])
@@ -408,32 +398,7 @@ impl World {
     // Both ends.
 
     fn exchange(&mut self) {
-        loop {
-            self.rig.engine.finish_turn();
-            let effects = self.rig.engine.take_effects(Vec::new());
-            if effects.is_empty() {
-                break;
-            }
-            for effect in effects {
-                match effect {
-                    Effect::Connect { backend, address } => {
-                        let server = MASTERS.iter().position(|master| **master == *address);
-                        let server = server.expect("a known server");
-                        self.conns.insert(backend, Conn { server, ..Conn::default() });
-                        self.rig.engine.on_backend_open(backend);
-                    }
-                    Effect::CloseBackend { backend } => {
-                        if let Some(conn) = self.conns.remove(&backend) {
-                            self.miss(conn.server);
-                        }
-                        self.rig.engine.on_backend_closed(backend, "closed");
-                    }
-                    Effect::Settled { epoch } => self.on_settled(epoch),
-                    Effect::Pause { .. } | Effect::Resume { .. } => {}
-                    other => panic!("{other:?}"),
-                }
-            }
-        }
+        while self.carry_out(0).expect("an expected effect") {}
         let backends: Vec<BackendId> = self.conns.keys().copied().collect();
         for backend in backends {
             let sent = String::from_utf8(self.rig.sent(backend)).expect("text");
@@ -498,6 +463,43 @@ impl World {
         self.rest();
         assert!(self.rig.engine.hub.is_idle());
         assert!(self.conns.values().all(|conn| conn.topics.is_empty()));
+    }
+}
+
+impl Drive for World {
+    fn with_engine<T>(&mut self, _: usize, work: impl FnOnce(&mut Engine) -> T) -> Option<T> {
+        Some(work(&mut self.rig.engine))
+    }
+
+    fn observe(&mut self, _: usize, effect: &Effect) {
+        assert!(!matches!(effect, Effect::Busy { .. } | Effect::Scripts { .. }), "{effect:?}");
+    }
+
+    fn on_connect(&mut self, _: usize, backend: BackendId, address: &str) -> Result<(), String> {
+        let server = MASTERS.iter().position(|master| *master == address);
+        let server = server.expect("a known server");
+        self.conns.insert(backend, Conn { server, ..Conn::default() });
+        self.rig.engine.on_backend_open(backend);
+        Ok(())
+    }
+
+    fn on_close_backend(&mut self, _: usize, backend: BackendId) -> Result<(), String> {
+        if let Some(conn) = self.conns.remove(&backend) {
+            self.miss(conn.server);
+        }
+        self.rig.engine.on_backend_closed(backend, "closed");
+        Ok(())
+    }
+
+    fn on_settled(&mut self, _: usize, epoch: u64) -> Result<(), String> {
+        self.settled = epoch;
+        for server in 0..MASTERS.len() {
+            if !self.is_subscribed(server) {
+                // It was down, or late.
+                self.miss(server);
+            }
+        }
+        Ok(())
     }
 }
 
