@@ -179,18 +179,18 @@ impl Driver {
         let bits = input.byte();
         let pick = |bit: u8, low: usize, high: usize| if bits & 1 << bit == 0 { low } else { high };
         settings.session_requests_max = pick(0, 2, 100) as u32;
-        settings.backend_requests_max = pick(1, 2, 100);
+        settings.config.backend_max_pipeline = pick(1, 2, 100);
         settings.backend_output_bytes_max = pick(2, 60, 10_000);
         settings.output_bytes_soft = pick(3, 20, 10_000);
         settings.output_bytes_hard = pick(4, 200, 100_000);
         settings.input_bytes_max = pick(5, 600, 100_000);
         settings.limits.request_bytes_max = settings.input_bytes_max;
-        settings.break_on_failure = bits & 64 != 0;
+        settings.config.session_break_on_failure = bits & 64 != 0;
         if bits & 128 != 0 {
             settings.users = settings.users.with_default_password("sesame");
             settings.product_auth = "product".into();
         }
-        settings.primary_parallel = 2;
+        settings.config.backend_primary_parallel = 2;
         settings.session_recv_timeout_s = 3;
         settings.session_send_timeout_s = 2;
         settings.recv_timeout_us = 900_000;

@@ -403,7 +403,7 @@ impl Engine {
         }
         if !target.waiters.is_empty()
             && target.output.unsent() <= self.settings.backend_output_bytes_max / 2
-            && target.in_flight.len() <= self.settings.backend_requests_max / 2
+            && target.in_flight.len() <= self.settings.config.backend_max_pipeline / 2
         {
             self.wake_waiters(backend);
         }

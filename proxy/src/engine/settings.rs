@@ -1,12 +1,18 @@
-//! The settings that the engine reads, in the units that it uses.
+//! The settings that the engine reads.
+//!
+//! Code reads a setting from [`Settings::config`]. Only a value that has to be converted or
+//! combined first has a field of its own, so that this is not done for each request.
 
-use crate::config::{ProxyConfig, Transactions};
+use crate::config::ProxyConfig;
 use crate::resp::request::Limits;
 use std::time::Duration;
 
-/// The part of the configuration that the engine needs.
+/// The configuration, and what the engine derives from it.
 #[derive(Debug, Clone)]
 pub struct Settings {
+    /// A copy, so that reading a setting follows no pointer. Where a field below is derived from a
+    /// setting, the engine reads only that field.
+    pub config: ProxyConfig,
     /// Identifies this process to its backends; see [`codis_conventions::connection::bearer`].
     pub bearer: String,
     /// Whether topologies come from a metadata group.
@@ -33,16 +39,8 @@ pub struct Settings {
     pub session_recv_timeout_s: u32,
     /// See `session_send_timeout`; in seconds, 0 for no timeout.
     pub session_send_timeout_s: u32,
-    /// See `session_break_on_failure`.
-    pub break_on_failure: bool,
     /// See `hot_keys`; `None` if it is off.
     pub hot_keys: Option<HotKeySettings>,
-    /// See `transactions`.
-    pub transactions: Transactions,
-    /// See `session_redis_version`.
-    pub redis_version: Box<str>,
-    /// See `backend_max_pipeline`.
-    pub backend_requests_max: usize,
     /// See `backend_output_max`.
     pub backend_output_bytes_max: usize,
     /// See `backend_recv_timeout`; 0 for no timeout.
@@ -59,22 +57,10 @@ pub struct Settings {
     pub ping_timeout_us: u64,
     /// See `replica_lag_max`; 0 for no limit.
     pub replica_lag_us: u64,
-    /// See `backend_primary_only`.
-    pub primary_only: bool,
-    /// See `backend_primary_parallel`.
-    pub primary_parallel: usize,
-    /// See `backend_replica_parallel`.
-    pub replica_parallel: usize,
-    /// See `backend_admin_commands`.
-    pub backend_admin_commands: bool,
-    /// See `backend_dedicated_max`.
-    pub dedicated_max: usize,
     /// See `backend_number_databases`.
     pub databases: u16,
     /// Requests that take at least this long are logged; `u32::MAX` for none.
     pub slow_us: u32,
-    /// How many slow requests are kept.
-    pub slowlog_len_max: usize,
 }
 
 /// See `hot_keys` and the settings after it.
@@ -105,6 +91,7 @@ impl Settings {
     pub fn new(config: &ProxyConfig, bearer: &str) -> Self {
         let input_bytes_max = config.session_input_max.as_usize().min(u32::MAX as usize);
         Self {
+            config: config.clone(),
             bearer: bearer.to_string(),
             follows_group: config.follows_group(),
             product_auth: config.product_auth.expose().to_string(),
@@ -124,16 +111,12 @@ impl Settings {
             input_bytes_max,
             session_recv_timeout_s: whole_seconds(config.session_recv_timeout.0),
             session_send_timeout_s: whole_seconds(config.session_send_timeout.0),
-            break_on_failure: config.session_break_on_failure,
             hot_keys: config.hot_keys.is_on().then(|| HotKeySettings {
                 stale_us: us(config.hot_keys_stale_max.0),
                 include: config.hot_keys_include.clone(),
                 exclude: config.hot_keys_exclude.clone(),
                 databases: config.hot_keys_databases.clone(),
             }),
-            transactions: config.transactions,
-            redis_version: config.session_redis_version.as_str().into(),
-            backend_requests_max: config.backend_max_pipeline,
             backend_output_bytes_max: config.backend_output_max.as_usize(),
             recv_timeout_us: us(config.backend_recv_timeout.0),
             send_timeout_us: us(config.backend_send_timeout.0),
@@ -142,17 +125,11 @@ impl Settings {
             ping_us: us(config.backend_ping_period.0),
             ping_timeout_us: us(config.backend_ping_timeout.0),
             replica_lag_us: us(config.replica_lag_max.0),
-            primary_only: config.backend_primary_only,
-            primary_parallel: config.backend_primary_parallel,
-            replica_parallel: config.backend_replica_parallel,
-            backend_admin_commands: config.backend_admin_commands,
-            dedicated_max: config.backend_dedicated_max,
             databases: u16::try_from(config.backend_number_databases).unwrap_or(u16::MAX),
             slow_us: config
                 .slowlog_log_slower_than
                 .0
                 .map_or(u32::MAX, |limit| u32::try_from(limit.as_micros()).unwrap_or(u32::MAX)),
-            slowlog_len_max: config.slowlog_max_len,
         }
     }
 }

@@ -57,6 +57,13 @@ fn settings() -> Settings {
     settings
 }
 
+/// [`settings`] after a change of a setting that the engine reads as it is.
+fn settings_with(change: impl FnOnce(&mut ProxyConfig)) -> Settings {
+    let mut settings = settings();
+    change(&mut settings.config);
+    settings
+}
+
 /// A request, as a list of arguments.
 type Sent = Vec<String>;
 
@@ -314,9 +321,9 @@ fn all_requests_of_a_client_that_turns_replies_off_and_disconnects_are_run() {
 #[test]
 fn a_replica_that_becomes_the_master_keeps_no_connection_under_another_database() {
     let mut settings = settings();
-    settings.primary_parallel = 1;
-    settings.replica_parallel = 2;
-    settings.primary_only = false;
+    settings.config.backend_primary_parallel = 1;
+    settings.config.backend_replica_parallel = 2;
+    settings.config.backend_primary_only = false;
     let mut rig = Rig::new(settings);
     rig.install("a:1", &["b:1"]);
     rig.ask("*2 $6 SELECT $1 1 ");
@@ -379,7 +386,7 @@ fn a_steady_stream_of_requests_does_not_keep_a_frozen_server_alive() {
 #[test]
 fn time_and_the_slow_log_follow_the_machines_clock_when_it_is_set() {
     let mut settings = settings();
-    (settings.slow_us, settings.slowlog_len_max) = (0, 8);
+    (settings.slow_us, settings.config.slowlog_max_len) = (0, 8);
     let mut rig = Rig::new(settings);
     for (now_us, unix_us) in [(1, 1_700_000_000_000_000), (2, 1_600_000_000_000_009)] {
         rig.engine.set_now(now_us);
@@ -520,7 +527,7 @@ fn commands_for_the_control_thread_run_for_a_client_with_replies_off() {
 fn a_reply_that_waits_for_its_turn_is_counted_as_it_arrives() {
     let mut settings = settings();
     settings.output_bytes_hard = 100_000;
-    settings.primary_parallel = 2;
+    settings.config.backend_primary_parallel = 2;
     let mut rig = Rig::new(settings);
     let slot = |key: &str| crate::slots::slot(key.as_bytes()) % 2;
     let other = ["a", "b", "c", "d"].into_iter().find(|key| slot(key) != slot("k"));
@@ -550,7 +557,7 @@ fn a_reply_that_waits_for_its_turn_is_counted_as_it_arrives() {
 #[test]
 fn reads_still_go_to_the_replica_after_a_write_has_gone_to_the_master() {
     let mut settings = settings();
-    settings.primary_only = false;
+    settings.config.backend_primary_only = false;
     let mut rig = Rig::new(settings);
     rig.install("a:1", &["b:1"]);
     // The first read requests the connection to the replica.
@@ -604,7 +611,7 @@ fn a_session_that_waits_for_a_slot_is_closed_after_its_idle_timeout() {
 /// A proxy with a master and a connected replica.
 fn with_replica(primary_only: bool) -> (Rig, BackendId, BackendId) {
     let mut settings = settings();
-    settings.primary_only = primary_only;
+    settings.config.backend_primary_only = primary_only;
     let mut rig = Rig::new(settings);
     rig.install("a:1", &["b:1"]);
     // The first read requests the connection to the replica.

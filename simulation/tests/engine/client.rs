@@ -314,7 +314,8 @@ impl World {
                 Err(format!("client {client} was sent {} and not {start}...", shown()))
             }
             Some(expect @ (Expect::Asked(number) | Expect::Executed(number))) => {
-                let in_order = self.plan.replicas == 0 || self.plan.settings.primary_only;
+                let in_order =
+                    self.plan.replicas == 0 || self.plan.settings.config.backend_primary_only;
                 let faulty = |address: &str| {
                     self.servers.iter().any(|server| server.faulty && server.address == address)
                 };

@@ -246,7 +246,7 @@ impl World {
             fence,
             auth: &self.plan.settings.product_auth,
             bearer: &self.plan.settings.bearer,
-            primary_only: self.plan.settings.primary_only,
+            primary_only: self.plan.settings.config.backend_primary_only,
             bug: self.plan.bug,
             calm: self.plan.calm,
             rng: &mut self.rng,

@@ -221,19 +221,19 @@ impl Plan {
         }
         settings.databases = 16;
         settings.session_requests_max = [1, 2, 7, 100, 10_000][rng.usize(..5)];
-        settings.backend_requests_max = [1, 2, 9, 1000][rng.usize(..4)];
+        settings.config.backend_max_pipeline = [1, 2, 9, 1000][rng.usize(..4)];
         settings.backend_output_bytes_max = [100, 5_000, 1 << 20][rng.usize(..3)];
         settings.output_bytes_soft = [50, 3_000, 1 << 20][rng.usize(..3)];
         settings.output_bytes_hard = 64 << 20;
         // More than the data that is read ahead while a client is blocked.
         settings.input_bytes_max = if calm || large { 64 << 20 } else { 130_000 };
         settings.limits.request_bytes_max = settings.input_bytes_max;
-        settings.primary_parallel = rng.usize(1..=2);
-        settings.replica_parallel = rng.usize(1..=2);
-        settings.primary_only = rng.u8(..3) == 0;
+        settings.config.backend_primary_parallel = rng.usize(1..=2);
+        settings.config.backend_replica_parallel = rng.usize(1..=2);
+        settings.config.backend_primary_only = rng.u8(..3) == 0;
         settings.slow_us = [0, 500, u32::MAX][rng.usize(..3)];
-        settings.slowlog_len_max = 8;
-        settings.break_on_failure = !calm && rng.u8(..6) == 0;
+        settings.config.slowlog_max_len = 8;
+        settings.config.session_break_on_failure = !calm && rng.u8(..6) == 0;
         settings.recv_timeout_us = [0, 250_000, 250_000][rng.usize(..3)];
         settings.send_timeout_us = [0, 150_000, 400_000][rng.usize(..3)];
         settings.connect_timeout_us = 100_000;
@@ -245,7 +245,7 @@ impl Plan {
         settings.session_send_timeout_s = 0;
         if calm {
             // A read from a replica and a write to its master could overtake each other.
-            settings.primary_only = true;
+            settings.config.backend_primary_only = true;
             settings.recv_timeout_us = 0;
             settings.ping_timeout_us = 0;
             settings.send_timeout_us = 0;

@@ -52,7 +52,7 @@ impl World {
             }
         }
         let faults = self.plan.server_faults + self.plan.topology_changes + self.plan.panics;
-        let breaks = self.plan.settings.break_on_failure
+        let breaks = self.plan.settings.config.session_break_on_failure
             && (faults > 0 || self.plan.write_acks.replicas > 0);
         if self.abrupt > cuts && !breaks && !self.draining && self.restarts == 0 {
             return Err(format!(
@@ -99,7 +99,9 @@ impl World {
                 continue;
             }
             // The proxy has closed the session after that reply.
-            if plan.settings.break_on_failure && asked.iter().any(|request| request.unsure) {
+            if plan.settings.config.session_break_on_failure
+                && asked.iter().any(|request| request.unsure)
+            {
                 continue;
             }
             for (number, request) in asked.iter().enumerate() {

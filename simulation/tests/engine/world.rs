@@ -194,7 +194,7 @@ impl World {
         let clients: Vec<Client> = clients.collect();
         let mut ledger = Ledger::default();
         ledger.write_acks = plan.write_acks.replicas > 0;
-        ledger.replicas_read = plan.replicas > 0 && !plan.settings.primary_only;
+        ledger.replicas_read = plan.replicas > 0 && !plan.settings.config.backend_primary_only;
         ledger.asked.resize_with(plan.clients, Vec::new);
         ledger.transactions.resize_with(plan.clients, Vec::new);
         Self {

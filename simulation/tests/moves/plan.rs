@@ -327,10 +327,10 @@ fn settings(rng: &mut fastrand::Rng) -> Settings {
     let mut settings = Settings::new(&ProxyConfig::default(), "token");
     settings.follows_group = true;
     settings.databases = 16;
-    settings.primary_only = true;
-    settings.primary_parallel = rng.usize(1..=2);
+    settings.config.backend_primary_only = true;
+    settings.config.backend_primary_parallel = rng.usize(1..=2);
     settings.session_requests_max = [1, 3, 100][rng.usize(..3)];
-    settings.backend_requests_max = [1, 9, 1000][rng.usize(..3)];
+    settings.config.backend_max_pipeline = [1, 9, 1000][rng.usize(..3)];
     settings.recv_timeout_us = [0, 400_000][rng.usize(..2)];
     settings.send_timeout_us = 400_000;
     settings.connect_timeout_us = 200_000;

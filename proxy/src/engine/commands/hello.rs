@@ -119,7 +119,9 @@ impl Engine {
         let (protocol, client) = (target.protocol, target.client);
         let mut out = Vec::new();
         write::map(&mut out, protocol, 7);
-        for (key, value) in [("server", "redis"), ("version", &self.settings.redis_version)] {
+        for (key, value) in
+            [("server", "redis"), ("version", &self.settings.config.session_redis_version)]
+        {
             write::bulk(&mut out, key.as_bytes());
             write::bulk(&mut out, value.as_bytes());
         }

@@ -262,7 +262,7 @@ impl Engine {
     ) -> Flow {
         self.commands[usize::from(id.0)].fails += 1;
         self.reply_error(session, text);
-        if self.settings.break_on_failure {
+        if self.settings.config.session_break_on_failure {
             self.close_when_drained(session);
         }
         Flow::Next
@@ -280,7 +280,7 @@ impl Engine {
             self.command_stats(id).fails += 1;
         }
         self.deliver(session, sequence, error);
-        if self.settings.break_on_failure && self.sessions.contains(session) {
+        if self.settings.config.session_break_on_failure && self.sessions.contains(session) {
             self.close_when_drained(session);
         }
     }

@@ -278,7 +278,7 @@ impl Backend {
     /// Whether it has room for more requests.
     #[inline]
     pub(in crate::engine) fn has_room(&self, settings: &Settings) -> bool {
-        self.in_flight.len() < settings.backend_requests_max
+        self.in_flight.len() < settings.config.backend_max_pipeline
             && self.output.unsent() <= settings.backend_output_bytes_max
     }
 

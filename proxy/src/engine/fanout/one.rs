@@ -89,8 +89,8 @@ impl Engine {
             return self.reject(session, command, &text);
         }
         let name = command.command().name;
-        let admitted =
-            OPEN.contains(&name) || (ADMIN.contains(&name) && self.settings.backend_admin_commands);
+        let admitted = OPEN.contains(&name)
+            || (ADMIN.contains(&name) && self.settings.config.backend_admin_commands);
         if !admitted {
             let text = match ADMIN.contains(&name) {
                 true => {
@@ -178,7 +178,7 @@ impl Engine {
         id: CommandId,
         request: &Request<'_>,
     ) -> Flow {
-        if !self.settings.backend_admin_commands {
+        if !self.settings.config.backend_admin_commands {
             let text = "ERR DEBUG is refused: set backend_admin_commands, or connect to a server";
             return self.reject(session, id, text);
         }

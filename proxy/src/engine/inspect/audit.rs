@@ -270,7 +270,7 @@ impl Engine {
         };
         let calls = backend.in_flight.iter().filter(is_unbounded).count();
         rule!(
-            backend.in_flight.len() - calls <= limits.backend_requests_max + 1,
+            backend.in_flight.len() - calls <= limits.config.backend_max_pipeline + 1,
             "backend {id} has {} requests in flight",
             backend.in_flight.len()
         );
@@ -287,7 +287,7 @@ impl Engine {
             backend.waiters.is_empty()
                 // They wait for the connection.
                 || matches!(backend.state, State::Connecting | State::Handshake(_))
-                || backend.in_flight.len() > limits.backend_requests_max / 2
+                || backend.in_flight.len() > limits.config.backend_max_pipeline / 2
                 || backend.output.unsent() > limits.backend_output_bytes_max / 2,
             "backend {id} has room and lets sessions wait"
         );

@@ -81,7 +81,7 @@ impl Engine {
         entry: &InFlight,
         elapsed_us: u32,
     ) {
-        if self.settings.slowlog_len_max == 0 {
+        if self.settings.config.slowlog_max_len == 0 {
             return;
         }
         let source = &self.backends[backend];
@@ -106,7 +106,7 @@ impl Engine {
             name: name.unwrap_or_default(),
             backend: source.address.to_string(),
         };
-        self.slowlog.push(slow, self.settings.slowlog_len_max);
+        self.slowlog.push(slow, self.settings.config.slowlog_max_len);
     }
 
     /// The slow log, newest first.

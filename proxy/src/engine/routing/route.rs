@@ -64,7 +64,8 @@ impl Engine {
     /// more.
     fn install_servers(&mut self, topology: &Topology) -> Vec<BackendId> {
         let old = std::mem::take(&mut self.routes.servers);
-        let same_places = self.settings.primary_parallel == self.settings.replica_parallel;
+        let same_places = self.settings.config.backend_primary_parallel
+            == self.settings.config.backend_replica_parallel;
         let mut list = ServerList::after(old, same_places);
         let mut replicas = vec![Vec::new()];
         let mut groups = Vec::new();
@@ -141,7 +142,7 @@ impl Engine {
     pub(in crate::engine) fn may_read_replicas(&self, session: SessionId, read_only: bool) -> bool {
         let target = &self.sessions[session];
         let flags = target.flags;
-        let wanted = !self.settings.primary_only || flags.has(Flags::READS_REPLICAS);
+        let wanted = !self.settings.config.backend_primary_only || flags.has(Flags::READS_REPLICAS);
         // EXEC must fail if what the session reads after WATCH is out of date.
         let watches = target.watches();
         read_only && wanted && !watches && !flags.has(Flags::READS_MASTERS)
@@ -160,7 +161,9 @@ impl Engine {
                     return Way::To(backend);
                 }
                 let backend = self.backend_at(master, lane, slot);
-                if (replicas == 0 || self.settings.primary_only) && self.may_take_shortcut(slot) {
+                if (replicas == 0 || self.settings.config.backend_primary_only)
+                    && self.may_take_shortcut(slot)
+                {
                     self.routes.keep_shortcut(slot, lane.row(), backend);
                 }
                 Way::To(backend)

@@ -132,7 +132,7 @@ impl Engine {
     /// Makes every slot that `next` takes from its servers wait for them. The routes are still
     /// those of the present topology.
     pub(in crate::engine) fn begin_drains(&mut self, next: &Topology) {
-        let primary_only = self.settings.primary_only;
+        let primary_only = self.settings.config.backend_primary_only;
         // New placement rules may move any key.
         let placed_anew = next.placement != self.routes.topology.placement;
         let leaving = self.leaving(|slot, _, group| {
@@ -268,7 +268,7 @@ impl Engine {
             let Some(drain) = settling.drains.get(settling.waits[slot] as usize) else { continue };
             let goes_on = |mark: &Mark| backends.get(mark.backend).is_none_or(|kept| !kept.retired);
             let returned = serving(&routes.topology, slot)
-                .is_some_and(|now| same(&drain.group, now, settings.primary_only));
+                .is_some_and(|now| same(&drain.group, now, settings.config.backend_primary_only));
             if returned
                 && drain.placement == routes.topology.placement
                 && drain.marks.iter().all(goes_on)

@@ -327,7 +327,7 @@ impl Engine {
         let source = &mut self.backends[backend];
         source.release_sent(&mut self.pool);
         if !source.waiters.is_empty()
-            && source.in_flight.len() <= self.settings.backend_requests_max / 2
+            && source.in_flight.len() <= self.settings.config.backend_max_pipeline / 2
         {
             self.wake_waiters(backend);
         }

@@ -166,7 +166,7 @@ impl Engine {
         lane: Lane,
     ) -> Result<BackendId, String> {
         let source = self.sessions[session].source();
-        self.leases.admit(source, 1, self.settings.dedicated_max)?;
+        self.leases.admit(source, 1, self.settings.config.backend_dedicated_max)?;
         let backend = match self.idle_connection(server, lane) {
             Some(backend) => backend,
             None => self.make_dedicated(server, lane)?,
@@ -223,7 +223,7 @@ impl Engine {
 
     /// Closes an idle connection if the limit has been reached.
     pub(in crate::engine) fn make_room_for_one(&mut self) {
-        if self.leases.connections < self.settings.dedicated_max {
+        if self.leases.connections < self.settings.config.backend_dedicated_max {
             return;
         }
         let mut servers = self.routes.servers.iter();

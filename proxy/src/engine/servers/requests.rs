@@ -272,7 +272,7 @@ impl Engine {
     /// Whether a session's requests for these slots of one master use different connections, so
     /// that one could overtake another.
     pub(in crate::engine) fn takes_several_connections(&self, slots: &SlotSet) -> bool {
-        let parallel = self.settings.primary_parallel;
+        let parallel = self.settings.config.backend_primary_parallel;
         let mut places = slots.iter().map(|slot| usize::from(slot) % parallel.max(1));
         let first = places.next();
         parallel > 1 && places.any(|place| Some(place) != first)

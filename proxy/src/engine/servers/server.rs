@@ -162,7 +162,7 @@ impl Engine {
             if self.routes.servers[server].replica {
                 continue;
             }
-            for place in 0..self.settings.primary_parallel {
+            for place in 0..self.settings.config.backend_primary_parallel {
                 let backend = self.backend_at(server as u16, Lane::own(0), place as u16);
                 if self.backends[backend].state == State::Idle {
                     self.connect(backend);
@@ -187,9 +187,9 @@ impl Engine {
         }
         let entry = &self.routes.servers[usize::from(server)];
         let parallel = if entry.replica {
-            self.settings.replica_parallel
+            self.settings.config.backend_replica_parallel
         } else {
-            self.settings.primary_parallel
+            self.settings.config.backend_primary_parallel
         };
         let one_of = if parallel == 1 { 0 } else { usize::from(slot) % parallel };
         let place = usize::from(lane.database) * parallel + one_of;

@@ -238,7 +238,7 @@ fn keys_become_hot_once_their_server_was_upgraded() {
 #[test]
 fn reads_that_go_to_replicas_do_not_use_the_cache() {
     let mut settings = with_cache();
-    settings.primary_only = false;
+    settings.config.backend_primary_only = false;
     let mut rig = Rig::new(settings);
     rig.heat(GET);
     rig.supply("v");

@@ -63,7 +63,7 @@ fn transactions_that_a_move_of_slots_would_break_are_remembered() {
         (Transactions::Strict, ["GET d", store], "sinterstore d x 0"),
         (Transactions::Strict, ["SET x 1", "SET y 1"], "set x y 0"),
     ] {
-        let mut rig = Rig::new(Settings { transactions, ..settings() });
+        let mut rig = Rig::new(settings_with(|config| config.transactions = transactions));
         rig.runs(&["MULTI", queue[0], queue[1], "EXEC"]);
         assert_eq!(remembered(&rig).join(", "), expected, "{transactions:?}: {queue:?}");
     }
@@ -84,7 +84,7 @@ fn whatever_works_with_one_group_but_not_with_two_is_remembered() {
         (Transactions::Strict, &["MULTI", "FLUSHDB", "EXEC"], "flushdb  0"),
         (Transactions::Strict, &["WATCH x", "MULTI", "SET y 1", "EXEC"], "set y 0"),
     ] {
-        let mut rig = Rig::new(Settings { transactions, ..settings() });
+        let mut rig = Rig::new(settings_with(|config| config.transactions = transactions));
         for request in requests {
             rig.runs(&[request]);
             rig.answer();

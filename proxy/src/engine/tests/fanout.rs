@@ -10,7 +10,7 @@ struct Pair {
 impl Pair {
     fn new() -> Self {
         let mut settings = settings();
-        settings.primary_parallel = 2;
+        settings.config.backend_primary_parallel = 2;
         let mut pair = Self { rig: Rig::new(settings) };
         pair.install(2, |slot| SlotState::Stable(GroupIndex(u16::from(slot >= 512))));
         pair

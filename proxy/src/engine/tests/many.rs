@@ -354,7 +354,7 @@ fn a_write_of_a_client_that_has_left_is_given_the_time_to_run() {
 
 #[test]
 fn clients_of_one_address_leave_connections_for_others() {
-    let mut rig = Rig::new(Settings { dedicated_max: 100, ..settings() });
+    let mut rig = Rig::new(settings_with(|config| config.backend_dedicated_max = 100));
     let open = |rig: &mut Rig, client: u64, address: &str| {
         let peer = format!("{address}:{}", 1000 + client).parse().expect("an address");
         rig.session = rig.engine.on_client_open(client, Some(peer));
@@ -377,7 +377,7 @@ fn clients_of_one_address_leave_connections_for_others() {
 
 #[test]
 fn an_idle_connection_makes_room_for_one_to_another_server() {
-    let mut rig = Rig::new(Settings { dedicated_max: 1, ..settings() });
+    let mut rig = Rig::new(settings_with(|config| config.backend_dedicated_max = 1));
     rig.change(2, &[("l", ON_B)]);
     for (key, server) in [("k", "a:1"), ("l", "b:1"), ("k", "a:1")] {
         rig.asks(&POP.replace('k', key));

@@ -225,7 +225,7 @@ fn requests_of_a_slot_that_went_offline_fail_at_once_and_it_settles_later() {
 #[test]
 fn reads_in_flight_at_a_replica_are_waited_for_when_it_becomes_the_master() {
     let mut settings = settings();
-    settings.primary_only = false;
+    settings.config.backend_primary_only = false;
     let mut rig = Rig::new(settings);
     rig.install("a:1", &["b:1"]);
     // The first read goes to the master and requests the connection to the replica.

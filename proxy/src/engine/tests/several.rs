@@ -67,7 +67,7 @@ fn keys_in_several_slots_of_one_server_are_served_there() {
 
 #[test]
 fn requests_for_one_key_are_not_overtaken_where_a_server_has_several_connections() {
-    let mut rig = Rig::new(Settings { primary_parallel: 2, ..settings() });
+    let mut rig = Rig::new(settings_with(|config| config.backend_primary_parallel = 2));
     rig.runs(&["SET a 1", "SET d 1", "RENAME a d", "GET d"]);
     let shared = |rig: &Rig| -> Vec<BackendId> {
         rig.engine.backends.iter().map(|(backend, _)| backend).collect()
@@ -314,7 +314,7 @@ fn a_client_that_has_sent_its_last_byte_does_not_wait_for_keys_of_two_servers() 
 
 #[test]
 fn streams_are_read_from_their_ends_even_if_the_lookouts_are_full() {
-    let mut rig = Rig::new(Settings { backend_requests_max: 1, ..settings() });
+    let mut rig = Rig::new(settings_with(|config| config.backend_max_pipeline = 1));
     rig.change(2, &[("k", ON_B)]);
     // Its questions fill both lookouts.
     rig.runs(&["BLPOP l k 0"]);

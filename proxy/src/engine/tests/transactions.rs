@@ -99,7 +99,7 @@ fn exec_refuses_a_command_whose_keys_must_be_on_one_server_and_names_two_of_them
         (Transactions::Strict, &["MULTI", "SUNIONSTORE l l k", "EXEC"]),
     ] {
         let mut rig = two_servers();
-        rig.engine.on_settings(Settings { transactions, ..settings() });
+        rig.engine.on_settings(settings_with(|config| config.transactions = transactions));
         for request in requests {
             rig.runs(&[request]);
             rig.answer();
@@ -221,7 +221,7 @@ fn sort_in_a_transaction_is_checked_again_when_it_runs() {
 #[test]
 fn a_queued_script_without_keys_runs_where_the_other_requests_do() {
     let mut rig = two_servers();
-    rig.engine.on_settings(Settings { transactions: Transactions::Strict, ..settings() });
+    rig.engine.on_settings(settings_with(|config| config.transactions = Transactions::Strict));
     rig.runs(&["MULTI", "SET k 1", "EVAL x 0", "EXEC"]);
     let b = rig.backend("b:1", 0);
     assert_eq!(rig.lines(b), ["MULTI", "SET k 1", "EVAL x 0", "EXEC"]);

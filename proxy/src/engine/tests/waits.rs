@@ -123,7 +123,7 @@ fn a_server_that_has_left_the_topology_is_asked_again_on_the_same_connection() {
 #[test]
 fn connections_of_servers_that_leave_the_topology_do_not_count_against_the_limit() {
     let mut settings = settings();
-    settings.dedicated_max = 1;
+    settings.config.backend_dedicated_max = 1;
     let mut rig = Rig::new(settings);
     rig.asks(POP);
     let old = rig.only_dedicated("a:1");

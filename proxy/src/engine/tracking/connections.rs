@@ -90,7 +90,7 @@ impl Engine {
     pub(super) fn may_open_connections(&self, session: SessionId) -> Result<(), String> {
         let masters = self.routes.servers.iter().filter(|server| !server.replica).count();
         let source = self.sessions[session].source();
-        self.leases.admit(source, masters, self.settings.dedicated_max)
+        self.leases.admit(source, masters, self.settings.config.backend_dedicated_max)
     }
 
     /// With BCAST, connects the session to every master.

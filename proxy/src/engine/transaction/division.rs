@@ -355,7 +355,7 @@ impl Engine {
     /// Records what EXEC would refuse if the keys of the transaction were on several servers.
     #[cold]
     pub(super) fn note_queue(&mut self, session: SessionId, transaction: &Transaction) {
-        let is_strict = self.settings.transactions == Transactions::Strict;
+        let is_strict = self.settings.config.transactions == Transactions::Strict;
         let needs_one_group = |command: &CommandId| {
             command.command().route == Route::FanOut(FanOut::Single)
                 || is_strict && concerns_all(*command)

@@ -163,7 +163,7 @@ impl Engine {
         watcher: Option<BackendId>,
         apart: (u16, u16),
     ) -> Flow {
-        let flow = match (self.settings.transactions, transaction.first_for_all()) {
+        let flow = match (self.settings.config.transactions, transaction.first_for_all()) {
             (Transactions::Split, _) if self.restricts_scripts(session, &transaction) => {
                 let why = "a restricted user has a script in the transaction";
                 self.refuse_queue(session, id, &transaction, apart, Some(why))
