@@ -1,7 +1,7 @@
 # `make` alone lists the targets.
 .DEFAULT_GOAL := help
 .PHONY: help run test lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-instructions \
-	soak clients fuzz proto commands package
+	soak clients fuzz proto commands settings package
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
 BOUND := exec setpriv --pdeathsig TERM --
@@ -27,6 +27,9 @@ proto: ## Regenerate the Rust types of the .proto files
 
 commands: ## Regenerate the command table and docs/commands.md from the checked-in classes and facts
 	CODIS_WRITE_COMMANDS=1 cargo test --locked -q -p codis-proxy --test commands the_page_and_the_table
+
+settings: ## Regenerate the tables of docs/configuration.md from proxy/src/config/settings.rs
+	CODIS_WRITE_SETTINGS=1 cargo test --locked -q -p codis-proxy --lib the_page_says_what_the_table_of_settings
 
 bench-instructions: ## Compare the engine's instructions per request with bench/instructions.txt
 	@bench/instructions.sh

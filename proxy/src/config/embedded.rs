@@ -18,6 +18,7 @@ static EMBEDDED: Key = Key {
     name: "embedded",
     doc: &[" Whether the proxy runs a member of the metadata group."],
     change: Change::Restart,
+    limits: || None,
 };
 
 /// Settings of the member that are taken from the proxy's own keys.

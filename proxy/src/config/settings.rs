@@ -1,7 +1,8 @@
 //! The table of settings: every key of the file with its meaning, its default, its limits, and
 //! whether it can change at run time. The struct, its defaults, `--default-config`, CONFIG GET and
-//! SET, and the JSON page are all generated from this list. `check` has the rules that the type and
-//! the limits cannot express.
+//! SET, the JSON page and the tables of `docs/configuration.md` (`make settings`) are all generated
+//! from this list. So the comments are plain text for operators. `check` has the rules that the
+//! type and the limits cannot express.
 
 use super::embedded::Embedded;
 use super::io::Io;
@@ -38,7 +39,8 @@ settings! {
     /// Every setting of the proxy.
     #[derive(Debug, Clone, PartialEq)]
     pub struct ProxyConfig / KEYS {
-        /// The product that the proxy belongs to.
+        /// The product that the proxy belongs to. The name consists of letters, digits, "_", "-"
+        /// and ".".
         (Restart) product_name: String = "codis-demo".into();
         /// The password of the product's Redis servers. Empty for none.
         (Restart) product_auth: Secret = Secret::default();
@@ -49,18 +51,21 @@ settings! {
         /// their SHA-256 in hex) or no_password, commands (rules such as "+@read -keys
         /// +client|id"), keys (patterns such as "app:*" or "%R~app:*"), channels (patterns) and
         /// enabled. Without any section, there is only the default user, who may do everything and
-        /// whose password is session_auth.
+        /// whose password is session_auth. See docs/configuration.md#users.
         (Live) users: Users = Users::default();
         /// Whether admin_addr (also that of [meta]) is open to this machine only while product_auth
-        /// is empty.
+        /// is empty. See docs/security.md.
         (Restart) protected_mode: bool = true;
         /// The address of the admin HTTP pages: host:port, TCP only.
         (Restart) admin_addr: String = "0.0.0.0:11080".into();
-        /// How clients connect: "tcp", "tcp4", "tcp6" or "unix".
+        /// How clients connect: "tcp" (IPv4 or IPv6), "tcp4", "tcp6" or "unix".
         (Restart) proto_type: ProtoType = ProtoType::Tcp4;
-        /// The address for clients: host:port, or the path of a unix socket.
+        /// The address for clients: host:port (an empty host means every address), or the path of a
+        /// unix socket.
         (Restart) proxy_addr: String = "0.0.0.0:19000".into();
-        /// An additional address for clients that use TLS: host:port. Empty for none.
+        /// An additional address for clients that use TLS: host:port. Empty for none. To allow
+        /// other machines only TLS, set proxy_addr to "127.0.0.1:19000". DNS then gives clients the
+        /// address for TLS; see docs/discovery.md#dns.
         (Restart) proxy_tls_addr: String = String::new();
         /// The certificate for those clients, a PEM file, followed by any intermediate
         /// certificates. All certificates and keys are read again when their files change.
@@ -83,8 +88,8 @@ settings! {
         (Restart) meta_addr: Vec<String> = Vec::new();
         /// The CA to check the members' certificates against, a PEM file. Empty for no TLS.
         (Restart) meta_tls_ca: String = String::new();
-        /// The directory for the proxy's token and its last topology, with which it can start while
-        /// the group is down. Used only with a metadata group.
+        /// The directory for the proxy's token (its id in the group) and its last topology, with
+        /// which it can start while the group is down. Used only with a metadata group.
         (Restart) data_dir: String = "codis-proxy-data".into();
 
         /// The service that the proxy registers in, for Jodis and other clients that look for
@@ -102,20 +107,20 @@ settings! {
 
         /// The data center of the proxy. Reads prefer replicas in the same one.
         (Restart) proxy_datacenter: String = String::new();
-        /// The most sessions (client connections) at a time. Any more are answered with an error
-        /// and closed.
+        /// The most sessions (client connections) at a time, on all shards together. Any more are
+        /// answered with an error and closed.
         (Live) proxy_max_clients: usize = 10_000, in 1..=1_000_000;
         /// The most memory that all clients together may use for unanswered requests and unsent
-        /// replies: a size, or a percentage of the memory available to the proxy. Above it, the
-        /// client that uses the most is closed, then the next, as with maxmemory-clients in Redis.
-        /// 0 for no limit.
+        /// replies: a size, or a percentage of the memory available to the proxy (the machine's, or
+        /// its control group's). Above it, the client that uses the most is closed, then the next,
+        /// as with maxmemory-clients in Redis. CLIENT NO-EVICT on exempts a client. 0 for no limit.
         (Live) maxmemory_clients: MemoryLimit = MemoryLimit::Percent(50);
         /// Formerly a limit on memory outside the Go heap.
         (Ignored(GO_MEMORY)) proxy_max_offheap_size: ByteSize = ByteSize(GB);
         /// Formerly memory that was held so that the Go collector ran less often.
         (Ignored(GO_MEMORY)) proxy_heap_placeholder: ByteSize = ByteSize(256 * MB);
 
-        /// Whether connections to the Redis servers use TLS.
+        /// Whether connections to the Redis servers use TLS, also those of an embedded member.
         (Restart) backend_tls: bool = false;
         /// The CA that must have signed the certificates of the servers, a PEM file.
         (Live) backend_tls_ca: String = String::new();
@@ -132,12 +137,13 @@ settings! {
         (Live) backend_ping_period: Period = Period::from_secs(5), in ANY_TIME;
         /// How long a server may send no reply at all, not even to PING, before the requests that
         /// wait for it fail. 0 for no limit. A server that is busy with a long command of this
-        /// proxy gets more time.
+        /// proxy gets more time. See
+        /// docs/configuration.md#servers-that-hang-lag-or-change-their-role.
         (Live) backend_ping_timeout: Period = Period::from_secs(1), in ANY_TIME;
         /// Formerly the size of the buffer to read from a server.
         (Ignored(BUFFERS)) backend_recv_bufsize: ByteSize = ByteSize(128 * KB);
-        /// How long a server may take to answer a request before its connection is closed. 0 for no
-        /// limit.
+        /// How long a server may take to answer a request before its connection is closed and the
+        /// requests on it fail. 0 for no limit.
         (Live) backend_recv_timeout: Period = Period::from_secs(30), in ANY_TIME;
         /// Formerly the size of the buffer to write to a server.
         (Ignored(BUFFERS)) backend_send_bufsize: ByteSize = ByteSize(128 * KB);
@@ -147,7 +153,9 @@ settings! {
         (Live) backend_max_pipeline: usize = 20_480, in 1..=10_000_000;
         /// Whether reads go to masters only.
         (Live) backend_primary_only: bool = false;
-        /// How far a replica's data may lag for reads to use it. 0 for no limit.
+        /// How far a replica's data may lag for reads to use it. 0 for no limit, as long as it has
+        /// data of its master. See
+        /// docs/configuration.md#servers-that-hang-lag-or-change-their-role.
         (Live) replica_lag_max: Period = Period::from_secs(10), in ANY_TIME;
         /// The number of connections to each master, per shard and per database in use.
         (Restart) backend_primary_parallel: usize = 1, in 1..=256;
@@ -155,10 +163,12 @@ settings! {
         (Restart) backend_replica_parallel: usize = 1, in 1..=256;
         /// The most dedicated server connections per shard. A session needs one for commands that
         /// block, for WATCH, for tracking keys, and for requests of 1 MB or more. Clients with the
-        /// same address may use three quarters of them. If none is free, the session gets an error.
+        /// same address may use three quarters of them, and fewer when others use some too. If none
+        /// is free, the session gets an error.
         (Live) backend_dedicated_max: usize = 4096, in 1..=1_000_000;
-        /// Whether clients may run commands that administer single servers: DEBUG, and CODIS.SERVER
-        /// with CONFIG, SLOWLOG, CLIENT, BGSAVE and similar commands.
+        /// Whether clients may run commands that administer single servers or show their secrets:
+        /// DEBUG, and CODIS.SERVER with CONFIG, SLOWLOG, CLIENT, BGSAVE and similar commands. See
+        /// docs/commands.md.
         (Live) backend_admin_commands: bool = false;
         /// How long a server connection is idle before the kernel probes it (TCP keepalive). 0 for
         /// never. A new value applies to new connections.
@@ -177,7 +187,8 @@ settings! {
 
         /// Formerly the size of the buffer to read from a client.
         (Ignored(BUFFERS)) session_recv_bufsize: ByteSize = ByteSize(128 * KB);
-        /// How long a client may send nothing before its session is closed. 0 for no limit.
+        /// How long a client may send nothing after its last reply before its session is closed. 0
+        /// for no limit. A client that has not sent its password yet has a minute at most.
         (Live) session_recv_timeout: Period = Period::from_secs(30 * 60), in ANY_TIME;
         /// Formerly the size of the buffer to write to a client.
         (Ignored(BUFFERS)) session_send_bufsize: ByteSize = ByteSize(64 * KB);
@@ -185,7 +196,8 @@ settings! {
         /// limit.
         (Live) session_send_timeout: Period = Period::from_secs(30), in ANY_TIME;
         /// The most unanswered requests of one session. Further ones are read when earlier ones
-        /// have been answered.
+        /// have been answered. A session starts with 8, and gets more as long as its replies are
+        /// short.
         (Live) session_max_pipeline: usize = 10_000, in 1..=10_000_000;
         /// How long a session is idle before the kernel probes it (TCP keepalive). 0 for never. A
         /// new value applies to new sessions.
@@ -194,27 +206,32 @@ settings! {
         /// Otherwise it gets an error.
         (Live) session_break_on_failure: bool = false;
         /// How to run a transaction (MULTI) with keys on several servers: with "split", each server
-        /// runs its part as a separate transaction; "strict" refuses it.
+        /// runs its part as a separate transaction; "strict" refuses it at EXEC. See
+        /// docs/configuration.md#transactions-over-several-servers.
         (Live) transactions: Transactions = Transactions::Split;
         /// Whether the proxy answers reads of hot keys itself: "on" or "off". Hot keys are read
-        /// very often and change seldom. Clients see their own writes at once.
+        /// very often and change seldom. Clients see their own writes at once. See
+        /// docs/hot-keys.md.
         (Live) hot_keys: Switch = Switch::Off;
-        /// The maximum age of such an answer. Other clients may see a change that much later.
+        /// The maximum age of an answer from the cache for hot keys. Other clients may see a change
+        /// that much later.
         (Live) hot_keys_stale_max: Period =
             Period::from_millis(20), in Period::from_millis(2)..=YEAR;
-        /// Patterns of the keys for which this is done, such as ["item:*"]. Empty for all keys.
+        /// Patterns of the keys that may be cached, such as ["item:*"]. Empty for all keys.
         (Live) hot_keys_include: Vec<String> = Vec::new();
-        /// Patterns of the keys for which this is never done.
+        /// Patterns of the keys that must not be cached.
         (Live) hot_keys_exclude: Vec<String> = Vec::new();
-        /// The databases for which this is done, such as [0, 3]. Empty for all databases.
+        /// The databases whose keys may be cached, such as [0, 3]. Empty for all databases.
         (Live) hot_keys_databases: Vec<u16> = Vec::new();
-        /// The Redis version that HELLO and INFO report to clients. Some libraries choose features
-        /// by it, so set it to the lowest version of your servers.
+        /// The Redis version that HELLO and INFO report to clients, as three numbers. Some
+        /// libraries choose features by it (redis-py needs 7.4 for client-side caching), so set it
+        /// to the lowest version of your servers.
         (Live) session_redis_version: String = REDIS_VERSION.into();
         /// While a session has more bytes of unsent replies than this, no requests are read from
         /// it.
         (Live) session_output_soft: ByteSize = ByteSize(16 * MB), in ByteSize(16 * KB)..=SIZE_MAX;
-        /// A session with more bytes of unsent replies than this is closed.
+        /// A session with more bytes of unsent replies than this is closed. It must be at least
+        /// session_output_soft.
         (Live) session_output_hard: ByteSize = ByteSize(GB), in ByteSize(16 * KB)..=SIZE_MAX;
         /// A session with more bytes of waiting requests than this is closed (Redis's
         /// client-query-buffer-limit).
@@ -223,7 +240,8 @@ settings! {
         (Live) proto_max_bulk: ByteSize = ByteSize(512 * MB), in ByteSize(MB)..=SIZE_MAX;
 
         /// Requests that take at least this long are added to the slow log. "0" logs all requests,
-        /// "off" none. A number without a unit is in microseconds, as in Redis.
+        /// "off" or a negative number none. A number without a unit is in microseconds, as in
+        /// Redis.
         (Live) slowlog_log_slower_than: SlowThreshold =
             SlowThreshold(Some(Duration::from_millis(10)));
         /// How many requests the slow log keeps per shard.
@@ -233,7 +251,8 @@ settings! {
         /// A client that runs MONITOR is closed when it has more bytes of unsent output than this.
         (Live) monitor_output_max: ByteSize = ByteSize(64 * MB);
         /// How long the proxy continues to serve clients after it is told to stop. During this time
-        /// /healthz fails, so that load balancers and discovery send clients to other proxies.
+        /// /healthz fails, so that load balancers and discovery send clients to other proxies. See
+        /// docs/running.md#stopping.
         (Live) drain_time: Period = Period::from_secs(0), in ANY_TIME;
         /// After drain_time, how long requests in flight may take to be answered.
         (Live) shutdown_timeout: Period = Period::from_secs(10), in ANY_TIME;
@@ -241,23 +260,23 @@ settings! {
         /// The URL to send the proxy's stats to as JSON, by HTTP POST, such as
         /// "http://localhost:28000". Empty for none.
         (Restart) metrics_report_server: String = String::new();
-        /// How often to send them. The minimum is one second.
+        /// How often to send them. Values below one second count as one second.
         (Restart) metrics_report_period: Period = Period::from_secs(1), in ANY_TIME;
-        /// The URL of an InfluxDB server to send stats to, such as "http://localhost:8086". Empty
-        /// for none.
+        /// The HTTP URL of an InfluxDB server to send stats to, such as "http://localhost:8086".
+        /// Empty for none.
         (Restart) metrics_report_influxdb_server: String = String::new();
-        /// How often to send them. The minimum is one second.
+        /// How often to send them. Values below one second count as one second.
         (Restart) metrics_report_influxdb_period: Period = Period::from_secs(1), in ANY_TIME;
         /// The InfluxDB user.
         (Restart) metrics_report_influxdb_username: String = String::new();
         /// The password of that user.
         (Restart) metrics_report_influxdb_password: Secret = Secret::default();
-        /// The InfluxDB database.
+        /// The InfluxDB database. It is required if the server is set.
         (Restart) metrics_report_influxdb_database: String = String::new();
         /// The address of a statsd server to send stats to over UDP, such as "localhost:8125".
         /// Empty for none.
         (Restart) metrics_report_statsd_server: String = String::new();
-        /// How often to send them. The minimum is one second.
+        /// How often to send them. Values below one second count as one second.
         (Restart) metrics_report_statsd_period: Period = Period::from_secs(1), in ANY_TIME;
         /// The prefix of the names of stats in statsd.
         (Restart) metrics_report_statsd_prefix: String = String::new();

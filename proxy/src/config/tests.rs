@@ -1,3 +1,5 @@
+mod page;
+
 use super::*;
 use proptest::prelude::*;
 use std::time::Duration;
@@ -533,29 +535,6 @@ fn the_default_file_ends_with_the_section_of_the_embedded_member() {
         assert!(section.lines().any(|found| found == line), "{line}");
     }
     assert!(!section.contains("product_name") && !section.contains("coordinator"));
-}
-
-#[test]
-fn every_key_is_documented_with_its_default_and_when_it_can_change() {
-    let page = include_str!("../../../docs/configuration.md");
-    let defaults = ProxyConfig::default();
-    let row = "| `meta.embedded` | Whether the proxy runs a member of the metadata group | `false` \
-               | restart |";
-    assert!(page.lines().any(|line| line == row));
-    for key in KEYS {
-        let row = page.lines().find(|line| line.starts_with(&format!("| `{}` |", key.name)));
-        let row =
-            row.unwrap_or_else(|| panic!("docs/configuration.md has no row for {}", key.name));
-        let cells: Vec<&str> = row.trim_matches('|').split(" | ").map(str::trim).collect();
-        if key.is_ignored() {
-            continue;
-        }
-        let (_, setting) = defaults.find(key.name).expect("a row of the table");
-        let value = format!("`{}`", setting.written());
-        assert_eq!(cells[2], value, "the default of {}", key.name);
-        let change = if key.change == Change::Live { "yes" } else { "restart" };
-        assert_eq!(cells[3], change, "whether CONFIG SET changes {}", key.name);
-    }
 }
 
 proptest! {

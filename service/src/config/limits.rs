@@ -7,6 +7,9 @@ use std::ops::RangeInclusive;
 pub trait Limits<T> {
     /// What is wrong with a value outside of the limits, as the end of "`key`: ...".
     fn refusal(&self, value: &T) -> Option<String>;
+
+    /// The limits in words, such as "1 to 100".
+    fn range(&self) -> String;
 }
 
 /// Values from the first to the last.
@@ -20,6 +23,10 @@ impl<T: Setting + PartialOrd> Limits<T> for RangeInclusive<T> {
                 self.end().written()
             )
         })
+    }
+
+    fn range(&self) -> String {
+        format!("{} to {}", self.start().written(), self.end().written())
     }
 }
 
@@ -37,6 +44,10 @@ impl<T: Setting + PartialOrd + Default> Limits<T> for ZeroOr<T> {
                 self.0.end().written()
             )
         })
+    }
+
+    fn range(&self) -> String {
+        format!("0, or {}", self.0.range())
     }
 }
 

@@ -35,6 +35,8 @@ pub struct Key {
     pub doc: &'static [&'static str],
     /// When a new value takes effect.
     pub change: Change,
+    /// The values that it may have, in words. `None` if its type is the only limit.
+    pub limits: fn() -> Option<String>,
 }
 
 impl Key {
@@ -180,6 +182,7 @@ macro_rules! settings {
             name: stringify!($name),
             doc: &[$($doc),+],
             change: $crate::config::Change::$($change)+,
+            limits: || None $( .or(Some($crate::config::Limits::<$type>::range(&$limits))) )?,
         }, )+ ];
 
         impl $crate::config::Table for $config {
