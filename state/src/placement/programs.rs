@@ -61,4 +61,16 @@ mod tests {
         let rules: Vec<_> = programs().iter().flat_map(|program| &program.rules).cloned().collect();
         assert!(rules.len() >= 7 && Placement::of(&rules).is_ok());
     }
+
+    #[test]
+    fn the_keys_of_a_laravel_queue_share_a_slot_and_other_queues_have_others() {
+        let laravel = programs().iter().find(|program| program.name == "laravel").expect("known");
+        let slot = |name: &str| {
+            laravel.placement.place(0, format!("laravel_database_queues:{name}").as_bytes())
+        };
+        for name in ["default:delayed", "default:reserved", "default:notify"] {
+            assert_eq!(slot(name), slot("default"), "{name}");
+        }
+        assert_ne!(slot("mail"), slot("default"));
+    }
 }
