@@ -3,9 +3,27 @@
 use crate::ledger::{Checked, read_key};
 use crate::plan::Bug;
 use crate::server::{Conn, Context};
+use crate::transactions::Transaction;
 
 /// The error of a server without free memory, without its first character.
 pub(crate) const OOM: &[u8] = b"OOM command not allowed when used memory > 'maxmemory'.\r\n";
+
+/// The transaction that a request belongs to.
+fn transaction_of<'a>(
+    args: &[Vec<u8>],
+    context: &'a mut Context<'_>,
+) -> Option<&'a mut Transaction> {
+    let (_, [client, number, _]) = args.iter().find_map(|arg| read_key(arg).ok())?;
+    let which = context.ledger.asked[client][number].transaction?;
+    Some(&mut context.ledger.transactions[client][which])
+}
+
+/// An injected bug: the other servers will run their parts of this request's transaction.
+fn run_other_parts(args: &[Vec<u8>], context: &mut Context<'_>) {
+    if let Some(transaction) = transaction_of(args, context) {
+        transaction.runs_when_discarded = true;
+    }
+}
 
 impl Conn {
     pub(crate) fn watch(
@@ -34,6 +52,9 @@ impl Conn {
         let asked = &context.ledger.asked[client][number];
         if context.server.full && asked.write && !asked.waits {
             self.refused = true;
+            if context.bug == Bug::RefusalIgnored {
+                run_other_parts(args, context);
+            }
             return Ok([b"-", OOM].concat());
         }
         self.queued.get_or_insert_default().push(args.to_vec());
@@ -41,7 +62,16 @@ impl Conn {
     }
 
     /// DISCARD.
-    pub(crate) fn discard(&mut self) -> Vec<u8> {
+    pub(crate) fn discard_asked(&mut self, context: &mut Context<'_>) -> Checked<Vec<u8>> {
+        let first = self.queued.iter().flatten().next().filter(|_| !self.refused);
+        let transaction = first.and_then(|args| transaction_of(args, context));
+        if transaction.is_some_and(|transaction| transaction.runs_when_discarded) {
+            self.execute(context)?;
+        }
+        Ok(self.discard())
+    }
+
+    fn discard(&mut self) -> Vec<u8> {
         (self.queued, self.refused) = (None, false);
         self.watched.clear();
         b"+OK\r\n".to_vec()
@@ -76,6 +106,9 @@ impl Conn {
         let watched = std::mem::take(&mut self.watched);
         let changed = watched.iter().any(|(slot, version)| context.store.version(slot) != *version);
         if changed && context.bug != Bug::WatchForgotten {
+            if let (Bug::GuardIgnored, Some(first)) = (context.bug, queued.first()) {
+                run_other_parts(first, context);
+            }
             self.queued = None;
             return Ok(if self.resp3 { b"_\r\n".to_vec() } else { b"*-1\r\n".to_vec() });
         }

@@ -16,6 +16,7 @@ impl World {
             .collect();
         self.servers[server].faulty = true;
         match self.rng.u8(..10) {
+            _ if self.plan.fills => self.servers[server].full = true,
             0..3 => {
                 if !open.is_empty() {
                     let conn = open[self.rng.usize(..open.len())];

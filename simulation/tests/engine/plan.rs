@@ -40,10 +40,15 @@ pub(crate) enum Bug {
     GivenTwice,
     /// A master reports that a replica has a write that it does not have.
     ReplicaLacksWrites,
+    /// A server executes its part of a transaction although another server has refused its own.
+    RefusalIgnored,
+    /// A server executes its part of a transaction although a key that is watched on another server
+    /// has changed.
+    GuardIgnored,
 }
 
 impl Bug {
-    pub(crate) const ALL: [Self; 16] = [
+    pub(crate) const ALL: [Self; 18] = [
         Self::SwappedReplies,
         Self::MissingReply,
         Self::SentTwice,
@@ -60,6 +65,8 @@ impl Bug {
         Self::WatchForgotten,
         Self::GivenTwice,
         Self::ReplicaLacksWrites,
+        Self::RefusalIgnored,
+        Self::GuardIgnored,
     ];
 }
 
@@ -104,6 +111,9 @@ pub(crate) struct Plan {
     /// How long faults are injected, in microseconds.
     pub(crate) chaos_us: u64,
     pub(crate) server_faults: usize,
+    /// In each of these faults, a server runs out of memory. Otherwise few parts of transactions
+    /// would be refused.
+    pub(crate) fills: bool,
     pub(crate) topology_changes: usize,
     /// How many times a fence is raised.
     pub(crate) fences: usize,
@@ -157,6 +167,7 @@ impl Plan {
             large,
             chaos_us: [20_000, 300_000, 3_000_000][rng.usize(..3)],
             server_faults: 0,
+            fills: seed % 16 == 15 || bug == Bug::RefusalIgnored,
             topology_changes: 0,
             fences: 0,
             unread: !calm && rng.u8(..3) == 0,
@@ -200,6 +211,11 @@ impl Plan {
         if rng.u8(..4) == 0 || bug == Bug::ReplicaLacksWrites {
             let timeout_us = if calm { 10_000_000 } else { [10_000, 200_000][rng.usize(..2)] };
             plan.write_acks = WriteAcks { replicas: 1, timeout_us };
+        }
+        if matches!(bug, Bug::RefusalIgnored | Bug::GuardIgnored) && !large {
+            // The bugs need transactions over several servers, and clients that share keys.
+            (plan.homes, plan.names, plan.databases) = (3, 4, 1);
+            (plan.clients, plan.requests) = (8, 250);
         }
         if bug == Bug::PauseIgnored {
             // The bug only has an effect if much data waits behind a stall.

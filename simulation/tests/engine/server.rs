@@ -243,7 +243,7 @@ impl Conn {
                 self.wait(args, context)
             }
             (b"EXEC", 3.., Some(_)) => self.execute(context).map(Some),
-            (b"DISCARD", 3.., Some(_)) => Ok(Some(self.discard())),
+            (b"DISCARD", 3.., Some(_)) => self.discard_asked(context).map(Some),
             (_, 3.., Some(_)) => self.enqueue(args, context).map(Some),
             _ => self.answer(&name, args, context).map(Some),
         }

@@ -24,6 +24,9 @@ pub(crate) struct Transaction {
     pub(crate) unwatched: bool,
     /// Its client was told that a server was lost which may have executed it.
     pub(crate) torn: bool,
+    /// A server has refused its part, or has found a watched key changed. An injected bug makes the
+    /// other servers run theirs.
+    pub(crate) runs_when_discarded: bool,
 }
 
 impl Transaction {
