@@ -51,14 +51,16 @@ fn ended<T>(running: Running<T>) -> Vec<T> {
     running.into_iter().map(|thread| thread.join().expect("a client has failed")).collect()
 }
 
-/// Pops elements from a list until there are no more.
-fn pop(number: usize, mut client: Client, over: &AtomicBool) -> Vec<String> {
+/// Pops elements from this many lists until there are no more.
+fn pop(number: usize, lists: u32, mut client: Client, over: &AtomicBool) -> Vec<String> {
     let name = ["BLPOP", "BRPOP"][number % 2];
-    let key = list(number as u32);
+    let keys: Vec<String> = (0..lists).map(|next| list(number as u32 + next)).collect();
+    let keys = keys.iter().map(String::as_str);
+    let words: Vec<&str> = [name].into_iter().chain(keys).chain(["1"]).collect();
     let mut popped = Vec::new();
     loop {
         let last = over.load(Ordering::Acquire);
-        match sound(name, client.call(&[name, &key, "1"])) {
+        match sound(name, client.call(&words)) {
             Value::Array(pair) => popped.push(pair[1].text()),
             Value::NullArray if last => return popped,
             Value::NullArray => {}
@@ -109,12 +111,44 @@ fn count(number: usize, mut client: Client, over: &AtomicBool) -> i64 {
     sum
 }
 
+fn assert_popped_once(pushed: &[String], popped: &[String]) {
+    let once: BTreeSet<&String> = popped.iter().collect();
+    assert_eq!(once.len(), popped.len(), "an element was popped twice");
+    assert_eq!(once, pushed.iter().collect(), "an element was lost");
+}
+
+#[test]
+fn every_element_is_popped_once_from_lists_on_several_servers_while_slots_move() {
+    let bed = Bed::start(1);
+    let migrate = |(beg, end, gid): (u32, u32, u32)| {
+        bed.admin.run(&format!("slots migrate --beg {beg} --end {end} --gid {gid} --wait"));
+    };
+    migrate((0, 3, 2));
+    let [pushing, popping] = [const { AtomicBool::new(false) }; 2].map(Arc::new);
+    let over = Arc::clone(&popping);
+    // Each client waits for two to all of the lists.
+    let poppers = clients(&bed, POPPERS, move |number, client| {
+        pop(number, 2 + number as u32 % (LISTS - 1), client, &over)
+    });
+    let over = Arc::clone(&pushing);
+    let pushers = clients(&bed, PUSHERS, move |number, client| push(number, client, &over));
+    // The lists come together on one server, part again, and change sides.
+    [(4, 7, 2), (2, 5, 1), (0, 1, 1), (2, 3, 2)].into_iter().for_each(migrate);
+    pushing.store(true, Ordering::Release);
+    let pushed: Vec<String> = ended(pushers).into_iter().flatten().collect();
+    popping.store(true, Ordering::Release);
+    let popped: Vec<String> = ended(poppers).into_iter().flatten().collect();
+
+    assert_popped_once(&pushed, &popped);
+    println!("{} elements", pushed.len());
+}
+
 #[test]
 fn every_element_is_popped_once_and_every_transaction_counts_while_slots_move() {
     let bed = Bed::start(1);
     let [pushing, popping] = [const { AtomicBool::new(false) }; 2].map(Arc::new);
     let over = Arc::clone(&popping);
-    let poppers = clients(&bed, POPPERS, move |number, client| pop(number, client, &over));
+    let poppers = clients(&bed, POPPERS, move |number, client| pop(number, 1, client, &over));
     let over = Arc::clone(&pushing);
     let pushers = clients(&bed, PUSHERS, move |number, client| push(number, client, &over));
     let over = Arc::clone(&pushing);
@@ -130,9 +164,7 @@ fn every_element_is_popped_once_and_every_transaction_counts_while_slots_move() 
     popping.store(true, Ordering::Release);
     let popped: Vec<String> = ended(poppers).into_iter().flatten().collect();
 
-    let once: BTreeSet<&String> = popped.iter().collect();
-    assert_eq!(once.len(), popped.len(), "an element was popped twice");
-    assert_eq!(once, pushed.iter().collect(), "an element was lost");
+    assert_popped_once(&pushed, &popped);
     let mut client = bed.proxies[0].client();
     for number in 0..COUNTERS {
         let sum: i64 = counted.iter().skip(number).step_by(COUNTERS).sum();

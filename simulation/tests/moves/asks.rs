@@ -17,6 +17,9 @@ impl World {
             let stream = self.rng.usize(..streams.len());
             return self.ask_add(client, streams[stream].clone());
         }
+        if !self.plan.queues.is_empty() && self.rng.bool() {
+            return self.use_queues(client);
+        }
         let of_database: Vec<Key> =
             self.plan.keys.iter().filter(|key| key.place.0 == database).cloned().collect();
         let key = of_database[self.rng.usize(..of_database.len())].clone();

@@ -43,6 +43,9 @@ pub(crate) struct Client {
     pub(crate) watches: Option<Key>,
     /// The value of the watched key, on which the next transaction is based.
     pub(crate) saw: Option<Reply>,
+    /// An element that its blocked request could take, with the time of the request; and since when
+    /// that is known.
+    pub(crate) untaken: Option<((u64, Vec<u8>), u64)>,
     /// It has sent its last request, and only reads.
     hung_up: bool,
     /// It only runs SCAN.
@@ -128,6 +131,7 @@ impl Client {
             last_reply: 0,
             watches: None,
             saw: None,
+            untaken: None,
             hung_up: false,
             walk: (plan.clients..plan.clients + plan.walkers).contains(&number).then(Walk::default),
             reader: reads.map(|stream| Reader::new(plan.streams[stream].clone())),
@@ -171,6 +175,7 @@ impl World {
         if self.clients[client].session.is_none() {
             return self.open_session(client);
         }
+        self.check_untaken(client);
         if self.clients[client].hung_up || self.waits_or_leaves(client) {
             return;
         }

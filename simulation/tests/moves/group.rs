@@ -1,6 +1,7 @@
 //! The metadata group: the real state machine, with a log that only orders the commands.
 
 use crate::leader::desk::lock;
+use crate::plan::Bug;
 use crate::server::data::Place;
 use crate::world::{Event, World};
 use codis_proto::meta::v1 as pb;
@@ -137,6 +138,7 @@ impl World {
         // A proxy that is cut off from the group makes its clients wait until it is connected
         // again.
         let slow = self.servers_may_fail() && self.rng.u8(..12) == 0;
+        let slow = slow || self.plan.bug == Bug::RulesEarly && proxy > 0;
         let delay = if slow { 400_000 } else { 4_000 };
         let life = self.proxies[proxy].life;
         self.soon(delay, Event::Topology { proxy, life, epoch });
@@ -144,6 +146,25 @@ impl World {
 
     pub(crate) fn topology(&self, epoch: u64) -> Arc<Topology> {
         Arc::clone(&self.topologies[&epoch])
+    }
+
+    /// The change of placement rules that is in progress.
+    pub(crate) fn rules_change(&self) -> Option<pb::PlacementChange> {
+        rules(lock(&self.group).state.data()).change
+    }
+
+    /// An injected bug: a topology with the coming rules, in place of one that holds requests back.
+    pub(crate) fn with_coming_rules(&self, epoch: u64) -> Option<Arc<Topology>> {
+        let mut topology = lock(&self.group).state.topology().clone();
+        let placing = |slot: &pb::TopologySlot| slot.kind() == pb::SlotKind::Placing;
+        if topology.epoch != epoch || !topology.slots.iter().any(placing) {
+            return None;
+        }
+        topology.placement = self.rules_change()?.rules;
+        for slot in topology.slots.iter_mut().filter(|slot| placing(slot)) {
+            slot.set_kind(pb::SlotKind::Stable);
+        }
+        from_group(&topology, "").ok().map(Arc::new)
     }
 
     /// The group that owns a key, according to the newest state.

@@ -11,10 +11,10 @@
 //! end, and everything must complete without further help.
 //!
 //! The run checks the histories of all keys ([`history`]), the final place of each key, and that
-//! readers of streams miss nothing. It also checks that clients with caches are notified about
-//! every change, that no client waits longer than a barrier allows, and the engine's own
-//! invariants. To show that the checks work, the protocol's rules are broken one by one
-//! ([`plan::Bug`]).
+//! readers of streams miss nothing. No client may wait while one of its lists has an element. It
+//! also checks that clients with caches are notified about every change, that no client waits
+//! longer than a barrier allows, and the engine's own invariants. To show that the checks work, the
+//! protocol's rules are broken one by one ([`plan::Bug`]).
 //!
 //! Read the modules in this order: [`world`], then [`server`], [`proxies`], [`leader`], [`group`],
 //! [`clients`] with their requests ([`asks`], [`transactions`], [`pops`], [`readers`], [`walks`])
@@ -63,13 +63,13 @@ fn checked(seed: u64, bug: Bug) -> Result<Outcome, String> {
 
 fn run_all(test: &str, default: u64, one: impl Fn(u64) -> Result<Outcome, String> + Sync) {
     let counted = |seed| {
-        let Outcome { replies, moved, placed, events, .. } = one(seed)?;
-        Ok([replies as u64, moved, placed, events as u64])
+        let Outcome { replies, moved, placed, spread, events, .. } = one(seed)?;
+        Ok([replies as u64, moved, placed, spread, events as u64])
     };
-    let (count, [replies, moved, placed, events]) = SEEDS.run(test, default, counted);
+    let (count, [replies, moved, placed, spread, events]) = SEEDS.run(test, default, counted);
     println!(
-        "{count} seeds, {moved} slots moved, rules changed {placed} times, {replies} replies \
-         checked, {events} events"
+        "{count} seeds, {moved} slots moved, rules changed {placed} times, {spread} elements \
+         popped over several servers, {replies} replies checked, {events} events"
     );
 }
 

@@ -42,6 +42,14 @@ pub(crate) enum Bug {
     ToldTooEarly,
     /// A master is replaced by a replica that lacks confirmed writes.
     OlderReplica,
+    /// A pop of lists on several servers takes an element at two of them.
+    PoppedAtTwoServers,
+    /// A server does not report a change of a list that such a pop waits for.
+    WaiterUntold,
+    /// One proxy applies new placement rules when it should hold requests back.
+    RulesEarly,
+    /// New placement rules take effect without the writes that followed the first copy.
+    RulesBeforeWrites,
 }
 
 /// In one of this many seeds, the servers are Codis servers.
@@ -51,7 +59,7 @@ pub(crate) const CODIS_EVERY: u64 = 5;
 pub(crate) const PASSWORD: &str = "secret";
 
 impl Bug {
-    pub(crate) const ALL: [Self; 17] = [
+    pub(crate) const ALL: [Self; 21] = [
         Self::WritesUntold,
         Self::OffsetOld,
         Self::SnapshotOld,
@@ -69,6 +77,10 @@ impl Bug {
         Self::AllUntold,
         Self::ToldTooEarly,
         Self::OlderReplica,
+        Self::PoppedAtTwoServers,
+        Self::WaiterUntold,
+        Self::RulesEarly,
+        Self::RulesBeforeWrites,
     ];
 }
 
@@ -165,6 +177,9 @@ pub(crate) struct Plan {
     pub(crate) speaks: Vec<Speaks>,
     /// Pairs of lists in the same slot. Elements are moved between them.
     pub(crate) pairs: Vec<(Place, Place)>,
+    /// Lists in different slots. Clients pop from several at once. With these, transactions also
+    /// use keys of any slots.
+    pub(crate) queues: Vec<Key>,
     /// The streams that clients add entries to.
     pub(crate) streams: Vec<Place>,
     /// Further clients that read the streams, one for each.
@@ -228,6 +243,7 @@ impl Plan {
             walk_us: [2_000, 20_000, 60_000][rng.usize(..3)],
             speaks: Vec::new(),
             pairs: Vec::new(),
+            queues: Vec::new(),
             streams: Vec::new(),
             readers: 0,
             lags: (seed / 4).is_multiple_of(4),
@@ -242,7 +258,14 @@ impl Plan {
             plan.faults = 12;
             plan.operations = 8;
         }
+        if bug == Bug::RulesEarly {
+            // The bug only has an effect while another proxy still uses the old rules.
+            (plan.placed, plan.proxies) = (true, 2);
+        }
         plan.choose_keys(rng);
+        if plan.tags.len() > 1 && (seed / 2).is_multiple_of(3) {
+            plan.choose_queues(rng);
+        }
         plan.speaks = vec![Speaks::Resp2; plan.all_clients()];
         // Codis servers support neither BLMOVE nor streams, and only RESP2.
         if !plan.codis {
@@ -251,6 +274,20 @@ impl Plan {
             plan.choose_protocols(rng);
         }
         plan
+    }
+
+    fn choose_queues(&mut self, rng: &mut fastrand::Rng) {
+        for database in 0..self.databases {
+            for tag in &self.tags {
+                let name = match self.placed && rng.bool() {
+                    true => format!("{tag}:queue"),
+                    false => format!("{{{tag}}}queue"),
+                };
+                let (place, large) = ((database * 5, name.into_bytes()), self.big && rng.bool());
+                self.queues.push(Key { place, kind: Kind::List, large });
+            }
+        }
+        self.keys.extend(self.queues.iter().cloned());
     }
 
     fn choose_pairs(&mut self, rng: &mut fastrand::Rng) {
@@ -290,6 +327,11 @@ impl Plan {
             _ => Speaks::Resp2,
         };
         self.speaks = (0..self.all_clients()).map(of_client).collect();
+    }
+
+    /// Whether any client has a cache.
+    pub(crate) fn has_caches(&self) -> bool {
+        self.speaks.iter().any(|speaks| matches!(speaks, Speaks::Tracks { .. }))
     }
 
     /// The number of proxies, including the copy, which is the last one.

@@ -153,7 +153,9 @@ impl World {
         target.received = epoch;
         target.persisted = epoch;
         self.tell(|| format!("proxy {proxy} gets epoch {epoch}"));
-        let topology = self.topology(epoch);
+        let is_early = self.plan.bug == Bug::RulesEarly && proxy == 0;
+        let early = is_early.then(|| self.with_coming_rules(epoch)).flatten();
+        let topology = early.unwrap_or_else(|| self.topology(epoch));
         let first = proxy * self.plan.shards;
         for node in first..first + self.plan.shards {
             self.engine(node).on_topology(&Arc::clone(&topology));

@@ -21,7 +21,8 @@ fn words(name: &str, key: &Key, rest: &[&[u8]]) -> Vec<Vec<u8>> {
 }
 
 impl World {
-    /// Sends a transaction with a few commands on keys in one slot.
+    /// Sends a transaction with a few commands on keys in one slot, or in any slots if the plan has
+    /// queues.
     pub(crate) fn ask_transaction(&mut self, client: usize, key: &Key) {
         let parts = self.choose_parts(client, key);
         self.ask_to_execute(client, false, parts);
@@ -29,7 +30,9 @@ impl World {
 
     fn choose_parts(&mut self, client: usize, key: &Key) -> Vec<Part> {
         let tag = |key: &Key| key.place.1.split(|byte| *byte == b'}').next().map(<[u8]>::to_vec);
-        let near = |other: &&Key| other.place.0 == key.place.0 && tag(other) == tag(key);
+        let spreads = !self.plan.queues.is_empty();
+        let near =
+            |other: &&Key| other.place.0 == key.place.0 && (spreads || tag(other) == tag(key));
         let near: Vec<Key> = self.plan.keys.iter().filter(near).cloned().collect();
         let count = self.rng.usize(1..=4);
         let mut parts = Vec::new();
@@ -97,7 +100,7 @@ impl World {
         self.ask(client, &request(&["EXEC"]), question, operations);
     }
 
-    /// Handles the reply to EXEC: all commands have run, or none.
+    /// Handles the reply to EXEC: all commands of a server have run, or none.
     pub(crate) fn take_executed(&mut self, client: usize, asked: &Asked, reply: Reply) {
         let Question::Exec { watched, parts } = &asked.what else { return };
         let whole = format!("{reply:?}");
@@ -106,15 +109,25 @@ impl World {
             Reply::Error(_) => self.did_not_happen(asked),
             Reply::Nil if *watched => self.did_not_happen(asked),
             Reply::Array(items) if items.len() == parts.len() => {
+                // The keys whose server was lost after EXEC was sent to it.
+                let mut unknown = Vec::new();
                 let ran = parts.iter().zip(items).all(|(part, item)| match *part {
                     None => item == Reply::Status("PONG".into()),
+                    Some((place, _))
+                        if matches!(&item, Reply::Error(words) if words.contains("may have run")) =>
+                    {
+                        unknown.push(place);
+                        true
+                    }
                     Some(part) => self.learn_part(client, asked, part, item),
                 });
                 if !ran {
                     self.fail(format!("client {client} asked for {parts:?} and was sent {whole}"));
                 }
-                for (key, number) in &asked.operations {
-                    self.histories.answered(&key.place, *number, self.now);
+                for (place, (key, number)) in asked.operations.iter().enumerate() {
+                    if !unknown.contains(&place) {
+                        self.histories.answered(&key.place, *number, self.now);
+                    }
                 }
             }
             _ => self.fail(format!("client {client} was answered {whole} to EXEC")),

@@ -21,6 +21,8 @@ pub(crate) struct Outcome {
     pub(crate) moved: u64,
     /// How often placement rules have changed.
     pub(crate) placed: u64,
+    /// How many elements were popped by requests whose lists were on several servers.
+    pub(crate) spread: u64,
 }
 
 /// Runs one seed.
@@ -69,6 +71,7 @@ impl World {
             events: self.handled,
             moved: self.moved(),
             placed: self.placed,
+            spread: self.spread,
         })
     }
 
@@ -80,7 +83,7 @@ impl World {
 
     /// The slots that are being migrated, with the reasons. Migrations that wait for an operator
     /// are not included.
-    fn open_actions(&self) -> Vec<String> {
+    pub(crate) fn open_actions(&self) -> Vec<String> {
         let group = lock(&self.group);
         let placement = group.state.data().placement.clone().unwrap_or_default();
         if !placement.leftovers_at.is_empty() {

@@ -91,6 +91,8 @@ pub(crate) struct World {
     pub(crate) late: BTreeSet<(usize, Place)>,
     /// How often placement rules have changed.
     pub(crate) placed: u64,
+    /// How many elements were popped by requests whose lists were on several servers.
+    pub(crate) spread: u64,
     /// A hash over all events, to compare runs.
     pub(crate) trace: u64,
     /// A log of all events, to analyse a failure.
@@ -133,6 +135,7 @@ impl World {
             added: Added::new(),
             late: BTreeSet::new(),
             placed: 0,
+            spread: 0,
             trace: 0,
             story: std::env::var("CODIS_SIM_SEED").is_ok().then(Vec::new),
             plan,

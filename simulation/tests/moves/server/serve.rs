@@ -244,6 +244,7 @@ impl World {
                 }
                 _ => Reply::Error("ERR DB index is out of range".into()),
             },
+            b"HELLO" if self.plan.codis => Reply::Error("ERR unknown command 'HELLO'".into()),
             b"HELLO" => {
                 client.resp3 = args.get(1).is_some_and(|version| version == b"3");
                 Reply::Map(vec![Reply::bulk("server"), Reply::bulk("redis")])

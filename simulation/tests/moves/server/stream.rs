@@ -44,6 +44,8 @@ impl World {
             let data = self.servers[server].data.clone();
             self.servers[server].run.stream.past.push((now, data));
         }
+        let untold = bug == Bug::WritesUntold
+            || bug == Bug::RulesBeforeWrites && self.rules_change().is_some();
         let stream = &mut self.servers[server].run.stream;
         let before = stream.bytes.len();
         for (database, key) in written {
@@ -51,7 +53,7 @@ impl World {
                 stream.database = Some(database);
                 stream.bytes.extend(encode(&["SELECT", &database.to_string()]));
             }
-            let name: &[u8] = if bug == Bug::WritesUntold { b"PING" } else { b"RESTORE" };
+            let name: &[u8] = if untold { b"PING" } else { b"RESTORE" };
             stream.bytes.extend(encode(&[name, &key]));
         }
         stream.offsets.push((now, stream.bytes.len()));

@@ -66,7 +66,8 @@ impl World {
     pub(crate) fn invalidate(&mut self, server: usize, current: Option<usize>) {
         self.feed_followers(server);
         let touched = self.servers[server].data.take_touched();
-        if touched.is_empty() {
+        // Without caches, proxies only track the lists that their clients wait for.
+        if touched.is_empty() || self.plan.bug == Bug::WaiterUntold && !self.plan.has_caches() {
             return;
         }
         let mut wires = self.servers[server].run.accepted.values();

@@ -116,6 +116,9 @@ impl World {
         match what {
             Wait::Pop(keys) => keys.iter().find_map(|place| {
                 let first = self.pop_first(server, place)?;
+                if self.plan.bug == Bug::PoppedAtTwoServers {
+                    self.pop_elsewhere(server, place);
+                }
                 Some(Reply::Array(vec![Reply::bulk(&place.1), Reply::Bulk(first)]))
             }),
             Wait::Move(from, to) => {
@@ -133,7 +136,7 @@ impl World {
     }
 
     /// Removes and returns the first element of a list, if it has one.
-    fn pop_first(&mut self, server: usize, place: &Place) -> Option<Vec<u8>> {
+    pub(crate) fn pop_first(&mut self, server: usize, place: &Place) -> Option<Vec<u8>> {
         let data = &mut self.servers[server].data;
         let entry = data.get(place)?;
         let Value::List(items) = &entry.value else { return None };
