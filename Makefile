@@ -55,7 +55,7 @@ package: ## Build a Debian package in target/package; see docs/install.md for ot
 soak: ## Run long fault tests, checks and simulations; CODIS_FAULT_SECONDS=600, SEEDS=1000000
 	@scripts/soak.sh
 
-clients: ## Test client libraries and some 60 applications against a cluster; about 20 minutes
+clients: ## Test client libraries and some 70 applications with a plain Redis and with clusters
 	@scripts/clients.sh
 
 fuzz: ## Fuzz the parser and the engine; SECONDS_EACH=60; installs cargo-fuzz if it is missing

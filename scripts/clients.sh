@@ -1,69 +1,80 @@
 #!/usr/bin/env bash
-# Tests client libraries and applications from their registries against a proxy with two groups and
-# two shards, see clients/README.md: clients.sh [HOST:PORT [python|node|rust|applications|quick ...]]
+# Tests client libraries and applications from their registries, see clients/README.md:
 #
-# `make test` runs `quick`: a few applications that are quick to install and to run.
-# CODIS_LOADTEST_BINARY names an existing build, next to the other programs.
+#     clients.sh [HOST:PORT [python|node|rust|applications|quick|SETUP ...]]
+#
+# With an empty address, it starts its own servers. `applications` then means all setups: redis,
+# one-group, two-groups and pinned. `make test` runs `quick`: a few applications that are quick to
+# install and to run.
+#
+# CODIS_LOADTEST_BINARY names an existing build, next to the other programs. CODIS_CLIENTS_PACKAGES
+# names a folder that keeps the packages of applications for the next run.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-address=${1:-}
+given=${1:-}
 [ $# -gt 0 ] && shift
-languages=("$@")
-[ $# -eq 0 ] && languages=(python node rust applications)
+[ $# -eq 0 ] && set -- python node rust applications
+all=clients/applications
 
 scripts/install.sh redis-server=redis-server python3=python3 node=nodejs npm=npm
 python3 -c 'import venv, ensurepip' 2>/dev/null || scripts/install.sh python3-venv-is-missing=python3-venv
 
-folder=$(mktemp -d)
-cluster=
-moves=
-finish() {
-    [ -n "$moves" ] && kill "$moves" 2>/dev/null && wait "$moves" 2>/dev/null
-    [ -n "$cluster" ] && kill "$cluster" 2>/dev/null && wait "$cluster" 2>/dev/null
-    rm -rf "$folder"
-}
-trap finish EXIT
-
-if [ -z "$address" ]; then
-    if [ -n "${CODIS_LOADTEST_BINARY:-}" ]; then
-        bins=$(dirname "$CODIS_LOADTEST_BINARY")
-    else
-        cargo build --locked --release --workspace --bins
-        bins=${CARGO_TARGET_DIR:-target}/release
-    fi
-    "$bins/codis-loadtest" cluster --groups 2 --shards 2 --json >"$folder/cluster.json" &
-    cluster=$!
-    for _ in $(seq 600); do
-        [ -s "$folder/cluster.json" ] && break
-        kill -0 "$cluster" 2>/dev/null || { echo "error: the cluster did not start" >&2 && exit 1; }
-        sleep 0.1
+# Ends the background jobs of this shell.
+end_jobs() {
+    local job
+    for job in $(jobs -p | tac); do
+        kill "$job" 2>/dev/null || true
+        wait "$job" 2>/dev/null || true
     done
-    read -r address CODIS_META < <(python3 -c 'import json, sys
-cluster = json.load(sys.stdin)
-print(cluster["proxies"][0]["address"], cluster["members"][0])' <"$folder/cluster.json")
-    export CODIS_META
+}
+
+folder=$(mktemp -d)
+trap 'end_jobs; rm -rf "$folder"' EXIT
+packages=${CODIS_CLIENTS_PACKAGES:-$folder/packages}
+address=$given
+setup=two-groups
+[ -n "$given" ] && setup=server
+
+if [ -n "${CODIS_LOADTEST_BINARY:-}" ]; then
+    bins=$(dirname "$CODIS_LOADTEST_BINARY")
+elif [ -z "$given" ]; then
+    cargo build --locked --release --workspace --bins
+    bins=${CARGO_TARGET_DIR:-target}/release
 fi
 
-# Moves slots there and back between the two groups while $folder/moving exists: no program may
-# notice.
-keep_moving() {
-    local from=1 to=2
-    while [ -e "$folder/moving" ]; do
-        "$bins/codis-admin" slots migrate --from-gid "$from" --to-gid "$to" --count 100 --confirm --wait || return
-        read -r from to <<<"$to $from"
+# Waits until a command succeeds. The last background job must stay alive meanwhile.
+await() {
+    for _ in $(seq 600); do
+        "$@" >/dev/null 2>&1 && return
+        kill -0 $! 2>/dev/null || break
+        sleep 0.1
     done
+    echo "error: the servers for $setup did not start" >&2
+    exit 1
 }
 
-stop_moving() {
-    rm "$folder/moving"
-    wait "$moves" || {
-        echo "error: slots could no longer move:" >&2
-        tail -n 5 "$folder/moves" >&2
-        exit 1
-    }
-    moves=
-    echo "meanwhile, 100 slots have moved $(grep -c 'slots moved' "$folder/moves") times"
+# Starts a plain Redis, and sets `address`.
+start_redis() {
+    local port
+    port=$(python3 -c 'import socket; print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])')
+    redis-server --bind 127.0.0.1 --port "$port" --save '' --dir "$folder" >/dev/null &
+    await redis-cli -p "$port" PING
+    address=127.0.0.1:$port
+}
+
+# Starts this many groups and a proxy with two shards, and sets `address` and CODIS_META.
+start_cluster() {
+    local description
+    description=$(mktemp -p "$folder")
+    "$bins/codis-loadtest" cluster --groups "$1" --shards 2 --json >"$description" &
+    await test -s "$description"
+    read -r address CODIS_META < <(python3 -c 'import json, sys
+cluster = json.load(sys.stdin)
+print(cluster["proxies"][0]["address"], cluster["members"][0])' <"$description")
+    export CODIS_META
+    # On a busy machine, the proxy may be slow, and would be fenced off while slots move.
+    "$bins/codis-admin" config set barrier_deadline 1m >/dev/null
 }
 
 python() {
@@ -82,101 +93,161 @@ rust() {
     cargo run --quiet --locked --manifest-path clients/rust/Cargo.toml --target-dir "$folder/rust" -- "$address"
 }
 
-# Runs the test program of an application. It must work, unless it is listed as refused.
-application() {
-    local name=$1 known
-    shift
-    known=$(sed -n "s/^$name: //p" clients/applications/refused.txt)
-    if timeout 150 "$@" "$address" >"$folder/output" 2>&1; then
-        echo "$name: works${known:+, although it is listed as refused: $known}"
-    elif [ -n "$known" ]; then
-        echo "$name: does not work: $known"
-        refused+=("$name $*")
-    else
-        echo "error: $name no longer works:" >&2
-        tail -n 20 "$folder/output" >&2
-        failed+=("$name")
-    fi
+install_applications() {
+    scripts/install.sh sidekiq=ruby-sidekiq php=php-cli
+    php -r 'exit((int) !extension_loaded("redis"));' || scripts/install.sh phpredis-is-missing=php-redis
+    [ -d /usr/share/php/Illuminate/Foundation ] || scripts/install.sh laravel-is-missing=php-laravel-framework
+    install_python $all/python/requirements.txt
+    mkdir -p "$packages/node"
+    cp $all/node/* "$packages/node"
+    (cd "$packages/node" && npm install --silent --no-audit --no-fund)
 }
 
-# Tests the applications that notice when slots move constantly (`still`), or all others.
-each_application() {
-    local file name kind
-    for file in clients/applications/{python/*.py,node/*.mjs}; do
+install_python() {
+    python3 -m venv "$packages/python" &&
+        "$packages/python/bin/pip" install --quiet --disable-pip-version-check -r "$1"
+}
+
+# Runs these test programs against `address`, and records the results. Every one must work. Only
+# where keys may be on several servers, those in refused.txt need not.
+every_program_must_work() {
+    local file name command known result
+    for file in "$@"; do
         name=$(basename "${file%.*}")
-        kind=moving
-        grep -q "^$name: " clients/applications/still.txt && kind=still
-        case $kind,$file in
-        "$1",*.py) application "$name" "$folder/applications/bin/python" "$file" ;;
-        "$1",*) application "$name" node "$folder/$(basename "$file")" ;;
+        case $file in
+        *.py) command=("$packages/python/bin/python" "$file") ;;
+        *.mjs) command=(node "$packages/node/$name.mjs") ;;
+        *.php) command=(php "$file") ;;
+        *.rb) command=(ruby "$file") ;;
         esac
+        known=
+        [[ $setup = two-groups || $setup = server ]] && known=$(sed -n "s/^$name: //p" $all/refused.txt)
+        # In the background, so that a signal ends it at once.
+        timeout 150 "${command[@]}" "$address" >"$folder/$setup.output" 2>&1 &
+        if wait $!; then
+            result=works
+            echo "$setup: $name works${known:+, although it is listed as refused: $known}"
+        elif [ -n "$known" ]; then
+            result=refused
+            echo "$setup: $name does not work: $known"
+        else
+            result=fails
+            printf 'error: %s: %s fails:\n%s\n' "$setup" "$name" "$(tail -n 20 "$folder/$setup.output")" >&2
+        fi
+        echo "$setup $result $name" >>"$folder/results"
     done
 }
 
-applications() {
-    local name line
-    failed=()
-    refused=()
-    python3 -m venv "$folder/applications"
-    "$folder/applications/bin/pip" install --quiet --disable-pip-version-check \
-        -r clients/applications/python/requirements.txt
-    cp clients/applications/node/* "$folder"
-    (cd "$folder" && npm install --silent --no-audit --no-fund)
-    each_application still
-    if [ -n "$cluster" ]; then
-        touch "$folder/moving"
-        keep_moving >"$folder/moves" 2>&1 &
-        moves=$!
-    fi
-    each_application moving
-    # The refused applications work in a database that is on a single server.
-    if [ -n "$cluster" ]; then
-        stop_moving
-        # Keys that scripts have not declared stay on the wrong server.
-        redis-cli -h "${address%:*}" -p "${address##*:}" FLUSHALL >/dev/null
+# Moves slots to the other group and back, until the file `$setup.moving` is removed: 100 slots, or
+# the slot with this number.
+keep_moving() {
+    local from=2 to=1 slots
+    trap end_jobs EXIT
+    while [ -e "$folder/$setup.moving" ]; do
+        slots=(--from-gid "$from" --to-gid "$to" --count 100)
+        [ $# -gt 0 ] && slots=(--beg "$1" --end "$1" --gid "$to")
+        timeout 150 "$bins/codis-admin" slots migrate "${slots[@]}" --confirm --wait &
+        wait $! || return
+        echo "$setup move" >>"$folder/results"
+        read -r from to <<<"$to $from"
+    done
+}
+
+# Runs the programs in still.txt, then all others while slots move. The arguments are those of
+# keep_moving.
+every_program_must_work_while_slots_move() {
+    local file mover still=() others=()
+    for file in "${programs[@]}"; do
+        if grep -q "^$(basename "${file%.*}"): " $all/still.txt; then still+=("$file"); else others+=("$file"); fi
+    done
+    every_program_must_work "${still[@]}"
+    touch "$folder/$setup.moving"
+    keep_moving "$@" >"$folder/$setup.moves" 2>&1 &
+    mover=$!
+    every_program_must_work "${others[@]}"
+    rm "$folder/$setup.moving"
+    wait "$mover" || {
+        printf 'error: %s: slots could no longer move:\n%s\n' "$setup" "$(tail -n 5 "$folder/$setup.moves")" >&2
+        return 1
+    }
+}
+
+# Starts the servers of `setup`, and tests all applications with them. It runs in a subshell.
+test_setup() {
+    trap end_jobs EXIT
+    case $setup in
+    server) every_program_must_work "${programs[@]}" ;;
+    redis)
+        start_redis
+        every_program_must_work "${programs[@]}"
+        ;;
+    one-group)
+        start_cluster 1
+        every_program_must_work "${programs[@]}"
+        ;;
+    two-groups)
+        start_cluster 2
+        every_program_must_work_while_slots_move
+        ;;
+    pinned)
+        start_cluster 2
+        # The rules for known programs would come first, and keep their keys out of this slot.
+        "$bins/codis-admin" placement remove --all >/dev/null
         "$bins/codis-admin" placement add --db 0 --tag one >/dev/null
-        for line in "${refused[@]}"; do
-            read -r name line <<<"$line"
-            read -ra program <<<"$line"
-            if timeout 150 "${program[@]}" "$address" >"$folder/output" 2>&1; then
-                echo "$name: works in its own database"
-            else
-                echo "error: $name does not work in its own database:" >&2
-                tail -n 20 "$folder/output" >&2
-                failed+=("$name")
-            fi
+        # The slot of this tag begins in group 2.
+        every_program_must_work_while_slots_move "$(python3 -c 'import zlib; print(zlib.crc32(b"one") % 1024)')"
+        ;;
+    esac
+}
+
+# Tests these setups at the same time, as the programs mostly wait.
+applications() {
+    local setup job running=() status=0
+    programs=("$all"/{python/*.py,node/*.mjs,php/*.php,ruby/*.rb})
+    install_applications
+    for setup in "$@"; do
+        test_setup &
+        running+=($!)
+    done
+    for job in "${running[@]}"; do
+        wait "$job" || status=1
+    done
+    report "$@"
+    return $status
+}
+
+# Prints the counts of these setups, and fails if a program has failed.
+report() {
+    local setup result
+    printf '\n%-12s%9s%9s%9s%9s\n' setup work refused fail moves
+    for setup in "$@"; do
+        printf '%-12s' "$setup"
+        for result in works refused fails move; do
+            printf '%9d' "$(grep -c "^$setup $result" "$folder/results")"
         done
-    fi
-    if [ ${#failed[@]} -gt 0 ]; then
-        echo "error: ${#failed[@]} applications no longer work: ${failed[*]}" >&2
-        exit 1
-    fi
+        echo
+    done
+    ! grep ' fails ' "$folder/results" >&2
 }
 
 quick() {
-    local name all=clients/applications
+    local packages=$folder/quick
     local python_packages='^(arq|Django|limits|redis|rq)=='
     local node_packages=(
         bee-queue bullmq connect-redis express express-session ioredis keyv @keyv/redis redis redlock
     )
-    failed=()
-    refused=()
-    python3 -m venv "$folder/quick"
     grep -E "$python_packages" $all/python/requirements.txt >"$folder/quick.txt"
-    "$folder/quick/bin/pip" install --quiet --disable-pip-version-check -r "$folder/quick.txt" || missing
-    for name in cache_django queue_arq queue_rq rate_limits; do
-        application "$name" "$folder/quick/bin/python" "$all/python/$name.py"
-    done
+    install_python "$folder/quick.txt" || missing
     # shellcheck disable=SC2016 # `${name}` is for Node.js.
     node -e 'const { dependencies } = require(process.argv[1]);
         console.log(process.argv.slice(2).map((name) => `${name}@${dependencies[name]}`).join("\n"))' \
         "$PWD/$all/node/package.json" "${node_packages[@]}" >"$folder/quick.txt"
-    cp $all/node/*.mjs "$folder"
-    (cd "$folder" && xargs npm install --silent --no-audit --no-fund --no-save <quick.txt) || missing
-    for name in bee_queue bullmq express_session ioredis_readme keyv redlock; do
-        application "$name" node "$folder/$name.mjs"
-    done
-    [ ${#failed[@]} -eq 0 ]
+    mkdir "$packages/node"
+    cp $all/node/*.mjs "$packages/node"
+    (cd "$packages/node" && xargs npm install --silent --no-audit --no-fund --no-save <"$folder/quick.txt") || missing
+    every_program_must_work $all/python/{cache_django,queue_arq,queue_rq,rate_limits}.py \
+        $all/node/{bee_queue,bullmq,express_session,ioredis_readme,keyv,redlock}.mjs
+    report "$setup"
 }
 
 # A machine without access to packages can still run all other tests.
@@ -185,13 +256,24 @@ missing() {
     exit 0
 }
 
-for language in "${languages[@]}"; do
-    case $language in
-    python) python ;;
-    node) node_libraries ;;
-    rust) rust ;;
-    applications) applications ;;
-    quick) quick ;;
-    *) echo "usage: scripts/clients.sh [HOST:PORT [python|node|rust|applications|quick ...]]" >&2 && exit 2 ;;
+setups=()
+for part in "$@"; do
+    [[ -z $address && $part =~ ^(python|node|rust|quick)$ ]] && start_cluster 2
+    case $part,$given in
+    python,*) python ;;
+    node,*) node_libraries ;;
+    rust,*) rust ;;
+    quick,*) quick ;;
+    applications,) setups+=(redis one-group two-groups pinned) ;;
+    applications,*) setups+=(server) ;;
+    redis, | one-group, | two-groups, | pinned,) setups+=("$part") ;;
+    *)
+        echo "usage: scripts/clients.sh [HOST:PORT [python|node|rust|applications|quick ...]]" >&2
+        echo "       scripts/clients.sh '' [redis|one-group|two-groups|pinned ...]" >&2
+        exit 2
+        ;;
     esac
 done
+if [ ${#setups[@]} -gt 0 ]; then
+    applications "${setups[@]}"
+fi

@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+import uuid
 
 from channels_redis.core import RedisChannelLayer
 
@@ -14,9 +15,12 @@ async def receive(layer, channel):
     return await asyncio.wait_for(layer.receive(channel), 5)
 
 
-async def check(kind, address):
+async def check(kind, address, subscribed=lambda name, count: asyncio.sleep(0)):
+    room = f"room-{uuid.uuid4().hex}"
     server, client = (kind(hosts=[f"redis://{address}"]) for _ in range(2))
     channels = [await server.new_channel() for _ in range(10)]
+    for channel in channels:
+        await subscribed(channel, 1)
     waiting = asyncio.create_task(receive(server, channels[0]))
     await asyncio.sleep(0.2)
     await client.send(channels[0], {"type": "hello", "number": 1})
@@ -28,11 +32,12 @@ async def check(kind, address):
 
     others = [await client.new_channel() for _ in range(10)]
     for channel in channels:
-        await server.group_add("room", channel)
+        await server.group_add(room, channel)
     for channel in others:
-        await client.group_add("room", channel)
-    await server.group_discard("room", channels[0])
-    await client.group_send("room", {"type": "chat", "text": "to all"})
+        await client.group_add(room, channel)
+    await server.group_discard(room, channels[0])
+    await subscribed(f"asgi__group__{room}", 2)
+    await client.group_send(room, {"type": "chat", "text": "to all"})
     for layer, members in ((server, channels[1:]), (client, others)):
         for channel in members:
             expect(await receive(layer, channel), {"type": "chat", "text": "to all"})
@@ -42,7 +47,7 @@ async def check(kind, address):
         pass
     for layer, members in ((server, channels[1:]), (client, others)):
         for channel in members:
-            await layer.group_discard("room", channel)
+            await layer.group_discard(room, channel)
     await server.flush()
     for layer in (server, client):
         await getattr(layer, "close_pools", layer.flush)()

@@ -2,9 +2,9 @@
 //!
 //! A request gets one confirmation per name. They are separate replies, so messages may come
 //! between them. The request waits until no other request is in flight, sends the confirmations one
-//! by one, and ends with an empty reply. Later subscriptions do not wait for it. A client that
-//! subscribes to many channels one by one, and immediately publishes on another connection, gets
-//! the same result as with a single server.
+//! by one, and ends with an empty reply. Later subscriptions do not wait for it, as some clients
+//! subscribe to many channels one by one without reading the confirmations. A PUBLISH on another
+//! connection can still overtake a subscription that is not confirmed.
 
 use super::Form;
 use super::subscriptions::{Pending, Subscriptions};
