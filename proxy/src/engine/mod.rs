@@ -451,7 +451,7 @@ impl Engine {
         }
         self.on_features_due();
         if self.drain_due_us() <= self.now_us {
-            self.go_on_draining();
+            self.continue_draining();
         }
         if self.settling.due_us() <= self.now_us {
             self.settling.end_late_answers(self.now_us);

@@ -73,7 +73,7 @@ impl Engine {
         self.cache.clear();
         self.learned.give_up_questions();
         self.on_lookout_lost();
-        self.list_anew();
+        self.rebuild_lists();
         self.finish_turn();
         self.cut_unanswered()?;
         self.finish_turn();
@@ -139,7 +139,7 @@ impl Engine {
 
     /// Rebuilds the work lists. A session or backend removed from a list may not have been handled.
     /// An unnecessary entry is harmless.
-    fn list_anew(&mut self) {
+    fn rebuild_lists(&mut self) {
         self.dirty_sessions.clear();
         self.dirty_backends.clear();
         let resumable = mem::take(&mut self.resumable);

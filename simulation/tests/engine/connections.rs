@@ -265,7 +265,7 @@ impl World {
         for reply in replies {
             self.reply_on(conn, reply);
         }
-        self.tell_trackers(server, &changed);
+        self.notify_trackers(server, &changed);
         self.after_serving(server)?;
         if self.conns[conn].to_server.len() > 0 {
             self.wake_server(conn);
@@ -277,7 +277,7 @@ impl World {
     }
 
     /// A server notifies the clients that have read the changed keys.
-    fn tell_trackers(&mut self, server: usize, changed: &[Slot]) {
+    fn notify_trackers(&mut self, server: usize, changed: &[Slot]) {
         for conn in 0..self.conns.len() {
             let target = &mut self.conns[conn];
             let Some(tracked) = target.tracked.as_mut().filter(|_| target.server == server) else {

@@ -160,7 +160,7 @@ impl Drive for World {
 
     fn on_settled(&mut self, node: usize, epoch: u64) -> Result<(), String> {
         self.nodes[node].settled = epoch;
-        self.go_on_moving();
+        self.continue_moving();
         Ok(())
     }
 
@@ -568,7 +568,7 @@ impl World {
         }
     }
 
-    fn go_on_moving(&mut self) {
+    fn continue_moving(&mut self) {
         let Some(Move { slot, epoch }) = self.moving else { return };
         if self.nodes.iter().all(|node| node.settled >= epoch) {
             self.moving = None;

@@ -110,7 +110,7 @@ impl World {
     }
 
     /// Handles a push message.
-    pub(crate) fn hear_push(&mut self, client: usize, items: &[Reply]) {
+    pub(crate) fn receive_push(&mut self, client: usize, items: &[Reply]) {
         self.tell(|| format!("client {client} is told {items:?}"));
         if !matches!(self.clients[client].speaks(), Speaks::Tracks { .. }) {
             return self.fail(format!("client {client} does not track and is told {items:?}"));

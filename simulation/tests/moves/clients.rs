@@ -348,7 +348,7 @@ impl World {
         self.wake_to_proxy(client);
     }
 
-    pub(crate) fn hear_proxy(&mut self, client: usize) {
+    pub(crate) fn receive_from_proxy(&mut self, client: usize) {
         self.clients[client].reading = false;
         let count = self.chunk(self.clients[client].from_proxy.len());
         let target = &mut self.clients[client];
@@ -359,7 +359,7 @@ impl World {
         while let Some((reply, length)) = Reply::parse(&self.clients[client].received) {
             self.clients[client].received.drain(..length);
             if let Reply::Push(items) = reply {
-                self.hear_push(client, &items);
+                self.receive_push(client, &items);
                 continue;
             }
             let Some(asked) = self.clients[client].asked.pop_front() else {
@@ -386,7 +386,7 @@ impl World {
         let now = self.now;
         match asked.what {
             Question::Said => return,
-            Question::Watch | Question::Watched => self.go_on_with_swap(client, &asked, &reply),
+            Question::Watch | Question::Watched => self.continue_swap(client, &asked, &reply),
             Question::Pop(wait) => return self.take_popped(client, wait, &asked, reply),
             Question::Read(wait) => return self.take_read(client, wait, &asked, reply),
             Question::Added(place, value) => return self.take_added(client, place, value, reply),

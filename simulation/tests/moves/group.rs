@@ -107,7 +107,7 @@ impl World {
         if after > before {
             self.publish();
         }
-        self.tell_applied();
+        self.notify_applied();
         outcome
     }
 
@@ -129,11 +129,11 @@ impl World {
             Err(wrong) => return self.fail(format!("the topology of epoch {epoch}: {wrong}")),
         }
         for proxy in 0..self.plan.proxies {
-            self.tell_topology(proxy);
+            self.send_topology(proxy);
         }
     }
 
-    pub(crate) fn tell_topology(&mut self, proxy: usize) {
+    pub(crate) fn send_topology(&mut self, proxy: usize) {
         let epoch = lock(&self.group).state.epoch();
         // A proxy that is cut off from the group makes its clients wait until it is connected
         // again.

@@ -138,7 +138,7 @@ impl World {
             ..pb::ProxyRegister::default()
         };
         self.must_apply(Change::ProxyRegister(change));
-        self.tell_topology(proxy);
+        self.send_topology(proxy);
     }
 
     /// Delivers a topology to a proxy, together with all earlier ones.

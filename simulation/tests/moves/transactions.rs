@@ -176,7 +176,7 @@ impl World {
 
     /// Starts the second half, if both commands succeeded. The write only takes effect if the value
     /// has not changed.
-    pub(crate) fn go_on_with_swap(&mut self, client: usize, asked: &Asked, reply: &Reply) {
+    pub(crate) fn continue_swap(&mut self, client: usize, asked: &Asked, reply: &Reply) {
         let failed = matches!(reply, Reply::Error(_));
         if failed && self.clients[client].watches.take().is_some() {
             return self.ask(client, &request(&["UNWATCH"]), Question::Said, Vec::new());

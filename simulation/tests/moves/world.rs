@@ -253,7 +253,7 @@ impl World {
             Event::Ack { proxy, life, epoch } => self.ack_arrives(proxy, life, epoch),
             Event::ClientTurn(client) => self.client_turn(client),
             Event::ToProxy(client) => self.reach_proxy(client),
-            Event::FromProxy(client) => self.hear_proxy(client),
+            Event::FromProxy(client) => self.receive_from_proxy(client),
             Event::LeaderTurn(leader) => self.leader_turn(leader),
             Event::Wake(_, id) => self.wake_leader(id),
             Event::Look(leader, id) => self.look_at_group(leader, id),

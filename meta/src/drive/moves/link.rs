@@ -288,7 +288,7 @@ impl<C: Connection> Link<C> {
 
     /// Refuses a second connection that leads to the same server. Otherwise, leftover keys removed
     /// for one address could be the only copy for the other.
-    pub(super) async fn tell_apart(&mut self, later: &mut Link<C>) -> Result<(), Trouble> {
+    pub(super) async fn refuse_same_server(&mut self, later: &mut Link<C>) -> Result<(), Trouble> {
         // An answer proves that this server was still in the same run when the other connection was
         // made.
         self.all_well(vec![request(&["PING"])]).await?;

@@ -181,7 +181,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         links.sort_by(|one, other| one.run_id.cmp(&other.run_id));
         for later in 1..links.len() {
             let (before, after) = links.split_at_mut(later);
-            before[later - 1].tell_apart(&mut after[0]).await?;
+            before[later - 1].refuse_same_server(&mut after[0]).await?;
         }
         Ok(())
     }

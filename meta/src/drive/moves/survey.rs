@@ -130,7 +130,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         }
         let mut source = self.open(&plan.source).await?;
         let mut link = self.open(target).await?;
-        source.tell_apart(&mut link).await?;
+        source.refuse_same_server(&mut link).await?;
         if source.release != link.release {
             Self::try_dump(&mut source, &mut link).await?;
         }

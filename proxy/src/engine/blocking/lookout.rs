@@ -62,13 +62,13 @@ impl Lookouts {
 
     /// The sessions to wake for a key: all that read, and the first of those that take with the
     /// same command.
-    fn to_tell(&self, key: &[u8]) -> Vec<SessionId> {
+    fn to_wake(&self, key: &[u8]) -> Vec<SessionId> {
         let line = self.lines.get(key).into_iter().flatten();
-        let to_tell = line.flat_map(|((_, command), sessions)| {
+        let to_wake = line.flat_map(|((_, command), sessions)| {
             let count = if reads_streams(*command) { sessions.len() } else { 1 };
             sessions.iter().take(count).map(|(_, session)| *session)
         });
-        to_tell.collect()
+        to_wake.collect()
     }
 
     /// Adds a session that begins to check its keys to their lines, unless it is in them.
@@ -176,7 +176,7 @@ impl Engine {
     }
 
     fn tell_of(&mut self, key: &[u8]) {
-        self.lookouts.to_tell(key).into_iter().for_each(|session| self.stir(session));
+        self.lookouts.to_wake(key).into_iter().for_each(|session| self.stir(session));
     }
 
     /// Wakes sessions that wait for keys that have changed. `None` stands for all keys.
@@ -213,10 +213,10 @@ mod tests {
             lookouts.set_alarm(session, Some(at));
         }
         assert_eq!((lookouts.alarms.len(), lookouts.due_us()), (4, 10));
-        assert_eq!(lookouts.to_tell(b"k"), [pops, reads, also_reads]);
+        assert_eq!(lookouts.to_wake(b"k"), [pops, reads, also_reads]);
         assert_eq!(lookouts.leave(pops).len(), 2, "its keys");
         assert_eq!((lookouts.alarms.len(), lookouts.due_us()), (3, 11));
-        assert_eq!(lookouts.to_tell(b"k"), [then_pops, reads, also_reads]);
+        assert_eq!(lookouts.to_wake(b"k"), [then_pops, reads, also_reads]);
         for session in all {
             lookouts.leave(session);
         }

@@ -118,7 +118,7 @@ impl Engine {
         request: &Request<'_>,
     ) -> Option<Flow> {
         let arguments = Arguments::of(id, request)?;
-        if let Some(flow) = self.wait_goes_on(session, id) {
+        if let Some(flow) = self.continue_wait(session, id) {
             return Some(flow);
         }
         if let Some(flow) = self.wait_until_quiet(session) {
@@ -172,7 +172,7 @@ impl Engine {
 
     /// Continues the session's next request if it was offered before. Returns `None` if it has to
     /// be sent.
-    pub(super) fn wait_goes_on(&mut self, session: SessionId, id: CommandId) -> Option<Flow> {
+    pub(super) fn continue_wait(&mut self, session: SessionId, id: CommandId) -> Option<Flow> {
         let target = &mut self.sessions[session];
         let next = target.next;
         let blocked = target.own.as_mut()?.blocked.as_mut()?;

@@ -287,7 +287,7 @@ impl Engine {
                         return self.answer_apart(session, spread.id, error);
                     }
                     // If the next questions have to wait for room, the ends stay known.
-                    self.begin_anew(session);
+                    self.start_over(session);
                     self.look_for_keys(session, spread)
                 }
                 (Step::Looks | Step::Takes, _) => match self.take_next(session, spread) {
@@ -357,7 +357,7 @@ impl Engine {
             let server = match self.routes.meeting(&SlotSet::of(slot)) {
                 Meeting::At(server) => server,
                 Meeting::Nowhere(slot, reason) => {
-                    self.begin_anew(session);
+                    self.start_over(session);
                     // Those behind it in line need not wait for this slot.
                     self.leave_lines(session, true);
                     return Err(self.no_route(session, spread.id, slot, reason));
@@ -477,7 +477,7 @@ impl Engine {
     }
 
     /// Makes the request start over with a new round.
-    fn begin_anew(&mut self, session: SessionId) {
+    fn start_over(&mut self, session: SessionId) {
         if let Some(several) = self.several(session) {
             several.go_to(Step::Begins);
         }
@@ -542,7 +542,7 @@ impl Engine {
         if several.may_take() {
             several.stirred = true;
         } else {
-            self.begin_anew(session);
+            self.start_over(session);
             self.make_resumable(session);
         }
     }

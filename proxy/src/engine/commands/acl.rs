@@ -133,7 +133,7 @@ impl Engine {
                 target.flags.set(Flags::AUTHENTICATED);
             }
         }
-        for session in self.hears_forbidden() {
+        for session in self.forbidden_subscribers() {
             self.cut(session, CutReason::Killed);
         }
         self.leave_changed_users(&before);

@@ -32,7 +32,7 @@ pub(in crate::engine) enum Unsure {
 }
 
 /// Whether a reply acknowledges a write.
-fn tells_of_write(entry: &InFlight, reply: &[u8]) -> bool {
+fn acknowledges_write(entry: &InFlight, reply: &[u8]) -> bool {
     let is_null = |reply: &[u8]| matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n");
     let is_nothing = || is_null(reply);
     let is_told = match entry.kind {
@@ -60,7 +60,8 @@ impl Engine {
         entry: &InFlight,
         reply: &[u8],
     ) -> bool {
-        let waits = self.backends[backend].write_acks.replicas > 0 && tells_of_write(entry, reply);
+        let waits =
+            self.backends[backend].write_acks.replicas > 0 && acknowledges_write(entry, reply);
         if waits {
             self.keep_back(backend, entry, reply);
         }
@@ -170,7 +171,7 @@ mod tests {
             ("*-1\r\n", false),
             ("*1\r\n*2\r\n$1\r\nk\r\n$1\r\nv\r\n", true),
         ] {
-            assert_eq!(tells_of_write(&entry, reply.as_bytes()), is_write, "{reply:?}");
+            assert_eq!(acknowledges_write(&entry, reply.as_bytes()), is_write, "{reply:?}");
         }
     }
 
@@ -183,8 +184,8 @@ mod tests {
             InFlight::exec_part(command, (session, 0, 0), &exec)
         };
         let writes = entry(&[ids::SORT_RO, ids::SET]);
-        assert!(tells_of_write(&writes, b"*2\r\n*0\r\n+OK\r\n"));
-        assert!(!tells_of_write(&writes, b"*-1\r\n"), "a watched key has changed");
-        assert!(!tells_of_write(&entry(&[ids::GET, ids::GET]), b"*2\r\n$-1\r\n$-1\r\n"));
+        assert!(acknowledges_write(&writes, b"*2\r\n*0\r\n+OK\r\n"));
+        assert!(!acknowledges_write(&writes, b"*-1\r\n"), "a watched key has changed");
+        assert!(!acknowledges_write(&entry(&[ids::GET, ids::GET]), b"*2\r\n$-1\r\n$-1\r\n"));
     }
 }

@@ -68,7 +68,7 @@ impl Engine {
     pub fn drain(&mut self, patience_us: u64) {
         let sessions = self.sessions.iter().map(|(session, _)| session).collect();
         self.drain = Some(Drain::new(sessions, self.now_us, patience_us));
-        self.go_on_draining();
+        self.continue_draining();
     }
 
     /// Schedules the end of a session that opens while the proxy drains. Its connection was
@@ -80,13 +80,13 @@ impl Engine {
         }
     }
 
-    /// When [`Self::go_on_draining`] is due next.
+    /// When [`Self::continue_draining`] is due next.
     pub(in crate::engine) fn drain_due_us(&self) -> u64 {
         self.drain.as_ref().map_or(u64::MAX, Drain::due_us)
     }
 
     /// Closes the sessions whose time has come. After half of the drain, stops reading requests.
-    pub(in crate::engine) fn go_on_draining(&mut self) {
+    pub(in crate::engine) fn continue_draining(&mut self) {
         while let Some(drain) = &mut self.drain
             && let Some((_, session)) = drain.waiting.pop_front_if(|(at, _)| *at <= self.now_us)
         {

@@ -27,7 +27,7 @@ impl Engine {
         id: CommandId,
         request: &Request<'_>,
     ) -> Flow {
-        let known = self.wait_goes_on(session, id).or_else(|| self.loan_goes_on(session, id));
+        let known = self.continue_wait(session, id).or_else(|| self.loan_goes_on(session, id));
         if let Some(flow) = known {
             return flow;
         }

@@ -8,7 +8,7 @@ use crate::engine::connections::flags::Flags;
 use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
 use crate::engine::connections::session::Stall;
 use crate::engine::servers::handshake::REPLY_BYTES_MAX;
-use crate::engine::servers::health::says_read_only;
+use crate::engine::servers::health::is_read_only_error;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::read;
 use crate::resp::reply::Scan;
@@ -283,7 +283,7 @@ impl Engine {
         let mut reply = reply;
         if reply[0] == b'-' {
             self.on_error_reply(backend, entry, reply);
-            if self.goes_on_at_master(backend, entry, reply) {
+            if self.retry_at_master(backend, entry, reply) {
                 return;
             }
             if entry.kind.is_for_client()
@@ -328,7 +328,7 @@ impl Engine {
                 self.forget_loaded(backend);
             }
             [b'-', b'B', b'U', b'S', b'Y', b' ', ..] => self.on_script_seen(backend, reply),
-            _ if says_read_only(reply) => {
+            _ if is_read_only_error(reply) => {
                 counters.readonly += 1;
                 self.on_read_only(backend);
             }

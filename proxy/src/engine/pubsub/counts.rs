@@ -33,7 +33,7 @@ impl Engine {
             let target = &mut self.hub.topics[note as usize];
             (target.slot, target.about) = (slot, Some(topic));
             self.hub.topics[topic as usize].note = Some((count, note));
-            self.tell_servers(note);
+            self.subscribe_on_servers(note);
         }
         self.hub.drop_if_over(topic);
     }

@@ -33,7 +33,7 @@ impl Engine {
     }
 
     /// Subscribes a topic on every server that matters for it and is available.
-    pub(super) fn tell_servers(&mut self, topic: u32) {
+    pub(super) fn subscribe_on_servers(&mut self, topic: u32) {
         for server in self.servers_of(&self.hub.topics[topic as usize]) {
             let backend = self.subscriber(server);
             let target = &mut self.hub.topics[topic as usize];
@@ -120,14 +120,14 @@ impl Engine {
             return self.fail_backend(backend, "received a reply without a request");
         };
         match entry.kind {
-            Kind::Topic { topic } => self.on_word(backend, topic, bytes),
+            Kind::Topic { topic } => self.on_subscription_reply(backend, topic, bytes),
             Kind::Flush { hold } => self.end_hold(hold),
             _ => self.on_pong(backend, &entry),
         }
     }
 
     /// Handles the reply to SUBSCRIBE or UNSUBSCRIBE.
-    fn on_word(&mut self, backend: BackendId, topic: u32, reply: &[u8]) {
+    fn on_subscription_reply(&mut self, backend: BackendId, topic: u32, reply: &[u8]) {
         let Some(target) = self.hub.topics.get_mut(topic as usize) else { return };
         let about = target.about;
         let Some(place) = target.place(backend) else { return };
@@ -166,7 +166,7 @@ impl Engine {
         self.hub.counters.reconnects += u64::from(again);
         for topic in self.hub.all() {
             if self.hub.topics[topic as usize].is_wanted() {
-                self.tell_servers(topic);
+                self.subscribe_on_servers(topic);
             }
         }
     }

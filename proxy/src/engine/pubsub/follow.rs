@@ -59,7 +59,7 @@ impl Engine {
         for topic in self.hub.all() {
             let Some(target) = self.hub.topics.get(topic as usize) else { continue };
             if target.is_wanted() {
-                self.tell_servers(topic);
+                self.subscribe_on_servers(topic);
             }
             self.leave_others(topic);
             self.confirm_waiting(topic);

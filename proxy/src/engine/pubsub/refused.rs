@@ -79,7 +79,7 @@ impl Engine {
             return;
         }
         for topic in unconfirmed {
-            self.tell_servers(topic);
+            self.subscribe_on_servers(topic);
         }
         self.schedule_retry((2 * self.hub.retries.pause_us).min(PAUSE_US.1));
     }

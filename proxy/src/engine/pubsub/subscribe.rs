@@ -57,7 +57,7 @@ pub(in crate::engine) fn pong(request: &Request<'_>) -> Vec<u8> {
 
 impl Engine {
     /// The sessions that are subscribed to a channel which their user may no longer use.
-    pub(in crate::engine) fn hears_forbidden(&self) -> BTreeSet<SessionId> {
+    pub(in crate::engine) fn forbidden_subscribers(&self) -> BTreeSet<SessionId> {
         let topics = self.hub.topics.iter().filter(|(_, topic)| !topic.is_note());
         let sessions = topics.flat_map(|(_, topic)| {
             let is_forbidden = |session: &SessionId| {
@@ -94,7 +94,7 @@ impl Engine {
         for arg in 1..request.len() {
             let topic = self.hub.topic(form, request.arg(arg));
             self.hub.topics[topic as usize].wait(session);
-            self.tell_servers(topic);
+            self.subscribe_on_servers(topic);
             let target = self.sessions[session].subscriptions_mut();
             let is_last = arg + 1 == request.len();
             target.pending.push_back(Pending { topic, is_last, held: Vec::new() });
@@ -169,11 +169,11 @@ impl Engine {
         let holder = &mut self.sessions[session];
         holder.subscriptions_mut().insert(form, topic);
         holder.note_hears_only();
-        self.say_confirmation(session, form.subscribe(), Some(&name), form);
+        self.send_confirmation(session, form.subscribe(), Some(&name), form);
         self.keep_note(topic);
     }
 
-    fn say_confirmation(
+    fn send_confirmation(
         &mut self,
         session: SessionId,
         word: &[u8],
@@ -260,18 +260,18 @@ impl Engine {
                 if let Some(topic) = self.hub.find(form, name) {
                     self.part(session, form, topic);
                 }
-                self.say_confirmation(session, word, Some(name), form);
+                self.send_confirmation(session, word, Some(name), form);
             }
         } else {
             let subscriptions = self.sessions[session].subscriptions();
             let topics = subscriptions.map_or_else(Vec::new, |held| held.of(form));
             if topics.is_empty() {
-                self.say_confirmation(session, word, None, form);
+                self.send_confirmation(session, word, None, form);
             }
             for topic in topics {
                 let name = std::rc::Rc::clone(&self.hub.topics[topic as usize].name);
                 self.part(session, form, topic);
-                self.say_confirmation(session, word, Some(&name), form);
+                self.send_confirmation(session, word, Some(&name), form);
             }
         }
         self.end_subscribe(session);

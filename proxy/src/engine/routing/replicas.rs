@@ -92,7 +92,7 @@ impl Engine {
 
     /// Sends a read that a replica has refused to the master. Returns whether it did.
     #[cold]
-    pub(in crate::engine) fn goes_on_at_master(
+    pub(in crate::engine) fn retry_at_master(
         &mut self,
         backend: BackendId,
         entry: &InFlight,

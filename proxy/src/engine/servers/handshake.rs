@@ -79,7 +79,7 @@ fn greet(target: &mut Backend, auth: &[u8], name: &[u8], asks_run: bool) -> u8 {
         write::request(greeting, &[b"CLIENT", b"ID"]);
         count += 1;
     }
-    if says_tracking(target.role) {
+    if includes_tracking(target.role) {
         greeting.extend_from_slice(&target.tracking);
         count += 1;
     }
@@ -96,7 +96,7 @@ fn asks_id(role: Role) -> bool {
 }
 
 /// Whether the handshake includes tracking commands.
-fn says_tracking(role: Role) -> bool {
+fn includes_tracking(role: Role) -> bool {
     matches!(role, Role::Tracker | Role::Lookout)
 }
 
@@ -105,7 +105,7 @@ fn fence_place(target: &Backend) -> u8 {
     if target.role == Role::Controller {
         return 0;
     }
-    let asks_more = asks_id(target.role) || says_tracking(target.role);
+    let asks_more = asks_id(target.role) || includes_tracking(target.role);
     1 + u8::from(target.database != 0) + u8::from(asks_more) + u8::from(target.no_touch)
 }
 

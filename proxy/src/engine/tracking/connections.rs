@@ -127,7 +127,7 @@ impl Engine {
     }
 
     /// Sends the session's changed options to the servers.
-    pub(super) fn tell_options(&mut self, session: SessionId, request: &[u8]) {
+    pub(super) fn send_options(&mut self, session: SessionId, request: &[u8]) {
         let Some(tracking) = self.tracking(session) else { return };
         let (greeting, connections) =
             (tracking.options.request(None), tracking.connections.clone());

@@ -186,7 +186,7 @@ impl Engine {
             tracking.broken = false;
             match redirects {
                 true => self.renew_trackers(session),
-                false => self.tell_options(session, &request),
+                false => self.send_options(session, &request),
             }
         } else {
             self.may_open_connections(session)?;

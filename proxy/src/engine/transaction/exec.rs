@@ -48,7 +48,7 @@ impl Engine {
             return self.refuse_exec(session, "previous errors.");
         }
         if transaction.parts.is_some() {
-            return self.go_on_apart(session, id);
+            return self.continue_parts(session, id);
         }
         let watches = self.watched_slots(session).is_some();
         if watches && let Some(flow) = self.wait_until_quiet(session) {

@@ -258,7 +258,7 @@ impl Engine {
     }
 
     /// Continues with EXEC after servers have queued their parts.
-    pub(super) fn go_on_apart(&mut self, session: SessionId, id: CommandId) -> Flow {
+    pub(super) fn continue_parts(&mut self, session: SessionId, id: CommandId) -> Flow {
         let Some(parts) = self.parts_of(session) else { return Flow::Next };
         if parts.are_awaited() {
             self.sessions[session].stall = Stall::Queuing;

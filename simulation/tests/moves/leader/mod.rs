@@ -201,7 +201,7 @@ impl World {
             Order::Beyond { index, patience } => {
                 self.beyond.insert(id, (leader, index));
                 self.at(self.now + patience.as_micros() as u64, Event::Wake(leader, id));
-                self.tell_applied();
+                self.notify_applied();
             }
         }
     }
@@ -238,7 +238,7 @@ impl World {
     }
 
     /// Wakes the leaders that wait for the log.
-    pub(crate) fn tell_applied(&mut self) {
+    pub(crate) fn notify_applied(&mut self) {
         let told: Vec<u64> = {
             let group = lock(&self.group);
             let is_due = |(leader, index): &(usize, u64)| group.applied_at(*leader) > *index;

@@ -401,7 +401,7 @@ impl World {
              repl_backlog_active:1\r\n# Keyspace\r\n",
             target.run_id(),
             target.run_id(),
-            self.told_offset(server),
+            self.reported_offset(server),
         );
         for database in 0..16 {
             let keys = target.data.of_database(database).count();

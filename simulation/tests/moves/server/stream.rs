@@ -89,7 +89,7 @@ impl World {
         let mut bytes = format!("$EOF:{mark}\r\n").into_bytes();
         bytes.extend(data.snapshot());
         bytes.extend(mark.into_bytes());
-        let words = format!("FULLRESYNC {} {}", target.run_id(), self.told_offset(server));
+        let words = format!("FULLRESYNC {} {}", target.run_id(), self.reported_offset(server));
         self.wires[wire].client.snapshot = bytes;
         self.soon(SNAPSHOT_US_MAX, Event::SendSnapshot(wire));
         Reply::Status(words)
@@ -107,7 +107,7 @@ impl World {
     }
 
     /// The offset that INFO reports.
-    pub(super) fn told_offset(&self, server: usize) -> usize {
+    pub(super) fn reported_offset(&self, server: usize) -> usize {
         let stream = &self.servers[server].run.stream;
         if self.plan.bug != Bug::OffsetOld {
             return stream.bytes.len();

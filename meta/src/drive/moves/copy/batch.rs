@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_that_were_there_are_named() {
+    fn keys_that_already_existed_are_named() {
         let mut batch = Batch::default();
         for number in 0..TEXTS_MAX + 1 {
             batch.text(format!("t{number}").as_bytes(), b"x");

@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_target_without_keys_is_asked_something_so_that_it_keeps_the_connection() {
+    async fn a_target_without_keys_gets_a_request_to_keep_the_connection_open() {
         let server = Redis::start();
         let parts = Parts::new(&state_of([server.address(), server.address()]));
         let mover = parts.mover();

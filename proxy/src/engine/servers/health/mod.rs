@@ -17,7 +17,7 @@ mod renew;
 mod replicas;
 mod report;
 mod silence;
-pub(in crate::engine) use renew::says_read_only;
+pub(in crate::engine) use renew::is_read_only_error;
 
 use crate::engine::Engine;
 use crate::engine::connections::backend::{Backend, Body, Role};

@@ -41,7 +41,7 @@ impl Renewal {
 /// Whether an error shows that the server is a replica. It may be the reply to a write, to a script
 /// that writes, to a transaction with a write, or to a command that was blocked when the server
 /// became a replica.
-pub(in crate::engine) fn says_read_only(error: &[u8]) -> bool {
+pub(in crate::engine) fn is_read_only_error(error: &[u8]) -> bool {
     let contains = |words: &[u8]| find(error, words).is_some();
     match error {
         [b'-', b'R', b'E', b'A', b'D', b'O', b'N', b'L', b'Y', ..] => true,
@@ -112,7 +112,7 @@ impl Engine {
             text.extend_from_slice(b": ");
             text.extend_from_slice(&refused);
         }
-        if says_read_only(&text) && !target.replica {
+        if is_read_only_error(&text) && !target.replica {
             let more = format!(
                 " The proxy expects a master at {}: it reconnects until the address leads to one.",
                 target.address
@@ -147,7 +147,7 @@ mod tests {
             ("-ERR unknown command 'READONLY '", false),
             ("-OOM command not allowed when used memory > 'maxmemory'.", false),
         ] {
-            assert_eq!(says_read_only(error.as_bytes()), expected, "{error}");
+            assert_eq!(is_read_only_error(error.as_bytes()), expected, "{error}");
         }
     }
 

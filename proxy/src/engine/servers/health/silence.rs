@@ -146,7 +146,7 @@ impl Engine {
             return Some(now + limit / 2 - silent);
         }
         if connections.iter().any(|other| self.keeps_busy(*other)) {
-            self.tell_busy(server);
+            self.report_busy(server);
             return Some(now + limit / 2);
         }
         let health = &self.routes.servers[usize::from(server)].health;
@@ -208,7 +208,7 @@ impl Engine {
             State::Closing | State::Down => return false,
         }
         self.ping(controller);
-        self.tell_busy(server);
+        self.report_busy(server);
         true
     }
 
@@ -315,7 +315,7 @@ impl Engine {
     }
 
     /// Tells the other shards from time to time that a server's silence is explained.
-    fn tell_busy(&mut self, server: u16) {
+    fn report_busy(&mut self, server: u16) {
         let target = &mut self.routes.servers[usize::from(server)];
         if self.now_us >= target.health.told_busy_us + self.settings.ping_timeout_us / 4 {
             target.health.told_busy_us = self.now_us;
