@@ -23,8 +23,8 @@ command -v valgrind >/dev/null || {
 # avoids another build. A real release, with link-time optimisation, needs 2 % fewer instructions.
 own=profile.test.package.codis-proxy
 build=release
-options=(--config "$own.opt-level=3" --config "$own.codegen-units=1" --config "$own.debug-assertions=false"
-    --config "$own.overflow-checks=false")
+options=(--config "$own.opt-level=3" --config "$own.codegen-units=1"
+    --config "$own.debug-assertions=false" --config "$own.overflow-checks=false")
 write=
 for option in "$@"; do
     case $option in
@@ -43,7 +43,8 @@ cargo build --locked --quiet --workspace --profile test --example engine_load "$
 
 # The number of instructions for a load with this many turns.
 count() {
-    valgrind --tool=callgrind --callgrind-out-file=/dev/null "$target/debug/examples/engine_load" "$1" "$2" 2>&1 |
+    valgrind --tool=callgrind --callgrind-out-file=/dev/null \
+        "$target/debug/examples/engine_load" "$1" "$2" 2>&1 |
         sed -n 's/^==.*Collected : *\([0-9]*\).*/\1/p'
 }
 
@@ -60,12 +61,14 @@ for load in get set mget placed; do
     known=$(sed -n "s/^$build $load //p" "$file" 2>/dev/null || true)
     echo "$load: $now instructions per request (file: ${known:-none})"
     if [ -z "$write" ] && { [ -z "$known" ] || [ $((now * 100)) -gt $((known * 105)) ]; }; then
-        echo "error: $load needs over 5 % more than in $file; if that is intended, run bench/instructions.sh ${*:+$* }--write" >&2
+        echo "error: $load needs over 5 % more than in $file; if that is intended," \
+            "run bench/instructions.sh ${*:+$* }--write" >&2
         failed=1
     fi
 done
 if [ $((counts[placed] * 100)) -gt $((counts[get] * 105)) ]; then
-    echo "error: a GET with 50 placement rules (placed) needs over 5 % more instructions than one without (get)" >&2
+    echo "error: a GET with 50 placement rules (placed) needs over 5 % more" \
+        "instructions than one without (get)" >&2
     failed=1
 fi
 if [ -n "$write" ]; then

@@ -18,7 +18,8 @@ given=${1:-}
 all=clients/applications
 
 scripts/install.sh redis-server=redis-server python3=python3 node=nodejs npm=npm
-python3 -c 'import venv, ensurepip' 2>/dev/null || scripts/install.sh python3-venv-is-missing=python3-venv
+python3 -c 'import venv, ensurepip' 2>/dev/null ||
+    scripts/install.sh python3-venv-is-missing=python3-venv
 
 # Ends the background jobs of this shell.
 end_jobs() {
@@ -57,7 +58,8 @@ await() {
 # Starts a plain Redis, and sets `address`.
 start_redis() {
     local port
-    port=$(python3 -c 'import socket; print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])')
+    port=$(python3 -c 'import socket
+print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])')
     redis-server --bind 127.0.0.1 --port "$port" --save '' --dir "$folder" >/dev/null &
     await redis-cli -p "$port" PING
     address=127.0.0.1:$port
@@ -73,8 +75,6 @@ start_cluster() {
 cluster = json.load(sys.stdin)
 print(cluster["proxies"][0]["address"], cluster["members"][0])' <"$description")
     export CODIS_META
-    # On a busy machine, the proxy may be slow, and would be fenced off while slots move.
-    "$bins/codis-admin" config set barrier_deadline 1m >/dev/null
 }
 
 python() {
@@ -90,13 +90,16 @@ node_libraries() {
 }
 
 rust() {
-    cargo run --quiet --locked --manifest-path clients/rust/Cargo.toml --target-dir "$folder/rust" -- "$address"
+    cargo run --quiet --locked --manifest-path clients/rust/Cargo.toml \
+        --target-dir "$folder/rust" -- "$address"
 }
 
 install_applications() {
     scripts/install.sh sidekiq=ruby-sidekiq php=php-cli
-    php -r 'exit((int) !extension_loaded("redis"));' || scripts/install.sh phpredis-is-missing=php-redis
-    [ -d /usr/share/php/Illuminate/Foundation ] || scripts/install.sh laravel-is-missing=php-laravel-framework
+    php -r 'exit((int) !extension_loaded("redis"));' ||
+        scripts/install.sh phpredis-is-missing=php-redis
+    [ -d /usr/share/php/Illuminate/Foundation ] ||
+        scripts/install.sh laravel-is-missing=php-laravel-framework
     install_python $all/python/requirements.txt
     mkdir -p "$packages/node"
     cp $all/node/* "$packages/node"
@@ -121,7 +124,8 @@ every_program_must_work() {
         *.rb) command=(ruby "$file") ;;
         esac
         known=
-        [[ $setup = two-groups || $setup = server ]] && known=$(sed -n "s/^$name: //p" $all/refused.txt)
+        [[ $setup = two-groups || $setup = server ]] &&
+            known=$(sed -n "s/^$name: //p" $all/refused.txt)
         # In the background, so that a signal ends it at once.
         timeout 150 "${command[@]}" "$address" >"$folder/$setup.output" 2>&1 &
         if wait $!; then
@@ -132,7 +136,8 @@ every_program_must_work() {
             echo "$setup: $name does not work: $known"
         else
             result=fails
-            printf 'error: %s: %s fails:\n%s\n' "$setup" "$name" "$(tail -n 20 "$folder/$setup.output")" >&2
+            printf 'error: %s: %s fails:\n%s\n' "$setup" "$name" \
+                "$(tail -n 20 "$folder/$setup.output")" >&2
         fi
         echo "$setup $result $name" >>"$folder/results"
     done
@@ -158,7 +163,11 @@ keep_moving() {
 every_program_must_work_while_slots_move() {
     local file mover still=() others=()
     for file in "${programs[@]}"; do
-        if grep -q "^$(basename "${file%.*}"): " $all/still.txt; then still+=("$file"); else others+=("$file"); fi
+        if grep -q "^$(basename "${file%.*}"): " $all/still.txt; then
+            still+=("$file")
+        else
+            others+=("$file")
+        fi
     done
     every_program_must_work "${still[@]}"
     touch "$folder/$setup.moving"
@@ -167,7 +176,8 @@ every_program_must_work_while_slots_move() {
     every_program_must_work "${others[@]}"
     rm "$folder/$setup.moving"
     wait "$mover" || {
-        printf 'error: %s: slots could no longer move:\n%s\n' "$setup" "$(tail -n 5 "$folder/$setup.moves")" >&2
+        printf 'error: %s: slots could no longer move:\n%s\n' "$setup" \
+            "$(tail -n 5 "$folder/$setup.moves")" >&2
         return 1
     }
 }
@@ -191,11 +201,10 @@ test_setup() {
         ;;
     pinned)
         start_cluster 2
-        # The rules for known programs would come first, and keep their keys out of this slot.
-        "$bins/codis-admin" placement remove --all >/dev/null
         "$bins/codis-admin" placement add --db 0 --tag one >/dev/null
         # The slot of this tag begins in group 2.
-        every_program_must_work_while_slots_move "$(python3 -c 'import zlib; print(zlib.crc32(b"one") % 1024)')"
+        every_program_must_work_while_slots_move \
+            "$(python3 -c 'import zlib; print(zlib.crc32(b"one") % 1024)')"
         ;;
     esac
 }
@@ -234,17 +243,20 @@ quick() {
     local packages=$folder/quick
     local python_packages='^(arq|Django|limits|redis|rq)=='
     local node_packages=(
-        bee-queue bullmq connect-redis express express-session ioredis keyv @keyv/redis redis redlock
+        bee-queue bullmq connect-redis express express-session ioredis keyv @keyv/redis
+        redis redlock
     )
     grep -E "$python_packages" $all/python/requirements.txt >"$folder/quick.txt"
     install_python "$folder/quick.txt" || missing
     # shellcheck disable=SC2016 # `${name}` is for Node.js.
     node -e 'const { dependencies } = require(process.argv[1]);
-        console.log(process.argv.slice(2).map((name) => `${name}@${dependencies[name]}`).join("\n"))' \
+        console.log(process.argv.slice(2)
+            .map((name) => `${name}@${dependencies[name]}`).join("\n"))' \
         "$PWD/$all/node/package.json" "${node_packages[@]}" >"$folder/quick.txt"
     mkdir "$packages/node"
     cp $all/node/*.mjs "$packages/node"
-    (cd "$packages/node" && xargs npm install --silent --no-audit --no-fund --no-save <"$folder/quick.txt") || missing
+    (cd "$packages/node" &&
+        xargs npm install --silent --no-audit --no-fund --no-save <"$folder/quick.txt") || missing
     every_program_must_work $all/python/{cache_django,queue_arq,queue_rq,rate_limits}.py \
         $all/node/{bee_queue,bullmq,express_session,ioredis_readme,keyv,redlock}.mjs
     report "$setup"

@@ -35,6 +35,22 @@ pub fn shown(rule: &pb::PlacementRule) -> String {
     }
 }
 
+/// The list of `rules` after more have been added. The first rule that matches a key decides, so a
+/// rule goes before all less specific ones. Otherwise, the rules for known programs would keep
+/// their keys out of a database that is meant to be in one slot.
+#[must_use]
+pub fn extended(rules: &[pb::PlacementRule], more: &[pb::PlacementRule]) -> Vec<pb::PlacementRule> {
+    let breadth = |rule: &pb::PlacementRule| (rule.database.is_none(), rule.keys.is_empty());
+    let mut rules = rules.to_vec();
+    for rule in more {
+        if !rules.contains(rule) {
+            let place = rules.iter().position(|known| breadth(known) > breadth(rule));
+            rules.insert(place.unwrap_or(rules.len()), rule.clone());
+        }
+    }
+    rules
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Part {
     Text(Vec<u8>),
@@ -390,6 +406,18 @@ mod tests {
         assert!(
             rules.distinguishes(0, 1) && !rules.distinguishes(0, 2) && !rules.distinguishes(1, 1)
         );
+    }
+
+    #[test]
+    fn a_rule_for_a_database_decides_before_older_rules_for_all_databases() {
+        let general = [rule(None, "rq:*", "rq")];
+        let more = [rule(Some(1), "", "all"), rule(None, "r*", "r"), rule(Some(1), "own:*", "own")];
+        let rules = placement(&extended(&general, &more));
+        let slot = |database, key: &str| rules.place(database, key.as_bytes());
+        assert_eq!(slot(1, "rq:job"), slots::slot(b"all"));
+        assert_eq!(slot(1, "own:job"), slots::slot(b"own"));
+        assert_eq!(slot(0, "rq:job"), slots::slot(b"rq"), "among equals, the older one decides");
+        assert_eq!(extended(&general, &general), general);
     }
 
     #[test]

@@ -139,11 +139,7 @@ pub(super) fn edit(data: &mut pb::State, change: &pb::PlacementEdit) -> Result<(
         })?;
         rules.remove(place);
     }
-    for rule in &change.add {
-        if !rules.contains(rule) {
-            rules.push(rule.clone());
-        }
-    }
+    let rules = placement::extended(&rules, &change.add);
     check_rules(&rules).map_err(|what| Refusal::new(Code::InvalidValue, what))?;
     if groups_with_slots(data).is_empty() && placement.leftovers_at.is_empty() {
         // There are no keys yet. Leftovers are told from other keys by the current rules, which

@@ -228,9 +228,9 @@ pub fn suggest(
         Suggestion { advice: Advice::Rule(only_in(one.unwrap_or_default(), rule)), requests: of }
     });
     let mut all: Vec<Suggestion> = programs.into_values().chain(by_stem).collect();
-    // Existing rules take precedence over new ones, and may put some of the keys elsewhere.
+    // Existing rules may take precedence over new ones, and put some of the keys elsewhere.
     for Suggestion { advice, requests: of } in &mut all {
-        let placement = Placement::of(&[rules, advice.rules()].concat())?;
+        let placement = Placement::of(&super::extended(rules, advice.rules()))?;
         of.retain(|place| {
             let request = &requests[*place];
             let helps = joins(&placement, request.database, &request.keys);

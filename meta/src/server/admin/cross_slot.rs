@@ -90,7 +90,7 @@ fn relocations(
     samples: &[KeySample],
 ) -> Result<Vec<api::Relocation>, String> {
     let now = Placement::of(&homes.rules)?;
-    let then = Placement::of(&[&homes.rules, rules].concat())?;
+    let then = Placement::of(&placement::extended(&homes.rules, rules))?;
     let home = |placement: &Placement, database: u32, key: &[u8]| {
         homes.groups.get(usize::from(placement.place(database, key))).copied().unwrap_or_default()
     };
