@@ -1,4 +1,5 @@
 //! What the proxy knows about one client connection, as `CLIENT LIST` and `CLIENT INFO` show it.
+//! The reasons for which the proxy closes such a connection are here too ([`CutReason`]).
 
 use crate::resp::Protocol;
 use std::fmt::Write;

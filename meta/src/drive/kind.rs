@@ -6,6 +6,9 @@
 //! requests another snapshot every few seconds. So releases are compared before a server is told to
 //! follow. A release that is newer than the tables here shows its format in the values that DUMP
 //! returns.
+//!
+//! The proxy does not tell kinds apart. It needs only their commands, which
+//! `proxy/examples/gen_commands/classes.rs` lists.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
 //! The engine of a shard: bytes in, bytes out.
 //!
 //! It contains sessions, backends, routing, ordering and the commands that the proxy answers
-//! itself. The engine may use [`crate::resp`], [`crate::command`], [`crate::slots`] and
-//! [`crate::topology`]. It must not know about sockets, threads, clocks or async. The driver
+//! itself. The engine may use [`crate::resp`], [`crate::command`], [`crate::slots`],
+//! [`crate::topology`], and plain data such as [`crate::config`], [`crate::users`] and
+//! [`crate::stats`]. It must not know about sockets, threads, clocks or async. The driver
 //! ([`crate::shard`]) moves bytes and time, and knows nothing about Redis. This split lets tests
 //! run millions of engines from a seed.
 //!
@@ -16,11 +17,12 @@
 //! [`events`]. What two features need belongs in the core.
 //!
 //! Above the features, [`commands`] answers the proxy's own commands, and [`inspect`] sees
-//! everything, for operators. [`flow`] is the way of a request through all of this: read it first.
+//! everything, for operators. [`flow`] is the path of a request through all this: read it first.
 //! [`repair`] runs after a panic.
 //!
-//! A folder may use those before it in this order, and the others only through [`events`]. A field
-//! of [`Engine`] belongs to the folder of its type. `make lint` checks calls, imports and fields.
+//! A folder may use the folders named before it here, but no feature may use another. It reaches
+//! all others only through [`events`]. A field of [`Engine`] belongs to the folder of its type.
+//! `make lint` checks calls, imports and fields against `scripts/engine-order.rs`.
 //!
 //! Sessions and backends are identified by [`crate::ids`]. An id is never reused, so a stale id
 //! finds nothing. A session ends with `on_client_closed`, even if it has requests in flight. A

@@ -1,9 +1,12 @@
 //! The operators' calls.
 //!
 //! This file lists where each call is answered. `change` makes the changes that need nothing but
-//! the rules of the state. The others are in files named after their subject, and `plain` has the
-//! change that each of them makes. Reads are linearizable. Calls that need information that only
-//! the leader has, such as the state of servers, proxies and members, are passed on to it.
+//! the rules of the state. A new change of that kind needs no code here and no call in
+//! `admin.proto`: list it in [`codis_state::changes::is_for_operators`].
+//!
+//! The other calls are in files named after their subject, and `plain` has the change that each of
+//! them makes. Reads are linearizable. Calls that need information that only the leader has, such
+//! as the state of servers, proxies and members, are passed on to it.
 
 mod backup;
 mod change;

@@ -1,4 +1,10 @@
 //! The commands that the proxy answers itself, and what it has to ask servers for them.
+//!
+//! - [`local`] answers most of them, or passes them to the control thread.
+//! - [`hello`] has HELLO, SELECT and RESET, and [`pause`] has CLIENT PAUSE.
+//! - [`acl`] has AUTH, ACL and the check of permissions. [`logins`] logs failed logins.
+//! - [`figures`] asks the masters for the numbers in INFO that only they have.
+//! - [`learn`] asks the masters about commands that the table does not have.
 
 mod acl;
 pub(super) mod figures;

@@ -1,4 +1,4 @@
-//! The user that a connection is logged in as, for [`super::super::servers`].
+//! The user that a connection is logged in as, for [`crate::engine::servers::user`].
 
 use crate::resp::read;
 

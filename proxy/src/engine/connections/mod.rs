@@ -1,7 +1,8 @@
 //! The connections of a shard: to clients ([`session`]) and to servers ([`backend`]).
 //!
-//! This is data, with one exception: [`answers`] sends replies to sessions and closes them. Nothing
-//! here decides where a request goes, or what a reply means.
+//! Most of this is data. Nothing here decides where a request goes, or what a reply means. Two
+//! files act on sessions: [`answers`] sends their replies and closes them, and [`timeouts`] finds
+//! idle and slow ones. The reasons to close a session are in [`crate::clients::CutReason`].
 
 pub(super) mod acting;
 pub(super) mod answers;

@@ -10,7 +10,7 @@
 //! of no later ones, whatever connections they use.
 //!
 //! - [`scan`] iterates over the groups. Its [`cursor`] stays valid while slots move ([`history`]).
-//! - [`keys`] counts, lists and draws keys.
+//! - [`keys`] counts keys, lists them, and picks random ones.
 //! - [`flush`] removes all keys except those of the metadata group.
 //! - [`scripts`] keeps the scripts of all masters the same.
 //! - [`acks`] waits for replicas, and [`writes`] holds back the replies to writes until then.

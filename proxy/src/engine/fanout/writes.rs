@@ -3,7 +3,7 @@
 //! A master replies to a write before its replicas have it. The proxy holds such a reply back while
 //! the connection continues: later requests are answered, and their replies wait only for the order
 //! within their session. At the end of each turn, one marker write and one WAIT cover all writes
-//! that were answered in the turn ([`super`]). Once enough replicas have the marker,
+//! that were answered in the turn ([`super::acks`]). Once enough replicas have the marker,
 //! they have all earlier writes, and the replies are passed on. To the rest of the engine this
 //! looks like a slower server.
 //!

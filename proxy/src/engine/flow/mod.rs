@@ -1,4 +1,4 @@
-//! The way of a request, from a client's bytes to the reply.
+//! The path of a request, from a client's bytes to the reply.
 //!
 //! - [`input`] parses requests.
 //! - [`dispatch`] looks up the command and passes the request to the feature that runs it, or to

@@ -1,7 +1,7 @@
 //! What operators see of a shard, and the engine's checks of itself.
 //!
 //! - [`show`] has the counters and the clients, [`weight`] their memory.
-//! - [`slowlog`], [`monitor`] and [`traffic`] look at requests.
+//! - [`slowlog`], [`monitor`] and [`traffic`] record requests.
 //! - [`audit`] checks the engine's invariants.
 
 pub(super) mod audit;

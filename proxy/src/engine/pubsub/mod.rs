@@ -7,10 +7,12 @@
 //! a pattern with its subscribers. Each server gets one subscription, however many subscribers
 //! there are.
 //!
-//! - [`subscribe`] runs the clients' commands.
+//! - [`subscribe`] and [`publish`] run the clients' commands.
+//! - [`subscriptions`] has the subscriptions of one session.
+//! - [`servers`] chooses the servers for a topic, and has the connections to them.
 //! - [`feed`] sends subscriptions to the servers and handles their replies.
 //! - [`refused`] retries subscriptions that a server has refused.
-//! - [`message`] delivers messages.
+//! - [`message`] delivers messages, and [`hold`] keeps them in order while a slot moves.
 //! - [`counts`] counts subscribers.
 //! - [`follow`] applies a new topology.
 //!

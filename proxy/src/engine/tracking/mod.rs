@@ -7,7 +7,7 @@
 //! without REDIRECT is accepted and sends nothing, as in Redis. With REDIRECT, another client gets
 //! the messages ([`redirect`]).
 //!
-//! If a key was not watched for a while, the session is told that all keys have changed. This
+//! If the servers may have missed a change, the session is told that all keys have changed. This
 //! happens when one of its connections is lost, and when a slot that it may have read leaves its
 //! server. In the second case the message comes after the last reply from there, and before the
 //! slot is served elsewhere.

@@ -10,7 +10,8 @@
 //! single request, because no server knows of it before EXEC. If its keys are on several servers,
 //! each server runs its part ([`parts`]).
 //!
-//! Writes that concern every server (FLUSHDB, FUNCTION LOAD) run on each in their place.
+//! Writes that concern every server (FLUSHDB, FUNCTION LOAD) run on each server, in their place in
+//! the queue.
 //!
 //! Other requests that concern no slot (PING, PUBLISH, INFO, DBSIZE) are not sent with the
 //! transaction. They run after the server has answered EXEC, as if they came right after it. Their

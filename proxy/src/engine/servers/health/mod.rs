@@ -9,6 +9,7 @@
 //!   elsewhere now.
 //! - [`lag`]: allows reads from a replica only while it follows its group's master closely enough.
 //! - [`silence`]: gives up a server that does not respond, unless a long command explains it.
+//! - [`replicas`]: refuses writes while a master has fewer replicas than `write_acks` needs.
 //!
 //! None of this is on the path of a request, except one comparison for reads that go to replicas.
 
