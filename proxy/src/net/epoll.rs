@@ -4,7 +4,7 @@
 //! the next [`Poll::reap`] reports their results. Each socket is registered once, edge-triggered. A
 //! turn therefore costs one `epoll_wait`, and one system call per socket that receives or sends.
 
-use super::{Event, Token};
+use super::{ACCEPTS_MAX, Event, Token};
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::io::Errno;
@@ -21,10 +21,6 @@ const RECEIVE_BYTES_MAX: usize = 64 << 10;
 
 /// The largest number of events from one `epoll_wait`.
 const EVENTS_MAX: usize = 1024;
-
-/// How many connections a listener accepts per turn, so that a flood of them does not delay
-/// clients.
-const ACCEPTS_MAX: usize = 64;
 
 /// The kind of descriptor, in the upper half of the event data. The lower half is its index.
 const SOCKET: u64 = 0;

@@ -41,6 +41,7 @@ with_both_drivers! {
     a_token_is_not_used_again_before_its_owner_knows_that_it_is_free
     connections_are_made_and_refused
     a_listener_takes_connections_until_it_is_stopped
+    a_flood_of_connections_is_accepted_over_several_turns
     an_eventfd_wakes_the_ring_again_and_again
     a_finished_socket_signals_its_end_and_drops_input_until_its_peer_closes
     a_finished_socket_is_closed_when_its_peer_does_not_close_in_time
@@ -255,6 +256,28 @@ fn a_listener_takes_connections_until_it_is_stopped(driver: &Driver) {
         sockets.wait(Some(Duration::from_millis(5))).expect("waits");
         sockets.reap(|_| {});
     }
+}
+
+fn a_flood_of_connections_is_accepted_over_several_turns(driver: &Driver) {
+    // With room for more completions than connections may be accepted.
+    let roomy = Driver::Uring(RingConfig::default());
+    let driver = if matches!(driver, Driver::Uring(_)) { &roomy } else { driver };
+    let mut sockets = Sockets::new(driver).expect("sockets");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("bound");
+    let connect = |_| TcpStream::connect(address).expect("connects");
+    let clients: Vec<TcpStream> = (0..ACCEPTS_MAX + 30).map(connect).collect();
+    sockets.listen(listener.into(), 3);
+    let (in_turn, mut all) = (std::cell::Cell::new(0), 0);
+    turn_until(
+        &mut sockets,
+        |event| in_turn.set(in_turn.get() + usize::from(matches!(event, Event::Accepted { .. }))),
+        || {
+            assert!(in_turn.get() <= ACCEPTS_MAX, "{} in one turn", in_turn.get());
+            all += in_turn.take();
+            all == clients.len()
+        },
+    );
 }
 
 fn an_eventfd_wakes_the_ring_again_and_again(driver: &Driver) {

@@ -2,7 +2,7 @@
 
 use super::StableBytes;
 use super::buffers::{Buffers, GROUP};
-use crate::net::{Event, Token};
+use crate::net::{ACCEPTS_MAX, Event, Token};
 use io_uring::types::{Fd, SubmitArgs, Timespec};
 use io_uring::{IoUring, cqueue, opcode, squeue};
 use rustix::net::SendFlags;
@@ -10,6 +10,7 @@ use slab::Slab;
 use socket2::SockAddr;
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::ptr::null_mut;
 use std::time::Duration;
 
 /// The size of a ring.
@@ -85,7 +86,9 @@ struct Listener {
     /// `None` after it was told to stop.
     fd: Option<OwnedFd>,
     user: u64,
-    accepting: bool,
+    /// Pending accepts. Each takes one connection: a multishot accept would take thousands in one
+    /// turn.
+    accepts: usize,
 }
 
 /// The sockets of a shard. See the module's documentation.
@@ -155,7 +158,7 @@ impl<B: StableBytes> Ring<B> {
 
     /// Accepts connections from this listening socket.
     pub fn listen(&mut self, listener: OwnedFd, user: u64) {
-        self.listeners.push(Listener { fd: Some(listener), user, accepting: false });
+        self.listeners.push(Listener { fd: Some(listener), user, accepts: 0 });
         self.listen_again();
     }
 
@@ -163,24 +166,28 @@ impl<B: StableBytes> Ring<B> {
     pub fn listen_again(&mut self) {
         for place in 0..self.listeners.len() {
             let listener = &mut self.listeners[place];
-            let Some(fd) = listener.fd.as_ref().filter(|_| !listener.accepting) else { continue };
-            let entry = opcode::AcceptMulti::new(Fd(fd.as_raw_fd()))
+            let Some(fd) = &listener.fd else { continue };
+            let entry = opcode::Accept::new(Fd(fd.as_raw_fd()), null_mut(), null_mut())
                 .flags(rustix::net::SocketFlags::CLOEXEC.bits() as i32)
                 .build()
                 .user_data(Op::Accept.data(place as Token));
-            listener.accepting = true;
-            self.push(entry);
+            for _ in std::mem::replace(&mut listener.accepts, ACCEPTS_MAX)..ACCEPTS_MAX {
+                self.push(entry.clone());
+            }
         }
     }
 
     /// Stops accepting connections.
     pub fn stop_listening(&mut self) {
         for place in 0..self.listeners.len() {
-            // The kernel holds its own reference until the operation is gone.
-            let listener = &mut self.listeners[place];
-            if listener.fd.take().is_some() && listener.accepting {
+            let Some(fd) = self.listeners[place].fd.take() else { continue };
+            for _ in 0..self.listeners[place].accepts {
                 self.cancel(Op::Accept.data(place as Token));
             }
+            // Queued accepts name the descriptor, so it stays open until the kernel has them. If
+            // this fails, the next turn's submission reports the error.
+            let _ = self.ring.submit();
+            drop(fd);
         }
     }
 
@@ -467,7 +474,7 @@ impl<B: StableBytes> Ring<B> {
             Some(Op::Receive) => self.received(token, result, flags, on_event),
             Some(Op::Send) => self.sent(token, result, on_event),
             Some(Op::Connect) => self.connected(token, result, on_event),
-            Some(Op::Accept) => self.accepted(token, result, flags, on_event),
+            Some(Op::Accept) => self.accepted(token, result, on_event),
             Some(Op::Wake) => {
                 on_event(Event::Woken);
                 self.watch_again();
@@ -560,18 +567,10 @@ impl<B: StableBytes> Ring<B> {
         }
     }
 
-    fn accepted(
-        &mut self,
-        place: Token,
-        result: i32,
-        flags: u32,
-        on_event: &mut impl FnMut(Event<'_, B>),
-    ) {
+    fn accepted(&mut self, place: Token, result: i32, on_event: &mut impl FnMut(Event<'_, B>)) {
         let listener = &mut self.listeners[place as usize];
         let (user, stopped) = (listener.user, listener.fd.is_none());
-        if !cqueue::more(flags) {
-            listener.accepting = false;
-        }
+        listener.accepts -= 1;
         if result >= 0 {
             // SAFETY: the kernel has just created this descriptor for this process, and nothing
             // else uses it.
