@@ -5,7 +5,7 @@
 //! instead.
 
 use super::keys::{migrate, positions, sort_store};
-use super::{Begin, CommandId, Find, KeyFlags, ids};
+use super::{Begin, CommandId, Find, KeyFlags, ids, is_option};
 use crate::resp::Request;
 
 /// One key's argument and what the command does with it.
@@ -55,7 +55,7 @@ fn variable(id: CommandId, request: &Request<'_>) -> Option<KeyFlags> {
     use KeyFlags as K;
     let read = match id {
         ids::SET => {
-            let has_get = (3..request.len()).any(|i| request.arg(i).eq_ignore_ascii_case(b"get"));
+            let has_get = (3..request.len()).any(|i| is_option(request.arg(i), b"get"));
             return Some(if has_get {
                 K::of(&[K::RW, K::ACCESS, K::UPDATE])
             } else {
@@ -72,7 +72,7 @@ fn variable(id: CommandId, request: &Request<'_>) -> Option<KeyFlags> {
 fn bitfield_only_reads(request: &Request<'_>) -> bool {
     let mut i = 2;
     while i < request.len() {
-        if !request.arg(i).eq_ignore_ascii_case(b"get") || i + 2 >= request.len() {
+        if !is_option(request.arg(i), b"get") || i + 2 >= request.len() {
             return false;
         }
         i += 3;
@@ -105,7 +105,7 @@ fn lenient(id: CommandId, request: &Request<'_>) -> Vec<KeyUse> {
 fn lenient_streams(request: &Request<'_>) -> Vec<KeyUse> {
     let mut i = 1;
     while i < request.len() {
-        let is = |word: &[u8]| request.arg(i).eq_ignore_ascii_case(word);
+        let is = |word: &[u8]| is_option(request.arg(i), word);
         if is(b"streams") {
             let first = i as u32 + 1;
             let count = request.len() as u32 - first;

@@ -4,7 +4,7 @@
 //! because the specifications miss keys (SORT ... STORE, MIGRATE) or can be misled. For example, a
 //! consumer group may be called `streams`, and only one of two STORE options counts.
 
-use super::{Begin, CommandId, Find, KeySpec, ids};
+use super::{Begin, CommandId, Find, KeySpec, ids, is_option};
 use crate::resp::Request;
 use thiserror::Error;
 
@@ -180,7 +180,7 @@ pub(super) fn positions(spec: &KeySpec, request: &Request<'_>) -> Result<Option<
 
 /// The position of `word` in the request, searched as described at [`Begin::Keyword`].
 fn keyword(word: &[u8], from: i8, request: &Request<'_>) -> Option<usize> {
-    let is_word = |at: &usize| request.arg(*at).eq_ignore_ascii_case(word);
+    let is_word = |at: &usize| is_option(request.arg(*at), word);
     if from > 0 {
         // A keyword at the very end has no key after it.
         (usize::from(from.unsigned_abs())..request.len() - 1).find(is_word)
@@ -275,7 +275,7 @@ impl Streams {
         while i < len {
             let more = len - i - 1;
             let option = request.arg(i);
-            let is = |word: &[u8]| option.eq_ignore_ascii_case(word);
+            let is = |word: &[u8]| is_option(option, word);
             i += 1;
             if is(b"streams") && more > 0 {
                 if !more.is_multiple_of(2) {
@@ -321,11 +321,11 @@ pub(super) fn sort_store(request: &Request<'_>, skip: usize) -> Option<u32> {
     let mut i = 2;
     while i < request.len() {
         let word = request.arg(i);
-        if word.eq_ignore_ascii_case(b"limit") {
+        if is_option(word, b"limit") {
             i += 2;
-        } else if word.eq_ignore_ascii_case(b"by") || word.eq_ignore_ascii_case(b"get") {
+        } else if is_option(word, b"by") || is_option(word, b"get") {
             i += 1;
-        } else if word.eq_ignore_ascii_case(b"store") && i + 1 < request.len() {
+        } else if is_option(word, b"store") && i + 1 < request.len() {
             store = Some(i as u32 + 1);
             i += skip;
         }
@@ -340,9 +340,9 @@ pub(super) fn georadius_store(request: &Request<'_>, from: usize) -> Option<u32>
     let mut i = from;
     while i + 1 < request.len() {
         let word = request.arg(i);
-        if word.eq_ignore_ascii_case(b"count") {
+        if is_option(word, b"count") {
             i += 1;
-        } else if word.eq_ignore_ascii_case(b"store") || word.eq_ignore_ascii_case(b"storedist") {
+        } else if is_option(word, b"store") || is_option(word, b"storedist") {
             store = Some(i as u32 + 1);
             i += 1;
         }
@@ -356,15 +356,15 @@ pub(super) fn migrate(request: &Request<'_>, out: &mut Vec<u32>) {
     let mut i = 6;
     while i < request.len() {
         let word = request.arg(i);
-        if word.eq_ignore_ascii_case(b"keys") {
+        if is_option(word, b"keys") {
             // Using both is a syntax error.
             if request.arg(3).is_empty() {
                 out.extend(i as u32 + 1..request.len() as u32);
             }
             return;
-        } else if word.eq_ignore_ascii_case(b"auth") {
+        } else if is_option(word, b"auth") {
             i += 1;
-        } else if word.eq_ignore_ascii_case(b"auth2") {
+        } else if is_option(word, b"auth2") {
             i += 2;
         }
         i += 1;

@@ -43,6 +43,16 @@ pub use reply::{CATEGORIES, in_category, is_in_category, reply};
 pub use sort::{By, Pattern, Sort, sort_patterns};
 pub use table::{COMMANDS, REDIS_VERSION, SERVERS, ids};
 
+/// Whether a server takes an argument for the option `name`. Redis compares options as C strings,
+/// so it ignores case, and everything from the first zero byte on. If the proxy disagreed, it would
+/// miss keys that follow such an option.
+#[must_use]
+pub fn is_option(arg: &[u8], name: &[u8]) -> bool {
+    arg.split_at_checked(name.len()).is_some_and(|(start, rest)| {
+        start.eq_ignore_ascii_case(name) && rest.first().is_none_or(|next| *next == 0)
+    })
+}
+
 /// A command or subcommand: its index in [`COMMANDS`]. Learned commands have the indexes after the
 /// table's end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -2,7 +2,7 @@
 
 use codis_state::placement::{self, Placement};
 
-use super::{CommandId, Route};
+use super::{CommandId, Route, is_option};
 use crate::resp::Request;
 
 /// How much of a key is shown in an error, in bytes.
@@ -62,7 +62,7 @@ pub fn database(text: &[u8]) -> Option<u16> {
 #[must_use]
 pub fn copies_to(request: &Request<'_>) -> Option<u16> {
     let mut places = 3..request.len().saturating_sub(1);
-    let place = places.find(|place| request.arg(*place).eq_ignore_ascii_case(b"db"))?;
+    let place = places.find(|place| is_option(request.arg(*place), b"db"))?;
     database(request.arg(place + 1))
 }
 

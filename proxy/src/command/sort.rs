@@ -1,7 +1,7 @@
 //! The options of SORT, and the keys that its patterns name.
 
 use super::keys::integer;
-use super::{CommandId, ids};
+use super::{CommandId, ids, is_option};
 use crate::resp::Request;
 
 /// A pattern of BY or GET that names a key for each element: `weight_*` or `user:*->name`.
@@ -90,7 +90,7 @@ impl<'a> Sort<'a> {
             store: None,
         };
         while let Some(word) = words.next() {
-            let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
+            let is = |option: &str| is_option(word, option.as_bytes());
             if is("asc") || is("desc") || is("alpha") {
                 sort.order.push(word);
             } else if is("limit") {
@@ -126,7 +126,7 @@ pub fn sort_patterns<'a>(request: &Request<'a>) -> Vec<(&'static str, &'a [u8])>
     let mut patterns = Vec::new();
     let mut i = 2;
     while i < request.len() {
-        let is = |word: &str| request.arg(i).eq_ignore_ascii_case(word.as_bytes());
+        let is = |word: &str| is_option(request.arg(i), word.as_bytes());
         if let Some(option) = ["BY", "GET"].into_iter().find(|option| is(option))
             && i + 1 < request.len()
         {

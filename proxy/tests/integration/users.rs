@@ -242,6 +242,24 @@ fn sort_reads_other_servers_only_for_a_user_who_may_read_all_keys() {
 }
 
 #[test]
+fn keys_are_checked_however_the_option_before_them_is_spelled() {
+    let cluster = scripting();
+    let mut app = cluster.client();
+    app.run("AUTH app secret");
+    for (before, option) in [
+        ("SORT app:ids ALPHA", "get"),
+        ("SORT app:ids ALPHA", "Store"),
+        ("GEORADIUS app:places 0 0 1 km", "storeDist"),
+    ] {
+        for option in [option.to_owned(), format!("{option}\0")] {
+            let request: Vec<&str> = before.split(' ').chain([&option[..], "other:*"]).collect();
+            let error = app.call(&request).error().unwrap_or_default();
+            assert!(error.starts_with("NOPERM") || error.contains("denied"), "{option:?}: {error}");
+        }
+    }
+}
+
+#[test]
 fn scripts_of_a_user_run_again_after_its_server_has_lost_the_user() {
     let cluster = scripting();
     let mut app = cluster.client();

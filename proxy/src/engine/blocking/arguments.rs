@@ -1,6 +1,6 @@
 //! The timeout of a request that may block, and the streams that it reads from their end.
 
-use crate::command::{CommandId, Streams, ids};
+use crate::command::{CommandId, Streams, ids, is_option};
 use crate::resp::{Request, write};
 
 /// The shortest remaining timeout, in microseconds. A timeout of 0 would mean no timeout.
@@ -88,7 +88,7 @@ fn takes_well(id: CommandId, request: &Request<'_>) -> bool {
     let keys = std::str::from_utf8(request.arg(2)).ok().and_then(|count| count.parse().ok());
     let end = keys.unwrap_or(0usize).saturating_add(3);
     request.len() == end.saturating_add(1)
-        && ends.iter().any(|word| request.arg(end).eq_ignore_ascii_case(word))
+        && ends.iter().any(|word| is_option(request.arg(end), word))
 }
 
 fn timeout_us(text: &[u8], unit: Unit) -> Option<u64> {

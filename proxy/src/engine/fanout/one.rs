@@ -7,7 +7,7 @@
 
 use super::Work;
 use super::merge::Rule;
-use crate::command::{self, CommandId, LookupError};
+use crate::command::{self, CommandId, LookupError, is_option};
 use crate::engine::Engine;
 use crate::engine::connections::session::Flow;
 use crate::engine::routing::route::is_reserved;
@@ -182,7 +182,7 @@ impl Engine {
             let text = "ERR DEBUG is refused: set backend_admin_commands, or connect to a server";
             return self.reject(session, id, text);
         }
-        if request.arg(1).eq_ignore_ascii_case(b"object") && request.len() >= 3 {
+        if is_option(request.arg(1), b"object") && request.len() >= 3 {
             if is_reserved(request.arg(2)) {
                 return self.refuse_reserved(session, id);
             }

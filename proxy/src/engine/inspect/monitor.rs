@@ -7,7 +7,7 @@
 
 use crate::clients;
 use crate::clients::CutReason;
-use crate::command::{self, CommandId, ids};
+use crate::command::{self, CommandId, ids, is_option};
 use crate::engine::Engine;
 use crate::engine::connections::flags::Flags;
 use crate::engine::connections::session::Flow;
@@ -72,7 +72,7 @@ fn is_secret(id: CommandId, request: &Request<'_>, arg: usize) -> bool {
     match id {
         ids::AUTH => arg > 0,
         ids::HELLO => {
-            let names_auth = |at: usize| request.arg(at).eq_ignore_ascii_case(b"AUTH");
+            let names_auth = |at: usize| is_option(request.arg(at), b"AUTH");
             (2..arg).any(|at| at + 2 >= arg && names_auth(at))
         }
         _ => false,

@@ -91,8 +91,7 @@ impl Routes {
         if pattern.keys.contains(&b'{') {
             return None;
         }
-        let (placement, database) = (&self.topology.placement, database.into());
-        placement.of_prefix(database, pattern.prefix()).or_else(|| placement.of_database(database))
+        self.topology.placement.of_prefix(database.into(), pattern.prefix())
     }
 }
 

@@ -95,6 +95,14 @@ fn sort_runs_unchanged_only_if_a_rule_has_its_weights_with_the_sorted_key() {
 }
 
 #[test]
+fn sort_reads_its_elements_first_if_a_rule_takes_some_weights_out_of_the_databases_slot() {
+    let mut rig = placed(&[(Some(0), "w_1*"), (Some(0), "")]);
+    rig.runs(&["SORT ids BY w_*"]);
+    let b = rig.backend("b:1", 0);
+    assert_eq!(rig.lines(b), ["SORT ids LIMIT 0 10001 BY nosort"]);
+}
+
+#[test]
 fn sort_in_a_transaction_is_checked_for_the_database_that_is_selected_there() {
     let mut rig = placed(&[(Some(1), "")]);
     rig.runs(&["MULTI", "SELECT 1", "SORT ids BY w_*", "SELECT 0", "SORT ids BY w_*", "EXEC"]);

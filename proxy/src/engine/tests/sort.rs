@@ -116,6 +116,19 @@ fn a_sort_whose_elements_are_always_removed_meanwhile_is_refused() {
 }
 
 #[test]
+fn an_element_that_new_ones_push_beyond_the_limit_does_not_count_as_removed() {
+    let mut rig = two_servers();
+    rig.runs(&["SORT l BY nosort LIMIT 0 1 GET o_*"]);
+    let a = rig.backend("a:1", 0);
+    assert_eq!(rig.has_elements(&["1"]), "SORT l LIMIT 0 1 BY nosort");
+    rig.executes(a, "*1\r\n:0\r\n");
+    rig.executes(a, &array(&["nil"]));
+    assert_eq!(rig.has_elements(&["2", "1"]), "SORT l LIMIT 0 101 BY nosort");
+    let run = rig.executes(a, &format!("*3\r\n:1\r\n{}:1\r\n", array(&["nil"])));
+    assert_eq!((&run[0][..], rig.replies()), ("RPUSH @ 1", array(&["nil"])));
+}
+
+#[test]
 fn a_sort_of_too_many_elements_or_bytes_is_refused_with_a_rule_and_remembered() {
     for count in [10_001, 1] {
         let mut rig = two_servers();

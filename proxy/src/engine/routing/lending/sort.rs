@@ -32,6 +32,10 @@ const VALUES_MAX: usize = 10_000;
 /// How often the values are read for elements that are removed meanwhile.
 const ATTEMPTS_MAX: usize = 5;
 
+/// How many elements beyond LIMIT are read to see whether one was removed. New elements may only
+/// have pushed it further back.
+const SPARE_ELEMENTS: usize = 100;
+
 /// What has been read for a SORT.
 #[derive(Debug, Default)]
 pub(super) struct Sorting {
@@ -80,11 +84,17 @@ fn transaction(requests: Requests, command: CommandId) -> Requests {
     [vec![(ids::MULTI, MULTI.to_vec())], requests, vec![(command, EXEC.to_vec())]].concat()
 }
 
-/// The requests that read the elements, and one more than allowed if there are too many.
-fn read_elements(sort: &Sort<'_>) -> Requests {
+/// The offset and the number of the elements to read: one more than allowed if there are too many.
+fn window(sort: &Sort<'_>) -> (i64, usize) {
+    let (offset, count) = if matches!(sort.by, By::Weights(_)) { (0, -1) } else { sort.limit };
+    (offset, usize::try_from(count).unwrap_or(usize::MAX).min(elements_max(sort) + 1))
+}
+
+/// The requests that read the elements, and `spare` more.
+fn read_elements(sort: &Sort<'_>, spare: usize) -> Requests {
     let has_weights = matches!(sort.by, By::Weights(_));
-    let (offset, count) = if has_weights { (0, -1) } else { sort.limit };
-    let count = usize::try_from(count).unwrap_or(usize::MAX).min(elements_max(sort) + 1);
+    let (offset, count) = window(sort);
+    let count = if count > elements_max(sort) { count } else { count + spare };
     let (offset, count, list) = (offset.to_string(), count.to_string(), list_name());
     let mut words = vec![sort.name, sort.key, b"LIMIT", offset.as_bytes(), count.as_bytes()];
     if sort.by != By::Elements {
@@ -197,7 +207,11 @@ impl Sorting {
                 Ok(if self.values.contains(&None) { Step::Elements } else { Step::Runs })
             }
             Step::Elements => {
-                let elements = elements_of(sort, replies.concat())?;
+                let bytes = replies.iter().map(Vec::len).sum::<usize>() as u64;
+                if bytes > LENT_BYTES_MAX {
+                    return Err(Stop::Refused(too_large(bytes)));
+                }
+                let mut elements = elements_of(sort, replies.concat())?;
                 let present: AHashSet<&[u8]> = elements.iter().map(Vec::as_slice).collect();
                 let holds = |(_, element, value): (usize, &[u8], Option<&[u8]>)| {
                     value.is_some() || present.contains(element)
@@ -205,6 +219,7 @@ impl Sorting {
                 if self.attempts > 0 && self.each_value().all(holds) {
                     return Ok(Step::Runs);
                 }
+                elements.truncate(window(sort).1);
                 self.accept(sort, elements)?;
                 Ok(if self.values.is_empty() { Step::Runs } else { Step::Sizes })
             }
@@ -327,7 +342,10 @@ impl Engine {
         };
         let mut slots = SlotSet::of(self.routes.slot(database, sort.key));
         let questions = match step {
-            Step::Elements => vec![at(sort.key, read_elements(sort))?],
+            Step::Elements => {
+                let spare = if sorting.attempts == 0 { 0 } else { SPARE_ELEMENTS };
+                vec![at(sort.key, read_elements(sort, spare))?]
+            }
             Step::Tries | Step::Runs => {
                 vec![at(sort.store.unwrap_or(sort.key), sorting.run(sort))?]
             }
