@@ -40,7 +40,7 @@ impl Advice {
             Self::Database(rule) => {
                 let database = rule.database.unwrap_or_default();
                 Some(format!(
-                    "--db {database} --tag {}, for all keys of database {database}",
+                    "--db {database} --tag {}, and keep these keys in database {database}",
                     rule.tag
                 ))
             }
@@ -354,7 +354,7 @@ mod tests {
         let expected = [
             ("--keys 'jobs:<id>:*' --tag 'jobs:<id>'", vec![0, 1]),
             ("--keys 'my:*' --tag 'my'", vec![3, 2]),
-            ("--db 1 --tag one, for all keys of database 1", vec![4]),
+            ("--db 1 --tag one, and keep these keys in database 1", vec![4]),
             ("", vec![5]),
         ];
         let expected = expected.map(|(text, requests)| (text.to_owned(), requests));
