@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+import time
 import threading
 import uuid
 
@@ -142,9 +143,11 @@ def caching():
         expect(client.get(key("cached", tag)), "old")
         expect(client.get(key("cached", tag)), "old")
         other.set(key("cached", tag), "new")
-        for _ in range(100):
+        # The invalidation may arrive after the other connection's reply.
+        for _ in range(1000):
             if client.get(key("cached", tag)) == "new":
                 break
+            time.sleep(0.01)
         expect(client.get(key("cached", tag)), "new")
     client.close()
     print(f"redis-py {redis.__version__}: caching")

@@ -94,8 +94,10 @@ impl World {
         let mut lists = pop.into_iter().flat_map(|asked| &asked.operations);
         let is_calm = (self.healed || self.plan.trouble == Trouble::None)
             && !self.is_copy(self.nodes[target.node].proxy);
+        // A connection may stall beyond the time when faults end.
+        let stalls = || self.wires.iter().any(|wire| wire.stalled_us > self.now);
         let element = lists.find_map(|(key, _)| self.first_element(&key.place));
-        let element = element.filter(|_| is_calm && self.open_actions().is_empty());
+        let element = element.filter(|_| is_calm && !stalls() && self.open_actions().is_empty());
         // Elements are unique, so the same one has been there all the time.
         let seen = element.zip(pop).map(|(element, asked)| (asked.since, element));
         match (&target.untaken, seen) {
