@@ -21,6 +21,16 @@ pub(super) fn contents(server: &Redis) -> Contents {
     all
 }
 
+/// The number of client keys on a server. Unlike [`contents`], it works while keys are removed.
+pub(super) fn count(server: &Redis) -> usize {
+    let mut client = server.client();
+    let of_database = |database: u32| {
+        assert_eq!(client.call(&["SELECT", &database.to_string()]), Value::ok());
+        keys(&mut client).len()
+    };
+    (0..16).map(of_database).sum()
+}
+
 /// The differences between two servers: keys that only one has, and the first value of each key
 /// that differs.
 pub(super) fn difference(before: &Contents, after: &Contents) -> Vec<String> {

@@ -10,7 +10,7 @@ use pb::command::Change;
 use pb::slot_action::Phase;
 use tokio::time::sleep;
 
-use super::contents::{Contents, contents};
+use super::contents::{Contents, contents, count};
 use super::fixture::{Meta, number_at, redis, replicate, until};
 use crate::drive::redis::servers::RedisServers;
 use crate::drive::server::Servers;
@@ -570,10 +570,8 @@ async fn a_move_to_a_target_that_dies_for_good_is_abandoned() {
     let gone = format!("{} does not answer", gone.address());
     assert!(slots[..512].iter().all(|slot| slot.group == 1 && slot.given_up.starts_with(&gone)));
     assert!(slots[512..].iter().all(|slot| slot.group == 3 && slot.given_up.is_empty()));
-    meta.until("the old copies are removed", async || {
-        contents(&from).len() + contents(&other).len() == before.len()
-    })
-    .await;
+    meta.until("the old copies are removed", async || count(&from) + count(&other) == before.len())
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
