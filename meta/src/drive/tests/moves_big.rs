@@ -161,3 +161,28 @@ async fn large_keys_are_kept_equal_while_they_are_written_to() {
     assert_eq!(difference(&before, &contents(&to)), [""; 0]);
     assert_eq!(contents(&from), Contents::new());
 }
+
+// On one thread, so that all writes come while the source is being scanned.
+#[tokio::test]
+async fn a_large_key_that_is_written_to_before_the_scan_finds_it_is_copied_once() {
+    let (from, to) = (redis(), redis());
+    let fill = "for i = 1, 2000 do redis.call('SET', 'small' .. i, i) end
+    for i = 1, 20 do redis.call('SETRANGE', 'large' .. i, 999999, 'x') end";
+    assert!(from.client().call(&["EVAL", fill, "0"]).error().is_none());
+    let meta = with_low_limits(&[&from], &[&to]).await;
+    meta.set("migration_async_numkeys", "16").await;
+    meta.set("migration_interval", "1ms").await;
+    let _drive = meta.drive("");
+    queue(&meta, 0, 1023, 2).await;
+    until("copies are under way", async || to.client().run("DBSIZE").integer() >= 10).await;
+    for number in 1..=20 {
+        assert!(from.client().run(&format!("SETRANGE large{number} 7 new")).error().is_none());
+    }
+    let before = contents(&from);
+    at_rest(&meta).await;
+    let stats = to.client().run("INFO stats").text();
+    let received = stats.lines().find_map(|line| line.strip_prefix("total_net_input_bytes:"));
+    let received: u64 = received.expect("a field").trim().parse().expect("a number");
+    assert!((20_000_000..21_000_000).contains(&received), "{received} bytes");
+    assert_eq!(difference(&before, &contents(&to)), [""; 0]);
+}

@@ -210,7 +210,10 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     }
 
     /// Begins to copy keys in pieces. Keys that do not support this are copied as a whole.
-    pub(super) async fn begin_large(&mut self, keys: Vec<Named>) -> Result<(), Trouble> {
+    pub(super) async fn begin_large(&mut self, mut keys: Vec<Named>) -> Result<(), Trouble> {
+        // A key that was written to is found again by the scan or in the snapshot. Its copy has
+        // followed every write, and need not start over.
+        keys.retain(|key| !self.large.contains_key(key));
         if keys.is_empty() {
             return Ok(());
         }
