@@ -1,15 +1,16 @@
 //! Many clients that connect at the same moment, as they do after a network fault.
 
 use codis_testbed::{PATIENCE, cores};
-use rustix::process::nice;
+use rustix::thread::gettid;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::runtime::Builder;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::timeout;
 
 /// The request of each client.
@@ -17,6 +18,9 @@ const GET: &[u8] = b"*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n";
 
 /// How many clients share a source address. Each needs its own port there.
 const PER_SOURCE: usize = 5000;
+
+/// How many clients a thread starts before it lets the earlier ones go on.
+const STARTED_TOGETHER: usize = 16;
 
 /// When a client had its reply, and its connection.
 type Outcome = io::Result<(Duration, TcpStream)>;
@@ -81,16 +85,27 @@ impl Rush {
 
 /// Runs the clients with these numbers on this thread.
 fn drive(server: SocketAddr, numbers: impl Iterator<Item = usize>, begin: Instant) -> Vec<Outcome> {
-    // What is measured goes first where they share a core.
-    nice(10).expect("a thread may lower its own priority");
+    give_way();
     let runtime = Builder::new_current_thread().enable_all().build();
     runtime.expect("a thread can wait for sockets").block_on(async {
         let mut clients = JoinSet::new();
         for number in numbers {
             clients.spawn(client(source_of(number), server, begin));
+            // Without this, no client would send its request before all have connected.
+            if clients.len().is_multiple_of(STARTED_TOGETHER) {
+                yield_now().await;
+            }
         }
         clients.join_all().await
     })
+}
+
+/// Lets all other threads go first where they share a core with this one. With only a high nice
+/// value, it would still keep the core for some milliseconds at a time.
+fn give_way() {
+    let thread = gettid().as_raw_nonzero().to_string();
+    let status = Command::new("chrt").args(["--idle", "--pid", "0", &thread]).status();
+    assert!(status.is_ok_and(|status| status.success()), "chrt (util-linux) did not work");
 }
 
 async fn client(source: Ipv4Addr, server: SocketAddr, begin: Instant) -> Outcome {

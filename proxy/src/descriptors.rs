@@ -1,7 +1,9 @@
 //! The limit on open files, and how many connections it allows.
 
 use crate::config::{ProxyConfig, SetError};
+use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::os::fd::RawFd;
 
 /// Descriptors for logs, rings, listeners and admin pages.
 const OF_PROCESS: u64 = 512;
@@ -12,6 +14,9 @@ const OF_SHARD: u64 = 128;
 /// Descriptors for an embedded member: its log, and connections of other members, proxies and
 /// clients that have not logged in.
 const OF_MEMBER: u64 = 1024;
+
+/// The most descriptors that [`prepare_table`] makes room for.
+const TABLE_MAX: u64 = 1 << 20;
 
 /// How to raise the limit.
 const RAISE: &str = "raise it (ulimit -n, or LimitNOFILE in the systemd unit)";
@@ -42,6 +47,22 @@ pub fn raise(asked: Option<u64>, config: &ProxyConfig, shards: usize) -> Result<
 /// warning if they were higher.
 pub fn fit(config: &mut ProxyConfig, shards: usize) -> Option<String> {
     fit_in(getrlimit(Resource::Nofile).current?, config, shards)
+}
+
+/// Makes the kernel's table of descriptors large enough for all connections that `config` allows,
+/// at 8 bytes each.
+///
+/// The table would otherwise double again and again during the first flood of connections. In a
+/// process with several threads, each doubling stops the accepting shard for tens of milliseconds.
+///
+/// # Errors
+/// The system's error. The table then grows when it is needed.
+pub fn prepare_table(config: &ProxyConfig, shards: usize) -> std::io::Result<()> {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let highest = needed(config, shards).min(limit).min(TABLE_MAX).saturating_sub(1);
+    // The table never shrinks, so the copy can be closed at once.
+    fcntl_dupfd_cloexec(std::fs::File::open("/")?, highest as RawFd)?;
+    Ok(())
 }
 
 /// Checks that the limit allows the connections of `config`, if it has more than `before`.
@@ -114,6 +135,17 @@ fn fit_in(limit: u64, config: &mut ProxyConfig, shards: usize) -> Option<String>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_table_of_descriptors_has_room_for_all_clients() {
+        let config = ProxyConfig::default();
+        prepare_table(&config, 1).expect("a descriptor is free");
+        let status = std::fs::read_to_string("/proc/self/status").expect("the status");
+        let size = status.lines().find_map(|line| line.strip_prefix("FDSize:")).expect("a size");
+        let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let size: u64 = size.trim().parse().expect("a number");
+        assert!(size >= limit.min(config.proxy_max_clients as u64), "{size}");
+    }
 
     #[test]
     fn clients_leave_descriptors_for_servers() {

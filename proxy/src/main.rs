@@ -102,6 +102,9 @@ fn serve(
     if let Some(warning) = descriptors::fit(&mut config, ncpu) {
         tracing::warn!("{warning}");
     }
+    if let Err(error) = descriptors::prepare_table(&config, ncpu) {
+        tracing::warn!(%error, "cannot enlarge the table of descriptors; it grows when needed");
+    }
     let config = Arc::new(config);
     let driver = net::choose(config.io)?;
     let tls = Arc::new(Tls::load(&config).map_err(|error| error.to_string())?);

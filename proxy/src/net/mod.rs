@@ -18,7 +18,7 @@ use std::os::fd::OwnedFd;
 
 /// How many connections a listener accepts per turn, so that a flood of them does not delay
 /// clients.
-const ACCEPTS_MAX: usize = 64;
+const ACCEPTS_MAX: usize = 16;
 
 /// Identifies a socket of a driver. It can be reused after the socket's [`Event::Closed`].
 pub type Token = u32;

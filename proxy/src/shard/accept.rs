@@ -3,7 +3,7 @@
 //! are few connections.)
 
 use super::mailbox::ShardSender;
-use crate::control::{ShardGone, ShardMailbox};
+use crate::control::ShardGone;
 use crate::messages::{Accepted, ShardMessage};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,6 +25,8 @@ pub struct Listeners {
 pub struct Acceptor {
     listeners: Option<Listeners>,
     shards: Vec<ShardSender>,
+    /// The shards that have not been woken for their new connections yet.
+    to_wake: Vec<usize>,
     next_client: u64,
     /// See `proxy_max_clients`.
     pub clients_max: usize,
@@ -35,7 +37,8 @@ impl Acceptor {
     /// Accepts from `listeners` for `shards`, which are ordered by number.
     #[must_use]
     pub fn new(listeners: Listeners, shards: Vec<ShardSender>, clients_max: usize) -> Self {
-        Self { listeners: Some(listeners), shards, next_client: 1, clients_max, refused: 0 }
+        let (listeners, to_wake) = (Some(listeners), Vec::new());
+        Self { listeners, shards, to_wake, next_client: 1, clients_max, refused: 0 }
     }
 
     pub(super) fn take_listeners(&mut self) -> Option<Listeners> {
@@ -79,7 +82,20 @@ impl Acceptor {
         Some((shard, Accepted { socket, client, encrypted }))
     }
 
-    pub(super) fn hand_over(&self, shard: usize, accepted: Accepted) -> Result<(), ShardGone> {
-        self.shards[shard].send(ShardMessage::Accepted(accepted))
+    /// Gives a connection to another shard. [`Self::wake_shards`] has to follow.
+    pub(super) fn hand_over(&mut self, shard: usize, accepted: Accepted) -> Result<(), ShardGone> {
+        if !self.to_wake.contains(&shard) {
+            self.to_wake.push(shard);
+        }
+        self.shards[shard].enqueue(ShardMessage::Accepted(accepted))
+    }
+
+    /// Wakes each shard that has new connections, once for all of them.
+    pub(super) fn wake_shards(&mut self) {
+        for shard in self.to_wake.drain(..) {
+            if self.shards[shard].wake().is_err() {
+                tracing::debug!(shard, "cannot wake a shard for its new connections");
+            }
+        }
     }
 }

@@ -48,10 +48,22 @@ impl Mailbox {
     }
 }
 
-impl ShardMailbox for ShardSender {
-    fn send(&self, message: ShardMessage) -> Result<(), ShardGone> {
-        self.queue.send(message).map_err(|_| ShardGone)?;
+impl ShardSender {
+    /// Adds a message to the queue. The shard may not see it before [`Self::wake`].
+    pub(super) fn enqueue(&self, message: ShardMessage) -> Result<(), ShardGone> {
+        self.queue.send(message).map_err(|_| ShardGone)
+    }
+
+    /// Makes the shard take its messages.
+    pub(super) fn wake(&self) -> Result<(), ShardGone> {
         // The counter would have to reach 2^64 for this write to fail or block.
         rustix::io::write(&*self.wake, &1_u64.to_ne_bytes()).map(drop).map_err(|_| ShardGone)
+    }
+}
+
+impl ShardMailbox for ShardSender {
+    fn send(&self, message: ShardMessage) -> Result<(), ShardGone> {
+        self.enqueue(message)?;
+        self.wake()
     }
 }

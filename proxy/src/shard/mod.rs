@@ -371,6 +371,9 @@ impl Shard {
         for (socket, encrypted) in accepted {
             self.accept(socket, encrypted);
         }
+        if let Some(acceptor) = &mut self.acceptor {
+            acceptor.wake_shards();
+        }
         if let Some(error) = accept_error {
             self.accept_again_us = Some(self.now_us + ACCEPT_PAUSE.as_micros() as u64);
             if self.now_us >= self.accept_log_us {
