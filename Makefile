@@ -43,7 +43,7 @@ bench-meta: ## Measure the metadata group: latency and rate of changes, 1,000 pr
 bench-moves: ## Compare slot moves with Valkey: keys per second, effect on clients, large keys; about ten minutes
 	@scripts/bench-cluster.sh moves
 
-bench-hot-keys: ## Compare one Redis with a proxy that caches hot keys; about four minutes
+bench-hot-keys: ## Compare one Redis with a proxy that caches hot keys; about seven minutes
 	@scripts/bench-hot-keys.sh
 
 bench-failover: ## Compare failover with Sentinel: how long clients cannot write, and what is lost; about an hour and a half

@@ -16,10 +16,11 @@ if [ -z "$bin" ]; then
 fi
 rounds=${ROUNDS:-3}
 seconds=${SECONDS_EACH:-4}
+warm_up=10
 
 scratch=$(mktemp -d)
 started=()
-trap 'kill -KILL "${started[@]}" 2>/dev/null || true; rm -rf "$scratch"' EXIT
+trap '{ kill -KILL "${started[@]}"; wait; } 2>/dev/null || true; rm -rf "$scratch"' EXIT
 first=$((20000 + RANDOM % 10000))
 servers=()
 for number in 0 1; do
@@ -98,8 +99,8 @@ compare() {
             port=$proxy_port setting=${contender#hot_keys }
             [ "$contender" != "one Redis" ] || port=$first setting=off
             redis-cli -p "$proxy_port" CONFIG SET hot_keys "$setting" >/dev/null
-            # Keys become hot within some seconds.
-            [ "$setting" = off ] || load "$port" "$@" >/dev/null
+            # The cache takes some seconds to find hot keys, and to give up those that gain nothing.
+            [ "$setting" = off ] || seconds=$warm_up load "$port" "$@" >/dev/null
             load "$port" "$@" >>"$scratch/$title-$contender"
         done
     done
@@ -128,4 +129,5 @@ compare "one key, P=16" --keys 1 --mix get -P 16
 mixed=(--keys 1000000 --mix "get=95,set=5")
 compare "zipf" "${mixed[@]}" --distribution zipf:0.99
 compare "zipf, P=16" "${mixed[@]}" --distribution zipf:0.99 -P 16
+compare "zipf, P=16, no writes" --keys 1000000 --mix get --distribution zipf:0.99 -P 16
 compare "uniform" "${mixed[@]}"

@@ -134,7 +134,8 @@ pub struct SlowEntry {
     pub addr: String,
     /// The client's name.
     pub name: String,
-    /// The backend that replied; empty if the proxy replied itself.
+    /// The address of the server that replied, or `cache`. ` (hot key)` follows if the request's
+    /// first key is hot.
     pub backend: String,
 }
 

@@ -327,6 +327,17 @@ impl Engine {
         self.pass_on(backend, entry, reply);
     }
 
+    /// The cache has answered a request that was slow.
+    #[cold]
+    pub(super) fn on_slow_hit(
+        &mut self,
+        session: SessionId,
+        request: &Request<'_>,
+        elapsed_us: u32,
+    ) {
+        self.log_slow_hit(session, request, elapsed_us);
+    }
+
     /// A request was refused before it ran.
     pub(super) fn on_rejected(&mut self, session: SessionId) {
         self.abort_transaction(session);

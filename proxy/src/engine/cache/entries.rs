@@ -94,10 +94,12 @@ pub(super) struct Entry {
     /// Increases whenever the key may have changed. Each entry starts with another number, so that
     /// a reply for an earlier entry of the same key is not taken.
     changes: u64,
-    /// Reads that the cache has answered, and replies that it has fetched, since the last
-    /// selection.
+    /// Reads that the cache has answered since the last selection.
     pub(super) reads: u64,
+    /// Replies that were fetched since the key was last judged by them, and its reads from then
+    /// until the last selection.
     pub(super) fetched: u64,
+    pub(super) earlier_reads: u64,
     /// Reads per second according to the last selection.
     pub(super) reads_per_s: u64,
 }
@@ -170,8 +172,8 @@ struct Seen {
     asked: Option<u32>,
     /// It may have seen data up to this time.
     until_us: u64,
-    /// It has waited for its present request.
-    waited: bool,
+    /// Since when its present request has waited, if it has.
+    waited_us: Option<u64>,
 }
 
 type Keys = AHashMap<Box<[u8]>, Entry>;
@@ -212,7 +214,7 @@ impl Cache {
         self.slots.contains(slot)
     }
 
-    pub(super) fn is_hot(&self, database: u16, key: &[u8]) -> bool {
+    pub(in crate::engine) fn is_hot(&self, database: u16, key: &[u8]) -> bool {
         let mut databases = self.databases.iter();
         databases.any(|(number, keys)| *number == database && keys.contains_key(key))
     }
@@ -416,7 +418,7 @@ impl Cache {
         let source = self.source_mut(source);
         let (known_us, due_us) = (source.asked_us, now_us + WAIT_US_MAX);
         source.waiting.push(Waiting { session, known_us, due_us });
-        self.sessions.entry(session).or_default().waited = true;
+        self.sessions.entry(session).or_default().waited_us = Some(now_us);
     }
 
     /// The sessions whose wait for a connection is over.
@@ -462,21 +464,20 @@ impl Cache {
     /// Records that a session's request goes to a server and may read or change a hot key.
     pub(super) fn passed(&mut self, session: SessionId, sequence: u32) {
         let seen = self.sessions.entry(session).or_default();
-        (seen.asked, seen.waited) = (Some(sequence), false);
+        (seen.asked, seen.waited_us) = (Some(sequence), None);
     }
 
-    /// Records that a session's request was answered from the cache.
+    /// Records that a session's request was answered from the cache. Returns since when it has
+    /// waited, if it has.
     #[inline]
-    pub(super) fn answered(&mut self, session: SessionId) {
+    pub(super) fn answered(&mut self, session: SessionId) -> Option<u64> {
         self.hits += 1;
-        if let Some(seen) = self.sessions.get_mut(&session) {
-            seen.waited = false;
-        }
+        self.sessions.get_mut(&session)?.waited_us.take()
     }
 
     /// Whether a session may wait for the cache: it has not done so for its present request.
     pub(super) fn may_wait(&self, session: SessionId) -> bool {
-        self.sessions.get(&session).is_none_or(|seen| !seen.waited)
+        self.sessions.get(&session).is_none_or(|seen| seen.waited_us.is_none())
     }
 
     /// Forgets sessions that have seen nothing newer than `stale_us` ago, because every reply from

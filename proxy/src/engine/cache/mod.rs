@@ -83,7 +83,7 @@ impl Engine {
                 let target = &mut self.sessions[session];
                 let sequence = target.sequence();
                 target.reply(&mut self.pool, sequence, reply.bytes(target.protocol));
-                self.count_hit(session, id);
+                self.count_hit(session, id, request);
                 self.after_output(session);
                 if is_due {
                     self.renew_reply(database, &read);
@@ -165,7 +165,7 @@ impl Engine {
             found.clear();
             write::integer(&mut found, sum);
         }
-        self.count_hit(session, id);
+        self.count_hit(session, id, request);
         self.reply(session, &found);
         Some(Flow::Next)
     }
@@ -208,11 +208,16 @@ impl Engine {
         Some(Times { now_us, known_us, due_us: now_us.saturating_sub(stale_us / 2) })
     }
 
-    fn count_hit(&mut self, session: SessionId, id: CommandId) {
-        self.cache.answered(session);
+    /// Counts a request that the cache has answered. Its time is that of its wait for the cache.
+    fn count_hit(&mut self, session: SessionId, id: CommandId, request: &Request<'_>) {
+        let waited_us = self.cache.answered(session).map_or(0, |since_us| self.now_us - since_us);
+        let elapsed_us = u32::try_from(waited_us).unwrap_or(u32::MAX - 1);
         let stats = self.command_stats(id);
         stats.calls += 1;
-        stats.latency.record(0);
+        stats.latency.record(elapsed_us);
+        if elapsed_us >= self.settings.slow_us {
+            self.on_slow_hit(session, request, elapsed_us);
+        }
     }
 
     /// Records that a session's next request goes to a server and may read or change a hot key.

@@ -12,6 +12,7 @@ use crate::engine::routing::route::is_reserved;
 use crate::engine::settings::HotKeySettings;
 use crate::topology::Address;
 use codis_proto::link::v1::HotKey;
+use std::mem::take;
 
 /// The most hot keys per shard.
 const KEYS_MAX: usize = 512;
@@ -23,12 +24,17 @@ const KEY_BYTES_MAX: usize = 1024;
 /// that.
 pub(in crate::engine) const READS_PER_S_MIN: u64 = 100;
 
-/// A key with fewer reads per fetch than this gains nothing from the cache: it changes too often,
-/// or its replies cannot be cached.
-const READS_PER_FETCH_MIN: u64 = 4;
+/// A key with fewer reads per fetch than this costs more in the cache than outside. A request on a
+/// shared connection travels with many others. A fetch takes separate messages, and its readers
+/// hold up their pipelines meanwhile.
+const READS_PER_FETCH_MIN: u64 = 64;
 
-/// A key with fewer fetches in a period is not judged by them: its server may have stopped for a
-/// while.
+/// The same for a key that would at least double the load of an average server. It stays in the
+/// cache as long as that relieves its server.
+const READS_PER_FETCH_MIN_HEAVY: u64 = 4;
+
+/// A key is judged by its fetches when it has had this many. A few say little: its server may have
+/// stopped for a while.
 const FETCHES_MIN: u64 = 10;
 
 impl HotKeySettings {
@@ -61,11 +67,19 @@ pub(in crate::engine) struct Selected {
     pub(in crate::engine) rejected: Vec<(u16, Box<[u8]>)>,
 }
 
-/// Judges a hot key after a period of this length.
-fn judge(entry: &mut Entry, elapsed_us: u64) -> Verdict {
-    let (reads, fetched) = (std::mem::take(&mut entry.reads), std::mem::take(&mut entry.fetched));
+/// Judges a hot key after a period of this length. `per_server` is the number of requests per
+/// second that the shard sends to an average master.
+fn judge(entry: &mut Entry, elapsed_us: u64, per_server: u64) -> Verdict {
+    let reads = take(&mut entry.reads);
     entry.reads_per_s = reads * 1_000_000 / elapsed_us.max(1);
-    if fetched >= FETCHES_MIN && reads < fetched * READS_PER_FETCH_MIN {
+    entry.earlier_reads += reads;
+    let least = match entry.reads_per_s >= per_server {
+        true => READS_PER_FETCH_MIN_HEAVY,
+        false => READS_PER_FETCH_MIN,
+    };
+    if entry.fetched >= FETCHES_MIN
+        && take(&mut entry.earlier_reads) < take(&mut entry.fetched) * least
+    {
         Verdict::Rejected
     } else if entry.reads_per_s < READS_PER_S_MIN / 4 {
         Verdict::Cools
@@ -76,20 +90,22 @@ fn judge(entry: &mut Entry, elapsed_us: u64) -> Verdict {
 
 impl Engine {
     /// Selects the hot keys again, `elapsed_us` after the last time. `often_read` has the keys that
-    /// the servers get many reads for, by database.
+    /// the servers get many reads for, by database. They get `calls_per_s` requests with keys.
     pub(in crate::engine) fn select_hot_keys(
         &mut self,
         elapsed_us: u64,
         often_read: Vec<(u16, Box<[u8]>)>,
+        calls_per_s: u64,
     ) -> Selected {
         let mut selected = Selected::default();
         let Some(hot) = self.settings.hot_keys.clone() else { return selected };
         let now_us = self.now_us;
         self.cache.forget_sessions(&self.sessions, now_us, hot.stale_us);
+        let per_server = calls_per_s / self.routes.groups.len().max(1) as u64;
         self.cache.retain(|database, key, entry| {
             let was_answered = entry.reads_per_s > 0;
             let is_it = |(of, name): &(u16, Box<[u8]>)| (*of, &**name) == (database, key);
-            let verdict = match judge(entry, elapsed_us) {
+            let verdict = match judge(entry, elapsed_us, per_server) {
                 // Its reads go to a server all the same.
                 Verdict::Cools if often_read.iter().any(is_it) => Verdict::Rejected,
                 verdict => verdict,
@@ -183,10 +199,35 @@ mod tests {
         let judge = |reads, fetched| {
             let mut entry = Entry::default();
             (entry.reads, entry.fetched) = (reads, fetched);
-            judge(&mut entry, 1_000_000)
+            judge(&mut entry, 1_000_000, 0)
         };
         assert_eq!((judge(25, 2), judge(1_000, 250)), (Verdict::Stays, Verdict::Stays));
         assert_eq!((judge(24, 2), judge(0, 1)), (Verdict::Cools, Verdict::Cools));
         assert_eq!((judge(999, 250), judge(0, 10)), (Verdict::Rejected, Verdict::Rejected));
+    }
+
+    #[test]
+    fn a_key_that_does_not_burden_its_server_stays_only_if_it_hardly_changes() {
+        let judge = |reads, fetched, per_server| {
+            let mut entry = Entry::default();
+            (entry.reads, entry.fetched) = (reads, fetched);
+            judge(&mut entry, 1_000_000, per_server)
+        };
+        assert_eq!(judge(6_400, 101, 6_400), Verdict::Stays);
+        assert_eq!(judge(6_400, 101, 6_401), Verdict::Rejected);
+        assert_eq!(judge(6_400, 100, 6_401), Verdict::Stays);
+    }
+
+    #[test]
+    fn few_fetches_per_period_add_up() {
+        let periods = |reads| {
+            let mut entry = Entry::default();
+            let mut period = || {
+                (entry.reads, entry.fetched) = (reads, entry.fetched + 4);
+                judge(&mut entry, 1_000_000, 10_000)
+            };
+            (1..=10).find(|_| period() == Verdict::Rejected)
+        };
+        assert_eq!((periods(255), periods(256)), (Some(3), None));
     }
 }

@@ -3,7 +3,8 @@
 use crate::clients::SlowEntry;
 use crate::engine::Engine;
 use crate::engine::connections::in_flight::{InFlight, Kind};
-use crate::ids::BackendId;
+use crate::ids::{BackendId, SessionId};
+use crate::resp::Request;
 use crate::resp::request::strict_integer;
 use std::collections::VecDeque;
 
@@ -14,6 +15,9 @@ const ARG_BYTES_MAX: usize = 128;
 
 /// How many entries are included in the counters of a shard.
 const NEWEST_MAX: usize = 16;
+
+/// Stands in place of the server if the cache for hot keys has answered.
+const CACHE: &str = "cache (hot key)";
 
 /// The newest slow requests, newest first.
 #[derive(Debug, Default)]
@@ -94,6 +98,30 @@ impl Engine {
             Kind::Part { gather, .. } => Some(self.gathers[gather as usize].session),
             _ => entry.session(),
         };
+        let server = match args.get(1).is_some_and(|key| self.is_hot_key(source.database, key)) {
+            true => format!("{} (hot key)", source.address),
+            false => source.address.to_string(),
+        };
+        self.add_slow(session, args, elapsed_us, server);
+    }
+
+    /// Logs a request that has waited long for the cache.
+    pub(in crate::engine) fn log_slow_hit(
+        &mut self,
+        session: SessionId,
+        request: &Request<'_>,
+        elapsed_us: u32,
+    ) {
+        self.add_slow(Some(session), logged_args(request.bytes), elapsed_us, CACHE.to_owned());
+    }
+
+    fn add_slow(
+        &mut self,
+        session: Option<SessionId>,
+        args: Vec<Vec<u8>>,
+        elapsed_us: u32,
+        backend: String,
+    ) {
         let session = session.and_then(|session| self.sessions.get(session));
         let name = session.and_then(|session| Some(session.identity.as_ref()?.name.clone()));
         let peer = session.and_then(|session| session.peer);
@@ -104,7 +132,7 @@ impl Engine {
             args,
             addr: peer.map_or_else(String::new, |peer| peer.to_string()),
             name: name.unwrap_or_default(),
-            backend: source.address.to_string(),
+            backend,
         };
         self.slowlog.push(slow, self.settings.config.slowlog_max_len);
     }

@@ -316,3 +316,38 @@ fn the_cache_ends_when_it_is_switched_off_or_the_master_changes() {
     let shared = rig.backend("a:1", 0);
     assert_eq!((rig.replies(), &*rig.words(shared)), (String::new(), GET));
 }
+
+#[test]
+fn the_slow_log_shows_hot_keys_and_waits_for_the_cache() {
+    let (mut rig, shared, source) = Rig::cached();
+    let slow_us = u64::from(rig.engine.settings.slow_us);
+    rig.asks(GET);
+    rig.says(source, CHANGED);
+    rig.asks(&["*2 $4 INCR $1 l ", GET, "*2 $4 INCR $1 k "].concat());
+    rig.to(rig.engine.now_us + slow_us);
+    rig.supply("v");
+    rig.sent(shared);
+    rig.to(rig.engine.now_us + slow_us);
+    rig.says(shared, ":1\r\n:2\r\n");
+    let logged = rig.engine.slowlog().into_iter().rev();
+    let logged: Vec<_> =
+        logged.map(|one| (one.args.concat(), one.duration_us, one.backend)).collect();
+    let expected = [
+        (b"GETk".to_vec(), slow_us, "cache (hot key)".to_owned()),
+        (b"INCRl".to_vec(), 2 * slow_us, "a:1".to_owned()),
+        (b"INCRk".to_vec(), slow_us, "a:1 (hot key)".to_owned()),
+    ];
+    assert_eq!(logged, expected);
+}
+
+#[test]
+fn the_slow_log_shows_hot_keys_that_are_not_cached() {
+    let mut rig = Rig::new(settings());
+    rig.heat(GET);
+    let shared = rig.backend("a:1", 0);
+    rig.asks(GET);
+    rig.sent(shared);
+    rig.to(rig.engine.now_us + u64::from(rig.engine.settings.slow_us));
+    rig.says(shared, &bulk("v"));
+    assert_eq!(rig.engine.slowlog()[0].backend, "a:1 (hot key)");
+}

@@ -45,6 +45,13 @@ struct Count {
     writers: Writers,
 }
 
+impl Count {
+    /// The samples that were certainly of this key.
+    fn certain(&self) -> u32 {
+        self.samples - self.inherited
+    }
+}
+
 impl HotKeys {
     /// Counts a sample.
     pub(super) fn count(&mut self, key: &Key, server: &Address, is_write: bool) {
@@ -105,12 +112,17 @@ impl HotKeys {
     /// The keys that are certainly frequent, with their share of `calls_per_s`, the most frequent
     /// first.
     fn frequent(&self, calls_per_s: u64) -> Vec<(&Key, &Count, u64)> {
-        let certain = |count: &Count| count.samples - count.inherited;
         let mut frequent: Vec<(&Key, &Count)> =
-            self.counts.iter().filter(|(_, count)| certain(count) >= SAMPLES_MIN).collect();
-        frequent.sort_unstable_by_key(|(key, count)| (Reverse(certain(count)), &*key.name));
-        let per_s = |count: &Count| self.share(certain(count), calls_per_s);
+            self.counts.iter().filter(|(_, count)| count.certain() >= SAMPLES_MIN).collect();
+        frequent.sort_unstable_by_key(|(key, count)| (Reverse(count.certain()), &*key.name));
+        let per_s = |count: &Count| self.share(count.certain(), calls_per_s);
         frequent.into_iter().map(|(key, count)| (key, count, per_s(count))).collect()
+    }
+
+    /// A key's share of `calls_per_s`; 0 unless it is certainly frequent.
+    pub(super) fn rate(&self, key: &Key, calls_per_s: u64) -> u64 {
+        let samples = self.counts.get(key).map(Count::certain);
+        self.share(samples.filter(|samples| *samples >= SAMPLES_MIN).unwrap_or(0), calls_per_s)
     }
 
     /// The part of `calls_per_s` that this many samples stand for.

@@ -162,8 +162,9 @@ impl Engine {
         traffic.clients.rank(&self.sessions, self.now_us);
         let now_us = self.now_us;
         traffic.big.retain(|big| now_us - big.at_us < BIG_US_MAX);
-        if self.settings.hot_keys.is_some() {
-            self.update_hot_keys(elapsed_us);
+        match self.settings.hot_keys {
+            Some(_) => self.update_hot_keys(elapsed_us),
+            None => self.traffic.rejected.clear(),
         }
     }
 
@@ -171,7 +172,8 @@ impl Engine {
     fn update_hot_keys(&mut self, elapsed_us: u64) {
         let now_us = self.now_us;
         let often_read = self.often_read(READS_PER_S_MIN);
-        let Selected { answered, rejected } = self.select_hot_keys(elapsed_us, often_read);
+        let Selected { answered, rejected } =
+            self.select_hot_keys(elapsed_us, often_read, self.traffic.calls_per_s);
         for (database, name) in answered {
             // Its samples are from the time when servers answered them.
             self.traffic.keys.forget(&Key { database, name });
@@ -340,6 +342,13 @@ impl Engine {
         keys.sort_by_key(|hot| Reverse(hot.ops_per_s));
         keys.truncate(LIST_MAX);
         keys
+    }
+
+    /// Whether a key is cached, or has so many requests that it could be.
+    pub(in crate::engine) fn is_hot_key(&self, database: u16, name: &[u8]) -> bool {
+        let Traffic { keys, calls_per_s, .. } = &self.traffic;
+        self.cache.is_hot(database, name)
+            || keys.rate(&Key { database, name: name.into() }, *calls_per_s) >= READS_PER_S_MIN
     }
 
     /// The keys with at least this many requests per second that are seldom written. Keys that the
