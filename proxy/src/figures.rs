@@ -1,4 +1,5 @@
 //! Figures that only the servers know and the proxy's INFO shows: sums over all masters.
+//! The proxy's own metrics are in [`crate::stats`].
 
 use std::collections::BTreeMap;
 

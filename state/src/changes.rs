@@ -76,6 +76,8 @@ pub(super) fn may_be_seen_by_proxies(change: &Change) -> bool {
 
 /// Whether an operator may request this change as it is. The others are steps of the leader, or
 /// need more than the rules of the state, such as a look at the servers.
+///
+/// The admin call `Change` takes these changes, so none of them needs its own call.
 #[must_use]
 pub fn is_for_operators(change: &Change) -> bool {
     matches!(
@@ -91,6 +93,8 @@ pub fn is_for_operators(change: &Change) -> bool {
 }
 
 /// Describes an accepted change in a sentence, for the history: "group 1 is created".
+///
+/// The web page shows it in English, unless its `sentences.js` has a translation.
 #[must_use]
 pub fn describe(change: &Change) -> String {
     match change {

@@ -8,7 +8,8 @@
 //! returns.
 //!
 //! The proxy does not tell kinds apart. It needs only their commands, which
-//! `proxy/examples/gen_commands/classes.rs` lists.
+//! `proxy/examples/gen_commands/classes.rs` lists. A kind with its own encodings of values also
+//! needs a `Flavour` in `replication/src/rdb/kind.rs`.
 
 use std::collections::BTreeMap;
 

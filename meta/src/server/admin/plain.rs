@@ -1,4 +1,7 @@
 //! The change of the state that each of these calls makes.
+//!
+//! A new change needs no call here. The call `Change` takes every change that
+//! [`codis_state::changes::is_for_operators`] allows.
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
