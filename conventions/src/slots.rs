@@ -36,10 +36,12 @@ pub fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 /// Whether a short key contains a `{`; checks eight bytes at a time.
 #[inline]
 fn has_open_brace(key: &[u8]) -> bool {
-    let Some(last) = key.last_chunk::<8>() else { return key.contains(&b'{') };
-    let (words, _) = key.as_chunks::<8>();
+    let (Some(first), Some(last)) = (key.first_chunk::<8>(), key.last_chunk::<8>()) else {
+        return key.contains(&b'{');
+    };
     // The last word overlaps the one before it.
-    words.iter().any(|word| word_has_open_brace(*word)) || word_has_open_brace(*last)
+    let middle = || key[8..].as_chunks::<8>().0.iter().any(|word| word_has_open_brace(*word));
+    word_has_open_brace(*first) | word_has_open_brace(*last) || key.len() > 16 && middle()
 }
 
 /// Whether a byte of the word is a `{`: XOR, then the classic test for a zero byte.

@@ -140,6 +140,7 @@ fn find(name: &[u8]) -> Option<&'static Name> {
 }
 
 /// [`find`] for names of more than eight bytes.
+#[cold]
 #[inline(never)]
 fn find_long(name: &[u8]) -> Option<&'static Name> {
     if name.len() > NAME_BYTES_MAX {
@@ -196,6 +197,7 @@ pub fn resolve(request: &Request<'_>) -> Result<CommandId, LookupError> {
 
 /// [`resolve`] for a container. It is a separate function to keep the path of common commands
 /// small.
+#[cold]
 #[inline(never)]
 fn resolve_subcommand(
     container: CommandId,

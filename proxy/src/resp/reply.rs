@@ -135,6 +135,12 @@ impl Scanner {
 
     fn counted_header(&mut self, rest: &[u8], kind: u8) -> Result<usize, BadReply> {
         let held = usize::from(self.header_len);
+        if held == 0
+            && let Some((number, len)) = short_number(&rest[1..])
+        {
+            self.counted(kind, number as i64)?;
+            return Ok(1 + len);
+        }
         let room = HEADER_BYTES_MAX - held;
         let window = &rest[..rest.len().min(room)];
         let Some(end) = memchr::memchr(b'\n', window) else {
@@ -204,12 +210,14 @@ pub(crate) fn take_bulk<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 #[inline(always)]
 pub(crate) fn short_element(bytes: &[u8]) -> Option<usize> {
     match bytes {
-        [b'+', b'O', b'K', b'\r', b'\n', ..] | [b'$', b'-', b'1', b'\r', b'\n', ..] => Some(5),
         [b'$', rest @ ..] => {
-            let (len, header) = short_number(rest)?;
+            let Some((len, header)) = short_number(rest) else {
+                return rest.starts_with(b"-1\r\n").then_some(5);
+            };
             let end = 1 + header + len + 2;
             (end <= bytes.len()).then_some(end)
         }
+        _ if bytes.starts_with(b"+OK\r\n") => Some(5),
         [b'+' | b':' | b'_' | b'#' | b',', rest @ ..] => short_line(rest).map(|end| end + 1),
         _ => None,
     }
@@ -229,11 +237,14 @@ fn short_number(rest: &[u8]) -> Option<(usize, usize)> {
     // this.
     let &[first, second, third, fourth] = rest.first_chunk::<4>()?;
     let first = first.wrapping_sub(b'0');
-    if first <= 9 && second == b'\r' && third == b'\n' {
-        return Some((usize::from(first), 3));
+    if first > 9 {
+        return None;
+    }
+    if second == b'\r' {
+        return (third == b'\n').then_some((usize::from(first), 3));
     }
     let second = second.wrapping_sub(b'0');
-    if (1..=9).contains(&first) && second <= 9 && third == b'\r' && fourth == b'\n' {
+    if first > 0 && second <= 9 && [third, fourth] == *b"\r\n" {
         return Some((usize::from(first * 10 + second), 4));
     }
     longer_number(rest)

@@ -231,6 +231,7 @@ fn number_line(bytes: &[u8]) -> Line {
 }
 
 /// [`number_line`] for up to nine digits.
+#[cold]
 #[inline(never)]
 fn number_line_long(bytes: &[u8]) -> Line {
     let mut value: i64 = 0;
@@ -331,9 +332,11 @@ pub fn parse(bytes: &[u8], progress: &mut Progress, limits: &Limits) -> Parsed {
 fn parse_arguments(bytes: &[u8], progress: &mut Progress, limits: &Limits) -> Parsed {
     let mut position = progress.position;
     let mut missing = progress.missing;
+    let end_max = bytes.len().min(limits.request_bytes_max);
     let parsed = loop {
         if missing == 0 {
-            break Parsed::Complete(position);
+            (progress.position, progress.missing) = (position, 0);
+            return Parsed::Complete(position);
         }
         let rest = &bytes[position..];
         let (len, header) = match short_bulk_header(rest) {
@@ -344,12 +347,8 @@ fn parse_arguments(bytes: &[u8], progress: &mut Progress, limits: &Limits) -> Pa
             },
         };
         let end = position + header + len + 2;
-        if end > bytes.len() || end > limits.request_bytes_max {
-            break if end > limits.request_bytes_max {
-                Parsed::Invalid(ProtocolError::RequestBytes)
-            } else {
-                Parsed::Incomplete
-            };
+        if end > end_max {
+            break beyond_the_end(end, limits);
         }
         progress.args.push(Span { start: (position + header) as u32, len: len as u32 });
         missing -= 1;
@@ -358,6 +357,15 @@ fn parse_arguments(bytes: &[u8], progress: &mut Progress, limits: &Limits) -> Pa
     progress.position = position;
     progress.missing = missing;
     parsed
+}
+
+/// The result for a request with an argument that ends at `end`, behind the bytes or the limit.
+#[cold]
+fn beyond_the_end(end: usize, limits: &Limits) -> Parsed {
+    match end > limits.request_bytes_max {
+        true => Parsed::Invalid(ProtocolError::RequestBytes),
+        false => Parsed::Incomplete,
+    }
 }
 
 /// Parses `$digits\r\n` with one or two digits, which covers nearly all headers. Such lengths are
@@ -378,6 +386,7 @@ fn short_bulk_header(rest: &[u8]) -> Option<(usize, usize)> {
 }
 
 /// Parses any header of an argument. Returns the argument's length and the length of the header.
+#[cold]
 #[inline(never)]
 fn bulk_header(rest: &[u8], limits: &Limits) -> Result<(usize, usize), Parsed> {
     let (len, header) = match number_line(rest) {

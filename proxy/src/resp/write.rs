@@ -4,6 +4,18 @@ use super::Protocol;
 
 /// Appends `<kind><number>\r\n`.
 pub fn number(out: &mut Vec<u8>, kind: u8, value: i64) {
+    // Nearly every count and length has one or two digits.
+    match u8::try_from(value) {
+        Ok(value @ 0..10) => out.extend_from_slice(&[kind, b'0' + value, b'\r', b'\n']),
+        Ok(value @ 10..100) => {
+            out.extend_from_slice(&[kind, b'0' + value / 10, b'0' + value % 10, b'\r', b'\n']);
+        }
+        _ => long_number(out, kind, value),
+    }
+}
+
+#[inline(never)]
+fn long_number(out: &mut Vec<u8>, kind: u8, value: i64) {
     out.push(kind);
     out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
     out.extend_from_slice(b"\r\n");

@@ -57,7 +57,13 @@ impl Engine {
             return;
         }
         target.reply(&mut self.pool, sequence, reply);
-        self.after_output(session);
+        // The same as `after_output`, without another lookup of the session.
+        if target.flags.raise(Flags::DIRTY) {
+            self.dirty_sessions.push(session);
+        }
+        if target.needs_more_than_sending(self.settings.output_bytes_hard) {
+            self.after_output_slow(session);
+        }
     }
 
     /// [`Engine::deliver_inline`] for callers off the hot path.
@@ -74,10 +80,7 @@ impl Engine {
         if target.flags.raise(Flags::DIRTY) {
             self.dirty_sessions.push(session);
         }
-        if target.stall != Stall::None
-            || target.flags.has(Flags::EOF | Flags::CLOSING | Flags::LEAVING)
-            || target.reply_bytes() > self.settings.output_bytes_hard
-        {
+        if target.needs_more_than_sending(self.settings.output_bytes_hard) {
             self.after_output_slow(session);
         }
     }

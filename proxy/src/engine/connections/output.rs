@@ -112,8 +112,15 @@ impl Output {
     pub(in crate::engine) fn write(&mut self, pool: &mut Pool, bytes: &[u8]) {
         self.unsent += bytes.len();
         if self.tail.capacity() - self.tail.len() < bytes.len() {
-            self.make_room(pool, bytes.len());
+            return self.write_after_making_room(pool, bytes);
         }
+        self.tail.extend_from_slice(bytes);
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn write_after_making_room(&mut self, pool: &mut Pool, bytes: &[u8]) {
+        self.make_room(pool, bytes.len());
         self.tail.extend_from_slice(bytes);
     }
 

@@ -40,14 +40,19 @@ impl ReorderBuffer {
     /// Stores the reply to the request at this position, counted from the session's oldest one.
     #[inline(never)]
     pub(in crate::engine) fn hold(&mut self, place: usize, reply: &[u8]) {
-        while self.places.len() <= place {
-            self.places.push_back(NOTHING);
-        }
         if self.store.len() >= COMPACT_BYTES && self.store.len() >= 2 * self.bytes {
             self.compact();
         }
-        debug_assert!(self.places[place].start == NOTHING.start, "two replies to one request");
-        self.places[place] = Held { start: self.store.len(), len: reply.len() };
+        let held = Held { start: self.store.len(), len: reply.len() };
+        if let Some(entry) = self.places.get_mut(place) {
+            debug_assert!(entry.start == NOTHING.start, "two replies to one request");
+            *entry = held;
+        } else {
+            while self.places.len() < place {
+                self.places.push_back(NOTHING);
+            }
+            self.places.push_back(held);
+        }
         self.store.extend_from_slice(reply);
         self.bytes += reply.len();
     }

@@ -233,6 +233,14 @@ impl Session {
         self.output.unsent() + self.reorder.as_ref().map_or(0, |reorder| reorder.bytes())
     }
 
+    /// Whether new output may end a wait or the session. `bytes_max` limits its buffered replies.
+    #[inline(always)]
+    pub(in crate::engine) fn needs_more_than_sending(&self, bytes_max: usize) -> bool {
+        self.stall != Stall::None
+            || self.flags.has(Flags::EOF | Flags::CLOSING | Flags::LEAVING)
+            || self.reply_bytes() > bytes_max
+    }
+
     /// Replies that arrived before their turn.
     pub(in crate::engine) fn held_replies(&self) -> usize {
         self.reorder.as_ref().map_or(0, |reorder| reorder.replies())

@@ -84,6 +84,7 @@ impl Engine {
     }
 
     /// Sends a request with one key, its first argument.
+    #[cold]
     #[inline(never)]
     fn forward_key(
         &mut self,

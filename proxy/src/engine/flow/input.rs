@@ -208,12 +208,17 @@ impl Engine {
         if self.sessions[session].flags.has(Flags::AUTHENTICATED) {
             self.settings.limits
         } else {
-            Limits {
-                args_max: Limits::UNAUTHENTICATED_ARGS_MAX,
-                bulk_bytes_max: Limits::UNAUTHENTICATED_BULK_BYTES_MAX,
-                unauthenticated: true,
-                ..self.settings.limits
-            }
+            self.limits_before_login()
+        }
+    }
+
+    #[cold]
+    fn limits_before_login(&self) -> Limits {
+        Limits {
+            args_max: Limits::UNAUTHENTICATED_ARGS_MAX,
+            bulk_bytes_max: Limits::UNAUTHENTICATED_BULK_BYTES_MAX,
+            unauthenticated: true,
+            ..self.settings.limits
         }
     }
 
@@ -231,7 +236,7 @@ impl Engine {
             let limits = if self.sessions[session].flags.has(Flags::AUTHENTICATED) {
                 &self.settings.limits
             } else {
-                unauthenticated = self.limits(session);
+                unauthenticated = self.limits_before_login();
                 &unauthenticated
             };
             match request::parse(rest, &mut progress, limits) {
@@ -301,6 +306,7 @@ impl Engine {
         true
     }
 
+    #[cold]
     #[inline(never)]
     fn inline(&mut self, session: SessionId, line: &[u8]) -> Flow {
         let words = match inline::split(line) {
@@ -349,6 +355,7 @@ impl Engine {
 
     /// [`Engine::dispatch`] for a large request. If the request fills its buffer, the buffer itself
     /// may go to the backend.
+    #[cold]
     #[inline(never)]
     fn dispatch_large(
         &mut self,

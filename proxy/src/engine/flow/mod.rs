@@ -7,6 +7,10 @@
 //! - [`replies`] finds the end of each reply and passes it to the session, or to the feature that
 //!   asked.
 //! - [`drain`] ends all sessions when the proxy stops.
+//!
+//! Each branch off the path of a plain GET calls a function that is marked `#[cold]`, even if some
+//! clients take it often. Otherwise the compiler takes the end of that long path for rare, and
+//! inlines nothing there. `make bench-instructions` shows the difference.
 
 mod checks;
 mod dispatch;

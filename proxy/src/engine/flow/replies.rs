@@ -91,6 +91,7 @@ impl Engine {
         self.on_other_reply(backend, bytes);
     }
 
+    #[cold]
     #[inline(never)]
     fn on_other_reply(&mut self, backend: BackendId, bytes: &[u8]) {
         let source = &mut self.backends[backend];

@@ -75,6 +75,7 @@ impl Engine {
     }
 
     /// [`Engine::send`] when the request cannot simply be copied to a ready backend.
+    #[cold]
     #[inline(never)]
     fn send_slowly(
         &mut self,
