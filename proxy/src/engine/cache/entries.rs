@@ -96,12 +96,20 @@ pub(super) struct Entry {
     changes: u64,
     /// Reads that the cache has answered since the last selection.
     pub(super) reads: u64,
-    /// Replies that were fetched since the key was last judged by them, and its reads from then
-    /// until the last selection.
-    pub(super) fetched: u64,
-    pub(super) earlier_reads: u64,
+    pub(super) balance: Balance,
     /// Reads per second according to the last selection.
     pub(super) reads_per_s: u64,
+}
+
+/// The use and the cost of a hot key since it was last judged by them.
+#[derive(Debug, Default)]
+pub(super) struct Balance {
+    /// Reads that the cache has answered, until the last selection.
+    pub(super) reads: u64,
+    /// Replies that it has fetched, for any reason.
+    pub(super) fetched: u64,
+    /// Replies that it has dropped because the key changed.
+    pub(super) dropped: u64,
 }
 
 /// A reply that is being fetched.
@@ -172,8 +180,8 @@ struct Seen {
     asked: Option<u32>,
     /// It may have seen data up to this time.
     until_us: u64,
-    /// Since when its present request has waited, if it has.
-    waited_us: Option<u64>,
+    /// The sequence of its last request that has waited, and when that wait began.
+    waited: Option<(u32, u64)>,
 }
 
 type Keys = AHashMap<Box<[u8]>, Entry>;
@@ -257,7 +265,7 @@ impl Cache {
     /// Counts a fetch for a hot key.
     pub(super) fn count_fetch(&mut self, database: u16, key: &[u8]) {
         if let Some(entry) = entry(&mut self.databases, database, key) {
-            entry.fetched += 1;
+            entry.balance.fetched += 1;
         }
     }
 
@@ -392,6 +400,8 @@ impl Cache {
             Some(keys) => {
                 for key in keys {
                     if let Some(entry) = entry(databases, database, key) {
+                        // Without a stored reply, the change has hit one that is being fetched.
+                        entry.balance.dropped += entry.replies.len().max(1) as u64;
                         *bytes -= entry.forget();
                     }
                 }
@@ -412,13 +422,19 @@ impl Cache {
         removed.waiting.into_iter().map(|waiting| waiting.session).collect()
     }
 
-    /// Makes a session wait until everything asked on a connection has been answered, but not
-    /// longer than [`WAIT_US_MAX`].
-    pub(super) fn wait(&mut self, source: BackendId, session: SessionId, now_us: u64) {
+    /// Makes a session's request wait until everything asked on a connection has been answered, but
+    /// not longer than [`WAIT_US_MAX`].
+    pub(super) fn wait(
+        &mut self,
+        source: BackendId,
+        session: SessionId,
+        sequence: u32,
+        now_us: u64,
+    ) {
         let source = self.source_mut(source);
         let (known_us, due_us) = (source.asked_us, now_us + WAIT_US_MAX);
         source.waiting.push(Waiting { session, known_us, due_us });
-        self.sessions.entry(session).or_default().waited_us = Some(now_us);
+        self.sessions.entry(session).or_default().waited = Some((sequence, now_us));
     }
 
     /// The sessions whose wait for a connection is over.
@@ -464,20 +480,14 @@ impl Cache {
     /// Records that a session's request goes to a server and may read or change a hot key.
     pub(super) fn passed(&mut self, session: SessionId, sequence: u32) {
         let seen = self.sessions.entry(session).or_default();
-        (seen.asked, seen.waited_us) = (Some(sequence), None);
+        (seen.asked, seen.waited) = (Some(sequence), None);
     }
 
-    /// Records that a session's request was answered from the cache. Returns since when it has
-    /// waited, if it has.
+    /// When a session's request began to wait for the cache. `None` if it has not waited.
     #[inline]
-    pub(super) fn answered(&mut self, session: SessionId) -> Option<u64> {
-        self.hits += 1;
-        self.sessions.get_mut(&session)?.waited_us.take()
-    }
-
-    /// Whether a session may wait for the cache: it has not done so for its present request.
-    pub(super) fn may_wait(&self, session: SessionId) -> bool {
-        self.sessions.get(&session).is_none_or(|seen| seen.waited_us.is_none())
+    pub(super) fn waited_since(&self, session: SessionId, sequence: u32) -> Option<u64> {
+        let (waited, since_us) = self.sessions.get(&session)?.waited?;
+        (waited == sequence).then_some(since_us)
     }
 
     /// Forgets sessions that have seen nothing newer than `stale_us` ago, because every reply from
@@ -502,7 +512,7 @@ impl Cache {
     }
 
     /// Adds a hot key.
-    pub(super) fn add(&mut self, database: u16, key: &[u8], slot: u16) {
+    pub(in crate::engine) fn add(&mut self, database: u16, key: &[u8], slot: u16) {
         let known = self.databases.iter().position(|(number, _)| *number == database);
         let place = known.unwrap_or_else(|| {
             self.databases.push((database, Keys::default()));

@@ -83,7 +83,7 @@ impl Engine {
                 let target = &mut self.sessions[session];
                 let sequence = target.sequence();
                 target.reply(&mut self.pool, sequence, reply.bytes(target.protocol));
-                self.count_hit(session, id, request);
+                self.count_hit(session, sequence, id, request);
                 self.after_output(session);
                 if is_due {
                     self.renew_reply(database, &read);
@@ -165,7 +165,7 @@ impl Engine {
             found.clear();
             write::integer(&mut found, sum);
         }
-        self.count_hit(session, id, request);
+        self.count_hit(session, self.sessions[session].next, id, request);
         self.reply(session, &found);
         Some(Flow::Next)
     }
@@ -209,8 +209,16 @@ impl Engine {
     }
 
     /// Counts a request that the cache has answered. Its time is that of its wait for the cache.
-    fn count_hit(&mut self, session: SessionId, id: CommandId, request: &Request<'_>) {
-        let waited_us = self.cache.answered(session).map_or(0, |since_us| self.now_us - since_us);
+    fn count_hit(
+        &mut self,
+        session: SessionId,
+        sequence: u32,
+        id: CommandId,
+        request: &Request<'_>,
+    ) {
+        self.cache.hits += 1;
+        let since_us = self.cache.waited_since(session, sequence);
+        let waited_us = since_us.map_or(0, |since_us| self.now_us - since_us);
         let elapsed_us = u32::try_from(waited_us).unwrap_or(u32::MAX - 1);
         let stats = self.command_stats(id);
         stats.calls += 1;
@@ -238,9 +246,9 @@ impl Engine {
         reads: &[Read<'_>],
         known_us: u64,
     ) -> Option<Flow> {
-        let database = self.sessions[session].database;
+        let Session { database, next: sequence, .. } = self.sessions[session];
         let mut awaited = None;
-        if self.cache.may_wait(session) {
+        if self.cache.waited_since(session, sequence).is_none() {
             for read in reads {
                 awaited = self.source(database, read.key);
                 let Some(source) = awaited else { break };
@@ -251,7 +259,7 @@ impl Engine {
             self.pass_cache(session);
             return None;
         };
-        self.cache.wait(source, session, self.now_us);
+        self.cache.wait(source, session, sequence, self.now_us);
         self.sessions[session].stall = Stall::Cache;
         let (timer_us, due_us) = (self.backends[source].timer_us, self.now_us + WAIT_US_MAX);
         if timer_us <= self.now_us || timer_us > due_us {

@@ -4,7 +4,7 @@
 //! show many reads per second and few writes. It stays hot while it is read often and changes
 //! seldom.
 
-use super::entries::Entry;
+use super::entries::{Balance, Entry};
 use crate::command::glob_matches_exactly;
 use crate::engine::Engine;
 use crate::engine::connections::session::Stall;
@@ -24,17 +24,18 @@ const KEY_BYTES_MAX: usize = 1024;
 /// that.
 pub(in crate::engine) const READS_PER_S_MIN: u64 = 100;
 
-/// A key with fewer reads per fetch than this costs more in the cache than outside. A request on a
-/// shared connection travels with many others. A fetch takes separate messages, and its readers
-/// hold up their pipelines meanwhile.
-const READS_PER_FETCH_MIN: u64 = 64;
+/// A key with fewer reads per fetch than this does not relieve its server: it changes too often, or
+/// its replies cannot be cached.
+const READS_PER_FETCH_MIN: u64 = 4;
 
-/// The same for a key that would at least double the load of an average server. It stays in the
-/// cache as long as that relieves its server.
-const READS_PER_FETCH_MIN_HEAVY: u64 = 4;
+/// A key with fewer reads per dropped reply than this costs more in the cache than outside. A
+/// request on a shared connection travels with many others. A change takes separate messages, and
+/// its readers hold up their pipelines meanwhile. This limit does not apply to a key that would at
+/// least double the load of an average server.
+const READS_PER_DROP_MIN: u64 = 64;
 
-/// A key is judged by its fetches when it has had this many. A few say little: its server may have
-/// stopped for a while.
+/// A key is judged by its [`Balance`] after this many fetches. A few say little: its server may
+/// have stopped for a while.
 const FETCHES_MIN: u64 = 10;
 
 impl HotKeySettings {
@@ -72,14 +73,13 @@ pub(in crate::engine) struct Selected {
 fn judge(entry: &mut Entry, elapsed_us: u64, per_server: u64) -> Verdict {
     let reads = take(&mut entry.reads);
     entry.reads_per_s = reads * 1_000_000 / elapsed_us.max(1);
-    entry.earlier_reads += reads;
-    let least = match entry.reads_per_s >= per_server {
-        true => READS_PER_FETCH_MIN_HEAVY,
-        false => READS_PER_FETCH_MIN,
+    entry.balance.reads += reads;
+    let is_heavy = entry.reads_per_s >= per_server;
+    let pays = |Balance { reads, fetched, dropped }| {
+        reads >= fetched * READS_PER_FETCH_MIN
+            && (is_heavy || reads >= dropped * READS_PER_DROP_MIN)
     };
-    if entry.fetched >= FETCHES_MIN
-        && take(&mut entry.earlier_reads) < take(&mut entry.fetched) * least
-    {
+    if entry.balance.fetched >= FETCHES_MIN && !pays(take(&mut entry.balance)) {
         Verdict::Rejected
     } else if entry.reads_per_s < READS_PER_S_MIN / 4 {
         Verdict::Cools
@@ -198,7 +198,7 @@ mod tests {
     fn a_key_stays_hot_while_it_is_read_often_and_fetched_seldom() {
         let judge = |reads, fetched| {
             let mut entry = Entry::default();
-            (entry.reads, entry.fetched) = (reads, fetched);
+            (entry.reads, entry.balance.fetched) = (reads, fetched);
             judge(&mut entry, 1_000_000, 0)
         };
         assert_eq!((judge(25, 2), judge(1_000, 250)), (Verdict::Stays, Verdict::Stays));
@@ -208,26 +208,28 @@ mod tests {
 
     #[test]
     fn a_key_that_does_not_burden_its_server_stays_only_if_it_hardly_changes() {
-        let judge = |reads, fetched, per_server| {
+        let judge = |dropped, per_server| {
             let mut entry = Entry::default();
-            (entry.reads, entry.fetched) = (reads, fetched);
+            (entry.reads, entry.balance) = (6_400, Balance { reads: 0, fetched: 1_000, dropped });
             judge(&mut entry, 1_000_000, per_server)
         };
-        assert_eq!(judge(6_400, 101, 6_400), Verdict::Stays);
-        assert_eq!(judge(6_400, 101, 6_401), Verdict::Rejected);
-        assert_eq!(judge(6_400, 100, 6_401), Verdict::Stays);
+        assert_eq!(judge(100, 6_401), Verdict::Stays, "most fetches are routine");
+        assert_eq!(judge(101, 6_401), Verdict::Rejected);
+        assert_eq!(judge(1_000, 6_400), Verdict::Stays, "it doubles the load of its server");
     }
 
     #[test]
-    fn few_fetches_per_period_add_up() {
-        let periods = |reads| {
+    fn few_changes_per_period_add_up() {
+        let rejected_in = |reads| {
             let mut entry = Entry::default();
             let mut period = || {
-                (entry.reads, entry.fetched) = (reads, entry.fetched + 4);
+                entry.reads = reads;
+                entry.balance.fetched += 4;
+                entry.balance.dropped += 4;
                 judge(&mut entry, 1_000_000, 10_000)
             };
             (1..=10).find(|_| period() == Verdict::Rejected)
         };
-        assert_eq!((periods(255), periods(256)), (Some(3), None));
+        assert_eq!((rejected_in(255), rejected_in(256)), (Some(3), None));
     }
 }

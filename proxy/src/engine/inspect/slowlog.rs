@@ -98,7 +98,7 @@ impl Engine {
             Kind::Part { gather, .. } => Some(self.gathers[gather as usize].session),
             _ => entry.session(),
         };
-        let server = match args.get(1).is_some_and(|key| self.is_hot_key(source.database, key)) {
+        let server = match self.has_hot_key(backend, entry) {
             true => format!("{} (hot key)", source.address),
             false => source.address.to_string(),
         };
@@ -112,7 +112,9 @@ impl Engine {
         request: &Request<'_>,
         elapsed_us: u32,
     ) {
-        self.add_slow(Some(session), logged_args(request.bytes), elapsed_us, CACHE.to_owned());
+        if self.settings.config.slowlog_max_len > 0 {
+            self.add_slow(Some(session), logged_args(request.bytes), elapsed_us, CACHE.to_owned());
+        }
     }
 
     fn add_slow(

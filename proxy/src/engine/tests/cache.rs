@@ -345,9 +345,28 @@ fn the_slow_log_shows_hot_keys_that_are_not_cached() {
     let mut rig = Rig::new(settings());
     rig.heat(GET);
     let shared = rig.backend("a:1", 0);
-    rig.asks(GET);
+    rig.asks("*4 $4 EVAL $1 x $1 1 $1 k ");
     rig.sent(shared);
     rig.to(rig.engine.now_us + u64::from(rig.engine.settings.slow_us));
     rig.says(shared, &bulk("v"));
     assert_eq!(rig.engine.slowlog()[0].backend, "a:1 (hot key)");
+}
+
+#[test]
+fn a_wait_for_a_key_that_has_left_the_cache_is_not_counted_for_the_next_request() {
+    let (mut rig, shared, source) = Rig::cached();
+    rig.engine.cache.add(0, b"l", crate::slots::slot(b"l"));
+    rig.engine.routes.forget_shortcuts();
+    rig.asks("*2 $3 GET $1 l ");
+    let mut settings = with_cache();
+    settings.hot_keys.as_mut().expect("it is on").exclude.push("l".into());
+    settings.slow_us = 1;
+    rig.engine.on_settings(settings);
+    rig.supply("v");
+    assert_eq!((&*rig.words(shared), &*rig.words(source)), ("*2 $3 GET $1 l ", ""));
+    rig.says(shared, &bulk("w"));
+    rig.to(rig.engine.now_us + 100);
+    rig.asks(GET);
+    assert_eq!(rig.replies(), bulk("w") + &bulk("v"));
+    assert!(rig.engine.slowlog().is_empty());
 }

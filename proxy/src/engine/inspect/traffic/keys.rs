@@ -27,10 +27,8 @@ const WRITES_ONE_IN: u32 = 8;
 pub(super) struct HotKeys {
     counts: HashMap<Key, Count, ahash::RandomState>,
     samples: u32,
-    /// All requests with keys, and the time in which they came, in microseconds. They are halved
-    /// together with the counts.
+    /// All requests with keys. They are halved together with the counts.
     calls: u64,
-    elapsed_us: u64,
     halved_us: u64,
 }
 
@@ -41,6 +39,10 @@ struct Count {
     writes: u32,
     /// The part of `samples` that was inherited from the replaced key.
     inherited: u32,
+    /// The length of the rounds in which it was counted, in microseconds, and its certain samples
+    /// in them. They are halved together with the counts.
+    elapsed_us: u64,
+    in_rounds: u32,
     server: Address,
     writers: Writers,
 }
@@ -75,7 +77,15 @@ impl HotKeys {
         }
         let server = Address::clone(server);
         let writers = Writers::default();
-        let count = Count { samples: inherited + 1, writes, inherited, server, writers };
+        let count = Count {
+            samples: inherited + 1,
+            writes,
+            inherited,
+            elapsed_us: 0,
+            in_rounds: 0,
+            server,
+            writers,
+        };
         self.counts.insert(key.clone(), count);
     }
 
@@ -90,7 +100,10 @@ impl HotKeys {
     /// is due.
     pub(super) fn age(&mut self, now_us: u64, calls: u64, elapsed_us: u64) {
         self.calls += calls;
-        self.elapsed_us += elapsed_us;
+        for count in self.counts.values_mut() {
+            count.elapsed_us += elapsed_us;
+            count.in_rounds = count.certain();
+        }
         // After a pause, more than one half-life may have passed.
         let times = ((now_us - self.halved_us) / HALF_LIFE_US).min(31) as u32;
         if times == 0 {
@@ -99,11 +112,12 @@ impl HotKeys {
         self.halved_us = now_us;
         self.samples >>= times;
         self.calls >>= times;
-        self.elapsed_us >>= times;
         self.counts.retain(|_, count| {
             count.samples >>= times;
             count.writes >>= times;
             count.inherited >>= times;
+            count.elapsed_us >>= times;
+            count.in_rounds >>= times;
             count.writers.halve(times);
             count.samples > 0
         });
@@ -138,20 +152,26 @@ impl HotKeys {
         count.writers.most(|samples| self.share(samples, calls_per_s))
     }
 
-    /// The most frequent keys, as shown to operators, with their average rate since they were
-    /// counted. The present rate of all keys says nothing about a key that is no longer used.
+    /// The most frequent keys, as shown to operators. Each has its average rate since it was first
+    /// counted, so a key that has just become hot is seen at once. The present rate of all keys
+    /// says nothing about a key that is no longer used.
     pub(super) fn most(&self) -> Vec<HotKey> {
-        let calls_per_s = self.calls * 1_000_000 / self.elapsed_us.max(1);
-        let one = |(key, count, ops_per_s): (&Key, &Count, u64)| HotKey {
-            database: key.database.into(),
-            key: key.shown(),
-            ops_per_s,
-            server: count.server.to_string(),
-            cached: false,
-            writers: self.writers(count, calls_per_s),
+        let one = |(key, count, _): (&Key, &Count, u64)| {
+            let calls_per_s = self.calls * 1_000_000 / count.elapsed_us;
+            HotKey {
+                database: key.database.into(),
+                key: key.shown(),
+                ops_per_s: self.share(count.in_rounds, calls_per_s),
+                server: count.server.to_string(),
+                cached: false,
+                writers: self.writers(count, calls_per_s),
+            }
         };
-        let used = self.frequent(calls_per_s).into_iter().filter(|(.., per_s)| *per_s > 0);
-        used.take(LIST_MAX).map(one).collect()
+        let counted = self.frequent(0).into_iter().filter(|(_, count, _)| count.elapsed_us > 0);
+        let mut used: Vec<HotKey> = counted.map(one).filter(|hot| hot.ops_per_s > 0).collect();
+        used.sort_by_key(|hot| Reverse(hot.ops_per_s));
+        used.truncate(LIST_MAX);
+        used
     }
 
     /// Forgets a key.
@@ -237,6 +257,20 @@ mod tests {
         assert!(writers(&keys, "read").is_empty());
         keys.age(HALF_LIFE_US, 0, 0);
         assert_eq!(writers(&keys, "written"), expected, "the rates stay when counts are halved");
+    }
+
+    #[test]
+    fn a_key_that_has_just_become_hot_is_shown_with_its_present_rate() {
+        let (mut keys, server) = (HotKeys::default(), Address::from("a:1"));
+        for second in 1..=20 {
+            for sample in 0..100 {
+                let name = if second == 20 && sample < 80 { "new" } else { "old" };
+                keys.count(&key(name), &server, false);
+            }
+            keys.age(second * 1_000_000, 1000, 1_000_000);
+        }
+        let rates: Vec<u64> = keys.most().iter().map(|hot| hot.ops_per_s).collect();
+        assert_eq!(rates, [960, 800]);
     }
 
     #[test]

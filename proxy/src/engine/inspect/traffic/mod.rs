@@ -15,7 +15,7 @@ mod writers;
 use crate::command::{self, CommandId};
 use crate::engine::Engine;
 use crate::engine::cache::{READS_PER_S_MIN, Selected};
-use crate::engine::connections::backend::{Body, Role, State};
+use crate::engine::connections::backend::{Backend, Body, Role, State};
 use crate::engine::connections::in_flight::{InFlight, Kind};
 use crate::engine::connections::lane::Lane;
 use crate::ids::{BackendId, SessionId};
@@ -115,6 +115,28 @@ pub(in crate::engine) struct Traffic {
     round_us: u64,
     calls: u64,
     calls_per_s: u64,
+}
+
+/// One of the keys of a request. `choose` gets their number, and returns an index. `None` if the
+/// request has no key, or if its bytes are no longer kept.
+fn chosen_key(
+    source: &Backend,
+    entry: &InFlight,
+    choose: impl FnOnce(usize) -> usize,
+) -> Option<Key> {
+    let bytes = source.sent_bytes(entry.offset())?;
+    let mut progress = Progress::default();
+    let parsed = request::parse(bytes, &mut progress, &Limits::of(bytes.len()));
+    let Parsed::Complete(len) = parsed else { return None };
+    let request = Request { bytes: &bytes[..len], args: &progress.args };
+    if request.len() < 2 {
+        // An EXEC may be in flight under a command of its transaction, which has keys.
+        return None;
+    }
+    let mut places = Vec::new();
+    command::keys(entry.command, &request, &mut places).ok()?;
+    let place = *places.get(choose(places.len().max(1)))?;
+    Some(Key { database: source.database, name: request.arg(place as usize).into() })
 }
 
 impl Engine {
@@ -255,23 +277,9 @@ impl Engine {
         }
     }
 
-    /// One of the keys of a request, chosen at random. `None` if it has no key, or if its bytes are
-    /// no longer kept.
+    /// One of the keys of a request, chosen at random.
     fn key_of(&mut self, backend: BackendId, entry: &InFlight) -> Option<Key> {
-        let source = &self.backends[backend];
-        let bytes = source.sent_bytes(entry.offset())?;
-        let mut progress = Progress::default();
-        let parsed = request::parse(bytes, &mut progress, &Limits::of(bytes.len()));
-        let Parsed::Complete(len) = parsed else { return None };
-        let request = Request { bytes: &bytes[..len], args: &progress.args };
-        if request.len() < 2 {
-            // An EXEC may be in flight under a command of its transaction, which has keys.
-            return None;
-        }
-        let mut places = Vec::new();
-        command::keys(entry.command, &request, &mut places).ok()?;
-        let place = *places.get(self.random.usize(..places.len().max(1)))?;
-        Some(Key { database: source.database, name: request.arg(place as usize).into() })
+        chosen_key(&self.backends[backend], entry, |count| self.random.usize(..count))
     }
 
     fn may_weigh(&self) -> bool {
@@ -344,11 +352,13 @@ impl Engine {
         keys
     }
 
-    /// Whether a key is cached, or has so many requests that it could be.
-    pub(in crate::engine) fn is_hot_key(&self, database: u16, name: &[u8]) -> bool {
+    /// Whether the first key of a request is cached, or has so many requests that it could be.
+    pub(in crate::engine) fn has_hot_key(&self, backend: BackendId, entry: &InFlight) -> bool {
         let Traffic { keys, calls_per_s, .. } = &self.traffic;
-        self.cache.is_hot(database, name)
-            || keys.rate(&Key { database, name: name.into() }, *calls_per_s) >= READS_PER_S_MIN
+        chosen_key(&self.backends[backend], entry, |_| 0).is_some_and(|key| {
+            self.cache.is_hot(key.database, &key.name)
+                || keys.rate(&key, *calls_per_s) >= READS_PER_S_MIN
+        })
     }
 
     /// The keys with at least this many requests per second that are seldom written. Keys that the
