@@ -79,7 +79,11 @@ impl Member for Node {
     ) -> Result<Result<pb::Outcome, RefusalCode>, Lost> {
         let answer = match expect_epoch {
             0 => self.step(change).await,
-            _ => self.change(None, expect_epoch, change, Instant::now() + STEP_MAX).await,
+            _ => {
+                // Without a name, the history would take it for an operator's change.
+                let deadline = Instant::now() + STEP_MAX;
+                self.change_for("the leader", None, expect_epoch, change, deadline).await
+            }
         };
         match answer {
             Ok(outcome) => Ok(Ok(outcome)),

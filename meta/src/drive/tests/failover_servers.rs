@@ -86,6 +86,11 @@ async fn a_replica_replaces_a_dead_master_which_follows_it_on_return() {
     replica.kill();
     leads(&meta, &master).await;
     assert_eq!(missing(&master, &keys), Vec::<String>::new());
+    let history = meta.node.history(0);
+    let mut commands = history.iter().map(|accepted| &accepted.command);
+    let failover =
+        commands.find(|command| matches!(command.change, Some(Change::GroupFailover(_))));
+    assert_eq!(failover.expect("it is in the history").operator, "the leader");
 }
 
 #[tokio::test(flavor = "multi_thread")]
