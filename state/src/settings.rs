@@ -273,7 +273,10 @@ pub(super) fn set_values(
     let mut canonical = Vec::with_capacity(values.len());
     for (name, value) in values {
         let spec = find(name).ok_or_else(|| {
-            let message = format!("there is no setting {name:?}: see the list of settings");
+            let message = format!(
+                "there is no setting {name:?}: `codis-admin config get` lists all; the settings of \
+                 a proxy are in its proxy.toml"
+            );
             Refusal::new(Code::SettingUnknown, message)
         })?;
         let value = if value.is_empty() { spec.default } else { value };

@@ -16,8 +16,9 @@ use std::io::IsTerminal as _;
 pub(super) fn table<const N: usize>(header: [&str; N]) -> Table {
     let mut table = Table::new();
     table.load_style(UTF8_BORDERS_ONLY).set_header(header);
-    // Without a terminal, lines are not wrapped: scripts and logs need them whole.
-    if std::io::stdout().is_terminal() {
+    // Without a terminal, lines are not wrapped: scripts and logs need them whole. A terminal of
+    // unknown size reports a width of 0.
+    if std::io::stdout().is_terminal() && table.width().is_some_and(|width| width > 0) {
         table.set_content_arrangement(ContentArrangement::Dynamic);
     }
     table
