@@ -181,8 +181,8 @@ pub struct SlowRequest {
     pub client: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub name: ::prost::alloc::string::String,
-    /// The address of the server that answered, or "cache". " (hot key)" follows if the request's first
-    /// key is hot.
+    /// The address of the server that answered, or "cache". " (hot key)" follows if the request's
+    /// first key is hot.
     #[prost(string, tag = "6")]
     pub server: ::prost::alloc::string::String,
 }
