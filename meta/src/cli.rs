@@ -26,7 +26,7 @@ Signals: TERM and INT transfer the leadership and shut down; HUP reopens the log
 #[derive(Debug, Clone, Parser)]
 #[command(
     name = "codis-meta",
-    version,
+    version = codis_service::release::NAME,
     about = "One member of the group that holds a product's topology and drives its changes",
     after_help = EXAMPLES,
     styles = STYLES,

@@ -1,9 +1,11 @@
 # codis-proxy, codis-meta, codis-admin and codis-loadtest in one image. docs/install.md says how to run it.
 #
-#   docker build -t codis -f packaging/docker/Dockerfile .
+#   docker build -t codis --build-arg CODIS_COMMIT="$(git rev-parse HEAD)" -f packaging/docker/Dockerfile .
 FROM docker.io/library/rust:1-bookworm AS build
 WORKDIR /src
 COPY . .
+# The context has no .git, so the commit that the programs show has to be passed in.
+ARG CODIS_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
     cargo build --release --locked -p codis-proxy -p codis-meta -p codis-loadtest --bins \
     && mkdir /programs \

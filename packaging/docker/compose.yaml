@@ -7,6 +7,7 @@ x-codis: &codis
   build:
     context: ../..
     dockerfile: packaging/docker/Dockerfile
+    args: [CODIS_COMMIT]
   environment:
     CODIS_META: meta:18080
     CODIS_AUTH: ${CODIS_AUTH:?set it to a password of your own}

@@ -31,7 +31,7 @@ const TWO_SOURCES: &str = "--fillslots and a metadata group (meta_addr, --meta, 
 #[derive(Debug, Clone, Parser)]
 #[command(
     name = "codis-proxy",
-    version,
+    version = codis_service::release::NAME,
     about = "Makes many Redis servers look like one",
     after_help = EXAMPLES,
     styles = STYLES,

@@ -156,7 +156,7 @@ fn serve(
         ncpu,
         product = config.product_name,
         "codis-proxy {} serves",
-        env!("CARGO_PKG_VERSION")
+        codis_service::release::NAME
     );
     // If this process is a successor, the process that it replaces notifies the service manager.
     match inheritance.is_successor() {

@@ -17,6 +17,7 @@ pub mod pem;
 pub mod pidfile;
 pub mod process;
 pub mod protected;
+pub mod release;
 pub mod rounds;
 pub mod strangers;
 pub mod tls;

@@ -14,7 +14,7 @@ use std::process::ExitCode;
 #[derive(Debug, Parser)]
 #[command(
     name = "codis-loadtest",
-    version,
+    version = codis_service::release::NAME,
     about = "Generates load for RESP servers, and checks their replies",
     max_term_width = 100,
     subcommand_required = true,

@@ -76,7 +76,7 @@ fn serve(cli: &Cli, config: MetaConfig, ncpu: usize, logging: &Logging) -> Resul
     let _pidfile = pidfile.inspect_err(|error| tracing::warn!("{error}"));
     let product = config.product_name.clone();
     let ready = move |admin_addr| {
-        let version = env!("CARGO_PKG_VERSION");
+        let version = codis_service::release::NAME;
         tracing::info!(%admin_addr, ncpu, product, "codis-meta {version} serves");
     };
     let result = runtime.block_on(daemon::run(config, ready, shutdown_requested));

@@ -97,7 +97,7 @@ async fn create_product(plan: &Plan, node: &Node) -> Result<(), Trouble> {
 async fn say_started(node: &Node) {
     let change = pb::MemberStarted {
         id: node.id(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: codis_service::release::VERSION.to_owned(),
         start_unix_ms: unix_ms(),
     };
     loop {

@@ -100,7 +100,7 @@ impl Member for MemberService {
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
         let asker = request.into_inner().id;
         let Hall { id, product, group } = self.hall.clone();
-        let version = env!("CARGO_PKG_VERSION").to_owned();
+        let version = codis_service::release::VERSION.to_owned();
         let mut reply = HelloReply { id, product, version, group, ..HelloReply::default() };
         if let Some((node, peers)) = self.running.get() {
             fill_in(node, peers, asker, &mut reply).await.map_err(gone)?;

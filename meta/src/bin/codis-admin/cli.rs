@@ -25,7 +25,7 @@ Exit codes: 0 success, 1 failure, 2 invalid command line.";
 #[derive(Debug, Parser)]
 #[command(
     name = "codis-admin",
-    version,
+    version = codis_service::release::NAME,
     about = "Shows and changes a Codis product through its metadata group",
     after_help = EXAMPLES,
     styles = STYLES,

@@ -1,6 +1,6 @@
 //! The registration that a proxy sends to the group.
 
-use super::super::facts::{CODIS_VERSION, Facts};
+use super::super::facts::Facts;
 use crate::config::ProxyConfig;
 use codis_proto::meta::v1 as pb;
 use codis_state::limits::{PROTOCOL, TEXT_BYTES_MAX};
@@ -16,7 +16,7 @@ pub(super) fn registration(config: &ProxyConfig, facts: &Facts) -> pb::ProxyRegi
         proto_type: config.proto_type.to_string(),
         datacenter: config.proxy_datacenter.clone(),
         start_unix_ms: u64::try_from(facts.started.unix_timestamp_nanos() / 1_000_000).unwrap_or(0),
-        version: CODIS_VERSION.into(),
+        version: codis_service::release::VERSION.into(),
         hostname: shown(&facts.hostname),
         pid: facts.pid,
         shards: u32::try_from(facts.shards).unwrap_or(u32::MAX),

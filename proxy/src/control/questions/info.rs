@@ -128,6 +128,7 @@ fn server(fields: &mut Fields, state: &State, _: &Snapshot) {
     let uptime = facts.uptime_s();
     fields.put("redis_version", &state.config().session_redis_version);
     fields.put("codis_version", CODIS_VERSION);
+    fields.put("codis_commit", codis_service::release::COMMIT);
     fields.put("redis_mode", "standalone");
     fields.put("os", &facts.os);
     fields.put("arch_bits", usize::BITS);
