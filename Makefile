@@ -25,10 +25,10 @@ fmt: ## Format the code
 proto: ## Regenerate the Rust types of the .proto files
 	CODIS_WRITE_PROTO=1 cargo test --locked -q -p codis-proto --test generated
 
-commands: ## Regenerate the command table and docs/commands.md from the checked-in classes and facts
+commands: ## Regenerate the command table and docs/reference/commands.md from the checked-in classes and facts
 	CODIS_WRITE_COMMANDS=1 cargo test --locked -q -p codis-proxy --test commands the_page_and_the_table
 
-settings: ## Regenerate the tables of docs/configuration.md from proxy/src/config/settings.rs
+settings: ## Regenerate the tables of docs/reference/proxy-settings.md from proxy/src/config/settings.rs
 	CODIS_WRITE_SETTINGS=1 cargo test --locked -q -p codis-proxy --lib the_page_says_what_the_table_of_settings
 
 bench-instructions: ## Compare the engine's instructions per request with bench/instructions.txt
@@ -49,7 +49,7 @@ bench-hot-keys: ## Compare one Redis with a proxy that caches hot keys; about se
 bench-failover: ## Compare failover with Sentinel: how long clients cannot write, and what is lost; about an hour and a half
 	@scripts/bench-cluster.sh failover
 
-package: ## Build a Debian package in target/package; see docs/install.md for other ways to install
+package: ## Build a Debian package in target/package; see docs/operating/install.md for other ways to install
 	@scripts/package.sh
 
 soak: ## Run long fault tests, checks and simulations; CODIS_FAULT_SECONDS=600, SEEDS=1000000

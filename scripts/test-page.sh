@@ -3,8 +3,8 @@
 #
 # CODIS_LOADTEST_BINARY names codis-loadtest, next to the other programs. CODIS_CHROMIUM names the
 # browser, if it is not chromium on the PATH. CODIS_PAGE_PICTURES=docs/images takes the screenshots
-# for docs/web.md instead. CODIS_PAGE_ALL presses every button, as in `make soak`. CODIS_PAGE_BENCH
-# measures the first view: see meta/tests/page/first-view.mjs.
+# for docs/operating/web-page.md instead. CODIS_PAGE_ALL presses every button, as in `make soak`.
+# CODIS_PAGE_BENCH measures the first view: see meta/tests/page/first-view.mjs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

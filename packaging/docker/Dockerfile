@@ -1,4 +1,4 @@
-# codis-proxy, codis-meta, codis-admin and codis-loadtest in one image. docs/install.md says how to run it.
+# codis-proxy, codis-meta, codis-admin and codis-loadtest in one image. docs/operating/install.md says how to run it.
 #
 #   docker build -t codis --build-arg CODIS_COMMIT="$(git rev-parse HEAD)" -f packaging/docker/Dockerfile .
 FROM docker.io/library/rust:1-bookworm AS build

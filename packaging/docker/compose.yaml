@@ -1,5 +1,5 @@
 # A product on one machine, to try it or to develop with: a proxy, a metadata group of one member, and two groups of
-# servers, a master and a replica each. docs/install.md says how to start it.
+# servers, a master and a replica each. docs/operating/install.md says how to start it.
 name: codis
 
 x-codis: &codis

@@ -1,4 +1,4 @@
-# The proxies. Applications connect to codis:19000, without a password: see docs/install.md.
+# The proxies. Applications connect to codis:19000, without a password: see docs/operating/install.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -39,7 +39,7 @@ spec:
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
-        # It forbids io_uring, so that the proxy uses epoll. docs/install.md has the other way.
+        # It forbids io_uring, so that the proxy uses epoll. docs/operating/install.md has the other way.
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - maxSkew: 1

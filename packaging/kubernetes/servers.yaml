@@ -1,4 +1,4 @@
-# The servers: two groups of a master and a replica each, once codis-admin has made them (docs/install.md).
+# The servers: two groups of a master and a replica each, once codis-admin has made them (docs/operating/install.md).
 apiVersion: v1
 kind: Service
 metadata:

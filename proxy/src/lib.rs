@@ -1,8 +1,8 @@
 //! `codis-proxy`: a thread-per-core RESP proxy that makes many Redis servers look like one.
 //!
-//! `docs/architecture.md` is the map. Read the code in this order: [`engine`], [`shard`], [`net`],
-//! [`control`]. Settings are declared in [`config`], metrics in [`stats`], commands in [`command`],
-//! and the reasons to close a session in [`clients`].
+//! `docs/internals/architecture.md` is the map. Read the code in this order: [`engine`], [`shard`],
+//! [`net`], [`control`]. Settings are declared in [`config`], metrics in [`stats`], commands in
+//! [`command`], and the reasons to close a session in [`clients`].
 
 pub mod cli;
 pub mod clients;

@@ -49,7 +49,8 @@ pub struct Group {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupIndex(pub u16);
 
-/// The state of a slot. `docs/migration.md` describes how a slot goes through the states.
+/// The state of a slot. `docs/internals/slot-moves.md` describes how a slot goes through the
+/// states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SlotState {
     /// No group serves the slot: requests for its keys get an error.

@@ -182,7 +182,7 @@ pub const RULES: [Rule; 40] = [
     rule(Code::PlacementUnknown, "there is no such placement rule", "list the rules"),
 ];
 
-/// The table of the rules, as in `docs/meta-state.md`.
+/// The table of the rules, as in `docs/reference/refusals.md`.
 #[must_use]
 pub fn rules_table() -> String {
     let mut table = String::from("| Code | Given when | What to do |\n|---|---|---|\n");
@@ -207,10 +207,10 @@ mod tests {
 
     #[test]
     fn the_documentation_has_the_rules_as_they_are() {
-        let docs = include_str!("../../docs/meta-state.md");
+        let docs = include_str!("../../docs/reference/refusals.md");
         assert!(
             docs.contains(&rules_table()),
-            "put this in docs/meta-state.md:\n{}",
+            "put this in docs/reference/refusals.md:\n{}",
             rules_table()
         );
     }

@@ -296,7 +296,7 @@ pub(super) fn set_values(
     Ok(())
 }
 
-/// The table of the settings, as in `docs/meta-state.md`.
+/// The table of the settings, as in `docs/reference/product-settings.md`.
 #[must_use]
 pub fn settings_table() -> String {
     let mut table = String::from("| Name | Values | Default | What it does |\n|---|---|---|---|\n");
@@ -341,10 +341,10 @@ mod tests {
 
     #[test]
     fn the_documentation_has_the_settings_as_they_are() {
-        let docs = include_str!("../../docs/meta-state.md");
+        let docs = include_str!("../../docs/reference/product-settings.md");
         assert!(
             docs.contains(&settings_table()),
-            "put this in docs/meta-state.md:\n{}",
+            "put this in docs/reference/product-settings.md:\n{}",
             settings_table()
         );
     }

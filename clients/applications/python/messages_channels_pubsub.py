@@ -13,8 +13,8 @@ async def main(address):
     redis = Redis.from_url(f"redis://{address}")
 
     # The layer does not wait for the reply to SUBSCRIBE. Through a proxy, a PUBLISH on another
-    # connection can overtake it: see docs/applications.md. After the subscription, no message may
-    # be missed.
+    # connection can overtake it: see docs/using/compatibility.md. After the subscription, no
+    # message may be missed.
     async def subscribed(name, count):
         while (await redis.pubsub_numsub(name))[0][1] < count:
             await asyncio.sleep(0.01)

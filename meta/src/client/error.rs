@@ -58,7 +58,7 @@ impl ClientError {
         name
     }
 
-    /// The rule of docs/meta-state.md that refused the call, if there is one.
+    /// The rule of docs/reference/refusals.md that refused the call, if there is one.
     #[must_use]
     pub fn rule(&self) -> Option<&str> {
         let (Self::Refused(status) | Self::RefusedAgain(status)) = self else { return None };

@@ -6,7 +6,7 @@
 //! this is.
 //!
 //! `codis_service::config` reads the table from a file. Nothing here depends on Raft or gRPC.
-//! Operators read `docs/meta-configuration.md`.
+//! Operators read `docs/reference/member-settings.md`.
 
 mod check;
 mod http_compat;

@@ -301,13 +301,14 @@ fn an_address_without_a_host_listens_on_all_interfaces() {
 
 #[test]
 fn every_key_is_documented_with_its_default() {
-    let page = include_str!("../../../docs/meta-configuration.md");
+    let page = include_str!("../../../docs/reference/member-settings.md");
     let defaults = MetaConfig::default();
     for (key, setting) in defaults.rows() {
         let start = format!("| `{}` |", key.name);
         let row = page.lines().find(|line| line.starts_with(&start));
-        let row =
-            row.unwrap_or_else(|| panic!("docs/meta-configuration.md has no row for {}", key.name));
+        let row = row.unwrap_or_else(|| {
+            panic!("docs/reference/member-settings.md has no row for {}", key.name)
+        });
         if key.is_ignored() {
             continue;
         }

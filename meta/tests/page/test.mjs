@@ -1,8 +1,8 @@
 // The web page in a real browser, against real clusters: scripts/test-page.sh runs this.
 //
 // Each step presses the buttons that an operator would press, and checks what the page shows. With
-// CODIS_PAGE_PICTURES it takes the screenshots for docs/web.md instead. With CODIS_PAGE_ALL it
-// presses every button.
+// CODIS_PAGE_PICTURES it takes the screenshots for docs/operating/web-page.md instead. With
+// CODIS_PAGE_ALL it presses every button.
 
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';

@@ -816,7 +816,7 @@ pub struct TransferLeadershipRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupRequest {}
-/// A part of a backup file, in order. docs/meta.md describes the content.
+/// A part of a backup file, in order. docs/operating/backup.md describes the content.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupChunk {
     #[prost(bytes = "vec", tag = "1")]

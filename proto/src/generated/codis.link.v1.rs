@@ -432,9 +432,9 @@ pub mod link_client {
             self
         }
         /// The first message from the proxy is `register`. The member replies with `welcome`, then
-        /// `topology`. If the stream is refused, the status is that of the refusal (see docs/meta.md). A
-        /// proxy that is refused with FAILED_PRECONDITION, INVALID_ARGUMENT, UNAUTHENTICATED or
-        /// ALREADY_EXISTS will be refused again.
+        /// `topology`. If the stream is refused, the status is that of the refusal (see
+        /// docs/reference/admin-api.md). A proxy that is refused with FAILED_PRECONDITION,
+        /// INVALID_ARGUMENT, UNAUTHENTICATED or ALREADY_EXISTS will be refused again.
         pub async fn follow(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::ProxyMessage>,
@@ -480,9 +480,9 @@ pub mod link_server {
             + std::marker::Send
             + 'static;
         /// The first message from the proxy is `register`. The member replies with `welcome`, then
-        /// `topology`. If the stream is refused, the status is that of the refusal (see docs/meta.md). A
-        /// proxy that is refused with FAILED_PRECONDITION, INVALID_ARGUMENT, UNAUTHENTICATED or
-        /// ALREADY_EXISTS will be refused again.
+        /// `topology`. If the stream is refused, the status is that of the refusal (see
+        /// docs/reference/admin-api.md). A proxy that is refused with FAILED_PRECONDITION,
+        /// INVALID_ARGUMENT, UNAUTHENTICATED or ALREADY_EXISTS will be refused again.
         async fn follow(
             &self,
             request: tonic::Request<tonic::Streaming<super::ProxyMessage>>,

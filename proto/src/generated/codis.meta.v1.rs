@@ -78,7 +78,7 @@ pub struct State {
     #[prost(bool, tag = "22")]
     pub has_served: bool,
 }
-/// Where keys without a hash tag are placed: see docs/placement.md.
+/// Where keys without a hash tag are placed: see docs/using/placement.md.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlacementRule {
     /// The database of the keys. If not set, the rule applies to all databases.
@@ -1136,7 +1136,7 @@ pub struct HourPassed {
     #[prost(uint64, tag = "1")]
     pub hours: u64,
 }
-/// Restores a backup into a group that is still empty: see docs/meta-state.md.
+/// Restores a backup into a group that is still empty: see docs/internals/replicated-state.md.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StateRestore {
     #[prost(message, optional, tag = "1")]
@@ -1301,7 +1301,7 @@ impl PromoteStep {
         }
     }
 }
-/// docs/meta-state.md explains each code.
+/// docs/reference/refusals.md explains each code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum RefusalCode {

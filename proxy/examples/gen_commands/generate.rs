@@ -15,7 +15,7 @@ pub(crate) struct Output {
     pub(crate) table: String,
     /// `proxy/src/command/commands.resp`
     pub(crate) entries: Vec<u8>,
-    /// `docs/commands.md`
+    /// `docs/reference/commands.md`
     pub(crate) page: String,
 }
 

@@ -41,7 +41,7 @@ fn write(command: &Path, version: &str, names: &str, facts: Vec<facts::Fact>) ->
     let output = generate::generate(version, names, facts).map_err(io::Error::other)?;
     std::fs::write(command.join("table.rs"), output.table)?;
     std::fs::write(command.join("commands.resp"), output.entries)?;
-    std::fs::write(command.join("../../../docs/commands.md"), output.page)?;
+    std::fs::write(command.join("../../../docs/reference/commands.md"), output.page)?;
     writeln!(io::stdout(), "written from {names}")
 }
 

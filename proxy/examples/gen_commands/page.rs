@@ -1,4 +1,4 @@
-//! `docs/commands.md`.
+//! `docs/reference/commands.md`.
 
 use crate::generate::{Class, Row};
 use std::collections::BTreeMap;

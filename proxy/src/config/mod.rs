@@ -7,8 +7,8 @@
 //! and `rewrite` saves them to the file. `listen` parses addresses, `memory` converts limits in
 //! percent, and `embedded` is the section of the embedded member.
 //!
-//! Nothing here knows about the engine or the control thread. `docs/configuration.md` is the page
-//! for operators.
+//! Nothing here knows about the engine or the control thread. `docs/reference/proxy-settings.md` is
+//! the page for operators.
 
 mod check;
 mod embedded;

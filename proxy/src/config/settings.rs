@@ -1,8 +1,8 @@
 //! The table of settings: every key of the file with its meaning, its default, its limits, and
 //! whether it can change at run time. The struct, its defaults, `--default-config`, CONFIG GET and
-//! SET, the JSON page and the tables of `docs/configuration.md` (`make settings`) are all generated
-//! from this list. So the comments are plain text for operators. `check` has the rules that the
-//! type and the limits cannot express.
+//! SET, the JSON page and the tables of `docs/reference/proxy-settings.md` (`make settings`) are
+//! all generated from this list. So the comments are plain text for operators. `check` has the
+//! rules that the type and the limits cannot express.
 
 use super::embedded::Embedded;
 use super::io::Io;
@@ -51,10 +51,10 @@ settings! {
         /// their SHA-256 in hex) or no_password, commands (rules such as "+@read -keys
         /// +client|id"), keys (patterns such as "app:*" or "%R~app:*"), channels (patterns) and
         /// enabled. Without any section, there is only the default user, who may do everything and
-        /// whose password is session_auth. See docs/configuration.md#users.
+        /// whose password is session_auth. See docs/operating/security.md#users.
         (Live) users: Users = Users::default();
         /// Whether admin_addr (also that of [meta]) is open to this machine only while product_auth
-        /// is empty. See docs/security.md.
+        /// is empty. See docs/operating/security.md.
         (Restart) protected_mode: bool = true;
         /// The address of the admin HTTP pages: host:port, TCP only.
         (Restart) admin_addr: String = "0.0.0.0:11080".into();
@@ -65,7 +65,7 @@ settings! {
         (Restart) proxy_addr: String = "0.0.0.0:19000".into();
         /// An additional address for clients that use TLS: host:port. Empty for none. To allow
         /// other machines only TLS, set proxy_addr to "127.0.0.1:19000". DNS then gives clients the
-        /// address for TLS; see docs/discovery.md#dns.
+        /// address for TLS; see docs/using/discovery.md#dns.
         (Restart) proxy_tls_addr: String = String::new();
         /// The certificate for those clients, a PEM file, followed by any intermediate
         /// certificates. All certificates and keys are read again when their files change.
@@ -138,7 +138,7 @@ settings! {
         /// How long a server may send no reply at all, not even to PING, before the requests that
         /// wait for it fail. 0 for no limit. A server that is busy with a long command of this
         /// proxy gets more time. See
-        /// docs/configuration.md#servers-that-hang-lag-or-change-their-role.
+        /// docs/operating/proxies.md#server-failures.
         (Live) backend_ping_timeout: Period = Period::from_secs(1), in ANY_TIME;
         /// Formerly the size of the buffer to read from a server.
         (Ignored(BUFFERS)) backend_recv_bufsize: ByteSize = ByteSize(128 * KB);
@@ -155,7 +155,7 @@ settings! {
         (Live) backend_primary_only: bool = false;
         /// How far a replica's data may lag for reads to use it. 0 for no limit, as long as it has
         /// data of its master. See
-        /// docs/configuration.md#servers-that-hang-lag-or-change-their-role.
+        /// docs/operating/proxies.md#server-failures.
         (Live) replica_lag_max: Period = Period::from_secs(10), in ANY_TIME;
         /// The number of connections to each master, per shard and per database in use.
         (Restart) backend_primary_parallel: usize = 1, in 1..=256;
@@ -168,7 +168,7 @@ settings! {
         (Live) backend_dedicated_max: usize = 4096, in 1..=1_000_000;
         /// Whether clients may run commands that administer single servers or show their secrets:
         /// DEBUG, and CODIS.SERVER with CONFIG, SLOWLOG, CLIENT, BGSAVE and similar commands. See
-        /// docs/commands.md.
+        /// docs/reference/commands.md.
         (Live) backend_admin_commands: bool = false;
         /// How long a server connection is idle before the kernel probes it (TCP keepalive). 0 for
         /// never. A new value applies to new connections.
@@ -207,11 +207,11 @@ settings! {
         (Live) session_break_on_failure: bool = false;
         /// How to run a transaction (MULTI) with keys on several servers: with "split", each server
         /// runs its part as a separate transaction; "strict" refuses it at EXEC. See
-        /// docs/configuration.md#transactions-over-several-servers.
+        /// docs/using/compatibility.md#transactions.
         (Live) transactions: Transactions = Transactions::Split;
         /// Whether the proxy answers reads of hot keys itself: "on" or "off". Hot keys are read
         /// very often and change seldom. Clients see their own writes at once. See
-        /// docs/hot-keys.md.
+        /// docs/using/hot-keys.md.
         (Live) hot_keys: Switch = Switch::Off;
         /// The maximum age of an answer from the cache for hot keys. Other clients may see a change
         /// that much later.
@@ -252,7 +252,7 @@ settings! {
         (Live) monitor_output_max: ByteSize = ByteSize(64 * MB);
         /// How long the proxy continues to serve clients after it is told to stop. During this time
         /// /healthz fails, so that load balancers and discovery send clients to other proxies. See
-        /// docs/running.md#stopping.
+        /// docs/operating/proxies.md#stopping.
         (Live) drain_time: Period = Period::from_secs(0), in ANY_TIME;
         /// After drain_time, how long requests in flight may take to be answered.
         (Live) shutdown_timeout: Period = Period::from_secs(10), in ANY_TIME;

@@ -91,7 +91,7 @@ fn a_dead_master_without_slots_is_replaced_and_its_group_takes_slots_again() {
     assert_eq!(replica.client().call(&["GET", &key]), Value::bulk("kept"));
 }
 
-/// Follows the procedure in docs/meta.md.
+/// Follows the procedure in docs/operating/metadata-group.md.
 #[test]
 fn a_replica_of_a_master_that_is_gone_serves_as_a_separate_group() {
     let mut bed = Bed::start(1);

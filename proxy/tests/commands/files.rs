@@ -22,7 +22,10 @@ fn the_checked_in_files_are_what_the_generator_makes_of_a_running_server() {
 
     assert!(read("src/command/table.rs") == made.table.as_bytes(), "table.rs is stale: {HOW}");
     assert!(read("src/command/commands.resp") == made.entries, "commands.resp is stale: {HOW}");
-    assert!(read("../docs/commands.md") == made.page.as_bytes(), "commands.md is stale: {HOW}");
+    assert!(
+        read("../docs/reference/commands.md") == made.page.as_bytes(),
+        "commands.md is stale: {HOW}"
+    );
 }
 
 /// The facts of the running server, and those of newer servers from when the files were generated.
@@ -47,10 +50,13 @@ fn the_page_and_the_table_say_what_the_classes_say() {
     if std::env::var_os("CODIS_WRITE_COMMANDS").is_some() {
         let write = |path: &str, text: &str| std::fs::write(root.join(path), text);
         write("src/command/table.rs", &made.table).expect("the table can be written");
-        write("../docs/commands.md", &made.page).expect("the page can be written");
+        write("../docs/reference/commands.md", &made.page).expect("the page can be written");
     }
     assert!(read("src/command/table.rs") == made.table.as_bytes(), "table.rs is stale: {HOW}");
-    assert!(read("../docs/commands.md") == made.page.as_bytes(), "commands.md is stale: {HOW}");
+    assert!(
+        read("../docs/reference/commands.md") == made.page.as_bytes(),
+        "commands.md is stale: {HOW}"
+    );
 }
 
 #[test]

@@ -207,7 +207,7 @@ fn is_harmless(id: CommandId) -> bool {
 
 /// The page that tells users which commands need their keys on one server. Only those are left out,
 /// so any other refusal is a difference.
-const PAGE: &str = include_str!("../../../docs/commands.md");
+const PAGE: &str = include_str!("../../../docs/reference/commands.md");
 
 /// Whether the page says that a command needs its keys on one server.
 fn needs_one_server(id: CommandId) -> bool {

@@ -3,9 +3,9 @@
 //!
 //! The commands cover all families and all forms of arguments ([`families`]), valid and invalid, in
 //! pipelines of random depth, with RESP2 and RESP3. In every other sequence, the keys have no
-//! common hash tag, so they are on both servers. Commands that `docs/commands.md` names as refused
-//! in this case are left out. Results that depend on chance, time or a server's internal order are
-//! compared as far as possible ([`compare`]).
+//! common hash tag, so they are on both servers. Commands that `docs/reference/commands.md` names
+//! as refused in this case are left out. Results that depend on chance, time or a server's internal
+//! order are compared as far as possible ([`compare`]).
 //!
 //! `CODIS_DIFFERENTIAL_SEED=<seed>` repeats a run. With `CODIS_DIFFERENTIAL_COMMANDS=1`, it repeats
 //! only the sequence that found a difference; this variable sets the number of commands.

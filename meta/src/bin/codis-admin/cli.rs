@@ -212,10 +212,10 @@ mod tests {
     #[test]
     fn every_command_is_in_the_documentation() {
         fn look(command: &clap::Command, path: &str) {
-            let docs = include_str!("../../../../docs/codis-admin.md");
+            let docs = include_str!("../../../../docs/reference/codis-admin.md");
             for sub in command.get_subcommands() {
                 let path = format!("{path} {}", sub.get_name());
-                assert!(docs.contains(path.trim()), "docs/codis-admin.md lacks {path}");
+                assert!(docs.contains(path.trim()), "docs/reference/codis-admin.md lacks {path}");
                 look(sub, &path);
             }
         }

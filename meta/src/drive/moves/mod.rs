@@ -1,5 +1,5 @@
 //! The migrator: moves slots between groups while the member is the leader. The protocol is
-//! described in docs/migration.md.
+//! described in docs/internals/slot-moves.md.
 //!
 //! A [`Mover`] lives for one leader's term. It runs one task for each group that slots leave
 //! ([`source`]). The task removes old keys at the targets ([`survey`]), and copies keys while

@@ -6,7 +6,7 @@
 //! - *Preparing.* Connected proxies have a moment to acknowledge. Then the previous master is
 //!   fenced, if it answers. If it does not, a proxy that has lost the metadata group but not that
 //!   master may continue to write there until it is fenced (`failover/returns.rs`).
-//!   `docs/failover.md` tells operators how to limit that.
+//!   `docs/operating/failover.md` tells operators how to limit that.
 //! - *Prepared.* If the previous master answered and the target follows it, the leader waits for
 //!   the order as in any promotion, and no write is lost. Otherwise the target continues with the
 //!   data that it has.

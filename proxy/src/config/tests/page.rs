@@ -1,4 +1,5 @@
-//! Generates what `docs/configuration.md` says about each setting. `make settings` writes the page.
+//! Generates what `docs/reference/proxy-settings.md` says about each setting. `make settings`
+//! writes the page.
 //!
 //! The page decides which table has a setting. A new setting comes after the one before it in
 //! `settings.rs`. The table of ignored keys is written by hand, as Codis gets no new keys.
@@ -6,7 +7,7 @@
 use super::CODIS_3_2;
 use crate::config::{Change, KEYS, Key, ProxyConfig};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/proxy-settings.md");
 
 /// The start of the list of settings that Codis did not have.
 const NEW: &str = "- New:";
@@ -14,10 +15,10 @@ const NEW: &str = "- New:";
 /// The longest line of a page, outside of tables.
 const COLUMNS_MAX: usize = 120;
 
-/// A link for a reference such as `running.md#stopping`.
+/// A link for a reference such as `operating/proxies.md#stopping`.
 fn link(target: &str) -> String {
     let text = target.split_once('#').map_or(target.to_owned(), |(_, part)| part.replace('-', " "));
-    format!("[{text}]({})", target.trim_start_matches("configuration.md"))
+    format!("[{text}](../{target})")
 }
 
 /// Converts a comment to Markdown. Values, names of settings and paths become code, and references
@@ -107,7 +108,10 @@ fn the_page_says_what_the_table_of_settings_says() {
     if std::env::var_os("CODIS_WRITE_SETTINGS").is_some() {
         std::fs::write(PAGE, renewed(&read())).expect("the page can be written");
     }
-    assert!(renewed(&read()) == read(), "docs/configuration.md is stale: run `make settings`");
+    assert!(
+        renewed(&read()) == read(),
+        "docs/reference/proxy-settings.md is stale: run `make settings`"
+    );
 }
 
 #[test]
@@ -123,7 +127,7 @@ fn the_page_has_the_ignored_keys_and_the_key_of_the_section() {
 
 #[test]
 fn a_new_setting_gets_a_row_and_a_removed_one_loses_it() {
-    let page = renewed(include_str!("../../../../docs/configuration.md"));
+    let page = renewed(include_str!("../../../../docs/reference/proxy-settings.md"));
     let older = page.replace("| `slowlog_max_len` |", "| `slowlog_gone` |");
     assert_ne!(older, page);
     assert_eq!(renewed(&older), page);
@@ -132,7 +136,7 @@ fn a_new_setting_gets_a_row_and_a_removed_one_loses_it() {
 #[test]
 fn values_and_names_become_code_and_references_become_links() {
     assert_eq!(
-        markdown(r#"As "a|b c" (or [0, 3]) in [[users]], like io_max. See docs/a.md#b-c."#),
-        r#"As `"a\|b c"` (or `[0, 3]`) in `[[users]]`, like `io_max`. See [b c](a.md#b-c)."#
+        markdown(r#"As "a|b c" (or [0, 3]) in [[users]], like io_max. See docs/a#b-c."#),
+        r#"As `"a\|b c"` (or `[0, 3]`) in `[[users]]`, like `io_max`. See [b c](../a#b-c)."#
     );
 }

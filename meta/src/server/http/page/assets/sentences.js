@@ -141,8 +141,8 @@ export const SENTENCES = [
 ];
 
 /**
- * Why changes are refused, in Chinese, by the rule that refuses them. docs/meta-state.md has them
- * in English.
+ * Why changes are refused, in Chinese, by the rule that refuses them. docs/reference/refusals.md
+ * has them in English.
  */
 export const REFUSALS = {
   MALFORMED: '无法读取此命令：这是程序的错误，请报告',
