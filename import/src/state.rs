@@ -1,11 +1,33 @@
 //! Saves the progress of an import in a file, so that another one can continue it.
 
 use crate::ImportError;
+use codis_service::release::{self, NewerFormat};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::io::{BufWriter, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
+
+/// The format of the file, and of the file with the skipped keys.
+const FORMAT: u32 = 1;
+
+/// The fields that the file has in every format. A file without them has format 1.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Head {
+    format: u32,
+    /// The name of the release that wrote the file.
+    written_by: String,
+}
+
+/// The whole file: one JSON object.
+#[derive(Serialize)]
+struct Written<'a> {
+    #[serde(flatten)]
+    head: Head,
+    #[serde(flatten)]
+    state: &'a State,
+}
 
 /// How much of a source's stream has been written to the target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,8 +71,8 @@ impl State {
     /// `resumes` is true, and leaves existing keys alone if `skips` is.
     ///
     /// # Errors
-    /// The file is needed and cannot be read, or this import would overwrite what another one
-    /// needs to continue.
+    /// The file is needed and cannot be read, has a later format, or this import would overwrite
+    /// what another one needs to continue.
     pub(crate) fn at_start(
         path: &Path,
         sources: &[String],
@@ -68,6 +90,11 @@ impl State {
             }
             Err(error) => return Err(failed(error.to_string())),
         };
+        let Head { format, written_by } = serde_json::from_slice(&text).unwrap_or_default();
+        if format > FORMAT {
+            let newer = NewerFormat { found: format, supported: FORMAT, written_by };
+            return Err(failed(newer.to_string()));
+        }
         let mut state: Self = serde_json::from_slice(&text)
             .map_err(|error| failed(format!("it was not written by an import: {error}")))?;
         state.rename(sources);
@@ -120,7 +147,8 @@ impl State {
             path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let written = || -> std::io::Result<()> {
             let mut file = tempfile::NamedTempFile::new_in(folder)?;
-            serde_json::to_writer(&mut file, self)?;
+            let head = Head { format: FORMAT, written_by: release::NAME.to_owned() };
+            serde_json::to_writer(&mut file, &Written { head, state: self })?;
             file.flush()?;
             file.persist(path)?;
             Ok(())
@@ -262,6 +290,21 @@ mod tests {
         assert!(start("a:1", true).expect("it is from an earlier release").has_begun);
         std::fs::write(&path, "notes").expect("there is room");
         assert!(refused("a:1", false).contains("not written by an import"));
+    }
+
+    #[test]
+    fn a_state_file_of_a_later_format_is_refused_with_the_release_that_wrote_it() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("state");
+        State::default().write(&path).expect("there is room");
+        let text = std::fs::read_to_string(&path).expect("it is there");
+        let later = text.replace(r#""format":1"#, r#""format":2"#).replace("{}", "[7]");
+        std::fs::write(&path, later).expect("there is room");
+        for resumes in [false, true] {
+            let refused = State::at_start(&path, &[], (resumes, false)).expect_err("it is newer");
+            let needs = format!("use release {}", release::NAME);
+            assert!(refused.to_string().contains(&needs), "{refused}");
+        }
     }
 
     #[test]

@@ -11,11 +11,13 @@
 //! crc32     u32       of everything before
 //! ```
 //!
-//! Numbers are little-endian.
+//! Numbers are little-endian. The snapshot's bytes end with a [`Writer`]. Later formats keep this
+//! frame, so that every release can say which one a backup needs.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use codis_proto::meta::v1 as pb;
-use prost::Message as _;
+use codis_service::release::{self, NewerFormat};
+use prost::Message;
 
 const MAGIC: &[u8; 8] = b"codisbak";
 const VERSION: u32 = 1;
@@ -38,18 +40,33 @@ pub struct Backup {
     pub snapshot: Bytes,
 }
 
+/// The release that wrote a backup. To `pb::State` it is an unknown field, which all releases skip.
+#[derive(Clone, PartialEq, Message)]
+struct Writer {
+    #[prost(string, tag = "2047")]
+    release: String,
+}
+
+impl Writer {
+    fn of_this_release() -> Vec<u8> {
+        Self { release: release::NAME.to_owned() }.encode_to_vec()
+    }
+
+    /// The release that wrote this snapshot; empty if it does not say.
+    fn name_in(snapshot: &[u8]) -> String {
+        Self::decode(snapshot).unwrap_or_default().release
+    }
+}
+
 /// Why a file cannot be restored as a backup.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     /// The file does not start with the magic bytes.
     #[error("this is not a backup of a metadata group")]
     Magic,
-    /// The file has another format version.
-    #[error(
-        "the backup has format version {0}, but this member reads {VERSION}: restore it with the \
-         release that made it"
-    )]
-    Version(u32),
+    /// A later release wrote the file, or the state in it.
+    #[error("this member cannot restore the backup: {0}")]
+    Newer(NewerFormat),
     /// The file is truncated.
     #[error("the backup is truncated: use another one")]
     Short,
@@ -79,8 +96,10 @@ impl Backup {
         out.put_u64_le(self.taken_unix_ms);
         out.put_u32_le(self.product.len() as u32);
         out.put_slice(self.product.as_bytes());
-        out.put_u64_le(self.snapshot.len() as u64);
+        let writer = Writer::of_this_release();
+        out.put_u64_le((self.snapshot.len() + writer.len()) as u64);
         out.put_slice(&self.snapshot);
+        out.put_slice(&writer);
         out.put_u32_le(crc32fast::hash(&out));
         out.freeze()
     }
@@ -88,18 +107,26 @@ impl Backup {
     /// Parses the bytes of a file.
     ///
     /// # Errors
-    /// The bytes are not a backup, are damaged, or have another format version.
+    /// The bytes are not a backup, are damaged, or have a newer format.
     pub fn decode(bytes: Bytes) -> Result<Self, BackupError> {
-        // The version is checked before the checksum, so that a newer format is reported as such,
-        // not as damage.
         if !bytes.starts_with(MAGIC) {
             return Err(BackupError::Magic);
         }
         let mut input = bytes.slice(MAGIC.len()..);
         let version = input.try_get_u32_le().map_err(short)?;
-        if version != VERSION {
-            return Err(BackupError::Version(version));
+        let framed = Self::unframe(&bytes, input);
+        // The version counts before any damage, which may only be a part of the newer format.
+        if version > VERSION {
+            let written_by = framed.map(|backup| Writer::name_in(&backup.snapshot));
+            let written_by = written_by.unwrap_or_default();
+            let newer = NewerFormat { found: version, supported: VERSION, written_by };
+            return Err(BackupError::Newer(newer));
         }
+        framed
+    }
+
+    /// Parses `input`, the part of the file `bytes` after the version.
+    fn unframe(bytes: &[u8], mut input: Bytes) -> Result<Self, BackupError> {
         let epoch = input.try_get_u64_le().map_err(short)?;
         let cluster = input.try_get_u64_le().map_err(short)?;
         let taken_unix_ms = input.try_get_u64_le().map_err(short)?;
@@ -120,9 +147,14 @@ impl Backup {
     /// made it.
     ///
     /// # Errors
-    /// The state does not match the header.
+    /// The state does not match the header, or has rules that this release does not know.
     pub fn into_state(self) -> Result<pb::State, BackupError> {
-        let state = pb::State::decode(self.snapshot).map_err(|_| BackupError::Content)?;
+        let state = pb::State::decode(&self.snapshot[..]).map_err(|_| BackupError::Content)?;
+        if state.version > codis_state::VERSION {
+            let (found, supported) = (state.version, codis_state::VERSION);
+            let written_by = Writer::name_in(&self.snapshot);
+            return Err(BackupError::Newer(NewerFormat { found, supported, written_by }));
+        }
         let of_state = (state.product.as_str(), state.cluster, state.epoch);
         if of_state != (self.product.as_str(), self.cluster, self.epoch) {
             return Err(BackupError::Content);
@@ -158,7 +190,10 @@ mod tests {
 
     #[test]
     fn a_backup_is_read_as_it_was_written() {
-        assert_eq!(Backup::decode(backup().encode()), Ok(backup()));
+        let read = Backup::decode(backup().encode()).expect("a sound backup");
+        let snapshot = [&backup().snapshot[..], &Writer::of_this_release()].concat().into();
+        assert_eq!(read, Backup { snapshot, ..backup() });
+        assert_eq!(read.into_state(), backup().into_state());
         let state = backup().into_state().expect("a sound backup");
         assert_eq!((state.product.as_str(), state.epoch), ("demo", 9));
     }
@@ -181,7 +216,22 @@ mod tests {
         assert_eq!(Backup::decode(Bytes::from_static(b"#!/bin/sh")), Err(BackupError::Magic));
         let mut newer = backup().encode().to_vec();
         newer[MAGIC.len()] = 2;
-        assert_eq!(Backup::decode(newer.into()), Err(BackupError::Version(2)));
+        let needs = |name: &str| {
+            Err(BackupError::Newer(NewerFormat { found: 2, supported: 1, written_by: name.into() }))
+        };
+        assert_eq!(Backup::decode(newer.clone().into()), needs(""));
+        newer.truncate(newer.len() - size_of::<u32>());
+        newer.put_u32_le(crc32fast::hash(&newer));
+        assert_eq!(Backup::decode(newer.into()), needs(release::NAME));
+    }
+
+    #[test]
+    fn a_state_with_later_rules_is_refused_with_the_release_that_wrote_it() {
+        let (found, supported) = (codis_state::VERSION + 1, codis_state::VERSION);
+        let snapshot = pb::State { version: found, ..pb::State::default() }.encode_to_vec().into();
+        let read = Backup::decode(Backup { snapshot, ..backup() }.encode()).expect("a sound file");
+        let newer = NewerFormat { found, supported, written_by: release::NAME.into() };
+        assert_eq!(read.into_state(), Err(BackupError::Newer(newer)));
     }
 
     #[test]

@@ -5,12 +5,18 @@
 //! 4 bytes   CRC-32 (IEEE) of the rest, little-endian
 //! rest      a `Body`, encoded by prost
 //! ```
+//!
+//! The version is that of the whole directory. Later formats keep this frame and the field of
+//! `Writer`, so that every release can say which one a directory needs.
 
 use crate::topology::{NotATopology, from_group};
 use codis_proto::meta::v1 as pb;
+use codis_service::release::{self, NewerFormat};
 use prost::Message;
 
 const MAGIC: &[u8; 8] = b"CODTOPO1";
+const FORMAT_AT: usize = MAGIC.len() - 1;
+const FORMAT: u32 = (MAGIC[FORMAT_AT] - b'0') as u32;
 const HEAD_BYTES: usize = MAGIC.len() + size_of::<u32>();
 
 /// A topology of the metadata group, with its origin.
@@ -30,7 +36,7 @@ pub struct PersistedTopology {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
     /// It does not start with the magic bytes.
-    #[error("it is not a persisted topology, or it has the format of another release")]
+    #[error("it is not a persisted topology")]
     Format,
     /// Its checksum is wrong.
     #[error("it is truncated or damaged")]
@@ -56,11 +62,34 @@ struct Body {
     topology: Option<pb::Topology>,
 }
 
+/// One more field of [`Body`]. It is decoded alone, because the others may have a later format.
+#[derive(Clone, PartialEq, Message)]
+struct Writer {
+    /// The name of the release that wrote the file; empty in files of the first two releases.
+    #[prost(string, tag = "5")]
+    release: String,
+}
+
+/// Checks that `bytes` are not a file of a later format. Damage is left to [`decode`].
+///
+/// # Errors
+/// They are.
+pub(super) fn check_format(bytes: &[u8]) -> Result<(), NewerFormat> {
+    let digit = bytes.strip_prefix(&MAGIC[..FORMAT_AT]).and_then(<[u8]>::first);
+    let found = digit.and_then(|digit| char::from(*digit).to_digit(10)).unwrap_or(FORMAT);
+    if found <= FORMAT {
+        return Ok(());
+    }
+    let writer = Writer::decode(bytes.get(HEAD_BYTES..).unwrap_or_default()).unwrap_or_default();
+    Err(NewerFormat { found, supported: FORMAT, written_by: writer.release })
+}
+
 /// Encodes a topology.
 pub(super) fn encode(persisted: PersistedTopology) -> Vec<u8> {
     let PersistedTopology { cluster, product, persisted_unix_ms, topology } = persisted;
-    let body =
+    let mut body =
         Body { cluster, product, persisted_unix_ms, topology: Some(topology) }.encode_to_vec();
+    body.extend(Writer { release: release::NAME.to_owned() }.encode_to_vec());
     let crc = crc32fast::hash(&body).to_le_bytes();
     [MAGIC, &crc[..], &body].concat()
 }

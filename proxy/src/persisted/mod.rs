@@ -4,6 +4,7 @@
 //! ```text
 //! LOCK       locked while a process uses the directory
 //! token      identifies this proxy within its product; followed by the inode number of the file
+//! token.mark the same, if `token` has no inode number, which the first release would not read
 //! topology   the last topology; see `file`
 //! ```
 //!
@@ -22,6 +23,7 @@ mod tests;
 pub use file::{Damage, PersistedTopology};
 
 use codis_conventions::identity::is_token;
+use codis_service::release::NewerFormat;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -32,6 +34,7 @@ use std::sync::{Mutex, PoisonError};
 
 const LOCK: &str = "LOCK";
 const TOKEN: &str = "token";
+const TOKEN_MARK: &str = "token.mark";
 const TOPOLOGY: &str = "topology";
 
 /// Why the directory or a file in it cannot be used.
@@ -41,6 +44,14 @@ pub enum PersistedError {
     #[error("{} is in use by another process: set data_dir to a separate directory for this \
              proxy", .0.display())]
     InUse(PathBuf),
+    /// A later release wrote it.
+    #[error("cannot use the data directory {}: {newer}", .path.display())]
+    Newer {
+        /// The directory.
+        path: PathBuf,
+        /// Its format, and the release that it needs.
+        newer: NewerFormat,
+    },
     /// The operating system returned an error.
     #[error("cannot {what} {}: {error}", .path.display())]
     Io {
@@ -79,23 +90,26 @@ impl DataDir {
     /// there is none, or if the directory is a copy of another proxy's.
     ///
     /// # Errors
-    /// Another process uses the directory, or the system refuses access.
+    /// Another process uses the directory, it has a later format, or the system refuses access.
     pub fn open(path: &Path, fresh_token: &str) -> Result<Self, PersistedError> {
         fs::create_dir_all(path).map_err(io_error("make the directory", path))?;
         let lock = lock(path)?;
-        let found = read_token(path)?;
+        // Before anything is written. A topology that cannot be read is reported by `load`.
+        file::check_format(&fs::read(path.join(TOPOLOGY)).unwrap_or_default())
+            .map_err(|newer| PersistedError::Newer { path: path.to_path_buf(), newer })?;
+        let found = find_token(path)?;
         codis_service::data_dir::announce("proxy", path, !matches!(found, Found::Nothing));
         let token = match found {
             Found::Own(token) => token,
-            Found::Unmarked(token) => write_token(path, token)?,
-            Found::Nothing => write_token(path, fresh_token.to_owned())?,
+            Found::Unmarked(token) => write_token(path, TOKEN_MARK, token)?,
+            Found::Nothing => write_token(path, TOKEN, fresh_token.to_owned())?,
             Found::Copied(token) => {
                 tracing::warn!(
                     "{} is a copy of the data directory of proxy {token}: this proxy gets a new \
                      token, {fresh_token}",
                     path.display()
                 );
-                write_token(path, fresh_token.to_owned())?
+                write_token(path, TOKEN, fresh_token.to_owned())?
             }
         };
         Ok(Self {
@@ -141,7 +155,7 @@ impl DataDir {
         if self.lent.load(Ordering::Relaxed) {
             return Ok(());
         }
-        write_token(&self.path, token.to_owned()).map(drop)
+        write_token(&self.path, TOKEN, token.to_owned()).map(drop)
     }
 
     /// The proxy's token when the directory was opened. It identifies the proxy within its product.
@@ -210,14 +224,22 @@ enum Found {
     Nothing,
     /// A token written in this file.
     Own(String),
-    /// A token without an inode number, probably written by hand.
+    /// A token without an inode number, written by hand or by the first release.
     Unmarked(String),
     /// A token written in another file: this file is a copy.
     Copied(String),
 }
 
-fn read_token(dir: &Path) -> Result<Found, PersistedError> {
-    let path = dir.join(TOKEN);
+fn find_token(dir: &Path) -> Result<Found, PersistedError> {
+    let found = read_token(dir, TOKEN)?;
+    let Found::Unmarked(token) = &found else { return Ok(found) };
+    let mark = read_token(dir, TOKEN_MARK)?;
+    let is_its_mark = matches!(&mark, Found::Own(of) | Found::Copied(of) if of == token);
+    Ok(if is_its_mark { mark } else { found })
+}
+
+fn read_token(dir: &Path, name: &str) -> Result<Found, PersistedError> {
+    let path = dir.join(name);
     let read = || -> io::Result<(u64, String)> {
         let mut file = File::open(&path)?;
         let mut bytes = Vec::new();
@@ -238,17 +260,19 @@ fn read_token(dir: &Path) -> Result<Found, PersistedError> {
             Some(_) => Found::Copied(token),
         });
     }
-    tracing::warn!(
-        "{} holds no valid token: the proxy gets a new one, and the group will see it as another \
-         proxy",
-        path.display()
-    );
+    if name == TOKEN {
+        tracing::warn!(
+            "{} holds no valid token: the proxy gets a new one, and the group will see it as \
+             another proxy",
+            path.display()
+        );
+    }
     Ok(Found::Nothing)
 }
 
 /// Saves the token with the inode number of its file, and returns the token.
-fn write_token(dir: &Path, token: String) -> Result<String, PersistedError> {
-    replace(dir, TOKEN, |file| Ok(format!("{token} {}\n", file.metadata()?.ino()).into_bytes()))?;
+fn write_token(dir: &Path, name: &str, token: String) -> Result<String, PersistedError> {
+    replace(dir, name, |file| Ok(format!("{token} {}\n", file.metadata()?.ino()).into_bytes()))?;
     Ok(token)
 }
 

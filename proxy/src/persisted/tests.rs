@@ -180,3 +180,37 @@ fn a_topology_that_came_while_the_directory_was_lent_is_written_afterwards() {
     dir.take_back().expect("nobody uses it");
     assert_eq!(epoch(&dir), Some(4));
 }
+
+#[test]
+fn a_token_of_the_first_release_stays_readable_for_it_and_copies_are_still_noticed() {
+    let (first, copy) = (TempDir::new().expect("a directory"), TempDir::new().expect("another"));
+    let written = format!("{FRESH}\n");
+    fs::write(first.path().join(TOKEN), &written).expect("a file");
+    let other = "f".repeat(32);
+    for _ in 0..2 {
+        assert_eq!(DataDir::open(first.path(), &other).expect("it opens").token(), FRESH);
+        assert_eq!(fs::read_to_string(first.path().join(TOKEN)).expect("a file"), written);
+    }
+    for name in [TOKEN, TOKEN_MARK] {
+        fs::copy(first.path().join(name), copy.path().join(name)).expect("it is copied");
+    }
+    assert_eq!(DataDir::open(copy.path(), &other).expect("it opens").token(), other);
+    assert_eq!(DataDir::open(copy.path(), "a third").expect("it opens").token(), other);
+}
+
+#[test]
+fn a_directory_of_a_later_format_is_refused_and_left_as_it_is() {
+    let temp = TempDir::new().expect("a directory");
+    let mut later = file::encode(persisted(5));
+    later[7] = b'2';
+    let files = [(TOPOLOGY, later), (TOKEN, b"a token of a later kind".to_vec())];
+    for (name, bytes) in &files {
+        fs::write(temp.path().join(name), bytes).expect("a file");
+    }
+    let refused = DataDir::open(temp.path(), FRESH).expect_err("it is newer").to_string();
+    let needs = format!("use release {}", codis_service::release::NAME);
+    assert!(refused.contains("it has format 2") && refused.contains(&needs), "{refused}");
+    for (name, bytes) in &files {
+        assert_eq!(&fs::read(temp.path().join(name)).expect("it is there"), bytes);
+    }
+}
