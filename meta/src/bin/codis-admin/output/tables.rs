@@ -311,7 +311,8 @@ pub(crate) fn proxies(proxies: &api::Proxies, epoch: Option<u64>) -> String {
     if proxies.proxies.is_empty() && proxies.leaving.is_empty() {
         return "there is no proxy yet: start one with --meta".to_owned();
     }
-    let header = ["proxy", "address", "admin", "state", "epoch", "ops/s", "sessions", "token"];
+    let header =
+        ["proxy", "address", "admin", "state", "epoch", "ops/s", "sessions", "token", "version"];
     let mut table = table(header);
     for proxy in &proxies.proxies {
         let model = proxy.model.clone().unwrap_or_default();
@@ -333,6 +334,7 @@ pub(crate) fn proxies(proxies: &api::Proxies, epoch: Option<u64>) -> String {
             Cell::new(stats.ops_per_second),
             Cell::new(stats.sessions_alive),
             Cell::new(model.token),
+            Cell::new(model.version),
         ]);
     }
     let mut text = table.to_string();
