@@ -17,14 +17,16 @@ stamp=$(date -u +%Y%m%d-%H%M%S)
 quick=${QUICK:-}
 only=${1:-}
 
-# fill PART FILE: replaces the text between the part's marks in docs/performance.md.
+# fill PART FILE: replaces the text between the part's marks in docs/performance.md, if it has any.
+# Goals and dates stay in bench/results/.
 fill() {
     local doc=docs/performance.md scratch
     scratch=$(mktemp)
     awk -v begin="<!-- bench: $1 -->" -v end="<!-- end: $1 -->" -v file="$2" '
         $0 == begin {
             print; print ""
-            while ((getline line < file) > 0) if (line !~ /^# /) print line
+            while ((getline line < file) > 0)
+                if (line !~ /^(# |Goals:|Measured on )|: (met|NOT MET)$/) print line
             print ""; skip = 1
         }
         $0 == end { skip = 0 }

@@ -19,7 +19,7 @@ groups:
           description: >-
             Clients are served, but no master that dies is replaced, and nothing can be changed. Start the members that
             are down: a majority of them is needed.
-          runbook_url: docs/operating/metadata-group.md#replacing-a-lost-member
+          runbook_url: docs/operating/metadata-group.md#replace-a-lost-member
 
       - alert: CodisMemberDown
         expr: up{job="codis-meta"} == 0
@@ -31,7 +31,7 @@ groups:
           description: >-
             Its /metrics page does not answer. Start it again; if its disk is lost, replace it. With three members, the
             loss of another one stops failovers.
-          runbook_url: docs/operating/metadata-group.md#replacing-a-lost-member
+          runbook_url: docs/operating/metadata-group.md#replace-a-lost-member
 
       - alert: CodisMemberTakesNoPart
         expr: codis_meta_raft_fault == 1
@@ -41,7 +41,7 @@ groups:
         annotations:
           summary: The member {{ $labels.instance }} runs, but takes no part in the group
           description: Most often its disk is full. Its log, /healthz and `codis-admin meta status` say why.
-          runbook_url: docs/operating/metadata-group.md#a-full-disk-a-hanging-one-a-damaged-one
+          runbook_url: docs/operating/troubleshooting.md#a-members-disk-fails
 
       - alert: CodisMemberUnheard
         expr: min without (instance, pod) (codis_meta_raft_member_active) == 0
@@ -51,7 +51,7 @@ groups:
         annotations:
           summary: The leader does not hear member {{ $labels.member }} of the metadata group
           description: The member is down, or the network between the two is broken.
-          runbook_url: docs/operating/monitoring.md#a-member-is-not-heard
+          runbook_url: docs/operating/troubleshooting.md#a-member-is-unreachable
 
   - name: codis-servers
     rules:
@@ -65,7 +65,7 @@ groups:
           description: >-
             Requests for the group's slots get errors. `codis-admin status` says why no replica takes its place, and
             what to do.
-          runbook_url: docs/operating/failover.md#when-a-person-is-needed
+          runbook_url: docs/operating/troubleshooting.md#a-master-is-not-replaced
 
       - alert: CodisMasterRefusesWrites
         expr: max without (instance, pod) (codis_meta_server_troubled{wanted="master"}) == 1
@@ -77,7 +77,7 @@ groups:
           description: >-
             `codis-admin status` gives the reason: its memory is full, it cannot write to its disk, it lacks replicas,
             or it has just been started.
-          runbook_url: docs/operating/monitoring.md#a-master-refuses-writes
+          runbook_url: docs/operating/troubleshooting.md#a-master-refuses-writes
 
       - alert: CodisMasterReplaced
         expr: sum without (instance, pod) (increase(codis_meta_failovers_total[10m])) > 0
@@ -88,7 +88,7 @@ groups:
           description: >-
             The group did it by itself, and clients go on. Find out why the old master died: `codis-admin status` shows
             whether it is back. The alert ends after ten minutes.
-          runbook_url: docs/operating/failover.md#what-happens-by-itself
+          runbook_url: docs/operating/failover.md#automatic-failover
 
       - alert: CodisReplicaDown
         expr: max without (instance, pod) (codis_meta_server_up{wanted="replica"}) == 0
@@ -98,7 +98,7 @@ groups:
         annotations:
           summary: The replica {{ $labels.server }} of group {{ $labels.group }} is down
           description: Without a replica, the group's slots get errors as soon as its master dies.
-          runbook_url: docs/operating/monitoring.md#a-replica-is-down-or-does-not-follow
+          runbook_url: docs/operating/troubleshooting.md#a-replica-is-down-or-does-not-follow
 
       - alert: CodisReplicaDoesNotFollow
         expr: >-
@@ -110,7 +110,7 @@ groups:
         annotations:
           summary: The replica {{ $labels.server }} of group {{ $labels.group }} does not follow its master
           description: It cannot take the master's place. A first copy of much data can take as long, too.
-          runbook_url: docs/operating/monitoring.md#a-replica-is-down-or-does-not-follow
+          runbook_url: docs/operating/troubleshooting.md#a-replica-is-down-or-does-not-follow
 
       - alert: CodisReplicaLags
         expr: max without (instance, pod) (codis_meta_server_troubled{wanted="replica"}) == 1
@@ -120,7 +120,7 @@ groups:
         annotations:
           summary: The replica {{ $labels.server }} of group {{ $labels.group }} is more than 10 s behind, or loads
           description: Proxies do not read from it. If the master dies now, the last writes are lost.
-          runbook_url: docs/operating/monitoring.md#a-replica-is-down-or-does-not-follow
+          runbook_url: docs/operating/troubleshooting.md#a-replica-is-down-or-does-not-follow
 
       - alert: CodisServerMemoryNearlyFull
         expr: >-
@@ -134,7 +134,7 @@ groups:
           description: >-
             When it is full it refuses writes, or deletes keys if its maxmemory-policy says so. Raise maxmemory, or move
             slots away.
-          runbook_url: docs/operating/monitoring.md#the-memory-of-a-server-is-nearly-full
+          runbook_url: docs/operating/troubleshooting.md#a-servers-memory-is-nearly-full
 
   - name: codis-slots
     rules:
@@ -146,7 +146,7 @@ groups:
         annotations:
           summary: "{{ $value }} slots belong to no group"
           description: Requests for their keys get errors. Give the slots to a group with `codis-admin slots assign`.
-          runbook_url: docs/operating/metadata-group.md#a-group-of-servers-slots-proxies
+          runbook_url: docs/operating/troubleshooting.md#slots-are-offline
 
       - alert: CodisMoveWaits
         expr: max without (instance, pod) (codis_moves_waiting) == 1
@@ -156,7 +156,7 @@ groups:
         annotations:
           summary: Slots that are to leave group {{ $labels.group }} do not move
           description: Clients are served as before. `codis-admin slots status` says what is in the way.
-          runbook_url: docs/operating/metadata-group.md#when-a-move-waits
+          runbook_url: docs/operating/troubleshooting.md#a-move-waits
 
   - name: codis-proxies
     rules:
@@ -168,7 +168,7 @@ groups:
         annotations:
           summary: No proxy answers
           description: No client is served.
-          runbook_url: docs/operating/monitoring.md#a-proxy-is-down
+          runbook_url: docs/operating/troubleshooting.md#a-proxy-is-down
 
       - alert: CodisProxyDown
         expr: up{job="codis-proxy"} == 0
@@ -178,7 +178,7 @@ groups:
         annotations:
           summary: The proxy {{ $labels.instance }} is down
           description: Its /metrics page does not answer. The other proxies serve its clients.
-          runbook_url: docs/operating/monitoring.md#a-proxy-is-down
+          runbook_url: docs/operating/troubleshooting.md#a-proxy-is-down
 
       - alert: CodisProxyLost
         expr: max without (instance, pod) (codis_meta_proxies{presence="lost"}) > 0
@@ -189,7 +189,7 @@ groups:
           summary: "{{ $value }} proxies have left the metadata group without a word"
           description: >-
             They died, or the network between them and the group is broken. `codis-admin proxy list` names them.
-          runbook_url: docs/operating/monitoring.md#a-proxy-is-down
+          runbook_url: docs/operating/troubleshooting.md#a-proxy-is-down
 
       - alert: CodisProxyWithoutGroup
         expr: codis_meta_connected == 0
@@ -201,7 +201,7 @@ groups:
           description: >-
             It serves by the last topology that it knows, and is shut out of servers that change their role or their
             slots. `meta_last_refusal` in its INFO says what is in the way.
-          runbook_url: docs/operating/proxies.md#following-a-metadata-group
+          runbook_url: docs/operating/proxies.md#start
 
       - alert: CodisProxyBehind
         expr: max without (instance, pod) (codis_meta_proxies_acked_lag_epochs) > 0
@@ -211,7 +211,7 @@ groups:
         annotations:
           summary: A proxy does not come to the newest topology
           description: Each change waits for it, then shuts it out. `codis-admin proxy list` shows its epoch.
-          runbook_url: docs/operating/monitoring.md#a-proxy-is-behind
+          runbook_url: docs/operating/troubleshooting.md#a-proxy-is-behind
 
       - alert: CodisShardStuck
         expr: codis_shard_up == 0
@@ -221,7 +221,7 @@ groups:
         annotations:
           summary: Shard {{ $labels.shard }} of the proxy {{ $labels.instance }} does not answer
           description: Its clients wait. /healthz of the proxy fails, so a load balancer sends nobody there.
-          runbook_url: docs/operating/monitoring.md#a-shard-does-not-answer-or-has-had-a-fault
+          runbook_url: docs/operating/troubleshooting.md#a-shard-is-stuck-or-has-panicked
 
       - alert: CodisProxyFault
         expr: sum without (shard) (increase(codis_shard_faults_total[1h])) > 0
@@ -230,7 +230,7 @@ groups:
         annotations:
           summary: The proxy {{ $labels.instance }} has contained a fault of its own
           description: Clients of one shard lost requests. The log has the place in the code.
-          runbook_url: docs/operating/monitoring.md#a-shard-does-not-answer-or-has-had-a-fault
+          runbook_url: docs/operating/troubleshooting.md#a-shard-is-stuck-or-has-panicked
 
       - alert: CodisServerOutOfReach
         expr: >-
@@ -244,7 +244,7 @@ groups:
           description: >-
             `backends_down` of the proxy's /healthz gives the reason. If no other alert says that the server is down,
             look at the network between the two, and at the server's maxclients.
-          runbook_url: docs/operating/proxies.md#whether-it-is-well
+          runbook_url: docs/operating/troubleshooting.md#a-proxy-cannot-reach-a-server
 
       - alert: CodisRequestsFail
         expr: >-
@@ -256,7 +256,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests to the proxy {{ $labels.instance }} fail"
           description: These are requests that no server answered. /healthz of the proxy names servers that are down.
-          runbook_url: docs/operating/proxies.md#whether-it-is-well
+          runbook_url: docs/operating/troubleshooting.md#a-proxy-cannot-reach-a-server
 
       - alert: CodisMasterIsReplica
         expr: sum without (backend) (rate(codis_backend_readonly_total{role="master"}[5m])) > 0
@@ -288,7 +288,7 @@ groups:
         annotations:
           summary: Clients give the proxy {{ $labels.instance }} wrong passwords
           description: Somebody guesses them, or a program has an old one. The proxy's log names the addresses.
-          runbook_url: docs/operating/security.md#what-each-password-protects
+          runbook_url: docs/operating/security.md#passwords
 
       - alert: CodisLogLinesLost
         expr: increase(codis_log_lines_lost_total[10m]) > 0
@@ -297,4 +297,4 @@ groups:
         annotations:
           summary: The proxy {{ $labels.instance }} could not write lines of its log
           description: Its disk is full or too slow. Clients do not notice it.
-          runbook_url: docs/reference/proxy-settings.md#the-log
+          runbook_url: docs/operating/monitoring.md#logs
