@@ -17,8 +17,8 @@ checks engine-order
 kinds=('*.md' '*.rs' '*.sh' .ci/run '*.proto' '*.lua' '*.py' '*.js' '*.mjs' '*.css')
 mapfile -t sources < <(git ls-files "${kinds[@]}" | grep -v -e generated/ -e command/table.rs)
 checks line-width "${sources[@]}"
-mapfile -t pages < <(git ls-files '*.md')
-checks links "${pages[@]}"
+mapfile -t files < <(git ls-files)
+checks links "${files[@]}"
 
 cargo clippy --locked --workspace --all-targets -- -D warnings
 if command -v shellcheck >/dev/null; then

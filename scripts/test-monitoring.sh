@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Tests docs/monitoring: the alerts fire when they should, their links are valid, and the programs
-# export every metric that the alerts and the dashboard use. CODIS_LOADTEST_BINARY names
-# codis-loadtest, next to the other programs.
+# Tests docs/monitoring: the alerts fire when they should, and the programs export every metric that
+# the alerts and the dashboard use. `make lint` checks the alerts' links. CODIS_LOADTEST_BINARY
+# names codis-loadtest, next to the other programs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -40,17 +40,6 @@ jq '[.panels[].targets[]?.expr | gsub("\\$__rate_interval"; "1m") | gsub("\\$pro
     | {groups: [{name: "dashboard", rules: map({record: "panel:\(.key)", expr: .value})}]}' \
     "$dashboard" >"$scratch/dashboard.yml"
 promtool check rules "$scratch/dashboard.yml"
-
-# The anchors that GitHub generates for the headings of a page.
-anchors() {
-    sed -n 's/^##* //p' "$1" | tr '[:upper:]' '[:lower:]' | sed 's/[^a-z0-9 _-]//g; s/ /-/g'
-}
-while read -r link; do
-    page=${link%%#*}
-    [ -f "$page" ] || fail "$alerts links to $page, which does not exist"
-    anchors "$page" | grep -qxF "${link#*#}" ||
-        fail "$alerts links to $link, but that page has no such heading"
-done < <(sed -n 's/^ *runbook_url: //p' "$alerts" | sort -u)
 
 for ((tries = 0; tries < 300; tries++)); do
     [ -s "$scratch/cluster" ] && break
