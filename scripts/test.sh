@@ -53,6 +53,7 @@ export CODIS_LOADTEST_BINARY=$built/codis-loadtest
 scripts/test-need-rust.sh
 scripts/test-soak.sh
 scripts/test-run.sh
+scripts/test-start-pages.sh
 scripts/test-page.sh
 scripts/clients.sh '' quick
 scripts/test-monitoring.sh
