@@ -1,7 +1,7 @@
 # `make` alone lists the targets.
 .DEFAULT_GOAL := help
 .PHONY: help run test lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-instructions \
-	soak clients fuzz proto commands settings package
+	soak clients fuzz proto commands settings metrics package
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
 BOUND := exec setpriv --pdeathsig TERM --
@@ -30,6 +30,10 @@ commands: ## Regenerate the command table and docs/reference/commands.md from th
 
 settings: ## Regenerate the tables of docs/reference/proxy-settings.md from proxy/src/config/settings.rs
 	CODIS_WRITE_SETTINGS=1 cargo test --locked -q -p codis-proxy --lib the_page_says_what_the_table_of_settings
+
+metrics: ## Regenerate docs/reference/metrics.md from what the programs export
+	cargo build --locked -q --workspace --bins
+	CODIS_WRITE_METRICS=1 CODIS_LOADTEST_BINARY=$${CARGO_TARGET_DIR:-target}/debug/codis-loadtest scripts/test-metrics-page.sh
 
 bench-instructions: ## Compare the engine's instructions per request with bench/instructions.txt
 	@bench/instructions.sh

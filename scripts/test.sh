@@ -57,4 +57,5 @@ scripts/test-start-pages.sh
 scripts/test-page.sh
 scripts/clients.sh '' quick
 scripts/test-monitoring.sh
+scripts/test-metrics-page.sh
 bench/instructions.sh --tested
