@@ -5,6 +5,9 @@
 //! seal is a checksum over the key, the other parts and a secret. A client's script can write to
 //! the key, but without the secret it cannot make the seal. A value without a valid seal counts as
 //! absent.
+//!
+//! The cluster version decides the format of all reserved keys. Under version 1 the value is only
+//! the epoch.
 
 use sha1::{Digest as _, Sha1};
 use sha2::Sha256;
@@ -35,6 +38,12 @@ impl<'a> Fence<'a> {
             run: parts.next().unwrap_or_default(),
             group: parts.next().and_then(|group| group.parse().ok()).unwrap_or(0),
         })
+    }
+
+    /// Parses a value of cluster version 1.
+    #[must_use]
+    pub fn parse_v1(value: &str) -> Option<Self> {
+        Some(Self { epoch: value.parse().ok()?, run: "", group: 0 })
     }
 
     /// The value of this fence under `key`.

@@ -107,6 +107,8 @@ pub struct Topology {
     pub slots: Vec<Slot>,
     /// The placement rules: they keep related keys without a hash tag together.
     pub placement: Arc<Placement>,
+    /// The metadata group has cluster version 1, with other fences and names of connections.
+    pub is_v1: bool,
 }
 
 impl Topology {
@@ -119,6 +121,7 @@ impl Topology {
             groups: Vec::new(),
             slots: vec![slot; SLOT_COUNT],
             placement: Arc::default(),
+            is_v1: false,
         }
     }
 

@@ -7,6 +7,9 @@
 //! The main rule: until a move is done, only the source has the valid keys of the slot. So a move
 //! can be cancelled at any moment before that, by anyone. It becomes done only when the barrier of
 //! preparing is closed, because from then on no proxy can write to the source.
+//!
+//! The exception is a slot that is *migrating*, which only cluster version 1 starts. Its keys are
+//! on both groups, so the only step that it can take is to be done.
 
 use super::limits::SLOT_COUNT;
 use super::refusal::Refusal;
@@ -27,9 +30,18 @@ pub(super) fn is_preparing(slot: &pb::Slot) -> bool {
     matches!(phase(slot), Some(Phase::Preparing(_)))
 }
 
+/// The epoch at which the slot began to migrate, if it is migrating.
+#[must_use]
+pub fn migrating_since(slot: &pb::Slot) -> Option<u64> {
+    match phase(slot)? {
+        Phase::Migrating(migrating) => Some(migrating.epoch),
+        _ => None,
+    }
+}
+
 /// Whether the slot's target may be receiving copies of its keys.
 pub(super) fn has_copies(slot: &pb::Slot) -> bool {
-    matches!(phase(slot), Some(Phase::Copying(_) | Phase::Preparing(_)))
+    matches!(phase(slot), Some(Phase::Copying(_) | Phase::Preparing(_) | Phase::Migrating(_)))
 }
 
 /// Whether a group may be receiving copies of the slot's keys.
@@ -167,6 +179,10 @@ fn named_moves(data: &pb::State, moves: &[pb::SlotMove]) -> Result<Vec<Move>, Re
 
 pub(super) fn cancel(data: &mut pb::State, change: &pb::SlotActionCancel) -> Result<(), Refusal> {
     let slots = slots::indices(change.slots.as_ref())?;
+    let is_migrating = |slot: &pb::Slot| migrating_since(slot).is_some();
+    slots::refuse_where(data, slots.clone(), Code::ActionPhase, is_migrating, |found| {
+        format!("slots with keys on both groups: {found}: let their move end, then move them back")
+    })?;
     let is_any = |slot: &pb::Slot| slot.action.is_some() || !slot.given_up.is_empty();
     let any = data.slots[slots.clone()].iter().any(is_any);
     Refusal::unless(any, Code::ActionPhase, || {
@@ -189,7 +205,9 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::SlotActionAdvance) -> R
     match step {
         Step::Copy | Step::Prepare => check_groups(data, &chosen)?,
         Step::Done => {
-            let groups = barrier::groups_of_moves(chosen.iter().map(|slot| &data.slots[*slot]));
+            // A slot that is migrating has passed its barrier.
+            let slots = chosen.iter().map(|slot| &data.slots[*slot]);
+            let groups = barrier::groups_of_moves(slots.filter(|slot| is_preparing(slot)));
             barrier::refuse_open(data, change.phase_epoch, &groups)?;
         }
         _ => {}
@@ -208,7 +226,7 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::SlotActionAdvance) -> R
                 slots::note_leftovers(slot, target);
             }
             Step::Prepare => {
-                action.phase = Some(Phase::Preparing(pb::Barrier { epoch }));
+                action.phase = Some(Phase::Preparing(barrier::at(epoch)));
             }
             Step::Done => {
                 let target = action.target;
@@ -225,7 +243,7 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::SlotActionAdvance) -> R
                 slot.action = None;
                 slot.given_up = text::reason(&change.reason);
             }
-            Step::Unspecified => {}
+            Step::Unspecified | Step::Migrate => {}
         }
     }
     Ok(())
@@ -247,7 +265,9 @@ pub(super) fn yield_to_failover(data: &mut pb::State, id: u32) {
 }
 
 /// The slots, if there is at least one, and all are valid and distinct.
-fn distinct(named: impl ExactSizeIterator<Item = u32>) -> Result<BTreeSet<usize>, Refusal> {
+pub(super) fn distinct(
+    named: impl ExactSizeIterator<Item = u32>,
+) -> Result<BTreeSet<usize>, Refusal> {
     let count = named.len();
     let chosen: BTreeSet<usize> = named.map(|slot| slot as usize).collect();
     let good = !chosen.is_empty()
@@ -269,16 +289,18 @@ fn check_phase(data: &pb::State, slot: usize, step: Step, epoch: u64) -> Result<
         }
         Some(Phase::Pending(_) | Phase::Copying(_)) => 0,
         Some(Phase::Preparing(barrier)) => barrier.epoch,
+        Some(Phase::Migrating(migrating)) => migrating.epoch,
     };
     let (needs, is_there) = match step {
-        Step::Unspecified => {
+        Step::Unspecified | Step::Migrate => {
             let message = "the command names no step of an action: report it";
             return Err(Refusal::new(Code::Malformed, message));
         }
         Step::Copy | Step::GiveUp => {
-            ("before its barrier", !matches!(found, Some(Phase::Preparing(_))))
+            ("before its barrier", matches!(found, Some(Phase::Pending(_) | Phase::Copying(_))))
         }
         Step::Prepare => ("copying", matches!(found, Some(Phase::Copying(_)))),
+        Step::Done if matches!(found, Some(Phase::Migrating(_))) => ("migrating", true),
         Step::Done | Step::RollBack => ("preparing", matches!(found, Some(Phase::Preparing(_)))),
         Step::Note => ("in that phase", true),
     };
@@ -288,7 +310,10 @@ fn check_phase(data: &pb::State, slot: usize, step: Step, epoch: u64) -> Result<
 }
 
 /// Checks that each slot is still to move to the target that the command names.
-fn check_targets(data: &pb::State, change: &pb::SlotActionAdvance) -> Result<(), Refusal> {
+pub(super) fn check_targets(
+    data: &pb::State,
+    change: &pb::SlotActionAdvance,
+) -> Result<(), Refusal> {
     let (slots, targets) = (&change.slots, &change.targets);
     Refusal::unless(targets.is_empty() || targets.len() == slots.len(), Code::Malformed, || {
         "the command names targets, but not one for each slot: report it".into()
@@ -305,7 +330,7 @@ fn check_targets(data: &pb::State, change: &pb::SlotActionAdvance) -> Result<(),
 }
 
 /// Refuses if moves are paused, or if one of the groups concerned does not allow them now.
-fn check_groups(data: &pb::State, chosen: &BTreeSet<usize>) -> Result<(), Refusal> {
+pub(super) fn check_groups(data: &pb::State, chosen: &BTreeSet<usize>) -> Result<(), Refusal> {
     placement_rules::refuse_busy(data)?;
     let paused = settings::flag(data, Setting::MigrationDisabled);
     Refusal::unless(!paused, Code::ActionsPaused, || {

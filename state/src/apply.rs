@@ -5,7 +5,7 @@
 
 use super::limits::COMMAND_BYTES_MAX;
 use super::refusal::Refusal;
-use super::{State, changes, topology};
+use super::{State, changes, compat, topology, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::command::Change;
@@ -25,7 +25,9 @@ impl State {
 
     /// Like [`apply`](Self::apply), for a decoded command.
     pub fn apply_command(&mut self, index: u64, command: &pb::Command) -> pb::Outcome {
-        match self.run(index, command) {
+        self.follow_v2(index, command);
+        let command = compat::as_read(version::of_command(&self.data, command), command);
+        match self.run(index, &command) {
             Ok(outcome) => outcome,
             Err(refusal) => self.refused(index, refusal),
         }
@@ -37,7 +39,7 @@ impl State {
     /// The change would be refused.
     pub fn after(&self, change: &Change) -> Result<pb::State, Refusal> {
         let mut data = self.data.clone();
-        changes::make(&mut data, change, 0)?;
+        compat::make(&mut data, change, 0)?;
         Ok(data)
     }
 
@@ -47,7 +49,7 @@ impl State {
     }
 
     fn run(&mut self, index: u64, command: &pb::Command) -> Result<pb::Outcome, Refusal> {
-        check_version(command, self.data.version)?;
+        version::check(&self.data, command)?;
         let change = command.change.as_ref().ok_or_else(|| {
             Refusal::new(Code::Malformed, "the command names no change: report it")
         })?;
@@ -61,11 +63,19 @@ impl State {
              there is a leader"
                 .into()
         })?;
-        let proxy_id = changes::make(&mut self.data, change, command.time_unix_ms)?;
+        let before = self.data.version;
+        let proxy_id = version::make(&mut self.data, command, change)?;
+        if self.data.version != before {
+            self.retries.forget_times();
+            self.as_v2 = None;
+        }
         if changes::may_be_seen_by_proxies(change) {
             self.renew_topology();
         }
         self.remember(index, command, change, proxy_id);
+        if matches!(change, Change::ProductCreate(_)) && self.as_v2.is_none() {
+            self.as_v2 = self.read_as_v2();
+        }
         let result = Some(Answer::Accepted(Accepted { proxy_id }));
         Ok(pb::Outcome { index, epoch: self.data.epoch, result })
     }
@@ -97,6 +107,10 @@ impl State {
 
     fn renew_topology(&mut self) {
         let mut topology = topology::of(&self.data);
+        if topology.moves.is_some() != self.topology.moves.is_some() {
+            // No epoch begins because the rules of version 1 for moves come or go.
+            self.topology.moves = topology.moves.map(|_| compat::v1::default_move_rules());
+        }
         if topology != self.topology {
             self.data.epoch += 1;
             topology.epoch = self.data.epoch;
@@ -112,6 +126,7 @@ impl State {
             client: command.client,
             request: command.request,
             change_crc: crc(change),
+            time_unix_ms: self.data.time_unix_ms,
             index,
             epoch: self.data.epoch,
             proxy_id,
@@ -125,21 +140,6 @@ fn decode(bytes: &[u8]) -> Result<pb::Command, Refusal> {
     })?;
     pb::Command::decode(bytes).map_err(|error| {
         Refusal::new(Code::Malformed, format!("the command cannot be read ({error}): report it"))
-    })
-}
-
-/// Checks against the version that the group has agreed on, not the newest that this code supports.
-/// So members of different releases decide alike.
-fn check_version(command: &pb::Command, agreed: u32) -> Result<(), Refusal> {
-    Refusal::unless(command.version != 0, Code::Malformed, || {
-        "the command names no version: report it".into()
-    })?;
-    Refusal::unless(command.version <= agreed, Code::UnsupportedVersion, || {
-        format!(
-            "the command is of version {}, but the group agreed on {agreed}: upgrade every member \
-             first",
-            command.version
-        )
     })
 }
 

@@ -15,10 +15,16 @@
 //! barrier cut off, and that has been silent since, is not waited for.
 
 use super::refusal::Refusal;
-use super::{groups, text};
+use super::{compat, groups, text, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use std::collections::BTreeSet;
+
+/// The barrier at `epoch`.
+#[must_use]
+pub fn at(epoch: u64) -> pb::Barrier {
+    pb::Barrier { epoch, ..pb::Barrier::default() }
+}
 
 /// What a barrier is still waiting for.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -42,6 +48,9 @@ impl Waiting {
 /// `groups`.
 #[must_use]
 pub fn waiting(data: &pb::State, epoch: u64, groups: &BTreeSet<u32>) -> Waiting {
+    if data.version == version::V1 {
+        return compat::v1::waiting(data, epoch);
+    }
     let is_open = |id: &&u32| data.groups.get(id).is_some_and(|group| group.fence_epoch < epoch);
     let groups: BTreeSet<u32> = groups.iter().filter(is_open).copied().collect();
     let proxies = data.proxies.values().filter(|_| !groups.is_empty());

@@ -49,7 +49,8 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::FenceAdvance(change) => barrier::advance_fence(data, change),
         Change::MemberStarted(change) => members::started(data, change),
         Change::HourPassed(change) => hours::passed(data, change),
-        Change::MemberChange(_) => Ok(()),
+        // `version.rs` has the rule of a raise.
+        Change::MemberChange(_) | Change::VersionRaise(_) => Ok(()),
         Change::StateRestore(change) => restore::restore(data, change, now),
         Change::ServersSeen(change) => identity::seen(data, change),
     }?;
@@ -211,6 +212,7 @@ pub fn describe(change: &Change) -> String {
         Change::MemberChange(it) if it.address.is_empty() => format!("member {} is removed", it.id),
         Change::MemberChange(it) => format!("member {} is added at {}", it.id, it.address),
         Change::HourPassed(it) => format!("{} hours have passed", it.hours),
+        Change::VersionRaise(_) => "the upgrade is complete".to_owned(),
         Change::StateRestore(_) => "a backup is restored".to_owned(),
     }
 }

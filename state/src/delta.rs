@@ -40,6 +40,8 @@ pub fn diff(from: &pb::Topology, to: &pb::Topology) -> TopologyChange {
         slots: slot_runs(&from.slots, &to.slots),
         groups: to.groups.iter().filter(|group| !known(group)).cloned().collect(),
         groups_gone: from.groups.iter().filter(is_gone).map(|group| group.id).collect(),
+        moves: to.moves.filter(|_| from.moves != to.moves),
+        moves_gone: from.moves.is_some() && to.moves.is_none(),
         removals: to.removals,
         placement: (from.placement != to.placement)
             .then(|| PlacementRules { rules: to.placement.clone() }),
@@ -88,6 +90,7 @@ pub fn apply(topology: &mut pb::Topology, change: &TopologyChange) -> Result<(),
     if let Some(placement) = &change.placement {
         topology.placement.clone_from(&placement.rules);
     }
+    topology.moves = change.moves.or(topology.moves).filter(|_| !change.moves_gone);
     topology.removals = change.removals;
     topology.epoch = change.epoch;
     Ok(())

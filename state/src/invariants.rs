@@ -7,7 +7,7 @@ use super::limits::{
     SENTINELS_MAX, SLOT_COUNT, WRITE_ACKS_MAX,
 };
 use super::slots::LEFTOVERS_MAX;
-use super::{actions, placement_rules, promotion, settings, text};
+use super::{actions, placement_rules, promotion, settings, text, version};
 use codis_proto::meta::v1 as pb;
 use pb::promotion::Phase as PromotionPhase;
 use pb::slot_action::Phase as SlotPhase;
@@ -51,6 +51,9 @@ fn check_header(data: &pb::State) -> Result<(), String> {
     let counts =
         [data.epoch, data.order_last, data.proxy_id_last, data.removals, data.terms_before];
     ensure(counts.iter().all(|count| *count < COUNT_MAX), || "a counter is out of range".into())?;
+    let has_removal = (1..=data.epoch).contains(&data.retired_epoch);
+    let is_counted = data.version > version::V1 || has_removal == (data.removals > 0);
+    ensure(is_counted, || "its count of removals".into())?;
     ensure(data.fence_epoch <= data.epoch, || "its fence is ahead of its epoch".into())
 }
 
@@ -169,15 +172,11 @@ fn check_action_phase(
     action: &pb::SlotAction,
 ) -> Result<(), String> {
     let epoch = match &action.phase {
-        None => {
-            return Err(format!(
-                "slot {slot} is in the middle of a move that an older release began: let that \
-                 release finish it, then upgrade"
-            ));
-        }
+        None => return Err(format!("slot {slot}'s action has no phase")),
         Some(SlotPhase::Pending(_)) => return Ok(()),
         Some(SlotPhase::Copying(_)) => return Ok(()),
         Some(SlotPhase::Preparing(barrier)) => barrier.epoch,
+        Some(SlotPhase::Migrating(migrating)) => migrating.epoch,
     };
     ensure(epoch > 0 && epoch <= data.epoch, || {
         format!("slot {slot}'s action is ahead of its epoch")
@@ -229,10 +228,10 @@ fn check_members(data: &pb::State) -> Result<(), String> {
 
 fn check_settings(data: &pb::State) -> Result<(), String> {
     for (name, value) in &data.settings {
-        let spec =
-            settings::find(name).ok_or_else(|| format!("the setting {name:?} is unknown"))?;
+        let spec = settings::find(name).filter(|spec| spec.since() <= data.version);
+        let spec = spec.ok_or_else(|| format!("the setting {name:?} is unknown"))?;
         let canonical = spec.values.canonical(value);
-        let good = canonical.as_ref() == Some(value) && value != spec.default;
+        let good = canonical.as_ref() == Some(value) && value != spec.default_in(data.version);
         ensure(good, || format!("the setting {name} is {value:?}"))?;
     }
     Ok(())

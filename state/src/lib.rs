@@ -9,12 +9,16 @@
 //! lists what holds between changes. [`topology`] is the part of the state that proxies see.
 //! `retries.rs` remembers requests for retries. Nothing here depends on Raft, connections or
 //! threads.
+//!
+//! **A committed log entry means the same for ever.** The rules of a released [cluster
+//! version](version) never change. A new or different rule applies from a new version on.
 
 pub mod actions;
 mod address;
 mod apply;
 pub mod barrier;
 pub mod changes;
+mod compat;
 pub mod delta;
 mod groups;
 mod hours;
@@ -37,11 +41,14 @@ mod snapshot;
 mod sync;
 mod text;
 pub mod topology;
+pub mod version;
 
 pub use address::{member_address, server_address};
+pub use compat::UndoneMove;
 pub use refusal::{RULES, Refusal, Rule, rules_table};
 pub use snapshot::SnapshotError;
 pub use text::{check_name, ranges, reason};
+pub use version::VERSION;
 
 use codis_proto::meta::v1 as pb;
 use retries::Retries;
@@ -54,10 +61,6 @@ pub fn canonical_address(text: &str) -> Result<String, Refusal> {
     address::canonical(text, address::Kind::Tcp)
 }
 
-/// The version of the rules, and of the format of commands and snapshots, that this code
-/// implements.
-pub const VERSION: u32 = 1;
-
 /// The state of one product. See the module documentation.
 #[derive(Debug, Clone)]
 pub struct State {
@@ -67,6 +70,9 @@ pub struct State {
     topology: pb::Topology,
     /// Requests whose retries return the first outcome instead of running again.
     retries: Retries,
+    /// Under cluster version 1: the same log as a member of version 2 reads it. See [`compat`].
+    as_v2: Option<Box<State>>,
+    undone: Vec<UndoneMove>,
 }
 
 impl Default for State {
@@ -76,13 +82,21 @@ impl Default for State {
 }
 
 impl State {
-    /// The state before any command: no product yet, every slot offline.
+    /// The state before any command: no product yet, every slot offline. It is the same in all
+    /// releases. The command that creates the product decides the cluster version.
     #[must_use]
     pub fn new() -> Self {
         let slots = vec![pb::Slot::default(); limits::SLOT_COUNT];
-        let data = pb::State { version: VERSION, slots, ..pb::State::default() };
+        Self::of(pb::State { version: version::V1, slots, ..pb::State::default() })
+    }
+
+    /// The state with this data, whose invariants hold.
+    fn of(mut data: pb::State) -> Self {
+        let retries = Retries::from_list(std::mem::take(&mut data.remembered));
         let topology = topology::of(&data);
-        Self { data, topology, retries: Retries::default() }
+        let mut state = Self { data, topology, retries, as_v2: None, undone: Vec::new() };
+        state.as_v2 = state.read_as_v2();
+        state
     }
 
     /// The epoch: the number of changes so far that proxies must see.

@@ -216,7 +216,7 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::PlacementAdvance) -> Re
         Step::Copy => under_way.phase = Some(Phase::Copying(Copying {})),
         Step::Prepare => {
             // Proxies see this phase, so it creates the next epoch.
-            under_way.phase = Some(Phase::Preparing(pb::Barrier { epoch: data.epoch + 1 }));
+            under_way.phase = Some(Phase::Preparing(barrier::at(data.epoch + 1)));
         }
         Step::RollBack => under_way.phase = Some(Phase::Copying(Copying {})),
         _ => {}

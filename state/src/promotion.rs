@@ -55,7 +55,7 @@ pub(super) fn begin(data: &mut pb::State, change: &pb::GroupPromoteBegin) -> Res
     let previous = group.servers[0].address.clone();
     // Proxies see the lock, so this change creates the next epoch.
     let epoch = data.epoch + 1;
-    let phase = Some(Phase::Preparing(pb::Barrier { epoch }));
+    let phase = Some(Phase::Preparing(barrier::at(epoch)));
     let group = groups::get_mut(data, change.group);
     group.promotion = Some(pb::Promotion { target, previous, epoch, phase, failover: None });
     group.promotion_failure.clear();
@@ -92,7 +92,7 @@ pub(super) fn begin_failover(
         target,
         previous: group.servers[0].address.clone(),
         epoch,
-        phase: Some(Phase::Preparing(pb::Barrier { epoch })),
+        phase: Some(Phase::Preparing(barrier::at(epoch))),
         failover: Some(Failover {
             reason: text::reason(&change.reason),
             tick: change.tick,
@@ -132,7 +132,8 @@ pub(super) fn advance(
         )),
         (pb::PromoteStep::Prepared, Phase::Preparing(begun)) => {
             barrier::refuse_open(data, begun.epoch, &fenced_groups(id, promotion))?;
-            set_phase(data, id, Phase::Prepared(Prepared {}));
+            let deadline_unix_ms = begun.deadline_unix_ms;
+            set_phase(data, id, Phase::Prepared(Prepared { deadline_unix_ms }));
             Ok(())
         }
         (pb::PromoteStep::Prepared, _) => Err(wrong_phase(id, "preparing")),

@@ -3,7 +3,7 @@
 use super::address::{self, Kind};
 use super::limits::{NAME_BYTES_MAX, PROTOCOL_MIN, PROXIES_MAX, TEXT_BYTES_MAX};
 use super::refusal::Refusal;
-use super::text;
+use super::{text, version};
 use codis_proto::meta::v1 as pb;
 use pb::Presence;
 use pb::RefusalCode as Code;
@@ -81,6 +81,15 @@ fn check_product(data: &pb::State, change: &pb::ProxyRegister) -> Result<(), Ref
             "the proxy belongs to product {:?}, but this group to {:?}: correct product_name or \
              the group's address in the proxy's configuration",
             change.product, data.product
+        )
+    })?;
+    let is_of_v1 = change.protocol == version::V1 && change.process == 0;
+    Refusal::unless(!is_of_v1 || data.version <= version::V2, Code::ProxyTooOld, || {
+        format!(
+            "the proxy is of release cae2d55, which cannot read the fences of cluster version {}: \
+             upgrade the proxy to {}",
+            data.version,
+            version::release_of(data)
         )
     })?;
     Refusal::unless(change.protocol >= PROTOCOL_MIN, Code::ProxyTooOld, || {

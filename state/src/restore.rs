@@ -15,7 +15,7 @@
 //!   Changes that were at a barrier go back to their start.
 
 use super::refusal::Refusal;
-use super::{VERSION, actions, invariants, promotion};
+use super::{actions, compat, invariants, promotion, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::slot_action::{Pending, Phase};
@@ -40,8 +40,11 @@ pub(super) fn restore(
     let backup = change.backup.as_ref().ok_or_else(|| {
         Refusal::new(Code::Malformed, "the command contains no backup: report it")
     })?;
-    check_backup(data, backup)?;
-    let mut restored = merged(data, backup, now);
+    let backup = read_backup(data, backup)?;
+    let mut restored = match data.version {
+        version::V1 => compat::v1::merged(data, &backup),
+        _ => merged(data, &backup, now),
+    };
     // A valid backup results in a valid state, but the counters of a forged one may be out of
     // range.
     invariants::check(&restored).map_err(broken)?;
@@ -54,7 +57,10 @@ pub(super) fn restore(
 /// A backup can be restored only into a metadata group without groups of servers. Proxies may have
 /// registered: those with a member inside do so as soon as the metadata group is founded.
 fn check_room(data: &pb::State) -> Result<(), Refusal> {
-    let groups = data.groups.len();
+    let (groups, proxies) = (data.groups.len(), data.proxies.len() + data.leaving.len());
+    Refusal::unless(data.version > version::V1 || proxies == 0, Code::StateNotEmpty, || {
+        "proxies have registered with this metadata group: restore the backup into a new one".into()
+    })?;
     Refusal::unless(groups == 0, Code::StateNotEmpty, || {
         format!(
             "this metadata group already has {groups} groups of servers: restore the backup into a \
@@ -63,12 +69,16 @@ fn check_room(data: &pb::State) -> Result<(), Refusal> {
     })
 }
 
-fn check_backup(data: &pb::State, backup: &pb::State) -> Result<(), Refusal> {
-    let known = backup.version <= VERSION.min(data.version);
+/// Checks a backup, and converts it to the cluster version of this group.
+fn read_backup(data: &pb::State, backup: &pb::State) -> Result<pb::State, Refusal> {
+    let known = backup.version <= version::stored(data.version);
     Refusal::unless(known, Code::UnsupportedVersion, || {
         format!(
-            "the backup has version {}, but this group has version {}: upgrade every member first",
-            backup.version, data.version
+            "the backup has cluster version {}, but this group has {}: upgrade every member and \
+             proxy to {} first",
+            backup.version,
+            data.version,
+            version::release_of(backup)
         )
     })?;
     Refusal::unless(backup.product == data.product, Code::ProductMismatch, || {
@@ -78,7 +88,16 @@ fn check_backup(data: &pb::State, backup: &pb::State) -> Result<(), Refusal> {
             backup.product, data.product
         )
     })?;
-    invariants::check(backup).map_err(broken)
+    let mut backup = backup.clone();
+    if data.version > version::V2 {
+        backup = compat::from_stored(backup);
+    } else if backup.version != 0 {
+        // These releases take every backup for one of their own.
+        backup.version = data.version;
+    }
+    invariants::check(&backup).map_err(broken)?;
+    version::convert(&mut backup, data.version);
+    Ok(backup)
 }
 
 fn broken(what: String) -> Refusal {

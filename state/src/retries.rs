@@ -7,6 +7,9 @@ use super::limits::REMEMBERED_MAX;
 use codis_proto::meta::v1 as pb;
 use std::collections::{BTreeMap, VecDeque};
 
+/// How long cluster version 1 remembers a request. Later versions have no times here.
+const V1_REMEMBERED_MS: u64 = 10 * 60 * 1000;
+
 /// The ids of a client and its request.
 type Id = (u64, u64);
 
@@ -26,15 +29,25 @@ impl Retries {
     /// Remembers an accepted request, which must be new, and forgets the oldest ones beyond the
     /// limit.
     pub(super) fn push(&mut self, entry: pb::Remembered) {
-        let id = (entry.client, entry.request);
+        let (id, now) = ((entry.client, entry.request), entry.time_unix_ms);
         self.order.push_back(id);
         let before = self.by_id.insert(id, entry);
         debug_assert!(before.is_none(), "a remembered request is answered, not pushed again");
-        while self.order.len() > REMEMBERED_MAX {
+        while self.order.len() > REMEMBERED_MAX || self.oldest_has_expired(now) {
             if let Some(id) = self.order.pop_front() {
                 self.by_id.remove(&id);
             }
         }
+    }
+
+    fn oldest_has_expired(&self, now: u64) -> bool {
+        let oldest = self.order.front().and_then(|id| self.by_id.get(id));
+        oldest.is_some_and(|entry| now.saturating_sub(entry.time_unix_ms) > V1_REMEMBERED_MS)
+    }
+
+    /// Removes the times that cluster version 1 has recorded.
+    pub(super) fn forget_times(&mut self) {
+        self.by_id.values_mut().for_each(|entry| entry.time_unix_ms = 0);
     }
 
     pub(super) fn to_list(&self) -> Vec<pb::Remembered> {

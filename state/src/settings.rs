@@ -5,7 +5,7 @@
 
 use super::limits::{TEXT_BYTES_MAX, WRITE_ACKS_MAX};
 use super::refusal::Refusal;
-use super::text as texts;
+use super::{text as texts, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use std::collections::BTreeMap;
@@ -72,6 +72,30 @@ pub struct Spec {
     pub default: &'static str,
     /// What it does.
     pub about: &'static str,
+}
+
+impl Spec {
+    /// The first cluster version that has the setting.
+    #[must_use]
+    pub fn since(&self) -> u32 {
+        match self.setting {
+            Setting::FailoverAfter
+            | Setting::FailoverKeepDiverged
+            | Setting::MigrationSnapshot
+            | Setting::WriteAcks
+            | Setting::WriteAcksTimeout => version::V2,
+            _ => version::V1,
+        }
+    }
+
+    /// Its default under a cluster version.
+    #[must_use]
+    pub fn default_in(&self, version: u32) -> &'static str {
+        match (self.setting, version) {
+            (Setting::MigrationAsyncNumkeys, version::V1) => "500",
+            _ => self.default,
+        }
+    }
 }
 
 const MS: u64 = 1_000;
@@ -232,7 +256,7 @@ pub fn find(name: &str) -> Option<&'static Spec> {
 #[must_use]
 pub fn text(data: &pb::State, setting: Setting) -> &str {
     let spec = &SPECS[setting as usize];
-    data.settings.get(spec.name).map_or(spec.default, String::as_str)
+    data.settings.get(spec.name).map_or(spec.default_in(data.version), String::as_str)
 }
 
 /// The value of a number, of a size in bytes, or of a time in microseconds.
@@ -279,7 +303,10 @@ pub(super) fn set_values(
             );
             Refusal::new(Code::SettingUnknown, message)
         })?;
-        let value = if value.is_empty() { spec.default } else { value };
+        Refusal::unless(spec.since() <= data.version, Code::SettingUnknown, || {
+            format!("{name} cannot be set yet: {}", version::FINISH_UPGRADE)
+        })?;
+        let value = if value.is_empty() { spec.default_in(data.version) } else { value };
         let value = spec.values.canonical(value).ok_or_else(|| {
             let message = format!("{name} cannot be {value:?}: give {}", spec.values.describe());
             Refusal::new(Code::SettingInvalid, message)
@@ -287,7 +314,7 @@ pub(super) fn set_values(
         canonical.push((spec, value));
     }
     for (spec, value) in canonical {
-        if value == spec.default {
+        if value == spec.default_in(data.version) {
             data.settings.remove(spec.name);
         } else {
             data.settings.insert(spec.name.into(), value);

@@ -1,7 +1,6 @@
 //! Snapshots: converts the whole state to bytes and back.
 
-use super::retries::Retries;
-use super::{State, VERSION, invariants, topology};
+use super::{State, VERSION, compat, invariants};
 use codis_proto::meta::v1 as pb;
 use prost::Message;
 
@@ -13,12 +12,14 @@ pub enum SnapshotError {
     Unreadable(String),
     /// A newer release wrote it, with rules that this one does not know.
     #[error(
-        "the snapshot has version {found}, but this release supports up to {VERSION}: upgrade this \
-         member"
+        "the snapshot has cluster version {found}, but this release supports up to {VERSION}: \
+         upgrade this member to {release}"
     )]
     Version {
         /// The snapshot's version.
         found: u32,
+        /// The release that can read it.
+        release: String,
     },
     /// It can be parsed, but no sequence of commands leads to this state.
     #[error("the snapshot contradicts itself ({0}): it is damaged; use one of another member")]
@@ -31,8 +32,9 @@ impl State {
     pub fn snapshot(&self) -> Vec<u8> {
         // Two concatenated messages are parsed as one message with the fields of both.
         let remembered = pb::State { remembered: self.retries.to_list(), ..pb::State::default() };
-        let mut bytes = Vec::with_capacity(self.data.encoded_len() + remembered.encoded_len());
-        self.data.encode_raw(&mut bytes);
+        let data = compat::to_stored(&self.data);
+        let mut bytes = Vec::with_capacity(data.encoded_len() + remembered.encoded_len());
+        data.encode_raw(&mut bytes);
         remembered.encode_raw(&mut bytes);
         bytes
     }
@@ -42,15 +44,15 @@ impl State {
     /// # Errors
     /// See [`SnapshotError`].
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, SnapshotError> {
-        let mut data = pb::State::decode(bytes)
+        let data = pb::State::decode(bytes)
             .map_err(|error| SnapshotError::Unreadable(error.to_string()))?;
         if data.version > VERSION {
-            return Err(SnapshotError::Version { found: data.version });
+            let release = super::version::release_of(&data);
+            return Err(SnapshotError::Version { found: data.version, release });
         }
+        let data = compat::from_stored(data);
         invariants::check(&data).map_err(SnapshotError::Broken)?;
-        let retries = Retries::from_list(std::mem::take(&mut data.remembered));
-        let topology = topology::of(&data);
-        Ok(Self { data, topology, retries })
+        Ok(Self::of(data))
     }
 
     /// Replaces this state with that of a snapshot.

@@ -5,7 +5,7 @@ use pb::slot_action::Phase;
 use std::collections::BTreeSet;
 
 use super::settings::{self, Setting};
-use super::{placement_rules, promotion};
+use super::{compat, placement_rules, promotion};
 
 /// The topology of `data`, at its epoch.
 #[must_use]
@@ -21,6 +21,7 @@ pub fn of(data: &pb::State) -> pb::Topology {
         epoch: data.epoch,
         groups: data.groups.values().filter_map(|one| group(data, one)).collect(),
         slots: data.slots.iter().map(|one| slot(one, &promoting, parked)).collect(),
+        moves: compat::v1::move_rules(data),
         removals: data.removals,
         placement: data.placement.as_ref().map(|all| all.rules.clone()).unwrap_or_default(),
     }
@@ -67,7 +68,9 @@ fn slot(slot: &pb::Slot, promoting: &BTreeSet<u32>, parked: bool) -> pb::Topolog
         }
         None | Some((_, Phase::Pending(_) | Phase::Copying(_))) => (pb::SlotKind::Stable, 0, own),
         Some((target, Phase::Preparing(_))) => (pb::SlotKind::Preparing, own, target),
+        Some((target, Phase::Migrating(_))) => (pb::SlotKind::Migrating, own, target),
     };
     let locked = promoting.contains(&from) || promoting.contains(&to);
-    pb::TopologySlot { kind: kind.into(), from, to, locked }
+    let migrating_since = super::actions::migrating_since(slot).unwrap_or(0);
+    pb::TopologySlot { kind: kind.into(), from, to, locked, migrating_since }
 }

@@ -58,7 +58,8 @@ async fn begin(plan: &Plan, node: &Node) -> Result<(), Trouble> {
             )));
         }
         let leads = standing.borrow_and_update().leads;
-        if leads {
+        // The log of a member that has just started may create the product yet.
+        if leads && node.read(|state| state.data().product.is_empty()).await == Ok(true) {
             create_product(plan, node).await?;
         }
         // Check again after any change, or after the pause if there was none.

@@ -8,7 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use codis_conventions::connection::process_v1;
 use codis_proto::meta::v1 as pb;
+use codis_state::barrier;
+use codis_state::version::V1;
 use futures_util::StreamExt;
 use futures_util::stream;
 use pb::RefusalCode;
@@ -50,10 +53,11 @@ pub(super) fn masters(
     groups.into_iter().filter_map(master).collect()
 }
 
-/// The processes that have applied `epoch` or a later one.
+/// The processes that have applied `epoch` or a later one. They may still have connections that they
+/// made under cluster version 1.
 pub(super) fn up_to_date(state: &pb::State, epoch: u64) -> BTreeSet<u64> {
     let proxies = state.proxies.values().filter(|proxy| proxy.acked_epoch >= epoch);
-    proxies.map(|proxy| proxy.process).collect()
+    proxies.flat_map(|proxy| [proxy.process, process_v1(&proxy.token)]).collect()
 }
 
 /// Shuts every process that has not acknowledged `epoch` out of the masters of `groups`, including
@@ -67,8 +71,14 @@ pub(super) async fn fence<M: Member, S: Servers>(
     let mut fenced = BTreeSet::new();
     for _ in 0..ATTEMPTS_MAX {
         let groups = groups.clone();
-        let look = move |state: &pb::State| (masters(state, groups), up_to_date(state, epoch));
-        let (masters, kept) = member.look(look).await?;
+        let look = move |state: &pb::State| {
+            let of_v1 = (state.version == V1).then(|| barrier::waiting(state, epoch, &groups));
+            (masters(state, groups), up_to_date(state, epoch), of_v1)
+        };
+        let (masters, kept, of_v1) = member.look(look).await?;
+        if let Some(waiting) = of_v1 {
+            return fence_v1(member, servers, epoch, waiting.tokens).await;
+        }
         let open = masters.values().filter(|master| !fenced.contains(*master));
         let open: Vec<String> = open.cloned().collect();
         shut_out(servers, &open, epoch, &Processes::AllBut(kept)).await?;
@@ -85,6 +95,25 @@ pub(super) async fn fence<M: Member, S: Servers>(
         }
     }
     Err(FenceError::Failed("masters change faster than they can be fenced".into()))
+}
+
+/// A fence of cluster version 1: shuts the proxies with these tokens out of every master. The caller
+/// checks the state for the result, because it is refused if the topology changes meanwhile.
+async fn fence_v1<M: Member, S: Servers>(
+    member: &M,
+    servers: &S,
+    least: u64,
+    tokens: Vec<String>,
+) -> Result<(), FenceError> {
+    let look = move |state: &pb::State| {
+        let all = masters(state, state.groups.keys().copied()).into_values().collect::<Vec<_>>();
+        (all, least.max(state.fence_epoch).max(state.retired_epoch), state.epoch)
+    };
+    let (all, fence, epoch) = member.look(look).await?;
+    shut_out(servers, &all, fence, &Processes::OfTokens(tokens.clone())).await?;
+    let change = pb::FenceAdvance { epoch: fence, tokens, masters: BTreeMap::new() };
+    let _ = member.step(Change::FenceAdvance(change), epoch).await?;
+    Ok(())
 }
 
 /// Writes the fence on each of the masters, and kills the older connections.
@@ -168,15 +197,19 @@ struct Removed {
     /// All of their topologies are older than this epoch.
     epoch: u64,
     masters: Vec<String>,
+    is_v1: bool,
 }
 
 impl Removed {
     fn of(state: &pb::State) -> Removed {
         Removed {
             tokens: state.leaving.keys().cloned().collect(),
-            processes: state.leaving.values().map(|leaving| leaving.process).collect(),
+            processes: (state.leaving.iter())
+                .flat_map(|(token, leaving)| [leaving.process, process_v1(token)])
+                .collect(),
             epoch: state.leaving.values().map(|leaving| leaving.epoch).max().unwrap_or(0),
             masters: masters(state, state.groups.keys().copied()).into_values().collect(),
+            is_v1: state.version == V1,
         }
     }
 
@@ -184,7 +217,10 @@ impl Removed {
         self,
         context: &Context<M, S>,
     ) -> Result<(), FenceError> {
-        let Removed { tokens, processes, epoch, masters } = self;
+        let Removed { tokens, processes, epoch, masters, is_v1 } = self;
+        if is_v1 {
+            return fence_v1(&context.member, &context.servers, epoch, tokens).await;
+        }
         shut_out(&context.servers, &masters, epoch, &Processes::Only(processes)).await?;
         let change = pb::FenceAdvance { epoch, tokens, masters: BTreeMap::new() };
         // Refused only if the whole state has been replaced: the caller checks again.

@@ -14,6 +14,8 @@
 //! The group's id stands beside the run id. An address may later lead to a server of another group:
 //! a host name is given to another machine, or a container gets the address of one that is gone.
 //! Proxies and the leader recognize such a server by its own data.
+//!
+//! Cluster version 1 has none of this: every master counts as let in.
 
 use codis_conventions::fence::{self, Fence};
 use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, TICK_KEY};
@@ -24,7 +26,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use super::info;
-use super::marks::{numbers, raise_sealed, write_marks};
+use super::marks::{FORGET_V1, numbers, raise_marks, write_marks};
 use super::redis::servers::{RedisServers, in_time};
 use super::redis::{CallError, CallResult, Client, Value, request};
 use super::server::{Masters, Pulse, ServerError};
@@ -126,7 +128,7 @@ impl RedisServers {
         master: &str,
     ) -> Result<Option<(&'static str, String)>, ServerError> {
         let user = in_time(master, "CONFIG GET", master_user(replica)).await?;
-        let Some(user) = user else { return Ok(None) };
+        let Some(user) = user.filter(|_| !self.is_v1()) else { return Ok(None) };
         let known = self
             .call(master, "ACL GETUSER", async |mut connection| has_user(&mut connection).await);
         match known.await? {
@@ -146,10 +148,10 @@ impl RedisServers {
         let mut connection = self.kept(address).await?;
         let run_id = run_id_of(&mut connection).await?;
         // A connection belongs to one run, so the commands after this reach no other run.
-        let Some((_, tick)) = raise.filter(|(run, _)| *run == run_id) else {
+        let Some((_, tick)) = raise.filter(|(run, _)| *run == run_id && !self.is_v1()) else {
             return Ok(Pulse::Beats { run_id, tick: None });
         };
-        let raise = raise_sealed("", &self.secret, &[(TICK_KEY, tick)]);
+        let raise = raise_marks("", self.seal(), &[(TICK_KEY, tick)]);
         match write_marks(&mut connection, &raise).await {
             Ok(tick) => {
                 let [tick] = numbers(tick).ok_or_else(CallError::odd)?;
@@ -228,6 +230,9 @@ impl Masters for RedisServers {
             if run_id_of(&mut connection).await? != run_id {
                 return Ok(false);
             }
+            if self.is_v1() {
+                return Ok(true);
+            }
             // The user comes first, because a master may refuse writes until it has replicas.
             // Before Redis 6.0 there are no users.
             let password = format!("#{password}");
@@ -239,7 +244,9 @@ impl Masters for RedisServers {
             let least = fence.max(1).to_string();
             let rest = fence::rest(run_id, group);
             let script = ["EVAL", LET_IN, "1", FENCE_KEY, &self.secret, &least, &rest];
-            write_marks(&mut connection, &request(&script)).await.map(|_| true)
+            write_marks(&mut connection, &request(&script)).await?;
+            // If the server refuses, the keys only take up space.
+            connection.ask(&[request(&["EVAL", FORGET_V1, "0"])]).await.map(|_| true)
         });
         match done.await? {
             true => Ok(()),

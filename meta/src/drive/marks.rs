@@ -25,15 +25,49 @@ for i, key in ipairs(KEYS) do
 end
 return held";
 
+/// The same under cluster version 1, whose values are plain numbers. A sealed value shows that a
+/// later version has begun, and is never replaced.
+const RAISE_PLAIN: &str = "\
+local held = {}
+for i, key in ipairs(KEYS) do
+  local value = redis.call('GET', key) or '0'
+  local now = string.match(value, '^%d+') or '0'
+  if tonumber(now) < tonumber(ARGV[i + 1]) then
+    if string.find(value, '^%d+:%x+') then
+      return redis.error_reply('ERR ' .. key .. ' is of a later cluster version')
+    end
+    now = ARGV[i + 1]
+    redis.call('DEL', key)
+    redis.call('SET', key, now)
+  end
+  held[i] = now
+end
+return held";
+
+/// Removes what the moves of cluster version 1 keep on a master: its marks for MIGRATE, and
+/// unfinished copies of large keys.
+pub(super) const FORGET_V1: &str = "\
+if redis.call('EXISTS', '__codis_clean__', '__codis_copies__') == 0 then return end
+for _, entry in ipairs(redis.call('SMEMBERS', '__codis_copies__')) do
+  local database, name = string.match(entry, '^(%d+) ({__codis_big__}:.*)$')
+  if database then
+    redis.call('SELECT', database)
+    redis.call('DEL', name)
+  end
+end
+redis.call('SELECT', 0)
+redis.call('DEL', '__codis_clean__', '__codis_copies__')";
+
 /// Removes all marks in the same step, before [`RAISE_SEALED`] writes those of this group.
 pub(super) const TAKE_OVER: &str = "redis.call('DEL', unpack(KEYS))\n";
 
-/// Calls [`RAISE_SEALED`] for some keys. The script `before` runs first, in the same step.
-pub(super) fn raise_sealed(before: &str, secret: &str, marks: &[(&str, u64)]) -> Request {
-    let script = format!("{before}{RAISE_SEALED}");
+/// Calls [`RAISE_SEALED`] for some keys, or [`RAISE_PLAIN`] without a secret. The script `before`
+/// runs first, in the same step.
+pub(super) fn raise_marks(before: &str, secret: Option<&str>, marks: &[(&str, u64)]) -> Request {
+    let script = format!("{before}{}", if secret.is_some() { RAISE_SEALED } else { RAISE_PLAIN });
     let mut parts = vec!["EVAL".to_owned(), script, marks.len().to_string()];
     parts.extend(marks.iter().map(|(key, _)| (*key).to_owned()));
-    parts.push(secret.to_owned());
+    parts.push(secret.unwrap_or_default().to_owned());
     parts.extend(marks.iter().map(|(_, least)| least.to_string()));
     request(&parts)
 }

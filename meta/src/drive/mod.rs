@@ -160,7 +160,8 @@ impl Drop for Running {
 /// connections to them. Must be called within a tokio runtime.
 #[must_use]
 pub fn start(node: Node, product_auth: String, dialer: ServerDialer) -> DriveHandle {
-    let servers = RedisServers::new(product_auth.clone()).through(dialer.clone());
+    let servers =
+        RedisServers::new(product_auth.clone()).through(dialer.clone()).of_member(node.standing());
     let context = Arc::new(Context::new(node, servers, Sockets::new(dialer)));
     let task = tokio::spawn(work::run(Arc::clone(&context), product_auth.clone()));
     DriveHandle { running: Arc::new(Running { context, product_auth, task }) }

@@ -169,6 +169,8 @@ pub enum Processes {
     Only(BTreeSet<u64>),
     /// All others, including unknown ones.
     AllBut(BTreeSet<u64>),
+    /// All with one of these tokens.
+    OfTokens(Vec<String>),
 }
 
 impl Processes {
@@ -181,6 +183,7 @@ impl Processes {
         let is_meant = match self {
             Self::Only(these) => these.contains(&named.process),
             Self::AllBut(others) => !others.contains(&named.process),
+            Self::OfTokens(tokens) => tokens.iter().any(|token| token == named.token),
         };
         (is_meant && named.epoch < epoch).then(|| field("id="))?
     }

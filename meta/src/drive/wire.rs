@@ -11,7 +11,7 @@ use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, MOVER_KEY, ORDER_KEY, TIC
 use tokio::time::Instant;
 
 use super::condition::{REPLIES_MAX, SETTINGS, SUBSCRIBERS_DEFAULT, SUBSCRIBERS_MAX};
-use super::marks::{TAKE_OVER, numbers, raise_sealed, write_marks};
+use super::marks::{TAKE_OVER, numbers, raise_marks, write_marks};
 use super::moves::{client_field, older_mover};
 use super::redis::servers::{CALL_MAX, RedisServers, in_time};
 use super::redis::{CallError, CallResult, Client, Request, Value, request};
@@ -33,7 +33,7 @@ impl RedisServers {
             let marks = [(FENCE_KEY, 0), (ORDER_KEY, 0), (TICK_KEY, 0)];
             let questions = [
                 request(&["INFO"]),
-                raise_sealed("", &self.secret, &marks),
+                raise_marks("", self.seal(), &marks),
                 request(&["GET", FENCE_KEY]),
                 request(&["GET", ACKS_KEY]),
                 request(&["EXISTS", MOVER_KEY, WAIT_KEY, TICK_KEY, ACKS_KEY]),
@@ -70,8 +70,10 @@ impl RedisServers {
             let fence = fence.into_text();
             let fence = Fence::parse(FENCE_KEY, &fence, &self.secret);
             let is_let_in = |fence: Fence<'_>| !run_id.is_empty() && fence.run == run_id;
-            let (let_in, group) =
-                (fence.is_some_and(is_let_in), fence.map_or(0, |fence| fence.group));
+            let (let_in, group) = (
+                self.is_v1() || fence.is_some_and(is_let_in),
+                fence.map_or(0, |fence| fence.group),
+            );
             let keys_of_moves = keys_of_moves.integer().and_then(|keys| u64::try_from(keys).ok());
             let no_client = if let Value::Error(text) = name { Some(text) } else { None };
             Ok(Seen {
@@ -93,9 +95,9 @@ impl RedisServers {
     pub(super) async fn left_by_others(&self, address: &str) -> Result<Left, ServerError> {
         self.call(address, "CLIENT LIST", async |mut connection| {
             let questions = [
-                raise_sealed(
+                raise_marks(
                     "",
-                    &self.secret,
+                    self.seal(),
                     &[FENCE_KEY, ORDER_KEY, MOVER_KEY].map(|key| (key, 0)),
                 ),
                 request(&["CLIENT", "LIST"]),
@@ -136,7 +138,7 @@ impl RedisServers {
             // A master keeps its tick, so that a replica with older data cannot seem to have more.
             let tick = follows.then_some((TICK_KEY, 0));
             let marks: Vec<_> = own.into_iter().chain(removed).chain(tick).collect();
-            let script = raise_sealed(TAKE_OVER, &self.secret, &marks);
+            let script = raise_marks(TAKE_OVER, self.seal(), &marks);
             write_marks(&mut connection, &script).await.map(drop)
         })
         .await
@@ -159,7 +161,7 @@ impl Servers for RedisServers {
     async fn raise(&self, address: &str, marks: Marks) -> Result<Marks, ServerError> {
         self.call(address, "the script that raises its reserved keys", async |mut connection| {
             let marks = [(FENCE_KEY, marks.fence), (ORDER_KEY, marks.order)];
-            let script = raise_sealed("", &self.secret, &marks);
+            let script = raise_marks("", self.seal(), &marks);
             let held = numbers(write_marks(&mut connection, &script).await?);
             held.map(|[fence, order]| Marks { fence, order }).ok_or_else(CallError::odd)
         })
@@ -174,7 +176,7 @@ impl Servers for RedisServers {
     ) -> Result<(), ServerError> {
         let mut connection = in_time(address, "AUTH", self.connect(address)).await?;
         let word = in_time(address, "COMMAND", replicaof(&mut connection)).await?;
-        in_time(address, "WATCH", watch(&mut connection, &self.secret))
+        in_time(address, "WATCH", watch(&mut connection, self.seal()))
             .await
             .and_then(|held| refuse_outranked(address, held, guard))?;
         let follows_as = match master {
@@ -184,7 +186,7 @@ impl Servers for RedisServers {
         let change = change_of_master((word, &self.password), follows_as, master, address)?;
         let ran = in_time(address, "REPLICAOF", connection.transact(change)).await?;
         if ran.is_none() {
-            let held = in_time(address, "GET", watch(&mut connection, &self.secret)).await?;
+            let held = in_time(address, "GET", watch(&mut connection, self.seal())).await?;
             let (Guard::Exactly(order) | Guard::AtMost(order)) = guard;
             return Err(ServerError::Outranked { address: address.to_owned(), held, order });
         }
@@ -200,7 +202,7 @@ impl Servers for RedisServers {
     async fn forget_ticks(&self, address: &str) -> Result<(), ServerError> {
         self.call(address, "the script that removes its ticks", async |mut connection| {
             let removed = [(TICK_KEY, 0), (ACKS_KEY, 0)];
-            let script = raise_sealed(TAKE_OVER, &self.secret, &removed);
+            let script = raise_marks(TAKE_OVER, self.seal(), &removed);
             write_marks(&mut connection, &script).await.map(drop)
         })
         .await
@@ -223,7 +225,7 @@ impl Servers for RedisServers {
     async fn keep_movers_off(&self, address: &str, term: u64) -> Result<(), ServerError> {
         let what = "the script that raises its mark of moves";
         let held = self.call(address, what, async |mut connection| {
-            let script = raise_sealed("", &self.secret, &[(MOVER_KEY, term)]);
+            let script = raise_marks("", self.seal(), &[(MOVER_KEY, term)]);
             let held = write_marks(&mut connection, &script).await?;
             let list = connection.call(&["CLIENT", "LIST"]).await?.into_text();
             let older = list.lines().filter_map(|line| older_mover(line, term));
@@ -311,8 +313,8 @@ async fn settings_of(
 }
 
 /// Watches the order on a server, and returns it.
-async fn watch(connection: &mut Client, secret: &str) -> CallResult<u64> {
-    let look = [request(&["WATCH", ORDER_KEY]), raise_sealed("", secret, &[(ORDER_KEY, 0)])];
+async fn watch(connection: &mut Client, secret: Option<&str>) -> CallResult<u64> {
+    let look = [request(&["WATCH", ORDER_KEY]), raise_marks("", secret, &[(ORDER_KEY, 0)])];
     let held = connection.calls(&look).await?.pop().and_then(numbers);
     let [held] = held.ok_or_else(CallError::odd)?;
     Ok(held)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
+use codis_state::version::V1;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -31,20 +32,41 @@ pub(super) async fn run(context: Arc<Context<Node, RedisServers>>, password: Str
             Err(_) => return,
         };
         let over = standing.wait_for(|standing| !standing.leads || standing.term != term);
-        let before = terms_before(&context.member).await;
-        // Terms on the servers include the terms before a backup was restored.
-        let term = before + term;
+        let Context { member, servers, sockets, exclusion, board, .. } = &*context;
+        let work = async {
+            // A linearizable read: the leader must not act by an outdated cluster version.
+            let Ok(era) = member.look(Era::of).await else { return sleep(PAUSE).await };
+            // Terms on the servers include the terms before a backup was restored.
+            let term = era.terms_before + term;
+            let mover = Mover::new((member, servers, sockets), exclusion, board, &password, term);
+            let all = async {
+                if era.version == V1 {
+                    // This version has no failovers, and its moves are only completed.
+                    let (fences, groups) = (fence::run(&context), drive_groups(&context, term));
+                    let mover = mover.under_v1();
+                    tokio::join!(poll::run(&context), fences, groups, mover.finish_v1());
+                } else {
+                    let (sentinels, hours) =
+                        (sentinels::run(&context, &password), hours::run(member));
+                    tokio::join!(
+                        lead(&context, term),
+                        mover.run(),
+                        mover.finish_v1(),
+                        sentinels,
+                        hours
+                    );
+                }
+            };
+            tokio::select! {
+                () = all => {}
+                () = era.ended(member) => {}
+            }
+        };
         // Running work is cancelled here at any point. Commands that were already sent may still
         // run, and are guarded.
-        let Context { member, servers, sockets, exclusion, board, .. } = &*context;
-        let mover = Mover::new((member, servers, sockets), exclusion, board, &password, term);
         tokio::select! {
-            () = async {
-                let sentinels = sentinels::run(&context, &password);
-                tokio::join!(lead(&context, term), mover.run(), sentinels, hours::run(member));
-            } => {}
+            () = work => {}
             _ = over => {}
-            () = restored(&context.member, before) => {}
         }
         context.board.clear();
         context.publish(std::collections::BTreeMap::new());
@@ -52,19 +74,28 @@ pub(super) async fn run(context: Arc<Context<Node, RedisServers>>, password: Str
     }
 }
 
-/// The number of terms that leaders had before a backup was restored.
-async fn terms_before(member: &impl Member) -> u64 {
-    member.peek(|state| state.terms_before).await.unwrap_or_default()
+/// The leader starts its work again when these facts change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Era {
+    /// The number of terms that leaders had before a backup was restored.
+    terms_before: u64,
+    version: u32,
 }
 
-/// Waits until a backup is restored.
-async fn restored(member: &impl Member, before: u64) {
-    loop {
-        let applied = member.applied();
-        if terms_before(member).await != before {
-            return;
+impl Era {
+    fn of(state: &pb::State) -> Era {
+        Era { terms_before: state.terms_before, version: state.version }
+    }
+
+    /// Waits until a backup is restored, or the cluster version changes.
+    async fn ended(self, member: &impl Member) {
+        loop {
+            let applied = member.applied();
+            if member.peek(Era::of).await != Ok(self) {
+                return;
+            }
+            member.applied_beyond(applied, LOOK_EVERY).await;
         }
-        member.applied_beyond(applied, LOOK_EVERY).await;
     }
 }
 

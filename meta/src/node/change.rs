@@ -49,6 +49,8 @@ pub enum ChangeError {
 pub(super) enum Ended {
     Outcome(pb::Outcome),
     Refused(Refusal),
+    /// The cluster version does not have the change, so it was not proposed.
+    TooNew(codis_state::Refusal),
     Unknown,
 }
 
@@ -91,6 +93,7 @@ impl Node {
                 Err(_elapsed) => return Err(ChangeError::Unknown),
                 Ok(Err(gone)) => return Err(gone.into()),
                 Ok(Ok(Ended::Outcome(outcome))) => return answered(outcome),
+                Ok(Ok(Ended::TooNew(refusal))) => return Err(refusal.into()),
                 Ok(Ok(Ended::Unknown)) => {
                     unknown = true;
                     continue;
@@ -126,6 +129,7 @@ impl Node {
         match self.propose(command).await? {
             Ended::Outcome(outcome) => answered(outcome),
             Ended::Refused(refusal) => Err(ChangeError::NotTaken(refusal)),
+            Ended::TooNew(refusal) => Err(refusal.into()),
             Ended::Unknown => Err(ChangeError::Unknown),
         }
     }
@@ -147,13 +151,13 @@ impl Node {
 
 fn command(id: RequestId, expect_epoch: u64, change: Change) -> pb::Command {
     pb::Command {
-        version: codis_state::VERSION,
         client: id.client,
         request: id.request,
         time_unix_ms: unix_ms(),
         expect_epoch,
-        operator: String::new(),
         change: Some(change),
+        // The member's thread adds the versions, because it has the state.
+        ..pb::Command::default()
     }
 }
 

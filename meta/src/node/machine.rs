@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 use codis_proto::meta::v1 as pb;
-use codis_state::{SnapshotError, State};
+use codis_state::{SnapshotError, State, version};
 use pb::outcome::Result as Answer;
 use prost::Message;
 
@@ -67,6 +67,10 @@ impl StateMachine for Machine {
             })));
         }
         bytes
+    }
+
+    fn format_of(&self, bytes: &[u8]) -> u32 {
+        version::in_bytes(bytes)
     }
 
     fn snapshot(&self) -> Vec<u8> {

@@ -65,6 +65,8 @@ pub struct Standing {
     pub applied: u64,
     /// The epoch of the state at that index.
     pub epoch: u64,
+    /// The cluster version of that state.
+    pub version: u32,
     /// The hours that the group has counted, to compare ages without clocks.
     pub hours: u64,
     /// The term.

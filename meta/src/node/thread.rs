@@ -167,10 +167,7 @@ impl<S: LogStore> Thread<S> {
 
     fn take(&mut self, job: Job) {
         match job {
-            Job::Propose(command, answer) => match self.member.propose(command.encode_to_vec()) {
-                Ok(ticket) => drop(self.waiters.insert(ticket, Waiter::Proposal(answer))),
-                Err(refusal) => drop(answer.send(Ended::Refused(refusal))),
-            },
+            Job::Propose(command, answer) => self.propose(*command, answer),
             Job::ChangeMembers(changes, answer) => match self.member.change_members(changes) {
                 Ok(ticket) => drop(self.waiters.insert(ticket, Waiter::Members(answer))),
                 Err(refusal) => drop(answer.send(Err(refusal))),
@@ -190,6 +187,16 @@ impl<S: LogStore> Thread<S> {
                 }
             }
             Job::Stop => {}
+        }
+    }
+
+    fn propose(&mut self, mut command: pb::Command, answer: oneshot::Sender<Ended>) {
+        if let Err(refusal) = self.member.machine().state.stamp(&mut command) {
+            return drop(answer.send(Ended::TooNew(refusal)));
+        }
+        match self.member.propose(command.encode_to_vec()) {
+            Ok(ticket) => drop(self.waiters.insert(ticket, Waiter::Proposal(answer))),
+            Err(refusal) => drop(answer.send(Ended::Refused(refusal))),
         }
     }
 
@@ -299,6 +306,7 @@ impl<S: LogStore> Thread<S> {
         self.standing.publish(Standing {
             applied: status.applied,
             epoch: state.epoch(),
+            version: state.version(),
             hours: state.data().hours,
             term: status.term,
             leader: status.leader,

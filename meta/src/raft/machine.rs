@@ -21,6 +21,11 @@ pub trait StateMachine {
     /// applies the command.
     fn apply(&mut self, index: u64, command: &[u8]) -> Vec<u8>;
 
+    /// The format that a release must support to read a command or a snapshot.
+    fn format_of(&self, _bytes: &[u8]) -> u32 {
+        1
+    }
+
     /// Encodes the whole state.
     fn snapshot(&self) -> Vec<u8>;
 

@@ -50,6 +50,9 @@ pub struct Write {
     /// Whether this write must survive a power failure. A write that only raises the commit index
     /// need not, because the leader sends it again.
     pub sync: bool,
+    /// The format that a release must support to read the entries and the image. The store records
+    /// it first, so that older releases refuse the store from then on.
+    pub format: u32,
 }
 
 /// The end of the dropped part of the log.

@@ -45,6 +45,7 @@ mod servers;
 mod serving;
 mod tls;
 mod tries;
+mod upgrade;
 mod votes;
 
 use std::convert::Infallible;

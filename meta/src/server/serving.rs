@@ -18,6 +18,7 @@ use super::live::Live;
 use super::refused::stopping;
 use super::servers::Servers;
 use super::tries::Tries;
+use super::upgrade::Upgrade;
 use super::votes;
 use crate::auth::{Guard, Token};
 use crate::config::HttpCompat;
@@ -61,6 +62,7 @@ pub(super) struct Serving {
     pub(super) live: Arc<Live>,
     /// Finds the proxies that clients should connect to.
     pub(super) finder: Finder,
+    pub(super) upgrade: Arc<Upgrade>,
     /// Background tasks; dropping the set ends them.
     _tasks: JoinSet<()>,
 }
@@ -140,9 +142,20 @@ impl Services {
         let Parts { node, peers, servers, about } = parts;
         self.member.begin(node.clone(), peers.clone());
         let live = Live::start(&node, &peers, &servers, &links, &mut tasks);
+        let upgrade = Upgrade::start(&node, &peers, &links, &mut tasks);
         let finder = Finder::default();
-        let serving =
-            Serving { node, peers, servers, about, links, counters, live, finder, _tasks: tasks };
+        let serving = Serving {
+            node,
+            peers,
+            servers,
+            about,
+            links,
+            counters,
+            live,
+            finder,
+            upgrade,
+            _tasks: tasks,
+        };
         self.stage.send_replace(Stage::Begun(Arc::new(serving)));
     }
 

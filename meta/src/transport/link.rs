@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::Me;
 use super::dial::{Client, Dialer, reasons};
-use super::service::FROM_KEY;
+use super::service::{FROM_KEY, VERSION_KEY};
 
 /// How many messages may wait for the connection.
 const QUEUE_PACKETS: usize = 4096;
@@ -140,6 +140,7 @@ impl Line {
             Ok(from) => drop(request.metadata_mut().insert(FROM_KEY, from)),
             Err(_) => return Ended::Lost("this member's own address is not valid text".to_owned()),
         }
+        request.metadata_mut().insert(VERSION_KEY, codis_state::VERSION.into());
         let call = deliver(client, request);
         tokio::pin!(call);
         let works = sleep(WORKS_AFTER);

@@ -15,6 +15,7 @@ mod service;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use codis_proto::member::v1::HelloRequest;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tonic::transport::Channel;
@@ -155,6 +156,16 @@ impl Peers {
                 None
             }
         }
+    }
+
+    /// The highest cluster version that a running member supports: 0 for releases before version 3.
+    /// `None` if it does not answer.
+    pub async fn version_max_of(&self, id: u64) -> Option<u32> {
+        let mut client = self.shared.dialer.connect(&self.address_of(id)?).await.ok()?;
+        let request = HelloRequest { id: self.me().id, ..HelloRequest::default() };
+        let reply = client.hello(request).await.ok()?.into_inner();
+        let is_it = reply.begun && (reply.id, reply.group) == (id, self.me().group);
+        is_it.then_some(reply.version_max)
     }
 
     /// Where a running member sends its messages.

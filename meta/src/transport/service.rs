@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use codis_proto::member::v1::member_server::Member;
 use codis_proto::member::v1::{Delivered, HelloReply, HelloRequest, Packet};
-use codis_state::State;
+use codis_state::{State, VERSION, version};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -16,6 +16,10 @@ use crate::raft::{DecodeError, Envelope, ReceiveError};
 
 /// The metadata key with which a stream identifies its sender: `id@host:port`.
 pub(super) const FROM_KEY: &str = "codis-member";
+
+/// The metadata key with the highest cluster version that the sender supports. Releases before
+/// version 3 do not send it.
+pub(super) const VERSION_KEY: &str = "codis-version";
 
 /// How long to wait for the group's knowledge about a member that asks. After that, this member's
 /// own state is used.
@@ -101,7 +105,14 @@ impl Member for MemberService {
         let asker = request.into_inner().id;
         let Hall { id, product, group } = self.hall.clone();
         let version = codis_service::release::VERSION.to_owned();
-        let mut reply = HelloReply { id, product, version, group, ..HelloReply::default() };
+        let mut reply = HelloReply {
+            id,
+            product,
+            version,
+            group,
+            version_max: VERSION,
+            ..HelloReply::default()
+        };
         if let Some((node, peers)) = self.running.get() {
             fill_in(node, peers, asker, &mut reply).await.map_err(gone)?;
         }
@@ -128,14 +139,29 @@ impl Member for MemberService {
             "" => None,
             _ => peers.meet(from, address),
         };
-        let mut packets = request.into_inner();
+        let told = request.metadata().get(VERSION_KEY).and_then(|value| value.to_str().ok());
+        let version_max = told.and_then(|told| told.parse().ok()).unwrap_or(version::V2);
+        let (standing, mut packets) = (node.standing(), request.into_inner());
         while let Some(packet) = packets.message().await? {
+            refuse_older(from, version_max, standing.borrow().version)?;
             let envelope = Envelope::decode(&packet.envelope).map_err(unreadable)?;
             check(&envelope, from, me.group, me.id)?;
             node.deliver(envelope).map_err(gone)?;
         }
         Ok(Response::new(Delivered {}))
     }
+}
+
+/// Keeps a member that would read the log by other rules from voting and leading.
+fn refuse_older(member: u64, version_max: u32, agreed: u32) -> Result<(), Status> {
+    if version_max >= agreed {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "the group has cluster version {agreed}, which member {member} does not support: run \
+         release {} or a newer one there",
+        codis_service::release::NAME
+    )))
 }
 
 fn gone(gone: Gone) -> Status {

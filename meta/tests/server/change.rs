@@ -202,7 +202,8 @@ async fn a_change_waits_until_online_proxies_have_applied_it() {
     for token in ["p", "q", "gone"] {
         member.make(register(token, epoch)).await;
     }
-    let lost = pb::ProxyOffline { token: "gone".into(), process: 5, stopped: false };
+    let lost =
+        pb::ProxyOffline { token: "gone".into(), process: 5, stopped: false, start_unix_ms: 0 };
     member.make(Change::ProxyOffline(lost)).await;
     let assign = |slot, wait_ms| {
         let call = Some(api::Call { wait_ms, ..Default::default() });
@@ -215,7 +216,7 @@ async fn a_change_waits_until_online_proxies_have_applied_it() {
     let waiting = tokio::spawn(async move { admin.assign_slots(assign(1, 60_000)).await });
     eventually("the slot is assigned", async || member.epoch().await == changed.epoch + 1).await;
     for token in ["p", "q"] {
-        let acked = pb::proxy_ack::Acked { process: 5, epoch: changed.epoch + 1 };
+        let acked = pb::proxy_ack::Acked { process: 5, epoch: changed.epoch + 1, start_unix_ms: 0 };
         let proxies = BTreeMap::from([(token.to_owned(), acked)]);
         member.make(Change::ProxyAck(pb::ProxyAck { proxies })).await;
     }

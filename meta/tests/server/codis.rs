@@ -371,14 +371,15 @@ async fn a_proxy_is_found_where_it_has_registered_and_is_ended_before_it_is_remo
         requests.recv().await.expect("asked");
     }
     // It has acknowledged the current epoch at its registration, and then its own registration.
-    let ack = pb::proxy_ack::Acked { process: 7, epoch: member.epoch().await };
+    let ack = pb::proxy_ack::Acked { process: 7, epoch: member.epoch().await, start_unix_ms: 0 };
     member.make(Change::ProxyAck(pb::ProxyAck { proxies: [("p1".to_owned(), ack)].into() })).await;
     assert_eq!(json(&put(&member, "proxy/reinit/X/p1").await), "OK");
     let ended = async {
         // printf 'Codis-XAuth-[demo]-[secret]-[p1]' | sha256sum | cut -c1-32
         let shutdown = "PUT /api/proxy/shutdown/d79bc0375f3f997a0912104edf9f4749 HTTP/1.1";
         assert_eq!(requests.recv().await.expect("asked"), shutdown);
-        let offline = pb::ProxyOffline { token: "p1".into(), stopped: true, process: 7 };
+        let offline =
+            pb::ProxyOffline { token: "p1".into(), stopped: true, process: 7, start_unix_ms: 0 };
         member.make(Change::ProxyOffline(offline)).await;
     };
     let (answer, ()) = tokio::join!(put(&member, "proxy/remove/X/p1/0"), ended);
@@ -463,7 +464,8 @@ async fn a_server_or_proxy_that_is_down_has_an_error_that_codis_tools_can_read()
     let member = Member::alone().await;
     member.make_group(1, &["a:1", "b:1"]).await;
     register(&member, "p1", "127.0.0.1:1").await;
-    let offline = pb::ProxyOffline { token: "p1".into(), process: 7, stopped: false };
+    let offline =
+        pb::ProxyOffline { token: "p1".into(), process: 7, stopped: false, start_unix_ms: 0 };
     member.make(Change::ProxyOffline(offline)).await;
     let facts = api::ServerFacts { error: "refused".into(), ..Default::default() };
     member.servers.show("a:1", facts);

@@ -245,7 +245,7 @@ async fn a_proxy_that_was_removed_is_notified() {
 async fn a_proxy_that_counts_as_lost_while_its_stream_is_open_is_online_again() {
     let member = Member::alone().await;
     let _proxy = Proxy::connect(&member, register("p")).await.expect("it is taken in");
-    let lost = pb::ProxyOffline { token: "p".into(), process: 5, stopped: false };
+    let lost = pb::ProxyOffline { token: "p".into(), process: 5, stopped: false, start_unix_ms: 0 };
     member.make(Change::ProxyOffline(lost)).await;
     eventually("it is online again", async || is(&member, "p", Presence::Online).await).await;
 }

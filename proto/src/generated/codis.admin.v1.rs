@@ -86,6 +86,25 @@ pub struct Status {
     /// failure.
     #[prost(uint32, tag = "12")]
     pub severe_warnings: u32,
+    /// Not set by leaders before cluster version 3.
+    #[prost(message, optional, tag = "13")]
+    pub upgrade: ::core::option::Option<Upgrade>,
+}
+/// How far an upgrade has come. It is complete when the two versions are equal.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Upgrade {
+    /// The version that all members have agreed on.
+    #[prost(uint32, tag = "1")]
+    pub cluster_version: u32,
+    /// The highest version that the leader supports.
+    #[prost(uint32, tag = "2")]
+    pub version_max: u32,
+    /// The members that run an older release or do not answer, by id.
+    #[prost(uint64, repeated, tag = "3")]
+    pub members: ::prost::alloc::vec::Vec<u64>,
+    /// The proxies that run an older release or are not connected, by token.
+    #[prost(string, repeated, tag = "4")]
+    pub proxies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {

@@ -4,7 +4,7 @@ pub struct ProxyMessage {
     /// Only with `register`: the other tokens by which the group may know this process.
     #[prost(message, repeated, tag = "7")]
     pub former: ::prost::alloc::vec::Vec<Former>,
-    #[prost(oneof = "proxy_message::Body", tags = "1, 2, 3, 4, 6")]
+    #[prost(oneof = "proxy_message::Body", tags = "1, 2, 3, 4, 5, 6")]
     pub body: ::core::option::Option<proxy_message::Body>,
 }
 /// Nested message and enum types in `ProxyMessage`.
@@ -19,9 +19,25 @@ pub mod proxy_message {
         Stats(super::Stats),
         #[prost(message, tag = "4")]
         Stopping(super::Stopping),
+        #[prost(message, tag = "5")]
+        Wanted(super::Wanted),
         #[prost(message, tag = "6")]
         Done(super::Done),
     }
+}
+/// From proxies of cluster version 1: large keys of migrating slots that clients wait for. It is a
+/// hint, which later members ignore.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Wanted {
+    #[prost(message, repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<Key>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Key {
+    #[prost(uint32, tag = "1")]
+    pub database: u32,
+    #[prost(bytes = "vec", tag = "2")]
+    pub name: ::prost::alloc::vec::Vec<u8>,
 }
 /// A token that no process uses any more.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -320,11 +336,17 @@ pub struct TopologyChange {
     /// The ids of removed groups.
     #[prost(uint32, repeated, tag = "5")]
     pub groups_gone: ::prost::alloc::vec::Vec<u32>,
+    /// Set if they have changed.
+    #[prost(message, optional, tag = "6")]
+    pub moves: ::core::option::Option<super::super::meta::v1::MoveRules>,
     #[prost(uint64, tag = "7")]
     pub removals: u64,
     /// All placement rules, if they have changed.
     #[prost(message, optional, tag = "8")]
     pub placement: ::core::option::Option<PlacementRules>,
+    /// The topology has no `moves` any more.
+    #[prost(bool, tag = "9")]
+    pub moves_gone: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlacementRules {

@@ -34,6 +34,9 @@ pub struct HelloReply {
     /// last knew.
     #[prost(bool, tag = "8")]
     pub fresh: bool,
+    /// The highest cluster version that this member supports; 0 before version 3.
+    #[prost(uint32, tag = "9")]
+    pub version_max: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Packet {

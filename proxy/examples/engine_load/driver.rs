@@ -138,6 +138,7 @@ impl Driver {
             groups: groups.collect(),
             slots: slots.collect(),
             placement: Arc::new(Placement::of(&rules).unwrap_or_default()),
+            is_v1: false,
         }));
         let (sessions, backends) = (Vec::new(), Vec::new());
         let mut driver = Self { engine, sessions, backends, replied: 0 };

@@ -478,6 +478,7 @@ impl Driver {
             slots: slots.collect(),
             groups,
             placement: Arc::default(),
+            is_v1: false,
         }));
     }
 

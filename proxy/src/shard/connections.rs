@@ -214,6 +214,7 @@ mod tests {
             groups,
             slots,
             placement: Arc::default(),
+            is_v1: false,
         }));
         let mut connections = Connections::default();
         let connects = |effect: &Effect| match effect {

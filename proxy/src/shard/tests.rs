@@ -36,6 +36,7 @@ impl Running {
             }],
             slots: vec![slot; crate::slots::SLOT_COUNT],
             placement: Arc::default(),
+            is_v1: false,
         };
         let (shard, mailbox) = mailbox().expect("an eventfd");
         shard.send(ShardMessage::Topology(Arc::new(topology))).expect("the shard is there");

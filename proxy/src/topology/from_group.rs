@@ -82,6 +82,7 @@ pub fn from_group(topology: &pb::Topology, datacenter: &str) -> Result<Topology,
         slots: slots.map(|(id, slot)| read_slot(id, slot, &named)).collect::<Result<_, _>>()?,
         groups: named.iter().map(|group| read_group(group, datacenter)).collect(),
         placement: Arc::new(Placement::of(&topology.placement).map_err(NotATopology::Placement)?),
+        is_v1: topology.moves.is_some(),
     })
 }
 
@@ -136,7 +137,7 @@ fn read_slot(
     slot: &pb::TopologySlot,
     groups: &[&pb::TopologyGroup],
 ) -> Result<Slot, NotATopology> {
-    let &pb::TopologySlot { kind, from, to, locked } = slot;
+    let &pb::TopologySlot { kind, from, to, locked, .. } = slot;
     let index = |number: u32| {
         let place = groups.binary_search_by_key(&number, |group| group.id);
         let place = place.ok().and_then(|place| u16::try_from(place).ok());
@@ -147,7 +148,8 @@ fn read_slot(
     let state = match pb::SlotKind::try_from(kind) {
         Ok(pb::SlotKind::Offline) if from == 0 && to == 0 => SlotState::Offline,
         Ok(pb::SlotKind::Stable) if from == 0 && to != 0 => SlotState::Stable(index(to)?),
-        Ok(pb::SlotKind::Preparing) if moves => {
+        // Requests for a migrating slot wait until the leader has moved all of its keys.
+        Ok(pb::SlotKind::Preparing | pb::SlotKind::Migrating) if moves => {
             SlotState::Preparing { from: index(from)?, to: index(to)? }
         }
         Ok(pb::SlotKind::Placing) if from == 0 && to != 0 => {

@@ -74,6 +74,7 @@ impl Operator {
             slots: slots.collect(),
             groups,
             placement: Arc::default(),
+            is_v1: false,
         })
     }
 

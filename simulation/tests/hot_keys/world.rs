@@ -221,6 +221,7 @@ impl World {
             groups: groups.collect(),
             slots: (0..SLOT_COUNT).map(homes).collect(),
             placement: Arc::default(),
+            is_v1: false,
         };
         let mut world = Self {
             rng: fastrand::Rng::with_seed(seed),

@@ -186,7 +186,8 @@ impl World {
     pub(crate) fn ack_arrives(&mut self, proxy: usize, life: u64, epoch: u64) {
         let target = &self.proxies[proxy];
         if target.life == life {
-            let acked = pb::proxy_ack::Acked { process: process_of(proxy, life), epoch };
+            let acked =
+                pb::proxy_ack::Acked { process: process_of(proxy, life), epoch, start_unix_ms: 0 };
             let proxies = [(target.token.clone(), acked)].into();
             self.must_apply(Change::ProxyAck(pb::ProxyAck { proxies }));
         }
@@ -204,6 +205,7 @@ impl World {
             token: target.token.clone(),
             process: process_of(proxy, target.life),
             stopped: false,
+            start_unix_ms: 0,
         };
         let first = proxy * self.plan.shards;
         for node in first..first + self.plan.shards {

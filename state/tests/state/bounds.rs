@@ -179,7 +179,8 @@ fn a_snapshot_of_another_program_is_refused_and_changes_nothing() {
     let before = state.snapshot();
     let newer = pb::State { version: VERSION + 1, ..rich() };
     let error = state.restore(&newer.encode_to_vec()).unwrap_err();
-    assert_eq!(error, SnapshotError::Version { found: VERSION + 1 });
+    assert!(matches!(error, SnapshotError::Version { found, .. } if found == VERSION + 1));
+    assert!(error.to_string().contains("upgrade this member to"), "{error}");
     let error = state.restore(b"\xff\xff").unwrap_err();
     assert!(matches!(error, SnapshotError::Unreadable(_)));
     assert!(state.snapshot() == before);

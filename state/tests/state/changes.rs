@@ -171,11 +171,16 @@ pub(crate) fn register(token: &str, place: u8, process: u64, epoch: u64) -> Chan
 }
 
 pub(crate) fn online(token: &str, process: u64) -> Change {
-    Change::ProxyOnline(pb::ProxyOnline { token: token.into(), process })
+    Change::ProxyOnline(pb::ProxyOnline { token: token.into(), process, start_unix_ms: 0 })
 }
 
 pub(crate) fn gone(token: &str, process: u64, stopped: bool) -> Change {
-    Change::ProxyOffline(pb::ProxyOffline { token: token.into(), process, stopped })
+    Change::ProxyOffline(pb::ProxyOffline {
+        token: token.into(),
+        process,
+        stopped,
+        start_unix_ms: 0,
+    })
 }
 
 pub(crate) fn proxy_remove(token: &str, force: bool) -> Change {
@@ -185,7 +190,7 @@ pub(crate) fn proxy_remove(token: &str, force: bool) -> Change {
 /// Acknowledgements, as (token, process, epoch).
 pub(crate) fn ack(proxies: &[(&str, u64, u64)]) -> Change {
     let acked = |&(token, process, epoch): &(&str, u64, u64)| {
-        (token.to_owned(), pb::proxy_ack::Acked { process, epoch })
+        (token.to_owned(), pb::proxy_ack::Acked { process, epoch, start_unix_ms: 0 })
     };
     Change::ProxyAck(pb::ProxyAck { proxies: proxies.iter().map(acked).collect() })
 }

@@ -48,6 +48,8 @@ impl Cluster {
         self.index += 1;
         let outcome = self.state.apply_command(self.index, command);
         let bytes = self.state.snapshot();
+        let result = (&outcome, self.state.topology());
+        crate::recorder::record((self.index, command), result, (&self.bytes, &bytes));
         if let Some(Answer::Refused(refused)) = &outcome.result {
             assert!(bytes == self.bytes, "refused, and changed: {command:?}");
             assert!(!refused.message.is_empty());

@@ -156,6 +156,7 @@ impl Draw<'_> {
         let (mut forward, mut epoch) = match found.and_then(|action| action.phase.as_ref()) {
             Some(Phase::Preparing(barrier)) => (SlotStep::Done, barrier.epoch),
             Some(Phase::Copying(_)) => (SlotStep::Prepare, 0),
+            Some(Phase::Migrating(since)) => (SlotStep::Done, since.epoch),
             Some(Phase::Pending(_)) | None => (SlotStep::Copy, 0),
         };
         match self.rng.u8(..) {
@@ -453,7 +454,7 @@ fn damaged_bytes_are_refused_or_harmless() {
             let place = rng.usize(..snapshot.len());
             snapshot[place] ^= 1 << rng.u8(0..8);
             if let Ok(damaged) = State::from_snapshot(&snapshot) {
-                assert_eq!(damaged.data().version, VERSION);
+                assert!((1..=VERSION).contains(&damaged.data().version));
                 assert_eq!(damaged.topology().slots.len(), 1024);
             }
             let (mut command, _) = run.log[rng.usize(..run.log.len())].clone();

@@ -46,7 +46,7 @@ impl Shadow {
         {
             match slot.kind() {
                 _ if slot.locked => {}
-                SlotKind::Preparing | SlotKind::Placing => {}
+                SlotKind::Preparing | SlotKind::Placing | SlotKind::Migrating => {}
                 SlotKind::Stable => {
                     self.commands.insert((number, master(slot.to)), topology.epoch);
                 }

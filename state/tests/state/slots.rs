@@ -162,7 +162,7 @@ fn a_slot_moves_from_pending_over_its_barrier_to_its_target() {
     cluster.ok(action(0, 1, 2));
     let prepared = cluster.prepare(&[0, 1]);
     assert_eq!(cluster.seen(0), (Preparing, 1, 2, false));
-    let barrier = pb::Barrier { epoch: prepared };
+    let barrier = pb::Barrier { epoch: prepared, deadline_unix_ms: 0 };
     let phase = cluster.slot(0).action.as_ref().and_then(|action| action.phase);
     assert_eq!(phase, Some(pb::slot_action::Phase::Preparing(barrier)));
 

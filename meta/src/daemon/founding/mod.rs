@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use codis_proto::member::v1::{HelloReply, HelloRequest};
-use codis_state::State;
+use codis_state::{State, VERSION};
 use sha2::{Digest, Sha256};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -182,6 +182,13 @@ fn judge(founders: &Founders, named: &str, id: u64, reply: &HelloReply) -> Judge
              empty now. It could make the group forget what it has acknowledged. Put its data \
              directory back, or remove it (codis-admin meta remove --id {me}) and add it again \
              under a new id"
+        ));
+    }
+    if reply.version_max != VERSION && !reply.fresh {
+        // Which rules a new group has would depend on who leads it first.
+        return Judged::Differs(format!(
+            "{named} runs a release with another cluster version: run the same release on all \
+             founding members"
         ));
     }
     match reply {

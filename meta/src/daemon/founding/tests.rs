@@ -10,7 +10,7 @@ fn founders() -> Founders {
 /// The answer of member `id` before it has begun.
 fn waiting(id: u64) -> HelloReply {
     let (product, group) = ("demo".to_owned(), founders().group);
-    HelloReply { id, product, group, ..HelloReply::default() }
+    HelloReply { id, product, group, version_max: VERSION, ..HelloReply::default() }
 }
 
 /// The answer of member `id` when it has begun, has this member in its group, and cannot reach the
@@ -159,4 +159,13 @@ async fn a_member_without_a_list_that_nobody_calls_founds_a_group() {
     let dialer = Dialer::new(Token::new("").expect("a token"), None);
     let settled = settle_alone(&founders, &dialer, BTreeMap::new, |_| {}).await;
     assert_eq!(settled, Ok(Beginning::Found));
+}
+
+#[test]
+fn a_member_founds_no_group_with_an_older_release_but_joins_one_that_it_has_founded() {
+    let old = |reply: HelloReply| Some(HelloReply { version_max: 0, ..reply });
+    let found = verdict(old(waiting(2)), Some(waiting(3)));
+    assert!(matches!(&found, Verdict::Wait(why) if why[0].contains("same release")), "{found:?}");
+    let fresh = HelloReply { fresh: true, ..begun(2) };
+    assert_eq!(verdict(old(fresh), old(begun(3))), Verdict::Begin(Beginning::Found));
 }

@@ -19,7 +19,7 @@ use codis_conventions::reserved::{FENCE_KEY, MOVER_KEY};
 use super::abilities::Abilities;
 use super::trouble::Trouble;
 use crate::drive::kind;
-use crate::drive::marks::raise_sealed;
+use crate::drive::marks::raise_marks;
 use crate::drive::redis::{Connection, Net, Request, Value, request, resp};
 
 /// How long a server may take for commands that need little work.
@@ -58,6 +58,8 @@ pub(super) struct Hosts {
     hosts: Mutex<BTreeMap<String, Arc<Host>>>,
     /// How many connections have got unique names.
     numbered: AtomicU64,
+    /// The servers are marked in the format of cluster version 1.
+    pub(super) is_v1: bool,
 }
 
 impl Hosts {
@@ -119,7 +121,7 @@ pub(super) async fn open<N: Net>(
         let number = hosts.numbered.fetch_add(1, Ordering::Relaxed);
         link.find_by_name(&format!("{name}:{number}")).await?;
     }
-    link.raise(password, term).await?;
+    link.raise((!hosts.is_v1).then(|| secret_of(password)).as_deref(), term).await?;
     link.tidy(term).await?;
     Ok(link)
 }
@@ -244,8 +246,8 @@ impl<C: Connection> Link<C> {
     }
 
     /// Raises the mark on the server. Fails if a higher one is there.
-    async fn raise(&mut self, password: &str, term: u64) -> Result<(), Trouble> {
-        let raise = raise_sealed("", &secret_of(password), &[(MOVER_KEY, term)]);
+    async fn raise(&mut self, secret: Option<&str>, term: u64) -> Result<(), Trouble> {
+        let raise = raise_marks("", secret, &[(MOVER_KEY, term)]);
         let held = self.all_well(vec![raise]).await?.pop().and_then(Value::into_items);
         let held = held.and_then(|items| items.first().and_then(Value::integer));
         match held {

@@ -19,6 +19,7 @@ mod absent;
 mod admission;
 mod big;
 mod board;
+mod compat;
 mod copy;
 mod exclusion;
 mod files;

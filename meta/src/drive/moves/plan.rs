@@ -386,6 +386,8 @@ fn all_moves(state: &pb::State) -> Vec<SlotMove> {
             phase: match action.phase.as_ref()? {
                 slot_action::Phase::Pending(_) | slot_action::Phase::Copying(_) => Phase::Pending,
                 slot_action::Phase::Preparing(barrier) => Phase::Preparing(barrier.epoch),
+                // See `compat`.
+                slot_action::Phase::Migrating(_) => return None,
             },
             copying: !matches!(action.phase, Some(slot_action::Phase::Pending(_))),
             leftovers: slots::has_leftovers_at(slot, action.target),
@@ -402,7 +404,7 @@ fn replicas(state: &pb::State, group: u32) -> Vec<String> {
     servers.map(|server| server.address.clone()).collect()
 }
 
-fn place(state: &pb::State, group: &pb::Group, twins: &[Twins<'_>]) -> Option<Place> {
+pub(super) fn place(state: &pb::State, group: &pb::Group, twins: &[Twins<'_>]) -> Option<Place> {
     let master = group.servers.first()?;
     Some(Place {
         group: group.id,

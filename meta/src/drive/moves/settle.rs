@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use codis_conventions::reserved::{ACKS_KEY, COUNT_ACKS};
+use codis_conventions::reserved::{ACKS_KEY, COUNT_ACKS, WAIT_KEY};
 
 use super::link::{CALL_MAX, Link};
 use super::plan::{Durability, Place, Rules};
@@ -39,6 +39,11 @@ fn needed(rules: &Rules, target: &Place) -> impl Iterator<Item = Safe> {
     by_setting.into_iter().chain(by_acks)
 }
 
+/// Whether a move to the group has to wait for anything.
+pub(super) fn is_needed(rules: &Rules, target: &Place) -> bool {
+    needed(rules, target).next().is_some()
+}
+
 impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     /// Waits until everything that the target has received so far is safe there. Until the given
     /// moment, which is updated, it is treated as having no replicas.
@@ -64,7 +69,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         if safe == Safe::AtReplica && self.net.now() < *alone_until {
             return Ok(());
         }
-        let marker = request(&["EVAL", COUNT_ACKS, "1", ACKS_KEY]);
+        // Proxies of cluster version 1 do not hide the other key from clients.
+        let key = if self.hosts.is_v1 { WAIT_KEY } else { ACKS_KEY };
+        let marker = request(&["EVAL", COUNT_ACKS, "1", key]);
         let count_min = if let Safe::AtReplicas(count) = safe { count } else { 1 };
         let wait = match safe {
             Safe::InAof => request(&["WAITAOF", "1", "0", WAIT_MS]),

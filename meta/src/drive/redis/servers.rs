@@ -10,12 +10,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use codis_conventions::fence::secret_of;
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
+use codis_state::version::V1;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
 use tokio::time::timeout;
 
 use super::client::{CallError, CallResult, Client};
 use super::dial::ServerDialer;
 use crate::drive::server::ServerError;
+use crate::node::Standing;
 
 /// The time limit for one call, including the time to connect.
 pub(in crate::drive) const CALL_MAX: Duration = Duration::from_secs(1);
@@ -28,6 +30,8 @@ pub(in crate::drive) struct RedisServers {
     pub(in crate::drive) password: String,
     /// The secret that seals marks.
     pub(in crate::drive) secret: String,
+    /// Has the cluster version. Without it, that is the newest one.
+    standing: Option<watch::Receiver<Standing>>,
     dialer: ServerDialer,
     connections: Mutex<HashMap<String, Arc<AsyncMutex<Client>>>>,
 }
@@ -36,7 +40,23 @@ impl RedisServers {
     /// `password` is empty if the servers have none.
     pub(in crate::drive) fn new(password: String) -> Self {
         let secret = secret_of(&password);
-        Self { password, secret, dialer: ServerDialer::default(), connections: Mutex::default() }
+        let (dialer, connections) = Default::default();
+        Self { password, secret, standing: None, dialer, connections }
+    }
+
+    /// The same servers, marked in the format of the cluster version of a member.
+    pub(in crate::drive) fn of_member(self, standing: watch::Receiver<Standing>) -> Self {
+        Self { standing: Some(standing), ..self }
+    }
+
+    /// Whether the cluster version is 1.
+    pub(in crate::drive) fn is_v1(&self) -> bool {
+        self.standing.as_ref().is_some_and(|standing| standing.borrow().version == V1)
+    }
+
+    /// The secret with which marks are written; `None` if they have no seal.
+    pub(in crate::drive) fn seal(&self) -> Option<&str> {
+        (!self.is_v1()).then_some(&self.secret)
     }
 
     /// The same servers, with connections made by `dialer`.

@@ -297,7 +297,7 @@ impl WriterThread {
 
 /// Acknowledges an epoch for the proxy `token`.
 pub(super) fn acknowledge(runtime: &Handle, node: &Node, token: &str, epoch: u64) {
-    let acked = pb::proxy_ack::Acked { process: process_of(token), epoch };
+    let acked = pb::proxy_ack::Acked { process: process_of(token), epoch, start_unix_ms: 0 };
     let change = pb::ProxyAck { proxies: [(token.to_owned(), acked)].into() };
     runtime.block_on(node.step(Change::ProxyAck(change))).expect("it is accepted");
 }

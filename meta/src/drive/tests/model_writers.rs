@@ -25,7 +25,7 @@ pub(super) async fn run_proxy(world: Shared, token: &'static str, process: u64) 
         pause(&world).await;
         if newest.epoch > topology.epoch {
             topology = newest;
-            let acked = pb::proxy_ack::Acked { process, epoch: topology.epoch };
+            let acked = pb::proxy_ack::Acked { process, epoch: topology.epoch, start_unix_ms: 0 };
             let change = pb::ProxyAck { proxies: [(token.to_owned(), acked)].into() };
             let world = Arc::clone(&world);
             tokio::spawn(async move {

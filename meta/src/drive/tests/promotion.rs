@@ -135,7 +135,7 @@ async fn a_replica_that_freezes_in_the_middle_rolls_back_and_is_synced_again() {
     // The driver has checked both, and is now waiting for the proxy.
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
     replica.process().freeze();
-    let acked = pb::proxy_ack::Acked { process: process_of("slow"), epoch };
+    let acked = pb::proxy_ack::Acked { process: process_of("slow"), epoch, start_unix_ms: 0 };
     let change = pb::ProxyAck { proxies: [("slow".to_owned(), acked)].into() };
     meta.ok(Change::ProxyAck(change)).await;
     until("it is given up", async || meta.group_1().await.promotion.is_none()).await;
@@ -187,7 +187,7 @@ async fn processes_that_have_not_acknowledged_are_shut_out_whether_or_not_they_a
     let mut copy = named("good", 12_345);
     let _drive = meta.drive("");
     let epoch = meta.promote(&replica.address()).await;
-    let acked = pb::proxy_ack::Acked { process: process_of("good"), epoch };
+    let acked = pb::proxy_ack::Acked { process: process_of("good"), epoch, start_unix_ms: 0 };
     let change = pb::ProxyAck { proxies: [("good".to_owned(), acked)].into() };
     meta.ok(Change::ProxyAck(change)).await;
     let group = meta.settled().await;
@@ -210,7 +210,7 @@ async fn another_leader_continues_from_the_preparing_phase() {
     let first = meta.drive("");
     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     drop(first);
-    let acked = pb::proxy_ack::Acked { process: process_of("slow"), epoch };
+    let acked = pb::proxy_ack::Acked { process: process_of("slow"), epoch, start_unix_ms: 0 };
     let change = pb::ProxyAck { proxies: [("slow".to_owned(), acked)].into() };
     meta.ok(Change::ProxyAck(change)).await;
     assert!(meta.group_1().await.promotion.is_some(), "no driver runs");

@@ -1,9 +1,11 @@
 //! The identity file: the member that a data directory belongs to.
 //!
-//! It has a few lines of text, which are written once and replaced by a rename:
+//! It has a few lines of text, and is replaced by a rename. `format` is the highest cluster version
+//! of anything in the directory, and `release` the release that has recorded it.
 //!
 //! ```text
-//! format = 1
+//! format = 3
+//! release = 0.1.0 (0123abcd)
 //! group = 00000000000000ab
 //! member = 3
 //! begun = yes
@@ -16,8 +18,11 @@ use std::path::Path;
 
 use super::OpenError;
 
-/// The format version of everything in the data directory.
-const FORMAT: u64 = 1;
+/// The format of a new directory, which every release reads.
+pub(super) const FORMAT_MIN: u32 = 1;
+
+/// The newest format that this release reads.
+pub(super) const FORMAT_MAX: u32 = codis_state::VERSION;
 
 /// The name of the file in the data directory.
 const FILE_NAME: &str = "identity";
@@ -37,20 +42,26 @@ pub(super) struct Found {
     pub(super) identity: Identity,
     /// The first write to the log has become durable. From then on the log is never empty.
     pub(super) begun: bool,
+    pub(super) format: u32,
 }
+
+/// A format that this release does not read, and the release that wrote it.
+type Newer = (u32, String);
 
 impl Found {
     fn to_text(self) -> String {
-        let Found { identity: Identity { group, member }, begun } = self;
+        let Found { identity: Identity { group, member }, begun, format } = self;
         let begun = if begun { "yes" } else { "no" };
         let lines = format!(
-            "format = {FORMAT}\ngroup = {group:016x}\nmember = {member}\nbegun = {begun}\n"
+            "format = {format}\nrelease = {}\ngroup = {group:016x}\nmember = {member}\n\
+             begun = {begun}\n",
+            codis_service::release::NAME
         );
         let crc32 = crc32fast::hash(lines.as_bytes());
         format!("{lines}crc32 = {crc32:08x}\n")
     }
 
-    fn from_text(text: &str) -> Option<Result<Found, u64>> {
+    fn from_text(text: &str) -> Option<Result<Found, Newer>> {
         let (lines, crc32) = text.split_at_checked(text.find("crc32 = ")?)?;
         let crc32 = crc32.strip_prefix("crc32 = ")?.strip_suffix('\n')?;
         if u32::from_str_radix(crc32, 16).ok()? != crc32fast::hash(lines.as_bytes()) {
@@ -59,12 +70,13 @@ impl Found {
         let value =
             |key: &str| lines.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(" = "));
         let format = value("format")?.parse().ok()?;
-        if format != FORMAT {
-            return Some(Err(format));
+        if format > FORMAT_MAX {
+            return Some(Err((format, value("release").unwrap_or("unknown").to_owned())));
         }
         let group = u64::from_str_radix(value("group")?, 16).ok()?;
         let member = value("member")?.parse().ok()?;
-        Some(Ok(Found { identity: Identity { group, member }, begun: value("begun")? == "yes" }))
+        let begun = value("begun")? == "yes";
+        Some(Ok(Found { identity: Identity { group, member }, begun, format }))
     }
 }
 
@@ -78,8 +90,8 @@ pub(super) fn read(dir: &Path) -> Result<Option<Found>, OpenError> {
     };
     match Found::from_text(&text) {
         Some(Ok(found)) => Ok(Some(found)),
-        Some(Err(format)) => {
-            Err(OpenError::Format { dir: dir.to_owned(), found: format, known: FORMAT })
+        Some(Err((found, release))) => {
+            Err(OpenError::Format { dir: dir.to_owned(), found, release })
         }
         None => Err(OpenError::Damaged {
             path,
@@ -91,9 +103,12 @@ pub(super) fn read(dir: &Path) -> Result<Option<Found>, OpenError> {
 
 /// Writes the file, durably.
 pub(super) fn write(dir: &Path, found: Found) -> Result<(), OpenError> {
-    let path = dir.join(FILE_NAME);
+    store(dir, found).map_err(|error| OpenError::io("write", &dir.join(FILE_NAME), error))
+}
+
+/// The same, with the error of the operating system.
+pub(super) fn store(dir: &Path, found: Found) -> io::Result<()> {
     replace(dir, FILE_NAME, found.to_text().as_bytes())
-        .map_err(|error| OpenError::io("write", &path, error))
 }
 
 /// Replaces a file atomically and durably: writes a new file, then renames it.
@@ -110,7 +125,8 @@ pub(super) fn replace(dir: &Path, name: &str, content: &[u8]) -> io::Result<()> 
 mod tests {
     use super::*;
 
-    const FOUND: Found = Found { identity: Identity { group: 0xab, member: 3 }, begun: true };
+    const FOUND: Found =
+        Found { identity: Identity { group: 0xab, member: 3 }, begun: true, format: 3 };
 
     #[test]
     fn an_identity_is_read_as_it_was_written() {
@@ -132,9 +148,9 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_in_another_format_is_refused_with_its_version() {
-        let lines = "format = 9\ngroup = 00000000000000ab\nmember = 3\nbegun = yes\n";
+    fn a_directory_in_a_newer_format_is_refused_with_the_release_that_it_needs() {
+        let lines = "format = 9\nrelease = 7.0.0 (abc)\nmember = 3\nbegun = yes\n";
         let text = format!("{lines}crc32 = {:08x}\n", crc32fast::hash(lines.as_bytes()));
-        assert_eq!(Found::from_text(&text), Some(Err(9)));
+        assert_eq!(Found::from_text(&text), Some(Err((9, "7.0.0 (abc)".to_owned()))));
     }
 }

@@ -40,7 +40,7 @@ use super::store::{Compacted, Image, Loaded, LogStore, StoreError, Write};
 pub use identity::Identity;
 
 use files::Files;
-use identity::Found;
+use identity::{FORMAT_MAX, FORMAT_MIN, Found};
 
 /// The engine can store many logs, identified by numbers. A data directory has one.
 const LOG: u64 = 1;
@@ -111,16 +111,16 @@ pub enum OpenError {
         /// The member that it should belong to.
         expected: Identity,
     },
-    /// It has the format of another release.
-    #[error("the data directory {} has format {found}, but this release supports format {known}: \
-             run the release that wrote it", .dir.display())]
+    /// It has the format of a newer release.
+    #[error("the data directory {} has format {found}, but this release reads formats up to \
+             {FORMAT_MAX}: run release {release} or a newer one", .dir.display())]
     Format {
         /// The directory.
         dir: PathBuf,
         /// Its format.
-        found: u64,
-        /// The format that this release reads and writes.
-        known: u64,
+        found: u32,
+        /// The release that wrote it.
+        release: String,
     },
     /// Part of it is damaged or missing.
     #[error("{}: {what}; {advice}", .path.display())]
@@ -161,6 +161,8 @@ impl OpenError {
 /// A member's log and image in their own directory.
 pub struct DiskStore {
     dir: PathBuf,
+    /// The contents of the identity file.
+    found: Found,
     engine: Engine<Files>,
     files: Arc<Files>,
     _lock: File,
@@ -206,21 +208,24 @@ impl DiskStore {
                 return Err(OpenError::OtherMember { dir: dir.to_owned(), found, expected });
             }
             Some(_) => true,
-            None => {
-                identity::write(dir, Found { identity: expected, begun: false })?;
-                false
-            }
+            None => false,
         };
+        let new = Found { identity: expected, begun: false, format: FORMAT_MIN };
+        let found = identity::read(dir)?.filter(|_| begun).unwrap_or(new);
+        if !begun {
+            identity::write(dir, found)?;
+        }
         if !begun && log_dir.exists() {
             // The first start was interrupted, before the member had sent any message.
             fs::remove_dir_all(&log_dir)
                 .map_err(|error| OpenError::io("remove", &log_dir, error))?;
         }
         let engine = open_engine(&log_dir, files.clone())?;
-        let mut store = DiskStore { dir: dir.to_owned(), engine, files, _lock: lock };
+        let mut store = DiskStore { dir: dir.to_owned(), found, engine, files, _lock: lock };
         if !begun {
             store.begin(founding)?;
-            identity::write(dir, Found { identity: expected, begun: true })?;
+            store.found.begun = true;
+            identity::write(dir, store.found)?;
         }
         let loaded = store.load()?;
         Ok((store, loaded))
@@ -234,7 +239,7 @@ impl DiskStore {
     /// The identity file is damaged, missing, has another format, or is not accessible.
     pub fn identity(dir: &Path) -> Result<Option<Identity>, OpenError> {
         match identity::read(dir)? {
-            Some(Found { identity, begun }) => Ok(begun.then_some(identity)),
+            Some(Found { identity, begun, .. }) => Ok(begun.then_some(identity)),
             None if dir.join("log").exists() => Err(OpenError::Damaged {
                 path: dir.join("identity"),
                 what: "there is a log, but no identity file".to_owned(),
@@ -376,6 +381,24 @@ impl DiskStore {
         StoreError::Full(format!("{} in {}", error, self.dir.display()))
     }
 
+    fn refused(&self, error: &io::Error) -> StoreError {
+        if is_full(error) { self.full(error) } else { StoreError::Failed(error.to_string()) }
+    }
+
+    /// Records that the directory is about to have data in a newer format.
+    fn raise_format(&mut self, format: u32) -> Result<(), StoreError> {
+        if format > FORMAT_MAX {
+            return Err(StoreError::Failed(format!(
+                "the group has cluster version {format}, but this release supports up to \
+                 {FORMAT_MAX}: run the release of the other members"
+            )));
+        }
+        let found = Found { format, ..self.found };
+        identity::store(&self.dir, found).map_err(|error| self.refused(&error))?;
+        self.found = found;
+        Ok(())
+    }
+
     /// Removes log files that are no longer needed. A failure only leaves them there.
     fn purge(&self) {
         if let Err(error) = self.engine.purge_expired_files() {
@@ -389,11 +412,11 @@ impl DiskStore {
 
 impl LogStore for DiskStore {
     fn write(&mut self, write: &Write) -> Result<(), StoreError> {
+        if write.format > self.found.format {
+            self.raise_format(write.format)?;
+        }
         if let Some(image) = &write.image {
-            images::write(&self.dir, image).map_err(|error| match is_full(&error) {
-                true => self.full(&error),
-                false => StoreError::Failed(error.to_string()),
-            })?;
+            images::write(&self.dir, image).map_err(|error| self.refused(&error))?;
         }
         let batch = Self::batch(write, self.engine.last_index(LOG))
             .map_err(|error| StoreError::Failed(error.to_string()))?;

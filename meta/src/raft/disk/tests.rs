@@ -224,7 +224,7 @@ fn a_changed_byte_in_an_image_prevents_opening() {
 fn an_interrupted_first_start_is_repeated() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()).unwrap());
-    identity::write(dir.path(), Found { identity: WHO, begun: false }).unwrap();
+    identity::write(dir.path(), Found { identity: WHO, begun: false, format: 0 }).unwrap();
     let (_, loaded) = open(dir.path()).unwrap();
     assert_eq!((last(&loaded), loaded.image.index), (1, 1));
 }
@@ -260,7 +260,7 @@ fn a_directory_names_its_member_once_that_has_started_there() {
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(DiskStore::identity(dir.path()).unwrap(), None);
     let first = Identity { group: 99, ..WHO };
-    identity::write(dir.path(), Found { identity: first, begun: false }).unwrap();
+    identity::write(dir.path(), Found { identity: first, begun: false, format: 0 }).unwrap();
     assert_eq!(DiskStore::identity(dir.path()).unwrap(), None);
     drop(open(dir.path()).expect("one that has not begun may begin as another"));
     assert_eq!(DiskStore::identity(dir.path()).unwrap(), Some(WHO));

@@ -96,6 +96,7 @@ impl<M: StateMachine, S: LogStore> Member<M, S> {
             }),
             image,
             sync: ready.must_sync(),
+            ..Write::default()
         };
         if write.hard_state.is_none() && write.entries.is_empty() && write.image.is_none() {
             return Some(None);
@@ -105,7 +106,12 @@ impl<M: StateMachine, S: LogStore> Member<M, S> {
 
     /// Writes to the store, and then updates the log's mirror in memory. Returns the image of the
     /// write.
-    fn write(&mut self, write: Write) -> Result<Option<Image>, ()> {
+    fn write(&mut self, mut write: Write) -> Result<Option<Image>, ()> {
+        let is_command = |entry: &&Entry| entry.get_entry_type() == EntryType::EntryNormal;
+        let commands = write.entries.iter().filter(is_command).map(|entry| &entry.data[..]);
+        let snapshot = write.image.iter().filter_map(|it| Some(image::decode(&it.data).ok()?.1));
+        let formats = commands.chain(snapshot).map(|bytes| self.machine.format_of(bytes));
+        write.format = formats.max().unwrap_or(0);
         match self.store.write(&write) {
             Ok(()) => {
                 let image = write.image.clone();

@@ -37,6 +37,7 @@ async fn of(
     seen: impl Fn(&str) -> view::Seen + Send + 'static,
 ) -> Result<api::Status, Status> {
     let moves = serving.servers.moves();
+    let upgrade = Arc::clone(&serving.upgrade);
     let (mut status, data, (twins, rules)) = serving
         .node
         .read(move |state| {
@@ -51,6 +52,7 @@ async fn of(
                 sentinels: data.sentinels.keys().cloned().collect(),
                 fence_epoch: data.fence_epoch,
                 moves: Some(view::moves(data, moves)),
+                upgrade: Some(upgrade.progress(data)),
                 ..api::Status::default()
             };
             // The slots include them already.
@@ -58,7 +60,8 @@ async fn of(
             // What the warnings need in addition.
             let rest =
                 pb::State { members_seen: data.members_seen.clone(), ..pb::State::default() };
-            let twins = identity::twins(data).iter().map(ToString::to_string).collect();
+            let twins = identity::twins(data).into_iter().map(|twins| twins.to_string());
+            let twins = twins.chain(warnings::undone_moves(state)).collect();
             let change = data.placement.as_ref().and_then(|placement| placement.change.as_ref());
             let rules = change.map(|change| change.failure.clone()).filter(|why| !why.is_empty());
             (status, rest, (twins, rules))

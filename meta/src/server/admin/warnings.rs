@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_state::{State, UndoneMove, ranges, version};
 use pb::Presence;
 
 use super::view;
@@ -37,7 +38,7 @@ pub(super) struct Warnings {
     pub(super) severe: u32,
 }
 
-/// The warnings for a status. `twins` are servers with two addresses. `troubles` are the leader's
+/// The warnings for a status. `twins` are risks that the state shows. `troubles` are the leader's
 /// problems with the servers. `rules` is what keeps the placement rules from taking effect. `news`
 /// are the latest failovers.
 pub(super) fn of(
@@ -67,6 +68,7 @@ pub(super) fn of(
     moves(status, &mut found);
     members(status, &mut found);
     proxies(status, &mut found);
+    found.extend(status.upgrade.as_ref().and_then(upgrade).map(|sentence| (Note, sentence)));
     // The sort is stable: within one severity, the order above remains.
     found.sort_by_key(|(severity, _)| *severity);
     let severe = found.iter().filter(|(severity, _)| *severity != Note).count();
@@ -197,6 +199,47 @@ fn moves(status: &api::Status, found: &mut Found) {
             ),
         ));
     }
+}
+
+/// What is left of an upgrade.
+fn upgrade(upgrade: &api::Upgrade) -> Option<String> {
+    let members: Vec<String> = upgrade.members.iter().map(u64::to_string).collect();
+    let listed = |what: &str, names: &[String]| {
+        let more = if names.len() > SHOWN_MAX { ", ..." } else { "" };
+        let names = &names[..names.len().min(SHOWN_MAX)];
+        (!names.is_empty()).then(|| format!("{what} {}{more}", names.join(", ")))
+    };
+    let left = [listed("member", &members), listed("proxy", &upgrade.proxies)];
+    let left: Vec<String> = left.into_iter().flatten().collect();
+    let meanwhile = match upgrade.cluster_version {
+        version::V1 => ". Until then, no further slots move, and dead masters are not replaced",
+        _ => "",
+    };
+    (!left.is_empty()).then(|| {
+        format!(
+            "an upgrade is half done, at cluster version {} of {}. These run an older release or \
+             do not answer: {}. Upgrade or remove them{meanwhile}",
+            upgrade.cluster_version,
+            upgrade.version_max,
+            left.join("; ")
+        )
+    })
+}
+
+/// The moves that release 91a07b94 has forgotten, for as long as it wants to repeat them.
+pub(super) fn undone_moves(state: &State) -> Option<String> {
+    let is_open = |undone: &&UndoneMove| {
+        let action = state.data().slots[undone.slot as usize].action.as_ref();
+        action.is_some_and(|action| action.target == undone.moved_to)
+    };
+    let slots = ranges(state.undone_moves().iter().filter(is_open).map(|undone| undone.slot));
+    (!slots.is_empty()).then(|| {
+        format!(
+            "release 91a07b94 has undone the moves of slots {slots}. Their older keys are on the \
+             target of the move, and have no other copy: do not delete them, and see \
+             docs/operating/upgrade.md"
+        )
+    })
 }
 
 fn members(status: &api::Status, found: &mut Found) {

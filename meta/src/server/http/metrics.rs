@@ -167,6 +167,7 @@ fn slot_state(slot: &Slot) -> &'static str {
         Some(Phase::Pending(_)) => "pending",
         Some(Phase::Preparing(_)) => "preparing",
         Some(Phase::Copying(_)) => "copying",
+        Some(Phase::Migrating(_)) => "migrating",
         None if slot.group == 0 => "offline",
         None => "stable",
     }

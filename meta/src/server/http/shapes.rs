@@ -194,7 +194,7 @@ impl Slot {
             let state = match phase {
                 slot_action::Phase::Pending(_) => "pending",
                 slot_action::Phase::Preparing(_) => "preparing",
-                slot_action::Phase::Copying(_) => "migrating",
+                slot_action::Phase::Copying(_) | slot_action::Phase::Migrating(_) => "migrating",
             };
             Action { index: action.order, state, target_id: action.target }
         });

@@ -33,7 +33,7 @@ impl Acks {
         let known = gathered.entry(token.to_owned()).or_default();
         // The process that sends now is the later one. No clock is needed.
         let before = if known.process == process { known.epoch } else { 0 };
-        *known = Acked { process, epoch: epoch.max(before) };
+        *known = Acked { process, epoch: epoch.max(before), ..Acked::default() };
         drop(gathered);
         self.news.notify_one();
     }
@@ -105,15 +105,19 @@ mod tests {
         acks.note("b", 2, 9);
         acks.note("b", 1, 1);
         let taken = acks.take();
-        assert_eq!(taken["a"], Acked { process: 1, epoch: 5 });
-        assert_eq!(taken["b"], Acked { process: 1, epoch: 1 });
+        assert_eq!(taken["a"], Acked { process: 1, epoch: 5, start_unix_ms: 0 });
+        assert_eq!(taken["b"], Acked { process: 1, epoch: 1, start_unix_ms: 0 });
         assert!(acks.take().is_empty());
         acks.note("a", 1, 6);
         acks.note("b", 3, 0);
         acks.put_back(taken);
         let again = acks.take();
         assert_eq!(again["a"].epoch, 6, "what came meanwhile is newer than what was put back");
-        assert_eq!(again["b"], Acked { process: 3, epoch: 0 }, "of the process that came last");
+        assert_eq!(
+            again["b"],
+            Acked { process: 3, epoch: 0, start_unix_ms: 0 },
+            "of the process that came last"
+        );
     }
 
     #[test]

@@ -13,6 +13,7 @@ mod presence;
 mod registry;
 mod stream;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use codis_proto::link::v1::{
     CrossSlot, Former, MemberMessage, ProxyMessage, Stats, member_message, order, proxy_message,
 };
 use codis_proto::meta::v1 as pb;
+use codis_state::version::V1;
 use pb::command::Change;
 use pb::outcome::Result as Answer;
 use tokio::sync::mpsc::error::TrySendError;
@@ -113,6 +115,11 @@ impl Links {
     /// How many streams are open.
     pub(super) fn count(&self) -> usize {
         self.registry.count()
+    }
+
+    /// See [`Registry::protocols`].
+    pub(super) fn protocols(&self) -> BTreeMap<String, u32> {
+        self.registry.protocols()
     }
 
     /// Whether the proxy's stream to this member is open, and the time and content of its last
@@ -246,7 +253,7 @@ impl Links {
         if !matches!(*stand.borrow_and_update(), Stand::Leads(_)) {
             return Err(self.redirect());
         }
-        let (register, former) = first_message(&mut inbox).await?;
+        let (mut register, former) = first_message(&mut inbox).await?;
         let arriving = self.registry.arrive(&register.token);
         let change = Change::ProxyRegister(register.clone());
         let deadline = Instant::now() + CHANGE_TIMEOUT;
@@ -254,6 +261,11 @@ impl Links {
             outcome = self.node.change(None, 0, change, deadline) => outcome?,
             _ = stand.changed() => return Err(self.redirect()),
         };
+        if self.node.standing().borrow().version == V1 {
+            // This version tells processes apart by their start. When it ends, the state forgets
+            // them, so that every proxy registers again.
+            register.process = register.start_unix_ms;
+        }
         for Former { token, temporary } in former {
             self.offline(&token, register.process, true).await;
             if temporary {

@@ -73,7 +73,8 @@ fn compare(state: &BTreeMap<String, Known>, open: &BTreeMap<String, u64>) -> Dif
 impl Links {
     /// Records in the state that a proxy's stream has ended, or that the proxy stops.
     pub(super) async fn offline(&self, token: &str, process: u64, stopped: bool) {
-        let change = pb::ProxyOffline { token: token.to_owned(), process, stopped };
+        let change =
+            pb::ProxyOffline { token: token.to_owned(), process, stopped, ..Default::default() };
         for _ in 0..OFFLINE_TRIES {
             match self.node.step(Change::ProxyOffline(change.clone())).await {
                 // A refusal means that the proxy was removed, or that another process has its
@@ -148,7 +149,8 @@ impl Links {
         }
         for (token, process) in difference.back {
             // An error means that the proxy was removed, or that the next sweep must try again.
-            let _ = self.node.step(Change::ProxyOnline(pb::ProxyOnline { token, process })).await;
+            let online = pb::ProxyOnline { token, process, ..Default::default() };
+            let _ = self.node.step(Change::ProxyOnline(online)).await;
         }
         let lost = difference.lost.into_iter().filter(|_| all_came);
         for (token, process) in lost {
@@ -209,7 +211,7 @@ fn concerns(event: &Event) -> bool {
         Event::Replaced => true,
         Event::Accepted(accepted) => matches!(
             accepted.command.change,
-            Some(Change::ProxyRemove(_) | Change::ProxyOffline(_))
+            Some(Change::ProxyRemove(_) | Change::ProxyOffline(_) | Change::VersionRaise(_))
         ),
     }
 }

@@ -37,6 +37,8 @@ struct Entry {
     serial: u64,
     /// Identifies the process.
     process: u64,
+    /// The version of the link protocol that it speaks.
+    protocol: u32,
     end: oneshot::Sender<Status>,
     orders: mpsc::Sender<Order>,
 }
@@ -96,18 +98,23 @@ impl Registry {
     }
 
     /// Adds a stream. An earlier stream with the same token ends.
-    pub(super) fn enter(&self, token: &str, process: u64) -> Place {
+    pub(super) fn enter(&self, token: &str, process: u64, protocol: u32) -> Place {
         let (end, ended) = oneshot::channel();
         let (sender, orders) = mpsc::channel(1);
         let mut inner = self.lock();
         inner.serial_last += 1;
         let serial = inner.serial_last;
-        let entry = Entry { serial, process, end, orders: sender };
+        let entry = Entry { serial, process, protocol, end, orders: sender };
         if let Some(older) = inner.streams.insert(token.to_owned(), entry) {
             // An error means that the earlier stream is already ending.
             let _ = older.end.send(replaced(token, older.process == process));
         }
         Place { serial, ended, orders }
+    }
+
+    /// The version of the link protocol of each proxy with a stream, by token.
+    pub(super) fn protocols(&self) -> BTreeMap<String, u32> {
+        self.lock().streams.iter().map(|(token, entry)| (token.clone(), entry.protocol)).collect()
     }
 
     /// Whether a stream is the proxy's newest.
@@ -249,14 +256,14 @@ mod tests {
     #[test]
     fn a_newer_stream_of_a_token_ends_the_older_one() {
         let registry = Registry::default();
-        let mut first = registry.enter("a", 1);
-        let mut second = registry.enter("a", 1);
+        let mut first = registry.enter("a", 1, 3);
+        let mut second = registry.enter("a", 1, 3);
         let status = first.ended.try_recv().expect("it was told to end");
         assert_eq!(status.code(), Code::Aborted);
         assert!(!status.metadata().contains_key(TOKEN_TAKEN_KEY));
         assert!(!registry.leave("a", first.serial), "the place is the newer one's");
         assert_eq!(registry.count(), 1);
-        let third = registry.enter("a", 2);
+        let third = registry.enter("a", 2, 3);
         let status = second.ended.try_recv().expect("it was told to end");
         assert!(status.metadata().contains_key(TOKEN_TAKEN_KEY), "another process has its token");
         assert!(registry.leave("a", third.serial));
@@ -272,14 +279,14 @@ mod tests {
         assert!(registry.expects("a"));
         drop(twice);
         assert!(!registry.expects("a"));
-        let _place = registry.enter("a", 1);
+        let _place = registry.enter("a", 1, 3);
         assert!(registry.expects("a"));
     }
 
     #[test]
     fn only_the_intended_process_is_ended() {
         let registry = Registry::default();
-        let mut place = registry.enter("a", 2);
+        let mut place = registry.enter("a", 2, 3);
         registry.end("a", 1, Status::aborted("old"));
         assert!(place.ended.try_recv().is_err());
         registry.end("a", 2, Status::aborted("now"));

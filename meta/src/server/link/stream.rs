@@ -56,7 +56,7 @@ impl Stream {
         stand: watch::Receiver<Stand>,
     ) -> Self {
         let (token, process) = (register.token.clone(), register.process);
-        let place = links.registry.enter(&token, process);
+        let place = links.registry.enter(&token, process, register.protocol);
         Self {
             links,
             token,
@@ -167,8 +167,8 @@ impl Stream {
             Some(Body::Register(_)) => {
                 return Err(Status::invalid_argument("a stream registers one proxy, once"));
             }
-            // A message of a type that only newer releases know.
-            None => {}
+            // A hint that is not needed, or a message of a type that only newer releases know.
+            Some(Body::Wanted(_)) | None => {}
         }
         Ok(())
     }

@@ -85,7 +85,7 @@ fn runs(slots: &[pb::Slot]) -> Value {
         let phase = match action.and_then(|action| action.phase.as_ref()) {
             None => 0,
             Some(Phase::Pending(_)) => 1,
-            Some(Phase::Copying(_)) => 2,
+            Some(Phase::Copying(_) | Phase::Migrating(_)) => 2,
             Some(Phase::Preparing(_)) => 3,
         };
         (slot.group, action.map_or(0, |action| action.target), phase)

@@ -146,7 +146,9 @@ impl Engine {
     /// The driver has connected a backend.
     pub fn on_backend_open(&mut self, backend: BackendId) {
         let auth = self.settings.product_auth.as_bytes();
-        let name = connection::name(&self.settings.bearer, self.routes.topology.epoch);
+        let topology = &self.routes.topology;
+        let name = if topology.is_v1 { connection::name_v1 } else { connection::name };
+        let name = name(&self.settings.bearer, topology.epoch);
         let Some(target) = self.backends.get_mut(backend) else { return };
         if target.state != State::Connecting {
             return;
@@ -248,7 +250,8 @@ impl Engine {
     fn pass_fence(&mut self, backend: BackendId, value: &str) -> Result<(), String> {
         let address = Arc::clone(&self.backends[backend].address);
         let secret = fence::secret_of(&self.settings.product_auth);
-        let known = Fence::parse(FENCE_KEY, value, &secret);
+        let of_v1 = || Fence::parse_v1(value).filter(|_| self.routes.topology.is_v1);
+        let known = Fence::parse(FENCE_KEY, value, &secret).or_else(of_v1);
         let Some(Fence { epoch: fence, run, group }) = known else {
             self.on_fence_passed(&address);
             return self.pass_run(backend, "");

@@ -279,3 +279,22 @@ fn a_restarted_master_serves_nobody_until_its_run_id_is_stored_with_its_fence() 
     let backend = rig.reconnect();
     assert!(rig.is_ready(backend));
 }
+
+#[test]
+fn a_plain_fence_and_a_name_without_the_process_belong_to_cluster_version_1() {
+    for (is_v1, name) in [(true, "codis-proxy:token:2\r"), (false, "codis-proxy:token:1f:2\r")] {
+        let mut settings = following();
+        settings.bearer = "token:1f".into();
+        let mut rig = Rig::new(settings);
+        let topology = Topology { epoch: 2, is_v1, ..Topology::clone(&rig.engine.routes.topology) };
+        rig.engine.on_topology(&Arc::new(topology));
+        rig.ask(GET);
+        rig.engine.finish_turn();
+        let backend = rig.backend("a:1", 0);
+        rig.engine.on_backend_open(backend);
+        let greeting = String::from_utf8(rig.sent(backend)).expect("text");
+        assert!(greeting.contains(name), "{greeting}");
+        rig.engine.on_backend_bytes(backend, b"+OK\r\n$1\r\n9\r\n");
+        assert_eq!(rig.is_ready(backend), !is_v1, "the fence is ahead of the topology");
+    }
+}

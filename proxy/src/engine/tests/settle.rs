@@ -19,6 +19,7 @@ pub(super) fn groups(epoch: u64, masters: &[&str], slots: &[(&str, SlotState)]) 
         groups: masters.iter().enumerate().map(group).collect(),
         slots: vec![first; SLOT_COUNT],
         placement: Arc::default(),
+        is_v1: false,
     };
     for (key, state) in slots {
         topology.slots[usize::from(crate::slots::slot(key.as_bytes()))].state = *state;

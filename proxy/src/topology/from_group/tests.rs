@@ -90,6 +90,7 @@ fn an_invalid_topology_is_refused_with_the_reason() {
             from: 2,
             to: 2,
             locked: false,
+            migrating_since: 0,
         };
     });
     assert_eq!(onto_itself, "slot 0 cannot be of kind 2 from group 2 to group 2");
@@ -106,7 +107,7 @@ fn back(topology: &Topology) -> (Vec<pb::TopologySlot>, BTreeMap<u32, Vec<String
             SlotState::Preparing { from, to } => (pb::SlotKind::Preparing, id(from), id(to)),
             SlotState::Migrating { .. } => panic!("no group says that"),
         };
-        pb::TopologySlot { kind: kind.into(), from, to, locked: slot.locked }
+        pb::TopologySlot { kind: kind.into(), from, to, locked: slot.locked, migrating_since: 0 }
     };
     let servers = |group: &Group| {
         let mut replicas: Vec<String> =
@@ -179,7 +180,7 @@ fn phase_epoch(data: &pb::State, slot: u32) -> u64 {
     let action = data.slots.get(slot as usize).and_then(|slot| slot.action.as_ref());
     match action.and_then(|action| action.phase.as_ref()) {
         Some(Phase::Preparing(barrier)) => barrier.epoch,
-        Some(Phase::Pending(_) | Phase::Copying(_)) | None => 0,
+        Some(Phase::Pending(_) | Phase::Copying(_) | Phase::Migrating(_)) | None => 0,
     }
 }
 
@@ -221,7 +222,7 @@ proptest! {
     ) {
         let mut topology = small();
         topology.groups[0].id = id;
-        topology.slots[slot] = pb::TopologySlot { kind, from, to, locked: true };
+        topology.slots[slot] = pb::TopologySlot { kind, from, to, locked: true, migrating_since: 0 };
         let _ = from_group(&topology, "east");
     }
 }

@@ -44,6 +44,7 @@ fn phase(action: &meta::SlotAction) -> &'static str {
     match &action.phase {
         Some(Phase::Preparing(_)) => "preparing",
         Some(Phase::Copying(_)) => "copying",
+        Some(Phase::Migrating(_)) => "migrating",
         Some(Phase::Pending(_)) | None => "pending",
     }
 }

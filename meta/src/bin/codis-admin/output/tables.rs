@@ -32,8 +32,10 @@ fn judged(text: impl ToString, good: bool) -> Cell {
 
 /// The complete status, part by part.
 pub(crate) fn status(status: &api::Status) -> String {
+    let version = status.upgrade.as_ref().map(|upgrade| upgrade.cluster_version);
+    let version = version.map(|number| format!(", cluster version {number}")).unwrap_or_default();
     let mut parts = vec![format!(
-        "product {}, epoch {}, servers fenced at epoch {}",
+        "product {}, epoch {}, servers fenced at epoch {}{version}",
         status.product, status.epoch, status.fence_epoch
     )];
     if let Some(found) = &status.members {
@@ -56,7 +58,21 @@ pub(crate) fn status(status: &api::Status) -> String {
     let word = |place| if place < severe { "warning" } else { "note" };
     let warnings = status.warnings.iter().enumerate();
     parts.extend(warnings.map(|(place, warning)| format!("{}: {warning}", word(place))));
+    if status.upgrade.is_none() && runs_several_releases(status) {
+        let note = "note: an upgrade is half done: the leader runs an older release than other \
+                    members or proxies";
+        parts.push(note.to_owned());
+    }
     parts.join("\n")
+}
+
+/// For a leader before cluster version 3, which does not report upgrades.
+fn runs_several_releases(status: &api::Status) -> bool {
+    let members = status.members.iter().flat_map(|all| &all.members).map(|one| &one.version);
+    let proxies = status.proxies.iter().flat_map(|all| &all.proxies);
+    let proxies = proxies.filter_map(|one| Some(&one.model.as_ref()?.version));
+    let mut versions = members.chain(proxies).filter(|version| !version.is_empty());
+    versions.next().is_some_and(|first| versions.any(|other| other != first))
 }
 
 /// How many characters of a key are shown.

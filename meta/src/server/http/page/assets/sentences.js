@@ -46,6 +46,8 @@ export const SENTENCES = [
     '{0} 个槽位要迁移，但迁移已暂停：请恢复（migration_disabled = false）', ['resume']],
   ['member {} is not participating: {}', '成员 {0} 未参与工作：{1}', MEMBERS],
   ['member {} at {} does not answer', '成员 {0}（{1}）没有响应', MEMBERS],
+  ['an upgrade is half done, at cluster version {} of {}. These run an older release or do not answer: {}. Upgrade {}',
+    '升级尚未完成，集群版本为 {0}（目标 {1}）。以下节点运行旧版本或没有响应：{2}。请升级或移除它们', MEMBERS],
   ['member {} has no vote yet: it is catching up', '成员 {0} 还没有投票权：正在追赶日志', MEMBERS],
   ['no proxy is running, so no client can connect', '没有正在运行的代理，客户端无法连接', PROXIES],
   ['proxies are not connected to the group but may still be serving clients: {}',
@@ -137,6 +139,7 @@ export const SENTENCES = [
   ['{} = default', '{0} = 默认值'],
   ['member {} is removed', '成员 {0} 已移除'],
   ['member {} is added at {}', '成员 {0}（{1}）已加入'],
+  ['the upgrade is complete', '升级已完成'],
   ['a backup is restored', '备份已恢复'],
 ];
 
