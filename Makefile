@@ -1,7 +1,7 @@
 # `make` alone lists the targets.
 .DEFAULT_GOAL := help
 .PHONY: help run test lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-instructions \
-	soak clients fuzz proto commands settings metrics package
+	soak clients fuzz proto commands settings metrics package fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
 BOUND := exec setpriv --pdeathsig TERM --
@@ -55,6 +55,9 @@ bench-failover: ## Compare failover with Sentinel: how long clients cannot write
 
 package: ## Build a Debian package in target/package; see docs/operating/install.md for other ways to install
 	@scripts/package.sh
+
+fixtures: ## Keep what the programs of RELEASE=COMMIT store, as fixtures for the tests of later releases
+	@scripts/fixtures.sh $(RELEASE)
 
 soak: ## Run long fault tests, checks and simulations; CODIS_FAULT_SECONDS=600, SEEDS=1000000
 	@scripts/soak.sh

@@ -3,7 +3,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-scripts/install.sh redis-server=redis-server redis-cli=redis-tools valgrind=valgrind ip=iproute2
+scripts/install.sh redis-server=redis-server redis-cli=redis-tools valgrind=valgrind ip=iproute2 \
+    xz=xz-utils
 scripts/need-rust.sh
 # Tests with 10,000 connections need as many file descriptors. They report an error if this limit is
 # too low.
