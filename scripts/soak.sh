@@ -22,9 +22,10 @@
 # - Client libraries from their registries, see clients/README.md.
 # - Every button of the web page.
 # - A proxy that is replaced under the load of 1,000 clients, none of which may get an error.
+# - A rolling upgrade from each released commit, under checked load.
 #
 # `scripts/soak.sh faults`, `simulation`, `moves`, `differential`, `epoll`, `servers`, `check`,
-# `injection`, `clients`, `page` or `upgrade` runs a single part.
+# `injection`, `clients`, `page`, `upgrade` or `releases` runs a single part.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -112,6 +113,16 @@ upgrade() {
     "$target/python/bin/python" clients/python/upgrade.py "$target/release/codis-proxy"
 }
 
+releases() {
+    scripts/install.sh redis-server=redis-server redis-cli=redis-tools jq=jq
+    cargo build --locked --workspace --bins
+    local log release
+    for log in state/tests/state/released/*.gz; do
+        release=$(scripts/build-release.sh "$(basename "$log" .gz)")
+        scripts/rolling-upgrade.sh "$release" "${CARGO_TARGET_DIR:-target}/debug"
+    done
+}
+
 case ${1:-all} in
 faults) faults ;;
 simulation) simulation ;;
@@ -124,16 +135,17 @@ injection) injection ;;
 clients) scripts/clients.sh ;;
 page) page ;;
 upgrade) upgrade ;;
+releases) releases ;;
 all)
     # Each part is a separate process: in `a && b`, bash ignores `set -e` within the function `a`.
     for part in faults simulation moves differential epoll servers check injection clients page \
-        upgrade; do
+        upgrade releases; do
         scripts/soak.sh "$part"
     done
     ;;
 *)
-    echo "usage: scripts/soak.sh" \
-        "[faults|simulation|moves|differential|epoll|servers|check|injection|clients|page|upgrade]" >&2
+    echo "usage: scripts/soak.sh [PART]; the parts are faults, simulation, moves, differential," \
+        "epoll, servers, check, injection, clients, page, upgrade and releases" >&2
     exit 2
     ;;
 esac

@@ -87,9 +87,8 @@ fn check_product(data: &pb::State, change: &pb::ProxyRegister) -> Result<(), Ref
     Refusal::unless(!is_of_v1 || data.version <= version::V2, Code::ProxyTooOld, || {
         format!(
             "the proxy is of release cae2d55, which cannot read the fences of cluster version {}: \
-             upgrade the proxy to {}",
-            data.version,
-            version::release_of(data)
+             upgrade the proxy",
+            data.version
         )
     })?;
     Refusal::unless(change.protocol >= PROTOCOL_MIN, Code::ProxyTooOld, || {

@@ -143,9 +143,9 @@ impl Member for MemberService {
         let version_max = told.and_then(|told| told.parse().ok()).unwrap_or(version::V2);
         let (standing, mut packets) = (node.standing(), request.into_inner());
         while let Some(packet) = packets.message().await? {
-            refuse_older(from, version_max, standing.borrow().version)?;
             let envelope = Envelope::decode(&packet.envelope).map_err(unreadable)?;
             check(&envelope, from, me.group, me.id)?;
+            refuse_older(from, version_max, standing.borrow().version)?;
             node.deliver(envelope).map_err(gone)?;
         }
         Ok(Response::new(Delivered {}))
