@@ -32,15 +32,7 @@ shift
 scripts/install.sh redis-server=redis-server redis-cli=redis-tools jq=jq curl=curl xz=xz-utils
 out=$PWD/proxy/tests/stored/fixtures/$release
 
-bin=${CODIS_BIN_DIR:-}
-if [ -z "$bin" ]; then
-    source=${CARGO_TARGET_DIR:-target}/releases/$release
-    mkdir -p "$source"
-    git archive "$release" | tar -x -C "$source"
-    (cd "$source" && CODIS_COMMIT=$release cargo build --locked --target-dir target \
-        -p codis-proxy -p codis-meta --bins)
-    bin=$source/target/debug
-fi
+bin=${CODIS_BIN_DIR:-$(scripts/build-release.sh "$release")}
 bin=$(realpath "$bin")
 
 # The position in this list is part of a fixture's address, so new scenarios go to its end.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Records what the rules of the replicated state do at this commit, so that later commits are compared
-# with it. Run it once for each release: record-logs.sh NAME
+# Records what the rules of the replicated state do at this commit, so that later commits are
+# compared with it. Run it once for each release: record-logs.sh NAME
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

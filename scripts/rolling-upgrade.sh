@@ -3,9 +3,9 @@
 #
 #   rolling-upgrade.sh OLD_PROGRAMS NEW_PROGRAMS
 #
-# Slots move and masters change before, during and after the upgrade. `codis-loadtest check` runs all
-# the time, and must find no lost write. During each step, further clients use the proxies that are
-# not being replaced. They must get no error and lose no connection, unless a master is killed.
+# Slots move and masters change before, during and after the upgrade. `codis-loadtest check` runs
+# all the time, and must find no lost write. During each step, further clients use the proxies that
+# are not being replaced. They must get no error and lose no connection, unless a master is killed.
 set -euo pipefail
 
 old=$(realpath "${1:?give the folder with the programs of the old release}")

@@ -27,8 +27,8 @@ pub const REMEMBERED_MAX: usize = 8192;
 /// Size of a command, in bytes. The largest one carries a backup.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
-/// The version of the link protocol between proxies and the group in this release. It is the highest
-/// cluster version that a proxy supports.
+/// The version of the link protocol between proxies and the group in this release. It is the
+/// highest cluster version that a proxy supports.
 pub const PROTOCOL: u32 = 3;
 /// Proxies of this version and later accept orders.
 pub const PROTOCOL_OF_ORDERS: u32 = 2;

@@ -1,8 +1,8 @@
 //! The cluster version: which rules apply to a command.
 //!
-//! It is part of the state, so all members agree on it at every index of the log. It rises only when
-//! every member and every proxy supports the new one. Until then, members decide and store exactly
-//! as the older release does, which can therefore take their place again.
+//! It is part of the state, so all members agree on it at every index of the log. It rises only
+//! when every member and every proxy supports the new one. Until then, members decide and store
+//! exactly as the older release does, which can therefore take their place again.
 //!
 //! **To change a rule**, or to add a change, a field of the state or a setting: if [`VERSION`] has
 //! been released, raise it. Then make the new behaviour depend on `data.version`, and let

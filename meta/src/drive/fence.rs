@@ -53,8 +53,8 @@ pub(super) fn masters(
     groups.into_iter().filter_map(master).collect()
 }
 
-/// The processes that have applied `epoch` or a later one. They may still have connections that they
-/// made under cluster version 1.
+/// The processes that have applied `epoch` or a later one. They may still have connections that
+/// they made under cluster version 1.
 pub(super) fn up_to_date(state: &pb::State, epoch: u64) -> BTreeSet<u64> {
     let proxies = state.proxies.values().filter(|proxy| proxy.acked_epoch >= epoch);
     proxies.flat_map(|proxy| [proxy.process, process_v1(&proxy.token)]).collect()
@@ -97,8 +97,8 @@ pub(super) async fn fence<M: Member, S: Servers>(
     Err(FenceError::Failed("masters change faster than they can be fenced".into()))
 }
 
-/// A fence of cluster version 1: shuts the proxies with these tokens out of every master. The caller
-/// checks the state for the result, because it is refused if the topology changes meanwhile.
+/// A fence of cluster version 1: shuts the proxies with these tokens out of every master. The
+/// caller checks the state for the result, because it is refused if the topology changes meanwhile.
 async fn fence_v1<M: Member, S: Servers>(
     member: &M,
     servers: &S,

@@ -92,8 +92,8 @@ async fn older_members(node: &Node, peers: &Peers) -> Vec<u64> {
 /// The proxies that may not support the newest version. `connected` has the versions of the proxies
 /// with a stream.
 ///
-/// A stopped proxy counts until another one serves with the new release. Otherwise an operator could
-/// not go back if the first new proxy does not work.
+/// A stopped proxy counts until another one serves with the new release. Otherwise an operator
+/// could not go back if the first new proxy does not work.
 fn older_proxies(data: &pb::State, connected: &BTreeMap<String, u32>) -> Vec<String> {
     let is_proven = connected.values().any(|version| *version >= VERSION);
     let is_older = |proxy: &&pb::Proxy| match (proxy.presence(), connected.get(&proxy.token)) {

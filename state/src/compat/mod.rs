@@ -6,9 +6,9 @@
 //! - A snapshot of version 1 has a time. One of version 2 has none.
 //! - A product of version 2 is created with placement rules.
 //! - The release of version 2 also opened data of version 1, and read that log by its own rules.
-//!   Once it has been the leader, the entries that follow fit only its reading. So a state of version
-//!   1 keeps that reading beside its own, and takes it over at the first entry that only that release
-//!   can have written.
+//!   Once it has been the leader, the entries that follow fit only its reading. So a state of
+//!   version 1 keeps that reading beside its own, and takes it over at the first entry that only
+//!   that release can have written.
 //!
 //! [`v1`] has the rules of version 1. Those of version 2 are today's.
 

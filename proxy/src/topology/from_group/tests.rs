@@ -222,7 +222,8 @@ proptest! {
     ) {
         let mut topology = small();
         topology.groups[0].id = id;
-        topology.slots[slot] = pb::TopologySlot { kind, from, to, locked: true, migrating_since: 0 };
+        topology.slots[slot] =
+            pb::TopologySlot { kind, from, to, locked: true, migrating_since: 0 };
         let _ = from_group(&topology, "east");
     }
 }

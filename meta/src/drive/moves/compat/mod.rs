@@ -1,8 +1,8 @@
 //! Completes the moves that cluster version 1 began.
 //!
 //! A slot that is *migrating* has keys on both groups. The leader moves the rest to the target, and
-//! hands the slot over when a whole scan of the source finds none. Proxies of that version move keys
-//! too, those that their clients ask for. [`way`] has the protocol that makes this safe.
+//! hands the slot over when a whole scan of the source finds none. Proxies of that version move
+//! keys too, those that their clients ask for. [`way`] has the protocol that makes this safe.
 //!
 //! Slots that have not reached that phase have all their keys on the source. They wait until the
 //! cluster version has risen, and then move like any other.
@@ -170,8 +170,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         }
     }
 
-    /// Proposes a step for slots, each with the epoch of its phase. The caller reads the result from
-    /// the state.
+    /// Proposes a step for slots, each with the epoch of its phase. The caller reads the result
+    /// from the state.
     async fn advance_v1(
         &self,
         slots: &BTreeMap<u32, u64>,

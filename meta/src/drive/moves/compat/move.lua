@@ -82,9 +82,9 @@ local function give_up(first, words)
   failure = words
 end
 
--- For servers of Codis 3.2, whose MIGRATE takes no password. Their own command replaces the target's
--- key. That is right only in the run in which the move began: a restart may bring old keys back.
--- Returns the error if the outcome is unknown.
+-- For servers of Codis 3.2, whose MIGRATE takes no password. Their own command replaces the
+-- target's key. That is right only in the run in which the move began: a restart may bring old keys
+-- back. Returns the error if the outcome is unknown.
 local function migrate_as_codis(keys)
   if copy then
     return give_up(1, 'SLOTSMGRTONE cannot wait for replicas: set migration_durability to none')

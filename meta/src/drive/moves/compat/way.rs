@@ -1,12 +1,13 @@
 //! Moves keys from a source to a target as cluster version 1 does, together with its proxies.
 //!
 //! Keys move by `move.lua`, in one atomic step on the source, so it does not matter how many
-//! processes move the same key. MIGRATE replaces nothing: if the target has a key, its copy is valid.
+//! processes move the same key. MIGRATE replaces nothing: if the target has a key, its copy is
+//! valid.
 //!
-//! If a MIGRATE times out, its RESTORE may still run later, after a client has deleted the key on the
-//! target. So the script runs only while the source is *clean*: a hash there has its run id under the
-//! target's address. The script removes that mark after a timeout. The leader writes it again when it
-//! has killed the connections of earlier MIGRATEs on the target.
+//! If a MIGRATE times out, its RESTORE may still run later, after a client has deleted the key on
+//! the target. So the script runs only while the source is *clean*: a hash there has its run id
+//! under the target's address. The script removes that mark after a timeout. The leader writes it
+//! again when it has killed the connections of earlier MIGRATEs on the target.
 
 use std::time::Duration;
 
