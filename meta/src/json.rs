@@ -5,8 +5,10 @@
 use std::sync::LazyLock;
 
 use prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
+use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage as _, SerializeOptions};
 use serde_json::Value;
+
+use crate::compat;
 
 /// Why a message cannot be converted to JSON.
 #[derive(Debug, thiserror::Error)]
@@ -49,7 +51,9 @@ pub fn of_dynamic(message: &DynamicMessage) -> Result<Value, JsonError> {
         .stringify_64_bit_integers(false)
         .use_proto_field_name(true)
         .skip_default_fields(false);
-    Ok(message.serialize_with_options(serde_json::value::Serializer, &options)?)
+    let mut value = message.serialize_with_options(serde_json::value::Serializer, &options)?;
+    compat::add_former_names(&message.descriptor(), &mut value);
+    Ok(value)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub mod backup;
 pub mod cli;
 pub mod client;
 pub mod clock;
+mod compat;
 pub mod config;
 pub mod daemon;
 pub mod drive;

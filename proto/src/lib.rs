@@ -3,6 +3,10 @@
 //!
 //! Maps are `BTreeMap`s, so that equal messages have the same encoding.
 
+mod compat;
+
+pub use compat::*;
+
 /// Every .proto file as an encoded `FileDescriptorSet`, for server reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 

@@ -3,6 +3,7 @@
 mod admin;
 mod change;
 mod codis;
+mod compat;
 mod discovery;
 mod group;
 mod link;

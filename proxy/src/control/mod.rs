@@ -18,6 +18,7 @@
 //! the sockets of clients or servers, the ring, or the engine.
 
 mod aside;
+mod compat;
 mod facts;
 mod fillslots;
 mod http;

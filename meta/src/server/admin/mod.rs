@@ -6,10 +6,12 @@
 //!
 //! The other calls are in files named after their subject, and `plain` has the change that each of
 //! them makes. Reads are linearizable. Calls that need information that only the leader has, such
-//! as the state of servers, proxies and members, are passed on to it.
+//! as the state of servers, proxies and members, are passed on to it. `compat` has the
+//! calls that `Change` has superseded.
 
 mod backup;
 mod change;
+mod compat;
 mod cross_slot;
 mod groups;
 mod history;
@@ -307,5 +309,47 @@ impl api::admin_server::Admin for AdminService {
         request: Request<api::SetSettingsRequest>,
     ) -> Answer<api::Changed> {
         here!(self, request, settings::set)
+    }
+
+    async fn create_group(
+        &self,
+        request: Request<api::CreateGroupRequest>,
+    ) -> Answer<api::Changed> {
+        here!(self, request, compat::change)
+    }
+
+    async fn remove_group(
+        &self,
+        request: Request<api::RemoveGroupRequest>,
+    ) -> Answer<api::Changed> {
+        here!(self, request, compat::change)
+    }
+
+    async fn remove_server(
+        &self,
+        request: Request<api::RemoveServerRequest>,
+    ) -> Answer<api::Changed> {
+        here!(self, request, compat::change)
+    }
+
+    async fn set_replica_reads(
+        &self,
+        request: Request<api::SetReplicaReadsRequest>,
+    ) -> Answer<api::Changed> {
+        here!(self, request, compat::change)
+    }
+
+    async fn offline_slots(
+        &self,
+        request: Request<api::OfflineSlotsRequest>,
+    ) -> Answer<api::Changed> {
+        here!(self, request, compat::change)
+    }
+
+    async fn cancel_slots(
+        &self,
+        request: Request<api::CancelSlotsRequest>,
+    ) -> Answer<api::Changed> {
+        here!(self, request, compat::change)
     }
 }

@@ -17,6 +17,11 @@ pub(super) struct MappedSlot {
     backend_addr: String,
     #[serde(skip_serializing_if = "is_zero_u32")]
     backend_addr_group_id: u32,
+    /// Only during a move of the first release, while the slot's keys are on two groups.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    migrate_from: String,
+    #[serde(skip_serializing_if = "is_zero_u32")]
+    migrate_from_group_id: u32,
     /// Codis's value for moving one key at a time, without blocking the server for long.
     forward_method: u8,
     /// The replicas that serve reads.
@@ -39,11 +44,14 @@ impl MappedSlot {
             let serves = if preparing { slot.from } else { slot.to };
             let group = groups.get(&serves);
             let waits = preparing || slot.kind() == pb::SlotKind::Placing;
+            let from = groups.get(&slot.from).filter(|_| !waits);
             Self {
                 id,
                 locked: slot.locked || waits,
                 backend_addr: group.map_or_else(String::new, |group| group.master.clone()),
                 backend_addr_group_id: serves,
+                migrate_from: from.map_or_else(String::new, |group| group.master.clone()),
+                migrate_from_group_id: from.map_or(0, |group| group.id),
                 forward_method: 1,
                 replica_groups: group.map_or_else(Vec::new, |group| replicas(group)),
             }

@@ -156,7 +156,8 @@ fn count(data: &pb::State) -> Counts {
     }
 }
 
-const SLOT_STATES: [&str; 5] = ["offline", "stable", "pending", "copying", "preparing"];
+const SLOT_STATES: [&str; 6] =
+    ["offline", "stable", "pending", "copying", "preparing", "migrating"];
 
 const PRESENCES: [(Presence, &str); 3] =
     [(Presence::Online, "online"), (Presence::Lost, "lost"), (Presence::Stopped, "stopped")];

@@ -251,7 +251,7 @@ fn overview_of<'a>(state: &'a State, snapshot: &'a Snapshot) -> Overview<'a> {
     Overview {
         version: CODIS_VERSION,
         compile: format!("rust, {}-{}", std::env::consts::OS, std::env::consts::ARCH),
-        config: snapshot.config.to_json(),
+        config: super::super::compat::shown_config(&snapshot.config),
         model: state.facts.model(&snapshot.config),
         stats: Stats::of(state, snapshot, true),
         slots: slots_to_json(&snapshot.topology),
