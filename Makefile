@@ -1,7 +1,7 @@
 # `make` alone lists the targets.
 .DEFAULT_GOAL := help
 .PHONY: help run test lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-instructions \
-	soak clients fuzz proto commands settings metrics package fixtures
+	soak clients fuzz proto commands settings metrics interfaces package fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
 BOUND := exec setpriv --pdeathsig TERM --
@@ -34,6 +34,10 @@ settings: ## Regenerate the tables of docs/reference/proxy-settings.md from prox
 metrics: ## Regenerate docs/reference/metrics.md from what the programs export
 	cargo build --locked -q --workspace --bins
 	CODIS_WRITE_METRICS=1 CODIS_LOADTEST_BINARY=$${CARGO_TARGET_DIR:-target}/debug/codis-loadtest scripts/test-metrics-page.sh
+
+interfaces: ## Add the interfaces of this build, or of the programs in the folder OF, to the list that tests check
+	cargo build --locked -q --workspace --bins
+	CODIS_WRITE_INTERFACES=1 CODIS_INTERFACES_OF="$(abspath $(OF))" cargo test --locked -q --workspace --test interfaces
 
 bench-instructions: ## Compare the engine's instructions per request with bench/instructions.txt
 	@bench/instructions.sh

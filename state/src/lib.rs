@@ -45,6 +45,7 @@ pub mod version;
 
 pub use address::{member_address, server_address};
 pub use compat::UndoneMove;
+pub use compat::v1::move_rules_of;
 pub use refusal::{RULES, Refusal, Rule, rules_table};
 pub use snapshot::SnapshotError;
 pub use text::{check_name, ranges, reason};

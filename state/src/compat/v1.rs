@@ -115,7 +115,9 @@ pub(crate) fn default_move_rules() -> pb::MoveRules {
     move_rules_of(&pb::State::default())
 }
 
-fn move_rules_of(data: &pb::State) -> pb::MoveRules {
+/// The rules that the settings amount to, under any version.
+#[must_use]
+pub fn move_rules_of(data: &pb::State) -> pb::MoveRules {
     let durability = match settings::text(data, Setting::MigrationDurability) {
         "aof" => pb::Durability::Aof,
         "none" => pb::Durability::None,

@@ -1,13 +1,20 @@
 //! The calls of earlier releases that `Change` has superseded. Each one is converted to the
-//! `Change` that means the same, so it has the same checks, retries and refusals.
+//! `Change` that means the same, so it has the same checks, retries and refusals. Also the
+//! fields that `Watch` only has for earlier releases.
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_state::{State, move_rules_of};
 use pb::command::Change;
 use tonic::{Request, Status};
 
 use super::plain::OneChange;
 use crate::server::serving::Serving;
+
+/// The topology for watchers. It keeps `moves`, which proxies no longer get.
+pub(super) fn topology(state: &State) -> pb::Topology {
+    pb::Topology { moves: Some(move_rules_of(state.data())), ..state.topology().clone() }
+}
 
 pub(super) async fn change<R: OneChange>(
     serving: &Serving,

@@ -1,0 +1,57 @@
+//! The programs still have every public interface that `promised.txt` lists.
+//!
+//! The test runs the real programs, and notes the name and the type of each item that they show.
+//! `make interfaces` adds those items to the list, and never removes one. It only uses the programs
+//! from the outside, so it also works on an earlier release: `make interfaces OF=FOLDER`. For that
+//! reason a probe that fails notes nothing, and the comparison reports what is missing.
+
+mod admin;
+mod flags;
+mod grpc;
+mod http;
+mod list;
+mod loadtest;
+mod product;
+mod resp;
+
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use list::List;
+use product::{Product, Programs};
+
+const PROMISED: &str = "tests/interfaces/promised.txt";
+
+#[test]
+fn no_promised_item_is_removed_or_changes_its_type() {
+    let built = Path::new(env!("CARGO_BIN_EXE_codis-meta"));
+    let other = env::var_os("CODIS_INTERFACES_OF").filter(|folder| !folder.is_empty());
+    let programs = Programs::beside(other.map_or(built.into(), |of| PathBuf::from(of).join("any")));
+    let mut promised = List::parse(&fs::read_to_string(PROMISED).expect("the list can be read"));
+
+    let mut found = List::default();
+    flags::observe(&programs, &mut found);
+    let product = Product::start(&programs);
+    grpc::observe(&product, &mut found);
+    admin::settings(&product, &promised, &mut found);
+    admin::set_up(&product, &mut found);
+    let proxy = product.start_proxy();
+    resp::observe(&proxy, &mut found);
+    http::read(&product, &proxy, &mut found);
+    loadtest::observe(&programs, &proxy, &mut found);
+    admin::operate(&product, &proxy, &mut found);
+    http::change(&product, &proxy, &mut found);
+
+    if env::var_os("CODIS_WRITE_INTERFACES").is_some() {
+        promised.extend(found);
+        fs::write(PROMISED, promised.to_string()).expect("the list can be written");
+        return;
+    }
+    let broken = promised.broken_by(&found);
+    assert!(
+        broken.is_empty(),
+        "programs written against a release would break. Bring these items of {PROMISED} back; see \
+         docs/reference/interfaces.md:\n{}",
+        broken.join("\n")
+    );
+}

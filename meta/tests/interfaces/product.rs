@@ -1,0 +1,72 @@
+//! The programs under test, and a small product that they run.
+
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use codis_testbed::{
+    Admin, Member, MemberOptions, Proxy, ProxyOptions, Ran, Redis, beside, eventually, split_words,
+};
+
+/// The folder with the four programs.
+#[derive(Clone)]
+pub(crate) struct Programs(PathBuf);
+
+impl Programs {
+    pub(crate) fn beside(file: PathBuf) -> Self {
+        Self(file)
+    }
+
+    pub(crate) fn path(&self, program: &str) -> PathBuf {
+        beside(&self.0, program)
+    }
+
+    /// Runs a command line that begins with the name of a program.
+    pub(crate) fn run(&self, line: &str) -> Ran {
+        let words = split_words(line);
+        let mut command = Command::new(self.path(&words[0]));
+        // The help is wrapped to this width, and shows the values of variables.
+        command.env_clear().env("COLUMNS", "100").args(&words[1..]).stdin(Stdio::null());
+        let output = command.output().expect("the program can be run");
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        Ran { code: output.status.code(), out: text(&output.stdout), err: text(&output.stderr) }
+    }
+}
+
+/// One member, and the servers of two groups.
+pub(crate) struct Product {
+    pub(crate) programs: Programs,
+    pub(crate) member: Member,
+    pub(crate) admin: Admin,
+    pub(crate) masters: [Redis; 2],
+    /// Of the first group.
+    pub(crate) replica: Redis,
+    /// In no group; the source of imports.
+    pub(crate) spare: Redis,
+    /// In no group, and without keys.
+    pub(crate) empty: Redis,
+}
+
+impl Product {
+    pub(crate) fn start(programs: &Programs) -> Self {
+        let member = Member::start(MemberOptions::alone(&programs.path("codis-meta")));
+        let admin = Admin::new(&programs.path("codis-admin"), &[member.address().to_owned()]);
+        // On a busy machine, a slow proxy or server must not count as failed.
+        admin.run("config set barrier_deadline 1m");
+        let _ = admin.try_run("config set failover_after 0");
+        let [first, second, replica, spare, empty] = [(); 5].map(|()| Redis::start());
+        let (programs, masters) = (programs.clone(), [first, second]);
+        Self { programs, member, admin, masters, replica, spare, empty }
+    }
+
+    pub(crate) fn start_proxy(&self) -> Proxy {
+        let members = [self.member.address().to_owned()];
+        let mut options = ProxyOptions::following(&self.programs.path("codis-proxy"), &members);
+        if !self.programs.run("codis-proxy --default-config").out.contains("backend_ping_timeout") {
+            // The first release lacks this key, and the testbed sets it unless it is mentioned.
+            options = options.set("# backend_ping_timeout");
+        }
+        let proxy = Proxy::start(&options);
+        eventually("the proxy serves", || proxy.client().run("SET key value").error().is_none());
+        proxy
+    }
+}
