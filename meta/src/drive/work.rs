@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V1;
+use codis_state::version::{V1, V2};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -26,6 +26,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Runs as long as the member.
 pub(super) async fn run(context: Arc<Context<Node, RedisServers>>, password: String) {
     let mut standing = context.member.standing();
+    let mut last: Option<Era> = None;
     loop {
         let term = match standing.wait_for(|standing| standing.leads).await {
             Ok(now) => now.term,
@@ -36,6 +37,7 @@ pub(super) async fn run(context: Arc<Context<Node, RedisServers>>, password: Str
         let work = async {
             // A linearizable read: the leader must not act by an outdated cluster version.
             let Ok(era) = member.look(Era::of).await else { return sleep(PAUSE).await };
+            let is_upgraded = last.replace(era).is_some_and(|last| last.version == V2);
             // Terms on the servers include the terms before a backup was restored.
             let term = era.terms_before + term;
             let mover = Mover::new((member, servers, sockets), exclusion, board, &password, term);
@@ -44,14 +46,14 @@ pub(super) async fn run(context: Arc<Context<Node, RedisServers>>, password: Str
                     // This version has no failovers, and its moves are only completed.
                     let (fences, groups) = (fence::run(&context), drive_groups(&context, term));
                     let mover = mover.under_v1();
-                    tokio::join!(poll::run(&context), fences, groups, mover.finish_v1());
+                    tokio::join!(poll::run(&context), fences, groups, mover.finish_v1(is_upgraded));
                 } else {
                     let (sentinels, hours) =
                         (sentinels::run(&context, &password), hours::run(member));
                     tokio::join!(
                         lead(&context, term),
                         mover.run(),
-                        mover.finish_v1(),
+                        mover.finish_v1(is_upgraded),
                         sentinels,
                         hours
                     );

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_state::{State, UndoneMove, ranges, version};
+use codis_state::{State, UndoneMove, actions, ranges, version};
 use pb::Presence;
 
 use super::view;
@@ -66,6 +66,7 @@ pub(super) fn of(
     found.extend(shortened(new));
     slots(status, &mut found);
     moves(status, &mut found);
+    found.extend(migrating(status).map(|sentence| (Outage, sentence)));
     members(status, &mut found);
     proxies(status, &mut found);
     found.extend(status.upgrade.as_ref().and_then(upgrade).map(|sentence| (Note, sentence)));
@@ -140,7 +141,11 @@ fn servers<'a>(status: &'a api::Status, found: &mut Found) -> HashSet<&'a str> {
                 Note,
                 format!(
                     "the last change of group {gid}'s master failed at {} and was rolled back: {}",
-                    time_text(group.promotion_failure_unix_ms),
+                    match group.promotion_failure_unix_ms {
+                        // Cluster version 1 does not record it.
+                        0 => "an unknown time".to_owned(),
+                        unix_ms => time_text(unix_ms),
+                    },
                     group.promotion_failure
                 ),
             ));
@@ -201,6 +206,23 @@ fn moves(status: &api::Status, found: &mut Found) {
     }
 }
 
+/// The slots that proxies of this release cannot serve, because their keys are on two groups.
+fn migrating(status: &api::Status) -> Option<String> {
+    let slots = (0..).zip(&status.slots.as_ref()?.slots);
+    let slots = slots.filter(|(_, slot)| actions::migrating_since(slot).is_some());
+    let (slots, older) =
+        (ranges(slots.map(|(number, _)| number)), &status.upgrade.as_ref()?.proxies);
+    let mut proxies = status.proxies.as_ref()?.proxies.iter().filter_map(|one| one.model.as_ref());
+    let is_new =
+        |proxy: &pb::Proxy| proxy.presence() == Presence::Online && !older.contains(&proxy.token);
+    (!slots.is_empty() && proxies.any(is_new)).then(|| {
+        format!(
+            "requests for slots {slots} wait at upgraded proxies until a move of release cae2d55 is \
+             complete: see `codis-admin slots status`"
+        )
+    })
+}
+
 /// What is left of an upgrade.
 fn upgrade(upgrade: &api::Upgrade) -> Option<String> {
     let members: Vec<String> = upgrade.members.iter().map(u64::to_string).collect();
@@ -226,17 +248,15 @@ fn upgrade(upgrade: &api::Upgrade) -> Option<String> {
     })
 }
 
-/// The moves that release 91a07b94 has forgotten, for as long as it wants to repeat them.
+/// The moves that release 91a07b94 has forgotten, until the slots are on their targets again.
 pub(super) fn undone_moves(state: &State) -> Option<String> {
-    let is_open = |undone: &&UndoneMove| {
-        let action = state.data().slots[undone.slot as usize].action.as_ref();
-        action.is_some_and(|action| action.target == undone.moved_to)
-    };
+    let is_open =
+        |undone: &&UndoneMove| state.data().slots[undone.slot as usize].group != undone.moved_to;
     let slots = ranges(state.undone_moves().iter().filter(is_open).map(|undone| undone.slot));
     (!slots.is_empty()).then(|| {
         format!(
-            "release 91a07b94 has undone the moves of slots {slots}. Their older keys are on the \
-             target of the move, and have no other copy: do not delete them, and see \
+            "release 91a07b94 has undone the moves of slots {slots}. Some of their keys are only on \
+             the target of the move, and others only on the source: delete none of them, and see \
              docs/operating/upgrade.md"
         )
     })

@@ -90,9 +90,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         self
     }
 
-    /// Completes the moves of all migrating slots. Runs until it is dropped.
-    pub async fn finish_v1(&self) {
-        let mut is_tidy = !self.hosts.is_v1;
+    /// Completes the moves of all migrating slots. Runs until it is dropped. `is_upgraded` says
+    /// that the cluster version has just risen, so that masters may have keys of version 1.
+    pub async fn finish_v1(&self, is_upgraded: bool) {
+        let mut is_tidy = !self.hosts.is_v1 && !is_upgraded;
         loop {
             let applied = self.member.applied();
             if self.hosts.is_v1 {
@@ -135,8 +136,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         }
     }
 
-    /// Moves every key of the slots, and hands them over. Moves that are paused go on too, because
-    /// proxies of later versions cannot serve these slots meanwhile.
+    /// Moves every key of the slots, and hands them over. Moves that are paused go on too if they
+    /// can lose no keys, because proxies of later versions cannot serve these slots meanwhile.
     async fn empty_source(&self, migration: &Migration, moment: &Moment) -> Result<(), Trouble> {
         let Migration { source, target, slots, .. } = migration;
         let enter = || {
@@ -147,6 +148,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let _inside = enter()?;
             Way::open(self, migration).await?
         };
+        if migration.rules.paused {
+            way.refuse_evicting_target().await?;
+        }
         loop {
             let (mut walk, mut found) = (Walk::begin(&mut way.source).await?, 0);
             while !walk.is_over() {

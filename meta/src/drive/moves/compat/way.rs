@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::super::link::{CALL_MAX, Link, client_field};
+use super::super::link::{CALL_MAX, Link, client_field, field};
 use super::super::names::shown;
 use super::super::settle;
 use super::super::trouble::Trouble;
@@ -77,25 +77,38 @@ impl<'a, M: Member, S: Servers, N: Net> Way<'a, M, S, N> {
         Ok(Self { mover, migration, source, target, alone_until: Duration::ZERO })
     }
 
+    /// Fails if the target may evict keys, which may be why an operator has paused the moves.
+    pub(super) async fn refuse_evicting_target(&mut self) -> Result<(), Trouble> {
+        let info = self.target.all_well(vec![request(&["INFO", "memory"])]).await?.pop();
+        let info = info.map(Value::into_text).unwrap_or_default();
+        if field(&info, "maxmemory") == "0" || field(&info, "maxmemory_policy") == "noeviction" {
+            return Ok(());
+        }
+        Err(self.target.unfit(
+            "may evict keys, and moves are paused: check that it has room for these slots, then \
+             run `codis-admin slots resume`",
+        ))
+    }
+
     /// Makes the source clean, unless it is.
     pub(super) async fn clean(&mut self) -> Result<(), Trouble> {
-        let field = self.migration.target.address.as_str();
+        let target = self.migration.target.address.as_str();
         let watch = vec![
             request(&["UNWATCH"]),
             request(&["WATCH", CLEAN_KEY]),
-            request(&["HGET", CLEAN_KEY, field]),
+            request(&["HGET", CLEAN_KEY, target]),
         ];
         let held = self.source.all_well_in(0, watch, CALL_MAX).await?.pop();
         if held.as_ref().and_then(Value::text) == Some(self.source.run_id.as_str()) {
             return Ok(());
         }
         // A new connection is accepted after those of earlier MIGRATEs, so it finds them.
-        let mut target = self.mover.open(&self.migration.target).await?;
-        let list = target.all_well(vec![request(&["CLIENT", "LIST"])]).await?.pop();
+        let mut link = self.mover.open(&self.migration.target).await?;
+        let list = link.all_well(vec![request(&["CLIENT", "LIST"])]).await?.pop();
         let list = list.map(Value::into_text).unwrap_or_default();
         let kill = |id| request(&["CLIENT", "KILL", "ID", id]);
-        target.all_well(list.lines().filter_map(of_migrate).map(kill).collect()).await?;
-        let mark = request(&["EVAL", MARK, "1", CLEAN_KEY, field, &self.source.run_id]);
+        link.all_well(list.lines().filter_map(of_migrate).map(kill).collect()).await?;
+        let mark = request(&["EVAL", MARK, "1", CLEAN_KEY, target, &self.source.run_id]);
         let write = vec![request(&["MULTI"]), mark, request(&["EXEC"])];
         let written = self.source.all_well_in(0, write, CALL_MAX).await?.pop();
         match written.and_then(Value::into_items).and_then(|mut items| items.pop()) {
