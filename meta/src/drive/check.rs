@@ -53,7 +53,14 @@ pub(super) async fn new_server<M: Member, S: Servers>(
         None => first(addr, &seen, databases, epoch),
         Some(master) => further(context, addr, &seen, databases, &master).await,
     };
-    Ok(Fit { notes: notes?, run_id: seen.info("run_id").to_owned() })
+    let no_config = databases.is_none().then(|| {
+        format!(
+            "{addr} does not answer CONFIG: set masterauth in its configuration file, if the \
+             servers have a password. As a replica it is not protected from a restarted master"
+        )
+    });
+    let notes = notes?.into_iter().chain(no_config).collect();
+    Ok(Fit { notes, run_id: seen.info("run_id").to_owned() })
 }
 
 /// `None` if the group does not exist, or the server is already in a group.

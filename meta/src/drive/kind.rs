@@ -5,7 +5,7 @@
 //! writes. An older release may not know the snapshot's format. The replica is then left empty, and
 //! requests another snapshot every few seconds. So releases are compared before a server is told to
 //! follow. A release that is newer than the tables here shows its format in the values that DUMP
-//! returns.
+//! or FUNCTION DUMP returns. A server always reads what an older release of its kind writes.
 //!
 //! The proxy does not tell kinds apart. It needs only their commands, which
 //! `proxy/examples/gen_commands/classes.rs` lists. A kind with its own encodings of values also
@@ -96,7 +96,8 @@ pub(super) fn version(info: &BTreeMap<String, String>) -> &str {
 
 /// Refuses a server that cannot be in any group, because of its kind, mode or release.
 pub(super) fn refuse_unsupported(addr: &str, seen: &Seen) -> Result<(), String> {
-    let mode = seen.info("redis_mode");
+    // Valkey has its own name for the field.
+    let mode = seen.info("redis_mode").max(seen.info("server_mode"));
     if mode == "sentinel" {
         return Err(format!("{addr} is a sentinel, not a server: give the address of a server"));
     }
@@ -189,7 +190,8 @@ pub(super) fn unreadable(
     (master_address, master): (&str, &ServerFacts),
 ) -> Option<String> {
     let (replica, master) = (Program::of(replica)?, Program::of(master)?);
-    if replica.reads(master.writes_for(replica)) {
+    let is_as_new = replica.kind == master.kind && replica.release >= master.release;
+    if is_as_new || replica.reads(master.writes_for(replica)) {
         return None;
     }
     Some(format!(
@@ -253,6 +255,7 @@ mod tests {
         assert_eq!(why(facts("8.6.0"), 13), None);
         assert!(why(facts("8.6.0"), 14).is_some());
         assert_eq!(why(newer(14), 14), None);
+        assert_eq!(why(facts("99.0.1"), 14), None, "an empty server has nothing to dump");
         assert_eq!(format_of(b"short"), None);
     }
 

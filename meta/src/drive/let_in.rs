@@ -37,6 +37,10 @@ const USER: &str = "codis-replica";
 /// The password of a replica that must not reconnect to its master.
 const CUT_OFF: &str = "cut off by codis: a replica of its group is to be the master";
 
+/// Why a replica cannot follow as that user.
+const NO_USERS: &str =
+    "it does not support users, which need Redis 6.0 or newer and the command CONFIG";
+
 /// The commands that the user may run: all that a replica sends to its master.
 const RIGHTS: [&str; 4] = ["+psync", "+sync", "+replconf", "+ping"];
 
@@ -92,6 +96,16 @@ async fn follow_as_user(connection: &mut Client, password: &str) -> CallResult<(
     let set = |name: &str, value: &str| request(&["CONFIG", "SET", name, value]);
     let change = vec![set("masteruser", USER), set("masterauth", password)];
     connection.transact(change).await.map(drop)
+}
+
+/// Gives a former replica the ordinary login back. Its own replicas do not have [`USER`], so it
+/// could not follow one of them after Redis's FAILOVER command, and would block writes for ever.
+async fn forget_login(connection: &mut Client, password: &str) -> CallResult<()> {
+    if master_user(connection).await?.as_deref() == Some(USER) {
+        let set = |name: &str, value: &str| request(&["CONFIG", "SET", name, value]);
+        connection.ask(&[set("masteruser", ""), set("masterauth", password)]).await?;
+    }
+    Ok(())
 }
 
 /// Ends a replica's link to its master, and makes it connect again. This also ends an attempt to
@@ -241,6 +255,7 @@ impl Masters for RedisServers {
             if let Err(CallError::Lost(error)) = made {
                 return Err(error.into());
             }
+            forget_login(&mut connection, &self.password).await?;
             let least = fence.max(1).to_string();
             let rest = fence::rest(run_id, group);
             let script = ["EVAL", LET_IN, "1", FENCE_KEY, &self.secret, &least, &rest];
@@ -278,7 +293,7 @@ impl Masters for RedisServers {
         let why = match user.await? {
             Some(user) if user == USER => return Ok(()),
             Some(user) => format!("it follows as the user {user:?} of its own configuration"),
-            None => "it does not support users, which need Redis 6.0 or newer".to_owned(),
+            None => NO_USERS.to_owned(),
         };
         Err(ServerError::Refused { address: replica.to_owned(), what, why })
     }
@@ -336,7 +351,7 @@ impl Masters for RedisServers {
                 )
             }),
             Some(user) => Some(format!("it follows as the user {user:?} of its own configuration")),
-            None => Some("it does not support users, which need Redis 6.0 or newer".to_owned()),
+            None => Some(NO_USERS.to_owned()),
         })
     }
 }

@@ -7,8 +7,9 @@ use super::redis::{CallError, CallResult, Client, Request, Value, request};
 /// and the next round of [`super::poll`] restores its number. With zeros as arguments, the script
 /// only reads.
 ///
-/// What stands behind the fence's seal, see [`super::let_in`], is preserved. The DEL comes first
-/// for servers that are out of memory: a script that has written may continue to write.
+/// What stands behind the fence's seal, see [`super::let_in`], is preserved. The DEL is only
+/// for servers that are out of memory: a script that has written may continue to write. Otherwise
+/// the key keeps its access frequency, which protects it from LFU eviction.
 const RAISE_SEALED: &str = "\
 local held = {}
 for i, key in ipairs(KEYS) do
@@ -18,8 +19,11 @@ for i, key in ipairs(KEYS) do
   if not now or seal ~= redis.sha1hex(key .. now .. rest .. ARGV[1]) then now, rest = '0', '' end
   if tonumber(now) < tonumber(ARGV[i + 1]) then
     now = ARGV[i + 1]
-    redis.call('DEL', key)
-    redis.call('SET', key, now .. ':' .. redis.sha1hex(key .. now .. rest .. ARGV[1]) .. rest)
+    value = now .. ':' .. redis.sha1hex(key .. now .. rest .. ARGV[1]) .. rest
+    if redis.pcall('SET', key, value).err then
+      redis.call('DEL', key)
+      redis.call('SET', key, value)
+    end
   end
   held[i] = now
 end

@@ -275,7 +275,9 @@ async fn ask<M: Member, S: Servers>(
             let is_usable =
                 if wanted.master { seen.let_in } else { !seen.is_of_another(wanted.group) };
             let is_filled = !seen.facts.sync_in_progress && is_usable;
-            step.tick = Some(if is_filled { seen.tick } else { 0 });
+            // A replica without its tick shows as little as one that does not answer.
+            let is_unknown = is_filled && !wanted.master && seen.has_lost_tick();
+            step.tick = (!is_unknown).then_some(if is_filled { seen.tick } else { 0 });
             step.restarted |= !wanted.run_id.is_empty() && seen.info("run_id") != wanted.run_id;
             step.links = match wanted.master {
                 true => seen.replicas_online(),

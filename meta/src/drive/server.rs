@@ -125,9 +125,15 @@ impl Seen {
         self.facts.sync_in_progress
     }
 
-    /// How much of the group's data it has: the tick, then `acks`.
+    /// Whether it has keys of clients, but no tick. A full cache evicts the tick like any other
+    /// key, and a script may delete it. The age of the data is then unknown, not zero.
+    pub(super) fn has_lost_tick(&self) -> bool {
+        self.tick == 0 && self.marks.is_some() && !self.is_copying() && self.keys_of_clients() > 0
+    }
+
+    /// How much of the group's data it has at least: the tick, then `acks`.
     pub(super) fn data(&self) -> (u64, u64) {
-        (self.tick, self.acks)
+        (self.tick.max(self.has_lost_tick().into()), self.acks)
     }
 
     /// The order under its reserved key; 0 if it is unknown.

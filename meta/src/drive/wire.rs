@@ -54,7 +54,14 @@ impl RedisServers {
                 return Err(CallError::Refused(text));
             }
             let mut facts = info::parse(&info.into_text());
-            if let Some(format) = dump.into_bytes().as_deref().and_then(kind::format_of) {
+            let dump = match dump {
+                // From Redis 7.0 on, a server without keys can show its format too.
+                Value::Nil => connection.ask(&[request(&["FUNCTION", "DUMP"])]).await?.pop(),
+                dump => Some(dump),
+            };
+            if let Some(format) =
+                dump.and_then(Value::into_bytes).as_deref().and_then(kind::format_of)
+            {
                 facts.info.insert(kind::FORMAT.to_owned(), format.to_string());
             }
             let has_reason = |(_, field, reason): &(&str, &str, &str)| {
@@ -176,15 +183,31 @@ impl Servers for RedisServers {
     ) -> Result<(), ServerError> {
         let mut connection = in_time(address, "AUTH", self.connect(address)).await?;
         let word = in_time(address, "COMMAND", replicaof(&mut connection)).await?;
-        in_time(address, "WATCH", watch(&mut connection, self.seal()))
-            .await
-            .and_then(|held| refuse_outranked(address, held, guard))?;
-        let follows_as = match master {
-            Some(master) => self.credentials(&mut connection, master).await?,
-            None => None,
+        let has_config = in_time(address, "CONFIG GET", has_config(&mut connection)).await?;
+        let mut attempt = async |is_full: bool| {
+            let held = in_time(address, "WATCH", watch(&mut connection, self.seal())).await?;
+            refuse_outranked(address, held, guard)?;
+            let login = match master {
+                Some(master) => self.credentials(&mut connection, master).await?,
+                None => None,
+            };
+            // Without CONFIG, a server follows with the login of its configuration file.
+            let login = has_config.then(|| login_requests(login, &self.password));
+            let change = change_of_master(word, login.unwrap_or_default(), master, address)?;
+            let ran = async {
+                match is_full {
+                    true => transact_when_full(&mut connection, change).await,
+                    false => connection.transact(change).await,
+                }
+            };
+            in_time(address, "REPLICAOF", ran).await
         };
-        let change = change_of_master((word, &self.password), follows_as, master, address)?;
-        let ran = in_time(address, "REPLICAOF", connection.transact(change)).await?;
+        let ran = match attempt(false).await {
+            Err(ServerError::Refused { why, .. }) if why.starts_with("OOM") && has_config => {
+                attempt(true).await?
+            }
+            ran => ran?,
+        };
         if ran.is_none() {
             let held = in_time(address, "GET", watch(&mut connection, self.seal())).await?;
             let (Guard::Exactly(order) | Guard::AtMost(order)) = guard;
@@ -343,10 +366,26 @@ fn refuse_outranked(address: &str, held: u64, guard: Guard) -> Result<(), Server
     Err(ServerError::Outranked { address: address.to_owned(), held, order })
 }
 
+/// Whether the server has CONFIG under that name.
+async fn has_config(connection: &mut Client) -> CallResult<bool> {
+    let answer = connection.ask(&[request(&["CONFIG", "GET", "maxmemory"])]).await?.pop();
+    Ok(!matches!(answer, Some(Value::Error(why)) if why.starts_with("ERR unknown command")))
+}
+
+/// Sets the login of a replica: a user, or else the servers' password. An empty password is set
+/// too, because a master without a password refuses a replica that sends one.
+fn login_requests(user: Option<(&str, String)>, password: &str) -> Vec<Request> {
+    let set = |name: &str, value: &str| request(&["CONFIG", "SET", name, value]);
+    match user {
+        Some((user, password)) => vec![set("masteruser", user), set("masterauth", &password)],
+        None => vec![set("masterauth", password)],
+    }
+}
+
 /// The transaction that changes which master a server follows.
 fn change_of_master(
-    (word, password): (&str, &str),
-    follows_as: Option<(&str, String)>,
+    word: &str,
+    mut login: Vec<Request>,
     master: Option<&str>,
     address: &str,
 ) -> Result<Vec<Request>, ServerError> {
@@ -356,14 +395,19 @@ fn change_of_master(
         what: "REPLICAOF",
         why: format!("{master} is not an address that a server can follow"),
     })?;
-    // An empty password is set too: a master without a password refuses a replica that sends one.
-    let set = |name: &str, value: &str| request(&["CONFIG", "SET", name, value]);
-    let mut change = match follows_as {
-        Some((user, password)) => vec![set("masteruser", user), set("masterauth", &password)],
-        None => vec![set("masterauth", password)],
-    };
-    change.push(request(&[word, host, &port.to_string()]));
-    Ok(change)
+    login.push(request(&[word, host, &port.to_string()]));
+    Ok(login)
+}
+
+/// Runs a transaction on a server that is out of memory, and so queues no commands. Its limit is
+/// off meanwhile. All requests are sent together, so the limit returns even if the leader dies.
+async fn transact_when_full(
+    connection: &mut Client,
+    requests: Vec<Request>,
+) -> CallResult<Option<Vec<Value>>> {
+    let limit = connection.call(&["CONFIG", "GET", "maxmemory"]).await?.into_texts().pop();
+    let set = |value: &str| vec![request(&["CONFIG", "SET", "maxmemory", value])];
+    connection.transact_between(set("0"), requests, set(&limit.ok_or_else(CallError::odd)?)).await
 }
 
 /// Closes connections by their ids. Returns how many there were.

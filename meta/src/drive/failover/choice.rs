@@ -3,7 +3,7 @@
 
 use std::cmp::{Ordering, Reverse};
 
-use super::lineage::lead;
+use super::lineage::{compare, lead};
 use crate::drive::server::Seen;
 
 /// How many ticks a replica may lack that has run all the time. One that lacks more for long is no
@@ -77,6 +77,13 @@ impl Contender {
     /// Its state if it can replace a master that is down, or else why it cannot.
     fn fit(&self, master: &Gone) -> Result<&Seen, String> {
         let seen = self.whole()?;
+        if seen.has_lost_tick() {
+            let follows = !seen.is_master() && !self.syncs || self.spare.is_some();
+            return match self.has_kept_up() && follows {
+                true => Ok(seen),
+                false => Err("it has lost its tick, so the age of its data is unknown".to_owned()),
+            };
+        }
         let is_spare = self.spare.is_some_and(|tick| {
             let is_known = tick > 0 || !self.restarted;
             is_known && seen.tick >= tick
@@ -105,6 +112,11 @@ impl Contender {
         Err(wrong.to_owned())
     }
 
+    /// Whether the state shows that its data is recent, whatever its tick says.
+    fn has_kept_up(&self) -> bool {
+        self.in_step && !self.restarted && !self.deposed
+    }
+
     /// Whether its data belongs to the group. A server that was added recently may have the ticks
     /// of another group.
     fn has_own_data(&self) -> bool {
@@ -125,7 +137,7 @@ impl Contender {
         let seen = self.seen.as_ref().map_err(Clone::clone)?;
         let wrong = if seen.marks.is_none() {
             "it is loading its data"
-        } else if seen.is_copying() || seen.tick == 0 {
+        } else if seen.is_copying() || seen.tick == 0 && !seen.has_lost_tick() {
             "it was copying its master's data, and does not have all of it"
         } else {
             return Ok(seen);
@@ -152,7 +164,10 @@ impl Contender {
         if self.in_step && self.restarted && may_have_had_more {
             return Some("it was restarted, and may lack data that it had before".to_owned());
         }
-        compare(seen, best).is_gt().then(|| match self.fit(master) {
+        let Some(order) = compare(seen, best) else {
+            return Some("a tick is lost, and they have no common history".to_owned());
+        };
+        order.is_gt().then(|| match self.fit(master) {
             Ok(_) => "it has more data".to_owned(),
             Err(why) => format!("it has more data, but {why}"),
         })
@@ -191,13 +206,6 @@ impl Contender {
 
 fn priority(seen: &Seen) -> u64 {
     seen.info("slave_priority").parse().unwrap_or(PRIORITY)
-}
-
-/// Compares how much of the group's writes two servers have. The tick and `acks` come first. A
-/// server that has left the common history may have newer writes than one that continued it on its
-/// own, and offsets are compared only where both have the same history.
-fn compare(one: &Seen, other: &Seen) -> Ordering {
-    one.data().cmp(&other.data()).then_with(|| lead(one, other).unwrap_or(0).cmp(&0))
 }
 
 /// Returns the contender that has the most of the master's writes, or why none is fit. Ties are
@@ -305,7 +313,8 @@ fn best<'a>(
         let taste = |(contender, seen): &(&Contender, &Seen)| {
             (contender.datacenter == datacenter, Reverse(priority(seen)))
         };
-        let by_data = compare(one.1, other.1);
+        let by_data = compare(one.1, other.1)
+            .unwrap_or_else(|| one.0.has_kept_up().cmp(&other.0.has_kept_up()));
         // If nothing distinguishes them, the first of the list wins.
         by_data.then_with(|| taste(one).cmp(&taste(other))).then(Ordering::Greater)
     };
@@ -319,7 +328,8 @@ pub(super) enum Restarted<'a> {
     LetIn,
     /// Replace it with this replica, which has more data.
     Replace(&'a Contender, &'a Seen),
-    /// Wait: a replica that may have more data does not answer, or must not become the master.
+    /// Wait: a replica that may have more data does not answer, cannot be compared, or must not
+    /// become the master.
     Wait,
 }
 
@@ -343,7 +353,12 @@ pub(super) fn restarted<'a>(
     };
     let own = own.filter(|one| !lacks_successor(one));
     let filled = own.filter_map(|one| Some((one, one.filled().ok()?)));
-    let more: Vec<_> = filled.filter(|(_, seen)| has_more(seen, master)).collect();
+    let judged: Vec<_> = filled.map(|one| (one, has_more(one, master))).collect();
+    if judged.iter().any(|(_, more)| more.is_none()) {
+        return Restarted::Wait;
+    }
+    let more = judged.into_iter().filter(|(_, more)| *more == Some(true));
+    let more: Vec<_> = more.map(|(one, _)| one).collect();
     let whole = more.iter().copied().filter(|(one, _)| one.whole().is_ok());
     match best(whole, datacenter) {
         Some((best, seen)) => Restarted::Replace(best, seen),
@@ -353,18 +368,22 @@ pub(super) fn restarted<'a>(
     }
 }
 
-/// Whether a replica has more data than a restarted master.
-fn has_more(replica: &Seen, master: &Seen) -> bool {
+/// Whether a replica has more data than a restarted master. `None` if that is unknown.
+fn has_more((one, replica): (&Contender, &Seen), master: &Seen) -> Option<bool> {
     // The replica has already copied the master's data, so there is nothing left to save.
     if replica.is_linked_to(master) {
-        return false;
+        return Some(false);
     }
     match compare(replica, master) {
-        Ordering::Greater => true,
-        Ordering::Less => false,
+        Some(Ordering::Greater) => Some(true),
+        Some(Ordering::Less) => Some(false),
         // Both are within the same second, and have the same confirmed writes. An append-only file
         // has every write that was answered, but a snapshot may not.
-        Ordering::Equal => lead(replica, master).is_none() && master.info("aof_enabled") != "1",
+        Some(Ordering::Equal) => {
+            Some(lead(replica, master).is_none() && master.info("aof_enabled") != "1")
+        }
+        // It would also have replaced the master if that had stayed down.
+        None => one.has_kept_up().then_some(true),
     }
 }
 
@@ -418,6 +437,39 @@ mod tests {
         assert!(!misses_replica(&seen(70, "role:master"), 0, &[away.clone(), witness]));
         let added = Contender { has_followed: false, ..away };
         assert!(!misses(0, 100, &added), "it never had the group's data");
+    }
+
+    #[test]
+    fn a_replica_whose_tick_was_evicted_is_judged_by_its_history() {
+        let evicted = |address, offset: u32| {
+            replica(address, 0, &format!("master_replid:x slave_repl_offset:{offset} db0:keys=9"))
+        };
+        let ticking = replica("t", 7, "master_replid:x slave_repl_offset:50 db0:keys=9");
+        assert_eq!(chosen(&[evicted("a", 50)]), Some("a"));
+        assert_eq!(chosen(&[ticking.clone(), evicted("a", 51)]), Some("a"));
+        assert_eq!(chosen(&[evicted("a", 49), ticking]), Some("t"));
+        let came_back = Contender { restarted: true, ..evicted("a", 50) };
+        assert_eq!(chosen(std::slice::from_ref(&came_back)), None, "its snapshot may be old");
+        let judged = |master: &str, one: &Contender| match restarted(
+            &seen(0, master),
+            (std::slice::from_ref(one), ""),
+            true,
+        ) {
+            Restarted::LetIn => "admit",
+            Restarted::Replace(..) => "replace",
+            Restarted::Wait => "wait",
+        };
+        let saved = |end: u32| {
+            format!(
+                "role:master master_replid:y master_replid2:x second_repl_offset:{end} db0:keys=9"
+            )
+        };
+        let unrelated = "role:master master_replid:y aof_enabled:1 db0:keys=9";
+        assert_eq!(judged("role:master master_replid:y", &came_back), "replace");
+        assert_eq!(judged(&saved(41), &came_back), "replace");
+        assert_eq!(judged(&saved(51), &came_back), "admit");
+        assert_eq!(judged(unrelated, &evicted("a", 50)), "replace");
+        assert_eq!(judged(unrelated, &came_back), "wait");
     }
 
     #[test]

@@ -5,7 +5,10 @@
 //! happened in `master_replid2` and `second_repl_offset`. So two servers can be compared to the
 //! byte if one has followed the other's history. Offsets in unrelated histories cannot be compared.
 
+use std::cmp::Ordering;
+
 use crate::drive::server::Seen;
+use crate::node::unix_ms;
 
 /// A position in a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +47,38 @@ pub(super) fn lead(one: &Seen, other: &Seen) -> Option<i128> {
         (Some(one), Some(other)) if one.id == other.id => Some(one.offset - other.offset),
         _ => None,
     })
+}
+
+/// Compares how much of the group's writes two servers have. `None` if that is unknown.
+///
+/// | The servers | Decided by |
+/// |---|---|
+/// | one is empty, without a tick | the other one has more |
+/// | are in the same history | offsets, which cannot be evicted |
+/// | both have ticks | the tick, then `acks`, then offsets in a common history |
+/// | one has lost its tick | offsets in a common history, or else unknown |
+///
+/// Ticks come before offsets in a former history, because a server that has left it may have newer
+/// writes than one that has continued it on its own.
+pub(super) fn compare(one: &Seen, other: &Seen) -> Option<Ordering> {
+    let has_data = |seen: &Seen| seen.tick > 0 || seen.has_lost_tick();
+    let by_offsets = lead(one, other).map(|bytes| bytes.cmp(&0));
+    let is_same = present(one).zip(present(other)).is_some_and(|(one, other)| one.id == other.id);
+    if has_data(one) != has_data(other) {
+        Some(has_data(one).cmp(&has_data(other)))
+    } else if is_same || one.has_lost_tick() || other.has_lost_tick() {
+        by_offsets
+    } else {
+        Some(one.data().cmp(&other.data()).then(by_offsets.unwrap_or(Ordering::Equal)))
+    }
+}
+
+/// The lowest tick with which a master may go on if no leader remembers its last one. A server with
+/// older data must not have a higher tick. Ticks rise at most once a second, so the seconds since
+/// 1970 are above all earlier ones.
+pub(in crate::drive) fn first_tick(master: &Seen) -> u64 {
+    let may_have_evicted = master.info("maxmemory_policy").starts_with("allkeys");
+    if master.has_lost_tick() && may_have_evicted { unix_ms() / 1000 } else { 1 }
 }
 
 /// Whether a server has stopped following another one and written nothing since, so that it has no

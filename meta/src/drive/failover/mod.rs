@@ -15,7 +15,8 @@
 //! **Ticks.** Once a second the leader raises a number under a reserved key of each master. It is
 //! replicated like any other write. So a server's tick shows how recent its data is, regardless of
 //! restarts. With `write_acks`, proxies raise another number each time that they have writes
-//! confirmed. It decides between servers with the same tick.
+//! confirmed. It decides between servers with the same tick. A full cache may evict both numbers. A
+//! missing tick then means that the age is unknown, and [`lineage`] compares replication offsets.
 //!
 //! **A master that comes back with less data** than its replicas is the worst failure of Redis. It
 //! starts within a second, empty or from an old snapshot, its replicas copy that, and everything is
@@ -38,6 +39,7 @@
 //! master the full timeout.
 
 mod choice;
+mod diverged;
 mod judge;
 mod lineage;
 mod reports;
@@ -45,5 +47,6 @@ mod returns;
 mod view;
 mod watch;
 
+pub(super) use lineage::first_tick;
 pub(super) use reports::Reports;
 pub(super) use watch::{follow, run};

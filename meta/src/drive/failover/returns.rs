@@ -4,8 +4,8 @@
 //! A master that was replaced while it did not answer may have writes that no other server has.
 //! Some were made just before it failed, and had not reached a replica. Others came from proxies
 //! that had lost the metadata group but not the master. So it is fenced first, which prevents more
-//! of them. Then the amount is logged, and it becomes a replica. With `failover_keep_diverged` it
-//! is left alone instead.
+//! of them. Then the amount is logged, and it becomes a replica, unless [`super::diverged`]
+//! decides to keep its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,13 +16,15 @@ use codis_state::identity;
 use pb::command::Change;
 use tokio::time::Instant;
 
-use super::lineage::{is_spare, lead};
+use super::diverged::extra;
+use super::lineage::is_spare;
 use super::view::View;
 use crate::drive::member::{Lost, Member};
 use crate::drive::promotion::follow::replication_address;
 use crate::drive::server::{Masters, Processes, Seen, ServerError};
 use crate::drive::troubles::About;
 use crate::drive::{Context, fence};
+use crate::node::unix_ms;
 
 /// How long to leave a server alone after its sync has failed.
 const AGAIN_AFTER: Duration = Duration::from_secs(60);
@@ -30,6 +32,10 @@ const AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// How often a master is let in again while a replica cannot connect to it, and how often to try to
 /// protect a replica.
 const MEND_EVERY: Duration = Duration::from_secs(5);
+
+/// How long a sentinel may take to announce a replica that it has promoted. It asks servers for
+/// their role every second in a failover, and every ten otherwise.
+const ANNOUNCED_WITHIN: Duration = Duration::from_secs(15);
 
 /// What a leader remembers about a group's servers other than the master.
 #[derive(Debug, Default)]
@@ -40,6 +46,8 @@ pub(super) struct Chores {
     protected: BTreeMap<String, (String, Option<Instant>)>,
     /// When the master was last let in again for replicas that could not connect.
     mended: Option<Instant>,
+    /// Since when each replica has been a master, while there are sentinels.
+    promoted: BTreeMap<String, Instant>,
 }
 
 impl Chores {
@@ -47,6 +55,23 @@ impl Chores {
     fn rests(&self, server: &pb::Server) -> bool {
         let was_told = |told: &Instant| told.elapsed() < AGAIN_AFTER;
         !server.sync_failure.is_empty() && self.told.get(&server.address).is_some_and(was_told)
+    }
+
+    /// Whether a replica has just become a master, which a sentinel may have done and not yet
+    /// announced.
+    fn waits_for_sentinels<M: Member, S: Masters>(
+        &mut self,
+        context: &Context<M, S>,
+        view: &View,
+        server: &pb::Server,
+    ) -> bool {
+        let is_master = context.facts().get(&server.address).is_some_and(|it| it.role == "master");
+        if !view.has_sentinels || !is_master || server.restarted {
+            self.promoted.remove(&server.address);
+            return false;
+        }
+        let since = self.promoted.entry(server.address.clone()).or_insert_with(Instant::now);
+        since.elapsed() < ANNOUNCED_WITHIN
     }
 
     /// Begins a sync of a server. Refused if an operator has already started one.
@@ -79,6 +104,7 @@ pub(super) async fn look_after<M: Member, S: Masters>(
             Some(deposed) if deposed.kept && !follows(context, server) => {}
             Some(deposed) => take_back(context, view, (server, deposed), chores).await?,
             None if chores.rests(server) => {}
+            None if chores.waits_for_sentinels(context, view, server) => {}
             None if has_strayed(context, view, server) || is_alone(context, view, server).await => {
                 tracing::warn!(
                     "{} of group {} follows no master, and has no data of its own: syncing it",
@@ -225,7 +251,7 @@ async fn take_back<M: Member, S: Masters>(
         let may_have_more = !deposed.spare || deposed.absent && deposed.tick > 0;
         // Compared before the fence, which is also a write. A replica accepts neither that nor the
         // writes of proxies.
-        let more = diverged(&seen, &master, deposed).filter(|_| may_have_more);
+        let extra = extra(&seen, &master, deposed).filter(|_| may_have_more);
         let all = Processes::AllBut(BTreeSet::new());
         let fenced = match seen.is_master() {
             true => fence::shut_out_of(&context.servers, address, view.epoch, &all).await,
@@ -235,15 +261,17 @@ async fn take_back<M: Member, S: Masters>(
             tracing::warn!("{address} is back after a failover, and cannot be fenced yet: {error}");
             return Ok(());
         }
-        let has = more.as_deref().unwrap_or("nothing that its successor lacks");
+        let has = extra.map(|extra| extra.describe(deposed, unix_ms()));
+        let has = has.as_deref().unwrap_or("nothing that its successor lacks");
         tracing::warn!(
             "{address} of group {} is back after a change of master, with {has}",
             view.id
         );
-        if let Some(more) = more.filter(|_| view.keep_diverged) {
+        if extra.is_some_and(|extra| extra.is_kept(view.keep_diverged)) {
+            let setting = if view.keep_diverged { " (failover_keep_diverged)" } else { "" };
             let sentence = format!(
-                "it is not synced (failover_keep_diverged): it has {more}. `codis-admin group sync \
-                 --addr {address}` makes it a replica, which replaces its data"
+                "it is not synced{setting}: it has {has}. `codis-admin group sync --addr \
+                 {address}` replaces its data, and `group promote --force` that of the group"
             );
             let kept = [(address.clone(), sentence)].into();
             let change = pb::ServersSeen { kept, ..pb::ServersSeen::default() };
@@ -267,26 +295,6 @@ async fn end_script<M: Member, S: Masters>(context: &Context<M, S>, address: &st
         )),
     };
     context.troubles.set(About::Script(address.to_owned()), stays);
-}
-
-/// What a replaced master has that its successor lacks, as part of a sentence. `None` if there is
-/// nothing.
-fn diverged(seen: &Seen, master: &Seen, deposed: &pb::Deposed) -> Option<String> {
-    let seconds = seen.tick.saturating_sub(deposed.tick);
-    match lead(seen, master) {
-        // The successor has written more since, so compare with the point where it left the common
-        // history.
-        Some(bytes) if bytes > 0 => Some(format!(
-            "{bytes} bytes of writes, of about {} s, that its successor lacks",
-            seconds + 1
-        )),
-        Some(_) => None,
-        // After a restart, its offsets say nothing. It may have writes of the same second.
-        None if seen.tick >= deposed.tick && seen.tick > 0 => {
-            Some(format!("up to {} s of writes that its successor lacks", seconds + 1))
-        }
-        None => None,
-    }
 }
 
 /// Makes a replica follow as the user that a restarted master lacks.
@@ -328,39 +336,4 @@ async fn protect<M: Member, S: Masters>(
         )
     });
     context.troubles.set(About::Unprotected(address.clone()), sentence);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::drive::info::parse;
-
-    #[test]
-    fn data_that_a_replaced_master_has_and_its_successor_lacks_is_reported() {
-        let seen = |tick, info: &str| Seen {
-            tick,
-            facts: parse(&info.replace(' ', "\r\n")),
-            ..Seen::default()
-        };
-        let successor = seen(
-            90,
-            "role:master master_replid:new master_repl_offset:900 master_replid2:old \
-             second_repl_offset:501",
-        );
-        let deposed = pb::Deposed { tick: 50, ..pb::Deposed::default() };
-        for (old, words) in [
-            (seen(50, "role:master master_replid:old master_repl_offset:500"), None),
-            (
-                seen(53, "role:master master_replid:old master_repl_offset:620"),
-                Some("120 bytes of writes, of about 4 s"),
-            ),
-            (seen(53, "role:master master_replid:other"), Some("up to 4 s of writes")),
-            (seen(50, "role:master master_replid:other"), Some("up to 1 s of writes")),
-            (seen(20, "role:master master_replid:other"), None),
-        ] {
-            let more = diverged(&old, &successor, &deposed);
-            assert_eq!(more.is_some(), words.is_some(), "{more:?}");
-            assert!(more.unwrap_or_default().contains(words.unwrap_or_default()));
-        }
-    }
 }

@@ -14,6 +14,7 @@ use super::choice::{
     silent,
 };
 use super::judge::{Looks, Verdict, judge};
+use super::lineage::first_tick;
 use super::reports::Votes;
 use super::returns::{self, Chores};
 use super::view::View;
@@ -54,6 +55,8 @@ struct Watch {
     /// The run id in which it is let in; empty until this is known.
     run_id: String,
     tick: u64,
+    /// The lowest tick that may be written; see [`first_tick`].
+    tick_min: u64,
     ticked: Instant,
     /// Since when it has answered in a run that is not let in.
     unmet: Option<Instant>,
@@ -72,6 +75,7 @@ impl Watch {
             answered: now,
             run_id: String::new(),
             tick: 0,
+            tick_min: 0,
             ticked: now,
             unmet: None,
             waits: None,
@@ -88,6 +92,7 @@ impl Watch {
     fn meet(&mut self, seen: &Seen) {
         self.run_id = seen.info("run_id").to_owned();
         self.tick = self.tick.max(seen.tick);
+        self.tick_min = self.tick_min.max(if self.tick == 0 { first_tick(seen) } else { 0 });
         (self.unmet, self.waits) = (None, None);
     }
 
@@ -161,7 +166,7 @@ async fn look<M: Member, S: Masters>(
     watch: &mut Watch,
 ) -> Result<bool, Lost> {
     let is_due = !watch.run_id.is_empty() && watch.ticked.elapsed() >= TICK_EVERY;
-    let (run_id, tick) = (watch.run_id.clone(), watch.tick + 1);
+    let (run_id, tick) = (watch.run_id.clone(), watch.tick_min.max(watch.tick + 1));
     let pulse = context.servers.pulse(&watch.address, is_due.then_some((&*run_id, tick)));
     let deadline = watch.answered + view.after;
     // The call ends at the deadline, so that a master that hangs is judged without delay.
@@ -443,7 +448,8 @@ async fn compare<M: Member, S: Masters>(
             watch.waits.get_or_insert_with(Instant::now);
             let sentence = format!(
                 "the master {} of group {} was restarted, and serves no clients yet: a replica \
-                 that may have more data does not answer, or has replica-priority 0. Start it, or \
+                 that may have more data does not answer, has replica-priority 0, or has data of \
+                 unknown age. Start it, or \
                  make a server the master by `codis-admin group promote --gid {} --addr A --force`; \
                  or remove it from the group to continue without it",
                 watch.address, view.id, view.id

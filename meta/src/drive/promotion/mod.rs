@@ -50,6 +50,7 @@ use pb::command::Change;
 use pb::promotion::Phase;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::failover::first_tick;
 use super::member::{Lost, Member};
 use super::moves::Shut;
 use super::server::{Guard, Marks, Masters, Seen, ServerError, Servers};
@@ -257,7 +258,7 @@ async fn hand_over<M: Member, S: Masters>(
             return Ok(Err(reason));
         }
     };
-    if seen.data() < view.data {
+    if is_emptied(&seen, view) {
         return Ok(Err(format!("{} has lost data since it was chosen", view.target)));
     }
     if !view.is_detached(&seen) {
@@ -279,6 +280,13 @@ async fn hand_over<M: Member, S: Masters>(
         }
     }
     name_target(context, view, attempt, seen.info("run_id")).await
+}
+
+/// Whether the target has less data than when it was chosen. A tick that was evicted meanwhile does
+/// not show that.
+fn is_emptied(target: &Seen, view: &View) -> bool {
+    let is_same_run = target.info("run_id") == view.target_run;
+    target.data() < view.data && !(is_same_run && target.has_lost_tick())
 }
 
 /// Ensures that nobody moves keys to or from the previous master any more. Keys that moved after
@@ -431,7 +439,7 @@ async fn raise_tick<M, S: Masters>(context: &Context<M, S>, view: &View) {
         // The data of a restarted master is compared first, see `failover`.
         let seen = context.servers.look(&view.target).await.ok();
         if let Some(seen) = seen.filter(|seen| seen.is_master() && seen.let_in) {
-            let raise = (seen.info("run_id"), seen.tick + 1);
+            let raise = (seen.info("run_id"), first_tick(&seen).max(seen.tick + 1));
             context.servers.pulse(&view.target, Some(raise)).await;
         }
     };

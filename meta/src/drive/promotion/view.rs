@@ -13,6 +13,8 @@ use crate::drive::server::Seen;
 pub(super) struct View {
     pub(super) group: u32,
     pub(super) target: String,
+    /// The run id that the target had when the leader last polled it.
+    pub(super) target_run: String,
     pub(super) previous: String,
     pub(super) epoch: u64,
     pub(super) phase: Phase,
@@ -36,9 +38,12 @@ impl View {
         let group = state.groups.get(&id)?;
         let promotion = group.promotion.as_ref()?;
         let phase = promotion.phase?;
+        let is_target = |server: &&pb::Server| server.address == promotion.target;
+        let target = group.servers.iter().find(is_target);
         Some(View {
             group: id,
             target: promotion.target.clone(),
+            target_run: target.map(|server| server.run_id.clone()).unwrap_or_default(),
             previous: promotion.previous.clone(),
             epoch: promotion.epoch,
             phase,

@@ -93,11 +93,23 @@ impl Client {
         &mut self,
         requests: Vec<Request>,
     ) -> CallResult<Option<Vec<Value>>> {
-        let mut all = vec![request(&["MULTI"])];
-        all.extend(requests);
-        all.push(request(&["EXEC"]));
-        let mut replies = self.ask(&all).await?;
-        let outcome = replies.pop().ok_or_else(CallError::odd)?;
+        self.transact_between(Vec::new(), requests, Vec::new()).await
+    }
+
+    /// The same, sent together with requests `before` and `after` the transaction.
+    pub(in crate::drive) async fn transact_between(
+        &mut self,
+        before: Vec<Request>,
+        requests: Vec<Request>,
+        after: Vec<Request>,
+    ) -> CallResult<Option<Vec<Value>>> {
+        let exec = before.len() + 1 + requests.len();
+        let all = [before, vec![request(&["MULTI"])], requests, vec![request(&["EXEC"])], after];
+        let mut replies = self.ask(&all.concat()).await?;
+        if replies.len() <= exec {
+            return Err(CallError::odd());
+        }
+        let outcome = replies.remove(exec);
         // The reply to EXEC does not say why a request was refused.
         replies.into_iter().try_for_each(|reply| good(reply).map(drop))?;
         match good(outcome)?.into_items() {

@@ -445,3 +445,112 @@ async fn a_replica_made_by_a_promotion_does_not_replace_the_master_with_its_old_
     leads(&meta, &master).await;
     assert_eq!(missing(&master, &keys), Vec::<String>::new());
 }
+
+fn redis_with(args: &[&str]) -> Redis {
+    let args = args.iter().chain(&["--repl-diskless-sync-delay", "0"]);
+    Redis::start_with(RedisOptions {
+        args: args.map(|arg| (*arg).to_owned()).collect(),
+        ..RedisOptions::default()
+    })
+}
+
+/// Removes the reserved keys as eviction does, and ends the master before they are written again.
+fn evict_and_kill(master: &mut Redis, replica: &Redis) {
+    let mut client = master.client();
+    let evict = [&["DEL"][..], &codis_conventions::reserved::KEPT_KEYS].concat();
+    for command in [&["MULTI"][..], &evict, &["CLIENT", "PAUSE", "60000", "WRITE"], &["EXEC"]] {
+        assert_eq!(client.call(command).error(), None);
+    }
+    codis_testbed::eventually("the replica has no tick", || {
+        replica.client().call(&["EXISTS", TICK_KEY]) == Value::Integer(0)
+    });
+    master.kill();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_whose_tick_was_evicted_replaces_a_dead_master() {
+    let (mut master, replica) = (redis(), redis());
+    let (meta, _drive) = group(&master, &replica).await;
+    let keys = write(&master, &replica);
+    evict_and_kill(&mut master, &replica);
+    leads(&meta, &replica).await;
+    assert_eq!(missing(&replica, &keys), Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_restarted_without_data_does_not_wipe_a_replica_whose_tick_was_evicted() {
+    let (mut master, replica) = (redis(), redis());
+    let (meta, _drive) = group(&master, &replica).await;
+    let keys = write(&master, &replica);
+    evict_and_kill(&mut master, &replica);
+    master.restart();
+    is_replaced(&meta, (&master, &replica), &keys).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_that_is_restored_after_a_flush_is_kept_until_an_operator_chooses_it() {
+    let (mut master, replica) = (redis(), redis());
+    let (meta, _drive) = group(&master, &replica).await;
+    let keys = write(&master, &replica);
+    let snapshot = master.snapshot();
+    assert_eq!(master.client().run("FLUSHALL"), Value::ok());
+    until("the replica is flushed, and has a tick again", async || {
+        missing(&replica, &keys) == keys && number_at(&replica, TICK_KEY) > 0
+    })
+    .await;
+    master.restart_with(Some(&snapshot));
+    until("it is kept", async || {
+        meta.group_1().await.servers[1].deposed.as_ref().is_some_and(|deposed| deposed.kept)
+    })
+    .await;
+    assert_eq!(missing(&master, &keys), Vec::<String>::new());
+    let chosen = pb::GroupFailover { group: 1, target: master.address(), ..Default::default() };
+    meta.node.step(Change::GroupFailover(chosen)).await.expect("an operator may force it");
+    is_replaced(&meta, (&replica, &master), &keys).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_that_is_out_of_memory_becomes_a_replica_and_keeps_its_limit() {
+    let (full, other) = (redis(), redis());
+    assert_eq!(full.client().run("CONFIG SET maxmemory 1000"), Value::ok());
+    assert!(full.client().run("SET a b").error().is_some_and(|why| why.starts_with("OOM")));
+    let (servers, master) = (RedisServers::new(String::new()), other.address());
+    let run_id = servers.look(&master).await.expect("it answers").info("run_id").to_owned();
+    servers.let_in(&master, (&run_id, 1), 1).await.expect("it is let in");
+    let guard = crate::drive::Guard::AtMost(1);
+    servers.follow(&full.address(), Some(&master), guard).await.expect("it follows");
+    until("it has a link", async || is_linked(&full, &other)).await;
+    let Value::Array(limit) = full.client().run("CONFIG GET maxmemory") else { panic!("no pair") };
+    assert_eq!(limit[1].text(), "1000");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn servers_without_config_follow_a_new_master() {
+    let hardened = || redis_with(&["--rename-command", "CONFIG", "hidden"]);
+    let (mut master, replica) = (hardened(), hardened());
+    let follow = ["REPLICAOF", "127.0.0.1", &master.port().to_string()];
+    assert_eq!(replica.client().call(&follow), Value::ok());
+    let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
+    let _drive = meta.drive("");
+    until("the replica is in step", async || meta.group_1().await.servers[1].in_step).await;
+    let keys = write(&master, &replica);
+    master.kill();
+    leads(&meta, &replica).await;
+    master.restart();
+    is_replaced(&meta, (&master, &replica), &keys).await;
+    let mut connection = RedisServers::new(String::new()).connect(&master.address()).await.unwrap();
+    let refused = connection.call(&["CONFIG", "SET", "masterauth", "secret"]).await;
+    assert!(refused.is_err_and(|error| !error.to_string().contains("secret")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_failover_command_of_redis_works_on_a_master_that_was_a_replica() {
+    let (mut first, second) = (redis(), redis());
+    let (meta, _drive) = group(&first, &second).await;
+    let keys = write(&first, &second);
+    first.restart();
+    is_replaced(&meta, (&first, &second), &keys).await;
+    whole(&meta, &first).await;
+    until("it has begun", async || second.client().run("FAILOVER") == Value::ok()).await;
+    is_replaced(&meta, (&second, &first), &keys).await;
+}
