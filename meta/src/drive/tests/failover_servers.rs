@@ -538,7 +538,10 @@ async fn servers_without_config_follow_a_new_master() {
     leads(&meta, &replica).await;
     master.restart();
     is_replaced(&meta, (&master, &replica), &keys).await;
-    let mut connection = RedisServers::new(String::new()).connect(&master.address()).await.unwrap();
+    let mut connection = RedisServers::new(String::new())
+        .connect(&master.address())
+        .await
+        .expect("the master accepts a connection");
     let refused = connection.call(&["CONFIG", "SET", "masterauth", "secret"]).await;
     assert!(refused.is_err_and(|error| !error.to_string().contains("secret")));
 }

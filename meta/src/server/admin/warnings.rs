@@ -385,6 +385,7 @@ mod tests {
         if let Some(groups) = &mut status.groups {
             groups.groups[0].servers[0].facts = None;
             groups.groups[0].promotion_failure = "it was slow".into();
+            groups.groups[0].promotion_failure_unix_ms = 1000;
             groups.groups[0].write_acks = 1;
         }
         let Warnings { sentences: warnings, severe } = of(
@@ -404,7 +405,7 @@ mod tests {
             (6, "not connected to the group but may still be serving clients: l"),
             (7, "not shut out of every server yet: f"),
             (8, "placement rules are not in force yet: b:2 has no room"),
-            (9, "failed at 1970-01-01T00:00:00Z and was rolled back: it was slow"),
+            (9, "failed at 1970-01-01T00:00:01Z and was rolled back: it was slow"),
             (10, "were abandoned, the first is slot 7: the target is gone"),
             (11, "the first is 6: no room"),
             (12, "1 slots are to move, but moves are paused"),
