@@ -2,7 +2,8 @@
 
 use crate::bed::{Bed, PROXY, has_group, json, meta, operator};
 use codis_testbed::{
-    Admin, Member, MemberGroup, MemberOptions, Orphan, Proxy, Redis, Value, eventually,
+    Admin, Member, MemberGroup, MemberOptions, Orphan, Proxy, ProxyOptions, Redis, Value,
+    eventually,
 };
 use serde_json::Value as Json;
 use std::time::Instant;
@@ -40,6 +41,37 @@ fn a_lost_member_is_replaced_by_a_new_one() {
     group.members[0].kill();
     admin.run("group create --gid 2");
     assert!(has_group(&admin, 2));
+}
+
+#[test]
+fn a_proxy_follows_the_group_when_every_member_that_it_started_with_is_gone() {
+    let mut group = MemberGroup::start(MemberOptions::founders(&meta(), 3));
+    let admin = operator(&group.addresses());
+    admin.run("group create --gid 1");
+    let proxy = Proxy::start(&ProxyOptions::following(PROXY.as_ref(), &group.addresses()));
+    eventually("the proxy follows", || admin.run("proxy list").contains(&proxy.address()));
+    // The leader stays to the end and then dies, so it cannot name its successor.
+    let last = leader(&admin);
+    let mut listed = group.members[0].options().members.clone();
+    let mut new = Vec::new();
+    for (old, id) in (1..=3).filter(|old| *old != last).chain([last]).zip(4..) {
+        group.members[old - 1].kill();
+        let known = new.iter().map(|member: &Member| member.address().to_owned());
+        let admin = operator(&known.chain(group.addresses()).collect::<Vec<_>>());
+        admin.run(&format!("meta remove --id {old} --confirm"));
+        let mut options = MemberOptions::alone(&meta());
+        let address = options.address.clone();
+        listed[old - 1] = format!("{id}@{address}");
+        options.members = listed.clone();
+        new.push(Member::launch(options));
+        admin.run(&format!("meta add --id {id} --addr {address}"));
+        eventually("the new member has a vote", || voters(&admin) == 3);
+    }
+    let (admin, redis) = (operator(&[new[0].address().to_owned()]), Redis::start());
+    admin.run(&format!("group add --gid 1 --addr {}", redis.address()));
+    admin.run("slots assign --beg 0 --end 1023 --gid 1");
+    let mut client = proxy.client();
+    eventually("the proxy has the new topology", || client.run("SET a b") == Value::ok());
 }
 
 #[test]
@@ -111,7 +143,7 @@ impl Alone {
         let redis = Redis::start();
         let folder = tempfile::TempDir::new().expect("a temporary folder can be made");
         let address = format!("127.0.0.1:{}", codis_testbed::free_port());
-        let mut options = codis_testbed::ProxyOptions::over(PROXY.as_ref(), &[]);
+        let mut options = ProxyOptions::over(PROXY.as_ref(), &[]);
         options.tables = format!(
             "[meta]\nembedded = true\ndata_dir = {:?}\nadmin_addr = \"{address}\"\n",
             folder.path().join("meta")

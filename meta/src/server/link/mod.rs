@@ -34,7 +34,7 @@ use tonic::{Status, Streaming};
 
 use super::refused::stopping;
 use super::servers::Servers;
-use crate::node::Node;
+use crate::node::{Membership, Node};
 use acks::Acks;
 use feed::Feed;
 use registry::{Order, Registry};
@@ -244,6 +244,23 @@ impl Links {
         Status::with_metadata(tonic::Code::Unavailable, message, metadata)
     }
 
+    /// Waits until the group has a member that is not among `known`. Returns the status that makes
+    /// a proxy reconnect here at once, because only a welcome lists the members.
+    async fn new_member(&self, known: &Membership) -> Status {
+        let has_new = |now: &Arc<Membership>| {
+            now.addresses.keys().any(|id| !known.addresses.contains_key(id))
+        };
+        if self.node.members().wait_for(has_new).await.is_err() {
+            return stopping();
+        }
+        let mut metadata = MetadataMap::new();
+        if let Some(Ok(own)) = known.addresses.get(&self.node.id()).map(|own| own.parse()) {
+            metadata.insert(LEADER_KEY, own);
+        }
+        let message = "the group has a new member: connect again to learn its address";
+        Status::with_metadata(tonic::Code::Unavailable, message, metadata)
+    }
+
     /// Registers a proxy and starts its stream.
     pub(super) async fn admit(
         self: Arc<Self>,
@@ -272,6 +289,8 @@ impl Links {
                 self.forget(&token).await;
             }
         }
+        // Before the welcome is made, so that no new member goes unnoticed.
+        let known = Arc::clone(&self.node.members().borrow());
         let (proxy_id, cluster, members) = self.introduce(&outcome).await?;
         let (out, outbox) = mpsc::channel(OUT_MESSAGES_MAX);
         let welcome = codis_proto::link::v1::Welcome { proxy_id, cluster, members };
@@ -280,7 +299,7 @@ impl Links {
         let _ = out.try_send(Ok(welcome));
         let stream = stream::Stream::new(Arc::clone(&self), &register, inbox, out, stand);
         drop(arriving);
-        tokio::spawn(stream.run());
+        tokio::spawn(stream.run(known));
         Ok(ReceiverStream::new(outbox))
     }
 

@@ -13,6 +13,7 @@ use tonic::{Status, Streaming};
 
 use super::registry::{Order, Place};
 use super::{Links, Stand};
+use crate::node::Membership;
 
 /// How long to wait for a proxy that reads no messages to take the last one, which says why its
 /// stream ends.
@@ -71,9 +72,9 @@ impl Stream {
         }
     }
 
-    /// Runs the stream until it ends.
-    pub(super) async fn run(mut self) {
-        let end = self.serve().await;
+    /// Runs the stream until it ends. The proxy was told of the `known` members.
+    pub(super) async fn run(mut self, known: Arc<Membership>) {
+        let end = self.serve(&known).await;
         let led = matches!(*self.stand.borrow(), Stand::Leads(_));
         let own = self.links.registry.leave(&self.token, self.place.serial);
         let goodbye = match end {
@@ -90,7 +91,9 @@ impl Stream {
         }
     }
 
-    async fn serve(&mut self) -> End {
+    async fn serve(&mut self, known: &Membership) -> End {
+        let links = Arc::clone(&self.links);
+        let mut new_member = std::pin::pin!(links.new_member(known));
         let mut feed = self.links.feed.epoch();
         let out = self.out.clone();
         loop {
@@ -118,6 +121,7 @@ impl Stream {
                 status = &mut self.place.ended => {
                     return status.map_or(End::Gone, End::With);
                 }
+                status = &mut new_member => return End::With(status),
                 _ = self.stand.changed() => return End::Stand,
             }
         }
