@@ -288,10 +288,8 @@ fn a_plain_fence_and_a_name_without_the_process_belong_to_cluster_version_1() {
         let mut rig = Rig::new(settings);
         let topology = Topology { epoch: 2, is_v1, ..Topology::clone(&rig.engine.routes.topology) };
         rig.engine.on_topology(&Arc::new(topology));
-        rig.ask(GET);
-        rig.engine.finish_turn();
-        let backend = rig.backend("a:1", 0);
-        rig.engine.on_backend_open(backend);
+        rig.serve();
+        let backend = rig.reopen();
         let greeting = String::from_utf8(rig.sent(backend)).expect("text");
         assert!(greeting.contains(name), "{greeting}");
         rig.engine.on_backend_bytes(backend, b"+OK\r\n$1\r\n9\r\n");
