@@ -22,6 +22,8 @@ struct Figures {
     keys_moved: u64,
     bytes_moved: u64,
     slowest_barrier: Duration,
+    /// Why groups keep their old copies.
+    kept: BTreeMap<u32, String>,
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +76,19 @@ impl Board {
         self.with(group, |source| trouble.clone_into(&mut source.shown.trouble));
     }
 
+    /// Why a group keeps the old copies of moved keys; `None` if nothing is wrong.
+    pub(super) fn keeps(&self, group: u32, why: Option<String>) {
+        let kept = &mut self.lock().kept;
+        match why {
+            Some(why) if kept.get(&group) == Some(&why) => {}
+            Some(why) => {
+                tracing::warn!("{why}");
+                kept.insert(group, why);
+            }
+            None => drop(kept.remove(&group)),
+        }
+    }
+
     /// Sets the estimated number of keys to copy.
     pub(super) fn estimate(&self, group: u32, keys: u64) {
         self.with(group, |source| {
@@ -122,6 +137,7 @@ impl Board {
             keys_moved: figures.keys_moved,
             bytes_moved: figures.bytes_moved,
             slowest_barrier_us: micros(figures.slowest_barrier),
+            kept: figures.kept.values().cloned().collect(),
             ..api::Moves::default()
         }
     }

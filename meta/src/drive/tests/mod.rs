@@ -14,6 +14,7 @@ mod model_writers;
 mod moves;
 mod moves_big;
 mod moves_codis;
+mod moves_durable;
 mod promotion;
 mod simulation;
 mod sync;

@@ -18,8 +18,8 @@ pub(super) struct Lane<'p, C> {
     pub(super) place: &'p Place,
     pub(super) link: Link<C>,
     _file: File,
-    /// Until then, the target is treated as having no replicas.
-    pub(super) alone_until: Duration,
+    /// The target has saved the bulk of the copies.
+    pub(super) is_saved: bool,
     /// Keys from a snapshot, to send next.
     pub(super) batches: Vec<Batch>,
     /// The last batch that was sent, if its answers have not been read.
@@ -39,7 +39,7 @@ impl<'p, C: Connection> Lane<'p, C> {
             place,
             link,
             _file: file,
-            alone_until: Duration::ZERO,
+            is_saved: false,
             batches: Vec::new(),
             sent: None,
             writes: Vec::new(),
