@@ -661,3 +661,18 @@ async fn new_rules_remove_no_live_key_of_a_server_in_two_groups() {
     let count = "EVAL \"return #redis.call('KEYS','key:*')\" 0";
     assert_eq!(server.client().run(count).integer(), 1000);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_repl_timeout_restarts_no_move() {
+    let (from, to) = (redis(), redis());
+    fill(&from, 0, 500);
+    run_all(&from, &["CONFIG SET repl-ping-replica-period 1", "CONFIG SET repl-timeout 2"]);
+    let meta = meta_of(&[&from], &[&to]).await;
+    // The copy takes 5 s.
+    meta.set("migration_async_numkeys", "10").await;
+    meta.set("migration_interval", "100ms").await;
+    queue(&meta, 0, 1023, 2).await;
+    let drive = meta.drive("");
+    at_rest(&meta).await;
+    assert_eq!(drive.moves().keys_moved, 500);
+}
