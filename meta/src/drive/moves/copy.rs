@@ -16,6 +16,7 @@
 mod batch;
 mod begin;
 mod lane;
+mod pace;
 mod pieces;
 mod snapshot;
 
@@ -49,6 +50,8 @@ use super::{Member, Mover, Servers};
 use crate::drive::redis::{Net, Request, Value, request};
 use lane::Lane;
 use snapshot::{Part, Snapshot};
+
+pub(super) use pace::Throttle;
 
 /// How often the state is read through the whole group, so that a former leader stops soon.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -253,6 +256,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let mut chase = None;
         while !self.homes.are_here() {
             self.look().await?;
+            self.pace().await?;
             self.step().await?;
             let are_copied_once = || self.keys.measured.iter().all(|key| key.again);
             if self.knows_all() && self.keys.found.is_empty() && are_copied_once() {
@@ -307,6 +311,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let until = self.mover.net.now() + length;
         while self.mover.net.now() < until {
             self.look().await?;
+            self.pace().await?;
             self.step().await?;
         }
         Ok(())
@@ -477,7 +482,8 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let idle = self.is_done();
         self.read_written(if idle { IDLE } else { Duration::ZERO }).await?;
         let began = self.mover.net.now();
-        let wanted = self.keys.take_measured(self.rules.batch_bytes);
+        let bytes_max = self.step_bytes();
+        let wanted = self.keys.take_measured(bytes_max);
         self.open_lanes(wanted.iter().map(|one| self.homes.of_named(&one.key)).collect()).await?;
         let (new, again) = match self.keys.measured.is_empty() {
             true => self.keys.next(usize::try_from(self.rules.batch_keys).unwrap_or(usize::MAX)),
@@ -505,7 +511,8 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let writes =
             join_all(self.lanes.iter_mut().map(|(group, lane)| lane.send(began, *group, ends)));
         let part = self.snapshot.as_mut();
-        let part = part.map(|snapshot| snapshot.fill(self.mover.net, &self.homes, &self.rules));
+        let part =
+            part.map(|snapshot| snapshot.fill(self.mover.net, &self.homes, &self.rules, bytes_max));
         let (answers, written, part) =
             join3(self.source.ask(requests, STEP_MAX), writes, OptionFuture::from(part)).await;
         for written in written {

@@ -62,6 +62,7 @@ use super::member::{Lost, Member};
 use super::server::Servers;
 use absent::Absent;
 use admission::Admission;
+use copy::Throttle;
 use evidence::Inquiries;
 use files::Files;
 use filling::Filling;
@@ -109,6 +110,7 @@ pub struct Mover<'a, M, S, N> {
     admission: Admission,
     absent: Absent,
     resting: Resting,
+    throttle: Throttle,
     saves: Saves,
     inquiries: Inquiries,
     /// For each pair of a source and a target, the run of the target in which old keys were removed
@@ -177,6 +179,7 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
             admission: Admission::default(),
             absent: Absent::default(),
             resting: Resting::default(),
+            throttle: Throttle::default(),
             saves: Saves::default(),
             inquiries: Inquiries::default(),
             cleared: Mutex::default(),

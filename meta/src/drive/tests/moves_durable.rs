@@ -164,3 +164,45 @@ async fn old_copies_stay_while_their_owner_has_no_replica_online() {
     at_rest(&meta).await;
     assert_eq!(count(&from), 0);
 }
+
+/// Writes keys of 64 kB that cannot be compressed.
+fn fill_with_noise(server: &Redis, megabytes: usize) {
+    let mut client = server.client();
+    let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(64 << 10).collect();
+    for number in 0..megabytes * 16 {
+        let key = format!("key:{number}");
+        assert!(client.call(&[b"SET", key.as_bytes(), &value]).error().is_none());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_waits_for_a_replica_that_stalls_and_does_not_overflow_its_buffer() {
+    let (from, to, replica) = (redis(), redis(), redis());
+    fill_with_noise(&from, 80);
+    replicate(&replica, &to);
+    run_all(&to, &["CONFIG SET client-output-buffer-limit \"slave 32mb 0 0\""]);
+    let meta = meta_of(&[&from], &[&to, &replica]).await;
+    meta.set("migration_async_numkeys", "16").await;
+    queue(&meta, 0, 1023, 2).await;
+    let drive = meta.drive("");
+    until("it moves", async || drive.moves().keys_moved > 0).await;
+    replica.process().freeze();
+    until("it is told", async || failure(&meta, 0).await.contains("did not catch up")).await;
+    replica.process().thaw();
+    at_rest(&meta).await;
+    assert_eq!((info(&to, "sync_full"), info(&to, "sync_partial_ok")), ("1".into(), "0".into()));
+    assert_eq!(count(&replica), 80 * 16);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_keeps_to_its_limit_in_megabytes_per_second() {
+    let (from, to) = (redis(), redis());
+    fill_with_noise(&from, 4);
+    let meta = meta_of(&[&from], &[&to]).await;
+    meta.set("migration_mb_per_second", "2").await;
+    queue(&meta, 0, 1023, 2).await;
+    let (began, _drive) = (std::time::Instant::now(), meta.drive(""));
+    at_rest(&meta).await;
+    assert!(began.elapsed() > Duration::from_millis(1700), "{:?}", began.elapsed());
+    assert_eq!(count(&to), 4 * 16);
+}

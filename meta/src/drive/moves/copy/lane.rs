@@ -11,6 +11,7 @@ use super::super::plan::Place;
 use super::super::trouble::Trouble;
 use super::STEP_MAX;
 use super::batch::Batch;
+use super::pace::Window;
 use crate::drive::redis::{Connection, Request, Value, request};
 
 /// See the module documentation.
@@ -20,6 +21,7 @@ pub(super) struct Lane<'p, C> {
     _file: File,
     /// The target has saved the bulk of the copies.
     pub(super) is_saved: bool,
+    pub(super) window: Window,
     /// Keys from a snapshot, to send next.
     pub(super) batches: Vec<Batch>,
     /// The last batch that was sent, if its answers have not been read.
@@ -40,6 +42,7 @@ impl<'p, C: Connection> Lane<'p, C> {
             link,
             _file: file,
             is_saved: false,
+            window: Window::default(),
             batches: Vec::new(),
             sent: None,
             writes: Vec::new(),
@@ -51,6 +54,11 @@ impl<'p, C: Connection> Lane<'p, C> {
     /// Whether the target has confirmed everything.
     pub(super) fn is_empty(&self) -> bool {
         self.batches.is_empty() && self.sent.is_none() && self.writes.is_empty()
+    }
+
+    /// The size of the pending writes.
+    pub(super) fn pending_bytes(&self) -> u64 {
+        self.writes.iter().flat_map(|(_, write)| write).map(|word| word.len() as u64).sum()
     }
 
     /// Sends everything that is pending. Returns the keys that already existed. An error includes
@@ -97,6 +105,7 @@ impl<'p, C: Connection> Lane<'p, C> {
         if before.as_ref().is_some_and(|before| before.database != database) {
             self.read(before.take(), there).await?;
         }
+        self.window.add(batch.requests().0.len() as u64);
         self.link.send_ahead(database, batch.requests(), STEP_MAX).await?;
         self.read(before, there).await?;
         self.sent = Some(batch);
@@ -132,6 +141,7 @@ impl<'p, C: Connection> Lane<'p, C> {
 
     /// Sends the pending writes.
     async fn write(&mut self, now: Duration, there: &mut Vec<Named>) -> Result<(), Trouble> {
+        self.window.add(self.pending_bytes());
         let writes = std::mem::take(&mut self.writes);
         // The count is updated before the first key arrives, on the assumption that every write
         // succeeds.
