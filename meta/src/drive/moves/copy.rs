@@ -15,6 +15,7 @@
 
 mod batch;
 mod begin;
+mod eviction;
 mod lane;
 mod pace;
 mod pieces;
@@ -48,6 +49,7 @@ use super::walk::{Page, SCAN_COUNT, Walk};
 use super::weigh::{size_requests, sizes};
 use super::{Member, Mover, Servers};
 use crate::drive::redis::{Net, Request, Value, request};
+use eviction::Counters;
 use lane::Lane;
 use snapshot::{Part, Snapshot};
 
@@ -122,6 +124,8 @@ pub(super) struct Copying<'p, 'm, M, S, N: Net> {
     blocked: BTreeMap<u32, String>,
     applied: u64,
     looked: Duration,
+    /// When the evicted keys were last counted.
+    counted: Duration,
 }
 
 impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
@@ -174,6 +178,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             blocked: BTreeMap::new(),
             applied: 0,
             looked: mover.net.now(),
+            counted: mover.net.now(),
         })
     }
 
@@ -256,6 +261,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let mut chase = None;
         while !self.homes.are_here() {
             self.look().await?;
+            self.count_evictions().await?;
             self.pace().await?;
             self.step().await?;
             let are_copied_once = || self.keys.measured.iter().all(|key| key.again);
@@ -311,6 +317,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let until = self.mover.net.now() + length;
         while self.mover.net.now() < until {
             self.look().await?;
+            self.count_evictions().await?;
             self.pace().await?;
             self.step().await?;
         }
@@ -355,13 +362,18 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             receipts.push(receipt(&mut lane.link, *group).await?);
             lane.link.ask_well(lane.guests.tell(now), CALL_MAX).await?;
             let marks = lane.link.ask_well(lane.guests.ask_marks(), CALL_MAX).await?;
-            if marks.contains(&Value::Nil) {
-                return Err(Trouble::Restart(format!(
-                    "{} has lost copies of keys, because it was flushed or evicts keys \
-                     (maxmemory-policy): they are copied again",
-                    lane.place.address
-                )));
-            }
+            let counters = lane.count(self.mover.board, self.plan.source.group).await?;
+            let why = if counters.evicts_any && !lane.counters.evicts_any {
+                "has got another maxmemory-policy, and may have evicted parts of keys"
+            } else if marks.contains(&Value::Nil) && !counters.show_only_eviction(&lane.counters) {
+                "has lost copies of keys, because it was flushed"
+            } else {
+                continue;
+            };
+            return Err(Trouble::Restart(format!(
+                "{} {why}: they are copied again",
+                lane.place.address
+            )));
         }
         Ok(receipts)
     }
@@ -725,7 +737,8 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         if !self.homes.are_of_change() {
             self.mover.ensure_cleared((self.plan.source.group, place.group), &link.run_id)?;
         }
-        Ok(Lane::new(place, (link, file), self.plan.source.group))
+        let counters = Counters::of(&mut link).await?;
+        Ok(Lane::new(place, (link, file), self.plan.source.group, counters))
     }
 
     /// Whether it can continue: no step has failed, and no target was given up.

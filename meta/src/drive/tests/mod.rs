@@ -15,6 +15,7 @@ mod moves;
 mod moves_big;
 mod moves_codis;
 mod moves_durable;
+mod moves_evicting;
 mod promotion;
 mod simulation;
 mod sync;

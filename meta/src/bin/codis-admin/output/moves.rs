@@ -74,6 +74,9 @@ pub(crate) fn moves(moves: &api::Moves) -> String {
         bytes(moves.bytes_moved),
         micros(moves.slowest_barrier_us)
     ));
+    if moves.keys_evicted > 0 {
+        parts.push(format!("targets have evicted {} meanwhile", count(moves.keys_evicted, "key")));
+    }
     parts.join("\n")
 }
 

@@ -176,6 +176,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         let length = length.await?.pop().and_then(|length| length.integer()).unwrap_or(0);
         let length = u64::try_from(length).unwrap_or(0);
         lane.window.add(length);
+        lane.pieces.note_whole(named);
         target.begin(named.0, vec![b"SET".to_vec(), key()], length).await?;
         let mut sent = 0;
         while sent < length {
@@ -208,7 +209,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         let group = self.homes.of_named(named);
         if let Some(lane) = self.lanes.get_mut(&group) {
             lane.guests.add(named.0, i64::from(is_new));
-            lane.writes.extend(writes.into_iter().map(|write| (named.0, write)));
+            writes.into_iter().for_each(|write| lane.add_piece(named, write));
         }
     }
 
