@@ -244,7 +244,7 @@ impl Engine {
             flags.set(Flags::RESTRICTED);
         }
         self.on_session_opens(&mut flags);
-        if self.lacks_replicas() {
+        if self.needs_checks() {
             flags.set(Flags::WARY);
         }
         let none_yet = crate::command::ids::PING;

@@ -23,6 +23,7 @@ pub(in crate::engine) use renew::is_read_only_error;
 use crate::engine::Engine;
 use crate::engine::connections::backend::{Backend, Body, Role};
 use crate::engine::connections::in_flight::{InFlight, since_us};
+use crate::engine::servers::abandoned::Abandoned;
 use crate::ids::BackendId;
 use codis_service::lag::Offsets;
 use lag::Standing;
@@ -57,6 +58,8 @@ pub(in crate::engine) struct Health {
     pub(in crate::engine) lacks_replicas: bool,
     /// Its replicas have not confirmed a write in time.
     pub(in crate::engine) is_late: bool,
+    /// If it is a master: the lost connections that writes wait for.
+    pub(in crate::engine) abandoned: Abandoned,
     /// Until this time, a command of another shard explains its silence.
     busy_until_us: u64,
     /// When other shards were last told that a command of this shard explains its silence.
