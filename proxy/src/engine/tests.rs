@@ -10,6 +10,7 @@ mod fence;
 mod gone;
 mod health;
 mod hello;
+mod isolation;
 mod learned;
 mod lending;
 mod many;

@@ -136,7 +136,8 @@ impl Engine {
         flow
     }
 
-    /// Refuses a write that could not be confirmed, and delays one that an older write could undo.
+    /// Refuses a write that could not be confirmed, and a read that could be stale. Delays a write
+    /// that an older one could undo.
     #[cold]
     pub(in crate::engine) fn refuse_unsafe(
         &mut self,
@@ -144,16 +145,15 @@ impl Engine {
         id: CommandId,
         request: &Request<'_>,
     ) -> Option<Flow> {
-        let writes = match id {
-            ids::EXEC => self.queued_commands(session).into_iter().any(command::may_write),
-            id => command::may_write(id),
-        };
+        let commands = if id == ids::EXEC { self.queued_commands(session) } else { vec![id] };
+        let writes = commands.iter().copied().any(command::may_write);
+        let reads = commands.iter().copied().any(command::is_read_only);
         // A request that has already begun must be completed.
-        if !writes || self.has_begun(session) {
+        if !(writes || reads) || self.has_begun(session) {
             return None;
         }
         let slots = self.slots_concerned(session, id, request)?;
-        if let Some(master) = self.master_that(&slots, Server::lacks_replicas) {
+        if writes && let Some(master) = self.master_that(&slots, Server::lacks_replicas) {
             let master = &self.routes.servers[usize::from(master)];
             let text = format!(
                 "NOREPLICAS Not enough good replicas to write: {} has fewer than the {} that \
@@ -163,9 +163,17 @@ impl Engine {
             );
             return Some(self.refuse(session, id, &text));
         }
+        if let Some(master) = self.master_that(&slots, Server::may_be_stale) {
+            let text = format!(
+                "MASTERDOWN {} may have been replaced: it has lost its replicas, and this proxy \
+                 cannot reach the metadata group; use another proxy",
+                self.routes.servers[usize::from(master)].address()
+            );
+            return Some(self.refuse(session, id, &text));
+        }
         let is_queued = id != ids::EXEC && self.sessions[session].flags.has(Flags::MULTI);
         let master = self.master_that(&slots, |server| !server.health.abandoned.is_empty())?;
-        if is_queued {
+        if !writes || is_queued {
             return None;
         }
         Some(match self.await_kills(session, master) {

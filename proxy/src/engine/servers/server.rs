@@ -51,7 +51,7 @@ impl Server {
 
     /// Whether requests for it have to be checked before they are routed.
     pub(in crate::engine) fn needs_checks(&self) -> bool {
-        self.lacks_replicas() || !self.health.abandoned.is_empty()
+        self.lacks_replicas() || self.may_be_stale() || !self.health.abandoned.is_empty()
     }
 
     /// All connections that carry requests.
@@ -131,7 +131,7 @@ impl ServerList {
         if replica {
             // If it becomes a master again, its replicas are counted anew.
             (health.lacking_since_us, health.lacks_replicas, health.is_late) = (None, false, false);
-            health.abandoned = Default::default();
+            (health.abandoned, health.isolation) = Default::default();
         }
         let backends = match old {
             Some(old) if old.replica == replica || self.same_places => {
