@@ -165,7 +165,6 @@ impl Engine {
             self.forget_dedicated(backend);
         }
         self.forget_health(backend);
-        self.note_abandoned(backend, was_ready);
         self.on_connection_lost(backend, was_ready, reason);
         self.wake_waiters(backend);
     }
@@ -217,10 +216,9 @@ impl Engine {
         let target = &mut self.backends[backend];
         match target.state {
             State::Idle | State::Down => {
-                self.wake_waiters(backend);
                 self.backends.remove(backend);
             }
-            State::Closing => self.wake_waiters(backend),
+            State::Closing => {}
             State::Connecting if !target.asked => {
                 self.wake_waiters(backend);
                 self.backends.remove(backend);

@@ -38,19 +38,19 @@ impl Engine {
         self.mark_sessions();
     }
 
-    /// Makes requests be checked before they are routed, while a master needs that.
+    /// Makes requests be checked before they are routed, while a master lacks replicas.
     pub(in crate::engine) fn mark_sessions(&mut self) {
-        let is_wary = self.needs_checks();
+        let lacks = self.lacks_replicas();
         for (_, session) in self.sessions.iter_mut() {
-            match is_wary {
+            match lacks {
                 true => session.flags.set(Flags::WARY),
                 false => session.flags.unset(Flags::WARY),
             }
         }
     }
 
-    /// Whether requests for any master have to be checked before they are routed.
-    pub(in crate::engine) fn needs_checks(&self) -> bool {
-        self.routes.servers.iter().any(|server| server.needs_checks())
+    /// Whether a master has fewer replicas than it needs for writes.
+    pub(in crate::engine) fn lacks_replicas(&self) -> bool {
+        self.routes.servers.iter().any(|server| server.lacks_replicas())
     }
 }
