@@ -29,7 +29,8 @@ impl Sentinels {
 
     /// Puts them in charge of the masters.
     fn watch(&self, bed: &Bed) {
-        bed.admin.run("config set sentinel_down_after=1s sentinel_failover_timeout=5s");
+        // A sentinel reconnects once a second, so with 1s it may replace a healthy master.
+        bed.admin.run("config set sentinel_down_after=2s sentinel_failover_timeout=5s");
         for port in self.ports {
             eventually("it is a sentinel", || {
                 bed.admin.try_run(&format!("sentinel add --addr 127.0.0.1:{port}")).code == Some(0)
