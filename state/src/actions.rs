@@ -202,6 +202,10 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::SlotActionAdvance) -> R
         check_phase(data, slot, step, change.phase_epoch)?;
     }
     check_targets(data, change)?;
+    let receipts = if data.version >= crate::version::V3 { &change.receipts[..] } else { &[] };
+    for id in receipts.iter().flat_map(|receipt| [&receipt.run_id, &receipt.replication_id]) {
+        text::check_text("id of a server", id, crate::limits::NAME_BYTES_MAX)?;
+    }
     match step {
         Step::Copy | Step::Prepare => check_groups(data, &chosen)?,
         Step::Done => {
@@ -231,6 +235,7 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::SlotActionAdvance) -> R
             Step::Done => {
                 let target = action.target;
                 slots::hand_over(slot, target);
+                slot.receipt = receipts.iter().find(|receipt| receipt.group == target).cloned();
             }
             Step::RollBack => {
                 action.phase = Some(Phase::Copying(Copying {}));

@@ -153,6 +153,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
     for slot in &mut restored.slots {
         slot.leftovers_at.clear();
         slot.swept_at.clear();
+        slot.receipt = None;
     }
     restored
 }

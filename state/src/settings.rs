@@ -28,6 +28,7 @@ pub enum Setting {
     MigrationDisabled,
     MigrationDurability,
     MigrationSnapshot,
+    MigrationMbPerSecond,
     MigrationBatchTime,
     MigrationBigBytes,
     MigrationBigElements,
@@ -84,6 +85,7 @@ impl Spec {
             | Setting::MigrationSnapshot
             | Setting::WriteAcks
             | Setting::WriteAcksTimeout => version::V2,
+            Setting::MigrationMbPerSecond => version::V3,
             _ => version::V1,
         }
     }
@@ -116,7 +118,7 @@ macro_rules! specs {
 }
 
 /// Every setting, sorted by name within its family.
-pub const SPECS: [Spec; 25] = specs! {
+pub const SPECS: [Spec; 26] = specs! {
     BarrierDeadline "barrier_deadline" Values::Time(100 * MS, 60 * SECOND), "2s",
         "How long clients of a slot wait at a barrier before the change is rolled back";
     FailoverAfter "failover_after" Values::Time(0, HOUR), "2s",
@@ -144,6 +146,8 @@ pub const SPECS: [Spec; 25] = specs! {
         "Where copies must be stored before slots are handed over";
     MigrationSnapshot "migration_snapshot" Values::Choice(&["auto", "always", "never"]), "auto",
         "Whether keys are copied from a snapshot of the source, for which it forks";
+    MigrationMbPerSecond "migration_mb_per_second" Values::Number(0, 1_000_000), "0",
+        "The most megabytes per second that all moves together copy; 0 means no limit";
     MigrationBatchTime "migration_batch_time" Values::Time(MS / 10, SECOND), "225us",
         "No longer has an effect: see `migration_async_numkeys`";
     MigrationBigBytes "migration_big_bytes" Values::Size(1 << 10, GB), "1mb",

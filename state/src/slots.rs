@@ -106,6 +106,7 @@ pub(super) fn note_swept(slot: &mut pb::Slot, group: u32) {
 fn own(slot: &mut pb::Slot, group: u32) {
     slot.leftovers_at.retain(|other| *other != group);
     slot.swept_at.retain(|other| *other != group);
+    slot.receipt.take_if(|_| slot.leftovers_at.is_empty());
 }
 
 fn note(groups: &mut Vec<u32>, group: u32) {

@@ -21,6 +21,8 @@ use crate::{State, compat};
 pub const V1: u32 = 1;
 /// The rules of the release `91a07b94`.
 pub const V2: u32 = 2;
+/// The rules of the release after it.
+pub const V3: u32 = 3;
 /// The highest cluster version that this release supports.
 pub const VERSION: u32 = 3;
 

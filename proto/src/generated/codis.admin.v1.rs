@@ -546,6 +546,15 @@ pub struct Moves {
     /// The longest time that a barrier has blocked clients since then.
     #[prost(uint64, tag = "7")]
     pub slowest_barrier_us: u64,
+    /// For each group that keeps the old copies of moved keys: why, and what to do.
+    #[prost(string, repeated, tag = "8")]
+    pub kept: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// How many keys targets have evicted during moves since the leader was elected.
+    #[prost(uint64, tag = "9")]
+    pub keys_evicted: u64,
+    /// The addresses of the targets that have evicted keys during a move that is still running.
+    #[prost(string, repeated, tag = "10")]
+    pub evicting: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Move {

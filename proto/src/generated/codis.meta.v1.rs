@@ -170,6 +170,23 @@ pub struct Slot {
     /// move, and by a cancellation.
     #[prost(string, tag = "5")]
     pub given_up: ::prost::alloc::string::String,
+    /// The server that received the slot's keys last, while leftovers remain. Since cluster version 3.
+    #[prost(message, optional, tag = "6")]
+    pub receipt: ::core::option::Option<Receipt>,
+}
+/// The master of a group at the moment when it had all keys of a move. It shows later whether the
+/// group's data still includes that moment.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Receipt {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// From INFO: run_id, master_replid and master_repl_offset.
+    #[prost(string, tag = "2")]
+    pub run_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub replication_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub offset: u64,
 }
 /// An epoch that every proxy must have applied before the change continues. Proxies that have not
 /// are fenced.
@@ -955,7 +972,7 @@ pub struct SlotActionCancel {
     pub slots: ::core::option::Option<SlotRange>,
 }
 /// Either all slots take the step or none.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SlotActionAdvance {
     #[prost(uint32, repeated, tag = "1")]
     pub slots: ::prost::alloc::vec::Vec<u32>,
@@ -971,6 +988,9 @@ pub struct SlotActionAdvance {
     /// been replaced by another one in the meantime. If empty, any target is accepted.
     #[prost(uint32, repeated, tag = "5")]
     pub targets: ::prost::alloc::vec::Vec<u32>,
+    /// For SLOT_STEP_DONE: one for each target. Ignored before cluster version 3.
+    #[prost(message, repeated, tag = "6")]
+    pub receipts: ::prost::alloc::vec::Vec<Receipt>,
 }
 /// Changes the placement rules: first removes rules, then appends new ones. If both lists are empty,
 /// a running change is cancelled.

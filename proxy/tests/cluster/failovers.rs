@@ -39,8 +39,13 @@ fn slots_arrive_whole_though_a_master_is_replaced_while_they_move() {
         }
         let group = &bed.servers[lost - 1];
         eventually("its replica is the master", || info(&group[replica], "role") == "master");
+        // Slots move only to a group that has its replica back.
+        let is_target = lost == to as usize;
+        if !by_force && is_target {
+            bed.servers[lost - 1][master].restart();
+        }
         eventually("every slot has moved", || has_all(&bed, to));
-        if !by_force {
+        if !by_force && !is_target {
             bed.servers[lost - 1][master].restart();
         }
         let target = &bed.servers[to as usize - 1];

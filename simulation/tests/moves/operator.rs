@@ -61,7 +61,7 @@ impl World {
         }
     }
 
-    fn set(&mut self, name: &str, value: &str) {
+    pub(crate) fn set(&mut self, name: &str, value: &str) {
         let values = [(name.to_owned(), value.to_owned())].into();
         self.must_apply(Change::SettingsSet(pb::SettingsSet { values }));
     }

@@ -59,6 +59,11 @@ impl World {
         self.heal();
         self.resume_moves();
         self.run_until(self.now + HEALED_US_MAX, Self::is_over)?;
+        if !self.is_over() && self.has_copies_in_doubt() {
+            // The operator decides that clients have deleted the keys that their owner lacks.
+            self.set("migration_durability", "none");
+            self.run_until(self.now + HEALED_US_MAX, Self::is_over)?;
+        }
         if self.plan.strays {
             // Do what the reported reasons ask of an operator.
             self.remove_strays();
@@ -79,6 +84,13 @@ impl World {
     /// operator.
     fn is_over(&self) -> bool {
         self.clients.iter().all(crate::clients::Client::is_done) && self.open_actions().is_empty()
+    }
+
+    /// Whether old copies remain of a slot whose owner has been restarted since the handover.
+    fn has_copies_in_doubt(&self) -> bool {
+        let group = lock(&self.group);
+        let mut receipts = group.state.data().slots.iter().filter_map(|slot| slot.receipt.as_ref());
+        receipts.any(|receipt| self.servers.iter().all(|server| server.run_id() != receipt.run_id))
     }
 
     /// The slots that are being migrated, with the reasons. Migrations that wait for an operator

@@ -56,6 +56,7 @@ pub(super) fn state_as_v1(data: &mut pb::State) {
     for slot in &mut data.slots {
         slot.swept_at.clear();
         slot.given_up.clear();
+        slot.receipt = None;
         if let Some(action) = &mut slot.action {
             action.phase.take_if(|phase| matches!(phase, Phase::Copying(_)));
         }
@@ -78,6 +79,7 @@ fn server_as_v1(server: pb::Server) -> pb::Server {
 /// Removes the fields of version 1 that version 2 does not have.
 pub(super) fn state_as_v2(data: &mut pb::State) {
     forget_times(data);
+    data.slots.iter_mut().for_each(|slot| slot.receipt = None);
     for action in data.slots.iter_mut().filter_map(|slot| slot.action.as_mut()) {
         action.phase.take_if(|phase| matches!(phase, Phase::Migrating(_)));
     }

@@ -360,6 +360,7 @@ fn a_slot_is_not_copied_to_a_target_that_has_been_replaced() {
             slots: vec![1, 0],
             step: Step::Copy.into(),
             targets: targets.to_vec(),
+            receipts: Vec::new(),
             ..Default::default()
         })
     };

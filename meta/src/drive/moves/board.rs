@@ -1,6 +1,7 @@
 //! Progress counters of the moves, for operators.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -22,12 +23,19 @@ struct Figures {
     keys_moved: u64,
     bytes_moved: u64,
     slowest_barrier: Duration,
+    /// Why groups keep their old copies.
+    kept: BTreeMap<u32, String>,
+    keys_evicted: u64,
+    /// By run id, the highest count of evicted keys that is included: targets may be shared.
+    evicted_up_to: BTreeMap<String, u64>,
 }
 
 #[derive(Debug, Default)]
 struct Source {
     shown: api::MoveSource,
     recent: VecDeque<(Duration, Step)>,
+    /// The addresses of its targets that have evicted keys.
+    evicting: BTreeSet<String>,
 }
 
 /// The result of one step.
@@ -74,6 +82,32 @@ impl Board {
         self.with(group, |source| trouble.clone_into(&mut source.shown.trouble));
     }
 
+    /// Why a group keeps the old copies of moved keys; `None` if nothing is wrong.
+    pub(super) fn keeps(&self, group: u32, why: Option<String>) {
+        let kept = &mut self.lock().kept;
+        match why {
+            Some(why) if kept.get(&group) == Some(&why) => {}
+            Some(why) => {
+                tracing::warn!("{why}");
+                kept.insert(group, why);
+            }
+            None => drop(kept.remove(&group)),
+        }
+    }
+
+    /// A target's count of evicted keys has gone through `counts` since a copy from `group` began.
+    pub(super) fn evicted(&self, group: u32, (address, run_id): (&str, &str), counts: Range<u64>) {
+        if counts.is_empty() {
+            return;
+        }
+        let mut figures = self.lock();
+        let before = figures.evicted_up_to.insert(run_id.to_owned(), counts.end).unwrap_or(0);
+        figures.keys_evicted += counts.end.saturating_sub(before.max(counts.start));
+        if figures.sources.entry(group).or_default().evicting.insert(address.to_owned()) {
+            tracing::warn!("{address} evicts keys while slots move to it (maxmemory)");
+        }
+    }
+
     /// Sets the estimated number of keys to copy.
     pub(super) fn estimate(&self, group: u32, keys: u64) {
         self.with(group, |source| {
@@ -116,12 +150,17 @@ impl Board {
     #[must_use]
     pub fn show(&self, now: Duration) -> api::Moves {
         let mut figures = self.lock();
+        let evicting = figures.sources.values().flat_map(|source| source.evicting.clone());
+        let evicting: BTreeSet<String> = evicting.collect();
         api::Moves {
+            evicting: evicting.into_iter().collect(),
+            keys_evicted: figures.keys_evicted,
             sources: figures.sources.values_mut().map(|source| source.show(now)).collect(),
             slots_done: figures.slots_done,
             keys_moved: figures.keys_moved,
             bytes_moved: figures.bytes_moved,
             slowest_barrier_us: micros(figures.slowest_barrier),
+            kept: figures.kept.values().cloned().collect(),
             ..api::Moves::default()
         }
     }

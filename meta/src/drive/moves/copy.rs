@@ -15,7 +15,9 @@
 
 mod batch;
 mod begin;
+mod eviction;
 mod lane;
+mod pace;
 mod pieces;
 mod snapshot;
 
@@ -24,11 +26,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use codis_proto::meta::v1 as pb;
 use codis_replication::Command;
 use futures_util::future::{OptionFuture, join, join_all, join3};
 
 use super::big::{Mirror, Noted};
 use super::board::Step;
+use super::evidence::receipt;
 use super::exclusion::{Inside, Moment};
 use super::files::File;
 use super::filling::Filled;
@@ -37,15 +41,19 @@ use super::guests::Guests;
 use super::homes::Homes;
 use super::keys::{Keys, Measured, Named};
 use super::link::{CALL_MAX, Link};
-use super::plan::{Place, Placing, Plan, Rules};
+use super::plan::{Durability, Place, Placing, Plan, Rules};
+use super::saves::{Disk, persists};
 use super::touched::Touched;
 use super::trouble::Trouble;
 use super::walk::{Page, SCAN_COUNT, Walk};
 use super::weigh::{size_requests, sizes};
 use super::{Member, Mover, Servers};
 use crate::drive::redis::{Net, Request, Value, request};
+use eviction::Counters;
 use lane::Lane;
 use snapshot::{Part, Snapshot};
+
+pub(super) use pace::Throttle;
 
 /// How often the state is read through the whole group, so that a former leader stops soon.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -62,6 +70,12 @@ const NEARLY: usize = 256;
 
 /// How long to try to get below that number before slots are handed over with more keys left.
 const CHASE_MAX: Duration = Duration::from_secs(5);
+
+/// How long the last written keys are copied before the targets save.
+const REST_BEFORE_SAVE: Duration = Duration::from_millis(50);
+
+/// How often targets are asked whether they have saved the copies.
+const SAVED_EVERY: Duration = Duration::from_millis(10);
 
 /// See the module documentation.
 pub(super) struct Copying<'p, 'm, M, S, N: Net> {
@@ -110,6 +124,8 @@ pub(super) struct Copying<'p, 'm, M, S, N: Net> {
     blocked: BTreeMap<u32, String>,
     applied: u64,
     looked: Duration,
+    /// When the evicted keys were last counted.
+    counted: Duration,
 }
 
 impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
@@ -162,6 +178,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             blocked: BTreeMap::new(),
             applied: 0,
             looked: mover.net.now(),
+            counted: mover.net.now(),
         })
     }
 
@@ -192,17 +209,63 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         self.knows_all() && self.keys.are_copied() && written && equal
     }
 
-    /// Copies until little is left, and the replicas of the targets have caught up.
+    /// Copies until little is left, the targets have saved the bulk, and their replicas have caught
+    /// up.
     pub(super) async fn catch_up(&mut self) -> Result<(), Trouble> {
-        let mut chase = None;
         if !self.homes.are_of_change() {
             // Also to those that receive no keys: the connections show that they are not restarted.
             self.open_lanes(self.slots().into_values().collect()).await?;
         }
+        self.copy_bulk().await?;
+        if self.rules.durability != Durability::None && persists(&mut self.source).await? {
+            self.save_bulk().await?;
+            self.copy_bulk().await?;
+        }
+        self.settle().await
+    }
+
+    /// Keeps up with the source until the targets have the present copies on disk. Otherwise a
+    /// power cut after the handover would lose keys that the source had saved long ago.
+    async fn save_bulk(&mut self) -> Result<(), Trouble> {
+        // Keys that were written to may have no copy at all yet.
+        let until = self.mover.net.now() + REST_BEFORE_SAVE;
+        while !self.is_done() && self.mover.net.now() < until {
+            self.step().await?;
+        }
+        self.flush().await?;
+        let since = self.mover.net.now();
+        loop {
+            let is_open =
+                |lane: &Lane<'_, _>| !lane.is_saved && lane.guests.counts().next().is_some();
+            let mover = self.mover;
+            let open = self.lanes.iter_mut().filter(|(_, lane)| is_open(lane));
+            let asked = open.map(|(group, lane)| async move {
+                let disk = mover.save(&mut lane.link, since).await;
+                // An append-only file is waited for only with `migration_durability=aof`.
+                lane.is_saved = matches!(disk, Ok(Disk::Saved | Disk::Appended));
+                disk.err().map(|trouble| (*group, trouble))
+            });
+            for (group, trouble) in join_all(asked).await.into_iter().flatten() {
+                self.block(group, trouble.to_string());
+            }
+            if !self.lanes.values().any(is_open) {
+                return Ok(());
+            }
+            self.mover.board.doing(self.plan.source.group, "waiting for the target to save");
+            self.keep_up(SAVED_EVERY).await?;
+        }
+    }
+
+    /// Copies until little is left.
+    async fn copy_bulk(&mut self) -> Result<(), Trouble> {
+        let mut chase = None;
         while !self.homes.are_here() {
             self.look().await?;
+            self.count_evictions().await?;
+            self.pace().await?;
             self.step().await?;
-            if self.knows_all() && self.keys.found.is_empty() {
+            let are_copied_once = || self.keys.measured.iter().all(|key| key.again);
+            if self.knows_all() && self.keys.found.is_empty() && are_copied_once() {
                 let left = self.keys.measured.len() + self.keys.written.len();
                 let nearly = self.given_up.is_empty() && self.large_are_nearly_equal();
                 if nearly && left <= NEARLY {
@@ -226,7 +289,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
                 self.mover.net.sleep(self.rules.interval).await;
             }
         }
-        self.settle().await
+        Ok(())
     }
 
     /// Records why the move takes so long.
@@ -254,6 +317,8 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let until = self.mover.net.now() + length;
         while self.mover.net.now() < until {
             self.look().await?;
+            self.count_evictions().await?;
+            self.pace().await?;
             self.step().await?;
         }
         Ok(())
@@ -267,44 +332,50 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         links.chain([&mut self.source]).for_each(|link| link.hurry(most));
     }
 
+    /// Sends everything that is pending, and reads the answers.
+    async fn flush(&mut self) -> Result<(), Trouble> {
+        let _inside = self.inside()?;
+        let now = self.mover.net.now();
+        let sends = self.lanes.iter_mut().map(|(group, lane)| lane.send(now, *group, true));
+        for written in join_all(sends).await {
+            self.take_written(written);
+        }
+        Ok(())
+    }
+
     /// Sends everything that is pending, and waits until it is as safe at the targets as the
     /// settings require.
     pub(super) async fn settle(&mut self) -> Result<(), Trouble> {
-        {
-            let _inside = self.inside()?;
-            let now = self.mover.net.now();
-            let sends = self.lanes.iter_mut().map(|(group, lane)| lane.send(now, *group, true));
-            let written = join_all(sends).await;
-            for written in written {
-                self.take_written(written);
-            }
-        }
+        self.flush().await?;
         let (mover, rules) = (self.mover, &self.rules);
         let filled = self.lanes.values_mut().filter(|lane| lane.guests.counts().next().is_some());
-        let each = filled.map(|lane| {
-            let Lane { link, alone_until, place, .. } = lane;
-            mover.settle((link, alone_until), rules, place)
-        });
+        let each = filled.map(|lane| mover.settle(&mut lane.link, rules, lane.place));
         join_all(each).await.into_iter().collect()
     }
 
     /// Fails if a target has lost copies. Clients flush all servers, but not at the same moment.
-    pub(super) async fn check_counts(&mut self) -> Result<(), Trouble> {
+    /// Returns the receipts of the targets.
+    pub(super) async fn check_counts(&mut self) -> Result<Vec<pb::Receipt>, Trouble> {
         let now = self.mover.net.now();
-        for lane in self.lanes.values_mut() {
-            // One that has received no keys has no marks to ask for.
-            lane.link.all_well(vec![request(&["PING"])]).await?;
+        let mut receipts = Vec::new();
+        for (group, lane) in &mut self.lanes {
+            receipts.push(receipt(&mut lane.link, *group).await?);
             lane.link.ask_well(lane.guests.tell(now), CALL_MAX).await?;
             let marks = lane.link.ask_well(lane.guests.ask_marks(), CALL_MAX).await?;
-            if marks.contains(&Value::Nil) {
-                return Err(Trouble::Restart(format!(
-                    "{} has lost copies of keys, because it was flushed or evicts keys \
-                     (maxmemory-policy): they are copied again",
-                    lane.place.address
-                )));
-            }
+            let counters = lane.count(self.mover.board, self.plan.source.group).await?;
+            let why = if counters.evicts_any && !lane.counters.evicts_any {
+                "has got another maxmemory-policy, and may have evicted parts of keys"
+            } else if marks.contains(&Value::Nil) && !counters.show_only_eviction(&lane.counters) {
+                "has lost copies of keys, because it was flushed"
+            } else {
+                continue;
+            };
+            return Err(Trouble::Restart(format!(
+                "{} {why}: they are copied again",
+                lane.place.address
+            )));
         }
-        Ok(())
+        Ok(receipts)
     }
 
     /// Moves the count of keys that do not belong to clients from the targets to the source, when
@@ -423,7 +494,8 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let idle = self.is_done();
         self.read_written(if idle { IDLE } else { Duration::ZERO }).await?;
         let began = self.mover.net.now();
-        let wanted = self.keys.take_measured(self.rules.batch_bytes);
+        let bytes_max = self.step_bytes();
+        let wanted = self.keys.take_measured(bytes_max);
         self.open_lanes(wanted.iter().map(|one| self.homes.of_named(&one.key)).collect()).await?;
         let (new, again) = match self.keys.measured.is_empty() {
             true => self.keys.next(usize::try_from(self.rules.batch_keys).unwrap_or(usize::MAX)),
@@ -451,7 +523,8 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let writes =
             join_all(self.lanes.iter_mut().map(|(group, lane)| lane.send(began, *group, ends)));
         let part = self.snapshot.as_mut();
-        let part = part.map(|snapshot| snapshot.fill(self.mover.net, &self.homes, &self.rules));
+        let part =
+            part.map(|snapshot| snapshot.fill(self.mover.net, &self.homes, &self.rules, bytes_max));
         let (answers, written, part) =
             join3(self.source.ask(requests, STEP_MAX), writes, OptionFuture::from(part)).await;
         for written in written {
@@ -664,7 +737,8 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         if !self.homes.are_of_change() {
             self.mover.ensure_cleared((self.plan.source.group, place.group), &link.run_id)?;
         }
-        Ok(Lane::new(place, (link, file), self.plan.source.group))
+        let counters = Counters::of(&mut link).await?;
+        Ok(Lane::new(place, (link, file), self.plan.source.group, counters))
     }
 
     /// Whether it can continue: no step has failed, and no target was given up.

@@ -23,8 +23,8 @@ use super::{Member, Mover, Servers};
 use crate::drive::redis::{Connection, Net, Request, Value, request};
 
 /// How often the connection tells the server that it is alive. The server drops replicas that are
-/// silent for `repl-timeout`, 60 s by default.
-const ALIVE_EVERY: Duration = Duration::from_secs(15);
+/// silent for `repl-timeout`, which assumes that they report every second.
+const ALIVE_EVERY: Duration = Duration::from_secs(1);
 
 /// How often to check whether the server has created its backlog, and the pause in between.
 const BACKLOG_LOOKS: usize = 100;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use codis_proto::meta::v1 as pb;
 use codis_state::barrier;
 use pb::SlotStep;
+use pb::command::Change;
 
 use super::copy::Copying;
 use super::follow;
@@ -102,11 +103,15 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         }
         self.finish(began).await?;
         self.bring_functions().await?;
-        self.conclude().await?;
-        match mover.advance(slots, SlotStep::Done, epoch, "").await? {
-            Some(_) => Ok(()),
-            None => Err(Trouble::Stale),
-        }
+        let done = pb::SlotActionAdvance {
+            slots: slots.iter().copied().collect(),
+            step: SlotStep::Done.into(),
+            phase_epoch: epoch,
+            receipts: self.conclude().await?,
+            ..pb::SlotActionAdvance::default()
+        };
+        let outcome = mover.member.step(Change::SlotActionAdvance(done), 0).await?;
+        outcome.map(drop).map_err(|_| Trouble::Stale)
     }
 
     /// Copies what was written before clients were held up, at `began`, and ensures that the
@@ -125,14 +130,15 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
 
     /// The last step before the handover: gives large keys their times to live, and checks that no
     /// server has lost keys. If the handover fails after this, the copies of these keys start over.
-    pub(super) async fn conclude(&mut self) -> Result<(), Trouble> {
+    /// Returns the receipts of the targets.
+    pub(super) async fn conclude(&mut self) -> Result<Vec<pb::Receipt>, Trouble> {
         if self.copy_times_to_live().await? {
             self.settle_all_targets().await?;
         }
-        self.check_counts().await?;
+        let receipts = self.check_counts().await?;
         // An answer proves that this is still the run whose writes were followed.
         follow::written(&mut self.source).await?;
-        Ok(())
+        Ok(receipts)
     }
 
     /// Like [`Self::settle`], but fails if a target cannot take the copies.

@@ -418,6 +418,14 @@ impl<C: Connection> Link<C> {
         self.all_well_in(self.database, requests, CALL_MAX).await
     }
 
+    /// Sections of INFO, as one text. Servers before Redis 7.0 take one section per request.
+    pub(super) async fn info(&mut self, sections: &[&str]) -> Result<String, Trouble> {
+        let ask = sections.iter().map(|section| request(&["INFO", section])).collect();
+        let answers = self.all_well(ask).await?;
+        let texts = answers.into_iter().filter_map(Value::into_bytes);
+        Ok(String::from_utf8_lossy(&texts.collect::<Vec<_>>().concat()).into_owned())
+    }
+
     /// Like [`Link::ask_well`], for one database.
     pub(super) async fn all_well_in(
         &mut self,

@@ -4,7 +4,8 @@
 //! A [`Mover`] lives for one leader's term. It runs one task for each group that slots leave
 //! ([`source`]). The task removes old keys at the targets ([`survey`]), and copies keys while
 //! clients write to them ([`copy`], [`follow`]). Then it hands the slots over ([`handover`]), and
-//! removes the keys that they leave behind ([`sweep`]). [`link`] handles the connections.
+//! removes the keys that they leave behind ([`sweep`]), once they are safe at the target
+//! ([`evidence`]). [`link`] handles the connections.
 //!
 //! **Tests simulate exactly this code.** [`Net`] provides the servers, the network and the clock,
 //! [`Member`] the metadata group, and [`Servers`] the fences. There are no other tasks, timers or
@@ -21,6 +22,7 @@ mod big;
 mod board;
 mod compat;
 mod copy;
+mod evidence;
 mod exclusion;
 mod files;
 mod filling;
@@ -35,6 +37,7 @@ mod names;
 mod placing;
 mod plan;
 mod rest;
+mod saves;
 mod settle;
 mod source;
 mod survey;
@@ -59,11 +62,14 @@ use super::member::{Lost, Member};
 use super::server::Servers;
 use absent::Absent;
 use admission::Admission;
+use copy::Throttle;
+use evidence::Inquiries;
 use files::Files;
 use filling::Filling;
 use link::{Hosts, Link};
 use plan::{Place, Placing, Plan, Plans};
 use rest::Rests;
+use saves::Saves;
 use trouble::Trouble;
 
 pub use crate::drive::redis::{
@@ -104,6 +110,9 @@ pub struct Mover<'a, M, S, N> {
     admission: Admission,
     absent: Absent,
     resting: Resting,
+    throttle: Throttle,
+    saves: Saves,
+    inquiries: Inquiries,
     /// For each pair of a source and a target, the run of the target in which old keys were removed
     /// last.
     cleared: Mutex<BTreeMap<(u32, u32), String>>,
@@ -170,6 +179,9 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
             admission: Admission::default(),
             absent: Absent::default(),
             resting: Resting::default(),
+            throttle: Throttle::default(),
+            saves: Saves::default(),
+            inquiries: Inquiries::default(),
             cleared: Mutex::default(),
             plans: AsyncMutex::default(),
         }

@@ -270,7 +270,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         worst(join_all(copies.iter_mut().map(|copying| copying.finish(began))).await)?;
         // Only when all have finished, because this step makes the copies of large keys unusable
         // for another attempt.
-        worst(join_all(copies.iter_mut().map(|copying| copying.conclude())).await)?;
+        let concluded = join_all(copies.iter_mut().map(|copying| copying.conclude())).await;
+        worst(concluded.into_iter().map(|receipts| receipts.map(drop)).collect())?;
         match self.advance_placing(placing, Step::Done, epoch, "").await? {
             Some(_) => Ok(()),
             None => Err(Trouble::Stale),

@@ -64,6 +64,8 @@ pub(super) struct Rules {
     /// Keys larger than this are copied in pieces.
     pub(super) big_bytes: u64,
     pub(super) interval: Duration,
+    /// The limit for all moves together.
+    pub(super) bytes_per_second: Option<u64>,
     pub(super) durability: Durability,
     pub(super) snapshots: Snapshots,
     /// How long a target may be unreachable before its moves are given up.
@@ -112,6 +114,8 @@ impl Rules {
             batch_keys: number(Setting::MigrationAsyncNumkeys),
             batch_bytes: number(Setting::MigrationAsyncMaxbytes),
             big_bytes: number(Setting::MigrationBigBytes),
+            bytes_per_second: Some(number(Setting::MigrationMbPerSecond) << 20)
+                .filter(|rate| *rate > 0),
             interval: time(Setting::MigrationInterval),
             timeout: time(Setting::MigrationTimeout),
             deadline: time(Setting::BarrierDeadline),

@@ -35,6 +35,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let applied = self.member.applied();
             let (moment, sweeps) = (self.exclusion.moment(), self.sweeps.moment());
             let plan = self.newest_plan(group).await?;
+            if plan.as_ref().is_none_or(|plan| plan.leftovers.is_empty() && plan.past.is_none()) {
+                self.board.keeps(group, None);
+            }
             let Some(plan) = plan else { return Ok(()) };
             match plan.moves.is_empty() {
                 true => self.board.leave(group),
@@ -191,7 +194,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             step: step.into(),
             phase_epoch,
             reason: reason.to_owned(),
-            targets: Vec::new(),
+            ..pb::SlotActionAdvance::default()
         };
         let outcome = self.member.step(Change::SlotActionAdvance(change), 0).await?;
         Ok(outcome.ok().map(|outcome| outcome.epoch))
@@ -210,6 +213,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             phase_epoch: 0,
             reason: reason.to_owned(),
             targets: targets.values().copied().collect(),
+            receipts: Vec::new(),
         };
         let outcome = self.member.step(Change::SlotActionAdvance(change), 0).await?;
         Ok(outcome.ok().map(|outcome| outcome.epoch))

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use codis_conventions::reserved::{MOVER_KEY, WAIT_KEY};
 use codis_conventions::slots::slot as own_slot;
@@ -97,11 +96,11 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let leftovers: BTreeMap<u32, bool> =
             slots.iter().map(|one| (one.slot, one.leftovers)).collect();
         self.compare(plan, target).await?;
-        if target.acks > 0 {
+        if target.has_replicas || target.acks > 0 {
             // Better to wait now than to find out when everything has been copied.
-            let (mut link, mut alone_until) = (self.open(target).await?, Duration::ZERO);
-            self.settle((&mut link, &mut alone_until), &plan.rules, target).await?;
+            self.settle_on_replicas(&mut self.open(target).await?, &plan.rules, target).await?;
         }
+        self.ensure_expendable(plan, target, slots).await?;
         let (from, group, wanted) = (plan.source.group, target.group, leftovers.clone());
         let placement = Arc::clone(&plan.placement);
         let still = move |state: &pb::State| {
@@ -120,6 +119,33 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             Some((slot, *leftovers.get(&slot)? || swept.contains(&own_slot(key))))
         };
         self.clear(plan, moment, target, (judge, still)).await
+    }
+
+    /// Slots may move back before their old copies are deleted. Making room deletes these, so it
+    /// needs the same evidence as a sweep.
+    async fn ensure_expendable(
+        &self,
+        plan: &Plan,
+        target: &Place,
+        slots: &[SlotMove],
+    ) -> Result<(), Trouble> {
+        let group = target.group;
+        let mut back: Vec<u32> =
+            slots.iter().filter(|one| !one.copying).map(|one| one.slot).collect();
+        back.sort_unstable();
+        let given_away = move |state: &pb::State| {
+            let is_kept =
+                |slot: &pb::Slot| slot.receipt.is_some() && slot.leftovers_at.contains(&group);
+            back.into_iter().filter(|slot| is_kept(&state.slots[*slot as usize])).collect()
+        };
+        let found =
+            self.evidence_for_slots(plan, target, self.member.peek(given_away).await?).await?;
+        if !found.is_partial {
+            return Ok(());
+        }
+        Err(Trouble::Unfit(found.obstacle.unwrap_or_else(|| {
+            format!("group {group} keeps old copies of the keys until their owner has saved them")
+        })))
     }
 
     /// Ensures that the target can read the source's data.

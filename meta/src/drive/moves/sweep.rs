@@ -5,6 +5,8 @@
 //! state that was read before the scan decides what may be removed. If new moves have started since
 //! then, the state is read again, because their slots may be moving here.
 //!
+//! Nothing is removed without [`Evidence`] that the keys survive at their owner.
+//!
 //! Slots that may leave the group go first: the scan is interrupted for them, and then goes on.
 
 use std::collections::BTreeSet;
@@ -16,6 +18,7 @@ use codis_state::actions::has_copies_at;
 use codis_state::placement::Placement;
 use pb::command::Change;
 
+use super::evidence::{Evidence, Findings};
 use super::exclusion::Moment;
 use super::guests::{Guests, unmark};
 use super::link::{CALL_MAX, Link};
@@ -33,6 +36,9 @@ const SCAN_COUNT: usize = 64;
 
 /// The shortest possible rest. Shorter ones add up.
 const REST_MIN: Duration = Duration::from_millis(1);
+
+/// How often a sweep checks that the owners of the keys are still running.
+const RECHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// What a sweep removes, and where.
 #[derive(PartialEq, Eq)]
@@ -127,12 +133,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         if waits || plan.source.held || self.resting.is_resting(group, self.net.now()) {
             return Ok(false);
         }
-        let swept = match &plan.past {
-            Some(past) => self.sweep_past(plan, past, moments, begun).await,
-            None => self.sweep_slots(plan, slots, moments, begun).await,
-        };
-        match swept {
-            Ok(()) => self.resting.well(group),
+        match self.sweep_what_is_safe(plan, slots, moments, begun).await {
+            Ok(true) => self.resting.well(group),
+            Ok(false) => self.resting.failed(group, self.net.now()),
             Err(Trouble::Lost(lost)) => return Err(lost),
             Err(trouble) => {
                 if trouble != Trouble::Stale {
@@ -144,14 +147,40 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         Ok(true)
     }
 
-    /// Removes the keys of slots that belong to another group.
-    async fn sweep_slots(
+    /// Removes the leftovers for which there is evidence. Returns whether there are such.
+    async fn sweep_what_is_safe(
         &self,
         plan: &Plan,
         slots: Vec<u32>,
         moments: (&Moment, &Moment),
         begun: &mut Option<Sweep>,
+    ) -> Result<bool, Trouble> {
+        let Findings { evidence, is_partial, obstacle } = match &plan.past {
+            Some(past) => self.evidence_for_rules(plan, past).await?,
+            None => self.evidence_for_slots(plan, &plan.source, slots).await?,
+        };
+        self.board.keeps(plan.source.group, obstacle);
+        match &plan.past {
+            Some(past) if !is_partial => {
+                self.sweep_past(plan, (past, &evidence), moments, begun).await?
+            }
+            None if !evidence.slots().is_empty() => {
+                self.sweep_slots(plan, &evidence, moments, begun).await?
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Removes the keys of slots that belong to another group.
+    async fn sweep_slots(
+        &self,
+        plan: &Plan,
+        evidence: &Evidence,
+        moments: (&Moment, &Moment),
+        begun: &mut Option<Sweep>,
     ) -> Result<(), Trouble> {
+        let slots = evidence.slots().to_vec();
         let is_left = |database, key: &[u8]| {
             slots.binary_search(&u32::from(plan.placement.place(database, key))).is_ok()
         };
@@ -169,7 +198,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 && state.order_last == order_last
                 && wanted.iter().all(is_left)
         };
-        if self.sweep_all(plan, &slots, (is_left, still), moments, begun).await? {
+        if self.sweep_all(plan, evidence, (is_left, still), moments, begun).await? {
             let change = pb::SlotsSwept { group, slots, order_last: plan.order_last };
             let _ = self.member.step(Change::SlotsSwept(change), 0).await?;
         }
@@ -180,7 +209,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     async fn sweep_past(
         &self,
         plan: &Plan,
-        past: &plan::Change,
+        (past, evidence): (&plan::Change, &Evidence),
         moments: (&Moment, &Moment),
         begun: &mut Option<Sweep>,
     ) -> Result<(), Trouble> {
@@ -191,7 +220,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let left = state.placement.as_ref().map(|all| &all.leftovers_at);
             state.order_last == order_last && left.is_some_and(|left| left.contains(&group))
         };
-        if self.sweep_all(plan, &[], (is_left, still), moments, begun).await? {
+        if self.sweep_all(plan, evidence, (is_left, still), moments, begun).await? {
             let change = Change::PlacementSwept(pb::PlacementSwept { group });
             let _ = self.member.step(change, 0).await?;
         }
@@ -203,7 +232,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     async fn sweep_all(
         &self,
         plan: &Plan,
-        slots: &[u32],
+        evidence: &Evidence,
         (is_left, still): (
             impl Fn(u32, &[u8]) -> bool,
             impl Fn(&pb::State) -> bool + Clone + Send + 'static,
@@ -213,13 +242,18 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     ) -> Result<bool, Trouble> {
         let group = plan.source.group;
         let mut link = self.open(&plan.source).await?;
-        let aim = Aim::of(plan, slots, &link.run_id);
+        let aim = Aim::of(plan, evidence.slots(), &link.run_id);
         let mut sweep = match begun.take().filter(|begun| begun.aim == aim) {
             Some(sweep) => sweep,
             None => Sweep::begin(aim, moments, &mut link).await?,
         };
         let (mut rest, mut rules) = (Duration::ZERO, plan.rules.clone());
+        let mut checked = self.net.now();
         loop {
+            if self.net.now().saturating_sub(checked) >= RECHECK_EVERY {
+                self.recheck(evidence).await?;
+                checked = self.net.now();
+            }
             let began = self.net.now();
             {
                 let (moment, sweeps) = &sweep.moments;
@@ -243,6 +277,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 let Some(Page { database, mut keys }) = page else {
                     // No copy to this group begins before this has ended, so its mark is safe.
                     self.end_sweep(plan, &mut sweep, &mut link).await?;
+                    self.inquiries.close(group);
                     return Ok(true);
                 };
                 keys.retain(|key| is_left(database, key));

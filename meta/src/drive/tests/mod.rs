@@ -14,6 +14,8 @@ mod model_writers;
 mod moves;
 mod moves_big;
 mod moves_codis;
+mod moves_durable;
+mod moves_evicting;
 mod promotion;
 mod simulation;
 mod sync;

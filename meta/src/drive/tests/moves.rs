@@ -43,13 +43,13 @@ pub(super) async fn at_rest(meta: &Meta) {
 }
 
 /// Advances all slots. Returns the epoch.
-async fn advance(meta: &Meta, step: pb::SlotStep, phase_epoch: u64) -> u64 {
+pub(super) async fn advance(meta: &Meta, step: pb::SlotStep, phase_epoch: u64) -> u64 {
     let (slots, step) = ((0..1024).collect(), step.into());
     let change = pb::SlotActionAdvance { slots, step, phase_epoch, ..Default::default() };
     meta.ok(Change::SlotActionAdvance(change)).await
 }
 
-async fn failure(meta: &Meta, slot: usize) -> String {
+pub(super) async fn failure(meta: &Meta, slot: usize) -> String {
     let action = meta.state().await.slots[slot].action.clone();
     action.map(|action| action.failure).unwrap_or_default()
 }
@@ -59,7 +59,7 @@ async fn is_copying(meta: &Meta, slot: usize) -> bool {
     matches!(phase, Some(Phase::Copying(_)))
 }
 
-fn run_all(server: &Redis, lines: &[&str]) {
+pub(super) fn run_all(server: &Redis, lines: &[&str]) {
     let mut client = server.client();
     for line in lines {
         let answer = client.run(line);
@@ -68,7 +68,7 @@ fn run_all(server: &Redis, lines: &[&str]) {
 }
 
 /// Writes `count` keys with one script.
-fn fill(server: &Redis, database: u32, count: u32) {
+pub(super) fn fill(server: &Redis, database: u32, count: u32) {
     let mut client = server.client();
     assert_eq!(client.call(&["SELECT", &database.to_string()]), Value::ok());
     let script = "for i = 1, ARGV[1] do redis.call('SET', 'key:' .. i, string.rep('v', 100)) end";
@@ -320,14 +320,20 @@ async fn with_a_replica_keys_leave_once_the_replica_has_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_whose_replica_is_gone_is_not_waited_for() {
+async fn a_move_to_a_target_whose_replica_is_gone_waits_until_the_replica_is_removed() {
     let (from, to, mut replica) = (redis(), redis(), redis());
     fill(&from, 0, 2000);
     let before = contents(&from);
-    replica.kill();
+    replicate(&replica, &to);
     let meta = meta_of(&[&from], &[&to, &replica]).await;
-    queue(&meta, 0, 1023, 2).await;
     let _drive = meta.drive("");
+    until("it is seen", async || meta.state().await.groups[&2].servers[1].has_followed).await;
+    replica.kill();
+    queue(&meta, 0, 1023, 2).await;
+    until("it is told", async || failure(&meta, 0).await.contains("no replica online")).await;
+    assert!(meta.state().await.slots.iter().all(|slot| slot.group == 1));
+    let remove = pb::ServerRemove { group: 2, address: replica.address() };
+    meta.ok(Change::ServerRemove(remove)).await;
     at_rest(&meta).await;
     assert_eq!((contents(&from), contents(&to)), (Contents::new(), before));
 }
@@ -654,4 +660,19 @@ async fn new_rules_remove_no_live_key_of_a_server_in_two_groups() {
     sleep(Duration::from_millis(300)).await;
     let count = "EVAL \"return #redis.call('KEYS','key:*')\" 0";
     assert_eq!(server.client().run(count).integer(), 1000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_repl_timeout_restarts_no_move() {
+    let (from, to) = (redis(), redis());
+    fill(&from, 0, 500);
+    run_all(&from, &["CONFIG SET repl-ping-replica-period 1", "CONFIG SET repl-timeout 2"]);
+    let meta = meta_of(&[&from], &[&to]).await;
+    // The copy takes 5 s.
+    meta.set("migration_async_numkeys", "10").await;
+    meta.set("migration_interval", "100ms").await;
+    queue(&meta, 0, 1023, 2).await;
+    let drive = meta.drive("");
+    at_rest(&meta).await;
+    assert_eq!(drive.moves().keys_moved, 500);
 }

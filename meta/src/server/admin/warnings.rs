@@ -193,6 +193,12 @@ fn slots(status: &api::Status, found: &mut Found) {
 }
 
 fn moves(status: &api::Status, found: &mut Found) {
+    let kept = status.moves.iter().flat_map(|moves| &moves.kept);
+    found.extend(kept.take(SERVERS_MAX).map(|why| (Risk, why.clone())));
+    for address in status.moves.iter().flat_map(|moves| &moves.evicting).take(SERVERS_MAX) {
+        let what = "evicts keys while slots move to it: raise its maxmemory, or cancel the move";
+        found.push((Note, format!("{address} {what}")));
+    }
     let slots = status.slots.iter().flat_map(|slots| &slots.slots);
     let count = slots.filter(|slot| slot.action.is_some()).count();
     if count > 0 && status.moves.as_ref().is_some_and(|moves| moves.paused) {

@@ -258,6 +258,14 @@ impl World {
                 Reply::Array(parts.map(|part| Reply::bulk(part.to_string())).to_vec())
             }
             b"CONFIG" if args[1].eq_ignore_ascii_case(b"SET") => Reply::ok(),
+            b"CONFIG" if args[2] == b"save" => {
+                let points = if self.plan.seed.is_multiple_of(3) { "3600 1" } else { "" };
+                Reply::Array(vec![Reply::bulk("save"), Reply::bulk(points)])
+            }
+            b"BGSAVE" => {
+                self.take_snapshot(server);
+                Reply::Status("Background saving started".into())
+            }
             b"CONFIG" => Reply::Array(vec![Reply::bulk(&args[2]), Reply::bulk("0")]),
             b"COMMAND" => {
                 let count = if self.plan.codis { KNOWN_TO_CODIS } else { KNOWN.len() };
@@ -397,6 +405,7 @@ impl World {
         };
         let mut info = format!(
             "# Server\r\nredis_version:7.0.15\r\nrun_id:{}\r\n# Memory\r\nused_memory:1000000\r\nmaxmemory:0\r\n\
+             # Persistence\r\nrdb_bgsave_in_progress:0\r\nrdb_last_bgsave_status:ok\r\n\
              # Replication\r\nrole:master\r\n{replicas}master_replid:{}\r\nmaster_repl_offset:{}\r\n\
              repl_backlog_active:1\r\n# Keyspace\r\n",
             target.run_id(),

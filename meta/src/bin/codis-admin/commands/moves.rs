@@ -278,6 +278,12 @@ impl Session {
             moves = self.moves().await?;
         }
         bar.finish();
+        let evicted = Progress::of(&awaited, &first, &moves).evicted;
+        if evicted > 0 {
+            let keys = count(evicted, "key");
+            self.output
+                .said(&format!("warning: full targets have evicted {keys} during the moves"));
+        }
         let slots = self.list_slots().await?.slots;
         let is_there =
             |slot: u32, gid| slots.get(slot as usize).is_some_and(|slot| slot.group == gid);

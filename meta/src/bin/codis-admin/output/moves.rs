@@ -66,6 +66,7 @@ pub(crate) fn moves(moves: &api::Moves) -> String {
     for source in moves.sources.iter().filter(|source| !source.trouble.is_empty()) {
         parts.push(format!("group {} is waiting: {}", source.gid, source.trouble));
     }
+    parts.extend(moves.kept.iter().cloned());
     parts.push(format!(
         "moved under this leader: {}, {} and {}, slowest barrier {}",
         count(moves.slots_done, "slot"),
@@ -73,6 +74,9 @@ pub(crate) fn moves(moves: &api::Moves) -> String {
         bytes(moves.bytes_moved),
         micros(moves.slowest_barrier_us)
     ));
+    if moves.keys_evicted > 0 {
+        parts.push(format!("targets have evicted {} meanwhile", count(moves.keys_evicted, "key")));
+    }
     parts.join("\n")
 }
 

@@ -25,6 +25,8 @@ pub(crate) struct Progress {
     keys_a_second: u64,
     left: Option<Duration>,
     slowest_barrier_us: u64,
+    /// How many keys the targets have evicted meanwhile.
+    pub(crate) evicted: u64,
     /// What holds them up.
     troubles: BTreeSet<String>,
 }
@@ -66,6 +68,7 @@ impl Progress {
             // The counters start at 0 with each new leader.
             keys: now.keys_moved.checked_sub(first.keys_moved).unwrap_or(now.keys_moved),
             bytes: now.bytes_moved.checked_sub(first.bytes_moved).unwrap_or(now.bytes_moved),
+            evicted: now.keys_evicted.checked_sub(first.keys_evicted).unwrap_or(now.keys_evicted),
             keys_a_second,
             left: if moving > 0 { left(keys_left, keys_a_second) } else { None },
             slowest_barrier_us: now.slowest_barrier_us,
@@ -100,6 +103,8 @@ pub(crate) struct MoveBar {
     /// When the last line was printed.
     printed: Option<Instant>,
     troubles: BTreeSet<String>,
+    /// The targets whose evictions have been reported.
+    evicting: BTreeSet<String>,
 }
 
 impl MoveBar {
@@ -110,7 +115,7 @@ impl MoveBar {
         let bar = ProgressBar::with_draw_target(None, target);
         let style = ProgressStyle::with_template("[{bar:20}] {pos}/{len} slots, {msg}");
         bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-        Self { bar, printed: None, troubles: BTreeSet::new() }
+        Self { bar, printed: None, troubles: BTreeSet::new(), evicting: BTreeSet::new() }
     }
 
     /// Shows the progress, and reports new problems at once.
@@ -121,8 +126,12 @@ impl MoveBar {
         progress: &Progress,
     ) -> Result<(), Failure> {
         let is_new = progress.troubles.difference(&self.troubles).next().is_some();
-        for trouble in progress.troubles.difference(&self.troubles) {
-            let said = format!("waiting: {trouble}");
+        let troubles = progress.troubles.difference(&self.troubles);
+        let evicting =
+            moves.evicting.iter().filter(|address| self.evicting.insert((*address).clone()));
+        let evicting =
+            evicting.map(|address| format!("warning: {address} is full and evicts keys"));
+        for said in troubles.map(|trouble| format!("waiting: {trouble}")).chain(evicting) {
             if self.bar.is_hidden() {
                 output.said(&said);
             } else {

@@ -190,6 +190,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 phase_epoch,
                 reason: reason.to_owned(),
                 targets: Vec::new(),
+                receipts: Vec::new(),
             };
             let _ = self.member.step(Change::SlotActionAdvance(change), 0).await?;
         }

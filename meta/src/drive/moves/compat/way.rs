@@ -62,8 +62,6 @@ pub(super) struct Way<'a, M, S, N: Net> {
     migration: &'a Migration,
     pub(super) source: Link<N::Connection>,
     target: Link<N::Connection>,
-    /// See [`Mover::settle`].
-    alone_until: Duration,
 }
 
 impl<'a, M: Member, S: Servers, N: Net> Way<'a, M, S, N> {
@@ -74,7 +72,7 @@ impl<'a, M: Member, S: Servers, N: Net> Way<'a, M, S, N> {
         let mut source = mover.open(&migration.source).await?;
         let mut target = mover.open(&migration.target).await?;
         source.refuse_same_server(&mut target).await?;
-        Ok(Self { mover, migration, source, target, alone_until: Duration::ZERO })
+        Ok(Self { mover, migration, source, target })
     }
 
     /// Fails if the target may evict keys, which may be why an operator has paused the moves.
@@ -229,7 +227,7 @@ impl<'a, M: Member, S: Servers, N: Net> Way<'a, M, S, N> {
             return Ok(());
         }
         let Migration { rules, target, .. } = self.migration;
-        self.mover.settle((&mut self.target, &mut self.alone_until), rules, target).await?;
+        self.mover.settle(&mut self.target, rules, target).await?;
         let arguments = [self.source.run_id.as_str(), &target.address, &database.to_string()];
         let script = vec![eval(REMOVE, &keys, &arguments)];
         self.source.all_well_in(database, script, LARGE_MAX).await.map(drop)

@@ -1,7 +1,9 @@
 //! A target of copies, and its pending writes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::super::board::Board;
 use super::super::files::File;
 use super::super::guests::{Guests, KEEP_EVERY};
 use super::super::keys::Named;
@@ -11,6 +13,8 @@ use super::super::plan::Place;
 use super::super::trouble::Trouble;
 use super::STEP_MAX;
 use super::batch::Batch;
+use super::eviction::{Counters, Pieces};
+use super::pace::Window;
 use crate::drive::redis::{Connection, Request, Value, request};
 
 /// See the module documentation.
@@ -18,14 +22,20 @@ pub(super) struct Lane<'p, C> {
     pub(super) place: &'p Place,
     pub(super) link: Link<C>,
     _file: File,
-    /// Until then, the target is treated as having no replicas.
-    pub(super) alone_until: Duration,
+    /// The target has saved the bulk of the copies.
+    pub(super) is_saved: bool,
+    pub(super) window: Window,
     /// Keys from a snapshot, to send next.
     pub(super) batches: Vec<Batch>,
     /// The last batch that was sent, if its answers have not been read.
     sent: Option<Batch>,
     /// The writes to send after them.
     pub(super) writes: Vec<(u32, Request)>,
+    /// The large keys of which writes are pieces, by position, if the target may evict them.
+    piece_of: BTreeMap<usize, Named>,
+    pub(super) pieces: Pieces,
+    /// Its counters before the first copy.
+    pub(super) counters: Counters,
     /// How many keys it has received.
     pub(super) guests: Guests,
     /// When it was last shown that the connection is in use, if it has received no keys.
@@ -34,15 +44,24 @@ pub(super) struct Lane<'p, C> {
 
 impl<'p, C: Connection> Lane<'p, C> {
     /// Creates a target for copies of keys of a group.
-    pub(super) fn new(place: &'p Place, (link, file): (Link<C>, File), source: u32) -> Self {
+    pub(super) fn new(
+        place: &'p Place,
+        (link, file): (Link<C>, File),
+        source: u32,
+        counters: Counters,
+    ) -> Self {
         Self {
             place,
             link,
             _file: file,
-            alone_until: Duration::ZERO,
+            is_saved: false,
+            window: Window::default(),
             batches: Vec::new(),
             sent: None,
             writes: Vec::new(),
+            piece_of: BTreeMap::new(),
+            pieces: Pieces::default(),
+            counters,
             guests: Guests::of_group(source),
             told: Duration::ZERO,
         }
@@ -51,6 +70,27 @@ impl<'p, C: Connection> Lane<'p, C> {
     /// Whether the target has confirmed everything.
     pub(super) fn is_empty(&self) -> bool {
         self.batches.is_empty() && self.sent.is_none() && self.writes.is_empty()
+    }
+
+    /// Adds a write to a large key.
+    pub(super) fn add_piece(&mut self, named: &Named, write: Request) {
+        if self.counters.evicts_any {
+            self.piece_of.insert(self.writes.len(), named.clone());
+        }
+        self.writes.push((named.0, write));
+    }
+
+    /// Reads the target's counters, and reports the keys that it has evicted.
+    pub(super) async fn count(&mut self, board: &Board, source: u32) -> Result<Counters, Trouble> {
+        let now = Counters::of(&mut self.link).await?;
+        let target = (self.place.address.as_str(), self.link.run_id.as_str());
+        board.evicted(source, target, self.counters.evicted..now.evicted);
+        Ok(now)
+    }
+
+    /// The size of the pending writes.
+    pub(super) fn pending_bytes(&self) -> u64 {
+        self.writes.iter().flat_map(|(_, write)| write).map(|word| word.len() as u64).sum()
     }
 
     /// Sends everything that is pending. Returns the keys that already existed. An error includes
@@ -97,6 +137,7 @@ impl<'p, C: Connection> Lane<'p, C> {
         if before.as_ref().is_some_and(|before| before.database != database) {
             self.read(before.take(), there).await?;
         }
+        self.window.add(batch.requests().0.len() as u64);
         self.link.send_ahead(database, batch.requests(), STEP_MAX).await?;
         self.read(before, there).await?;
         self.sent = Some(batch);
@@ -132,6 +173,7 @@ impl<'p, C: Connection> Lane<'p, C> {
 
     /// Sends the pending writes.
     async fn write(&mut self, now: Duration, there: &mut Vec<Named>) -> Result<(), Trouble> {
+        self.window.add(self.pending_bytes());
         let writes = std::mem::take(&mut self.writes);
         // The count is updated before the first key arrives, on the assumption that every write
         // succeeds.
@@ -155,7 +197,7 @@ impl<'p, C: Connection> Lane<'p, C> {
         let about =
             |(database, write): &(u32, Request)| (*database, expected(write), write[1].clone());
         let writes_are: Vec<_> = writes.iter().map(about).collect();
-        let answers = self.link.ask(writes, STEP_MAX).await?;
+        let answers = self.ask(writes).await?;
         for (answer, (database, change, key)) in answers.into_iter().zip(writes_are) {
             match answer {
                 // The key was written to meanwhile, and was copied before the scan reached it. Or a
@@ -175,6 +217,41 @@ impl<'p, C: Connection> Lane<'p, C> {
             }
         }
         Ok(())
+    }
+
+    /// Sends writes, and returns their answers. Removes what pieces have created of a large key
+    /// after its eviction.
+    async fn ask(&mut self, writes: Vec<(u32, Request)>) -> Result<Vec<Value>, Trouble> {
+        let piece_of = std::mem::take(&mut self.piece_of);
+        if piece_of.is_empty() {
+            return self.link.ask(writes, STEP_MAX).await;
+        }
+        let removes: Vec<bool> = writes.iter().map(|(_, write)| write[0] == b"UNLINK").collect();
+        let mut requests = Vec::new();
+        for (place, (database, write)) in writes.into_iter().enumerate() {
+            match piece_of.get(&place) {
+                Some((_, key)) => {
+                    requests.extend(Pieces::wrap(key, write).map(|one| (database, one)))
+                }
+                None => requests.push((database, write)),
+            }
+        }
+        let mut replies = self.link.ask(requests, STEP_MAX).await?.into_iter();
+        let mut answers = Vec::new();
+        for (place, removes) in removes.into_iter().enumerate() {
+            answers.extend(match piece_of.get(&place) {
+                Some(named) => {
+                    let replies = replies.by_ref().take(Pieces::REQUESTS).collect();
+                    Some(self.pieces.unwrap(named, removes, replies))
+                }
+                None => replies.next(),
+            });
+        }
+        let evicted = piece_of.into_values().filter(|named| self.pieces.is_evicted(named));
+        let remove = |(database, key)| (database, vec![b"UNLINK".to_vec(), key]);
+        let removals = evicted.collect::<BTreeSet<Named>>().into_iter().map(remove).collect();
+        self.link.ask_well(removals, STEP_MAX).await?;
+        Ok(answers)
     }
 }
 
@@ -200,7 +277,7 @@ mod tests {
         };
         let link = mover.open(&place).await.expect("it answers");
         let file = mover.files.take().expect("there are enough");
-        let mut lane = Lane::new(&place, (link, file), 1);
+        let mut lane = Lane::new(&place, (link, file), 1, Counters::default());
         let pings = || server.client().run("INFO commandstats").text().contains("cmdstat_ping");
         let before = pings();
         assert!(lane.send(Duration::from_secs(1), 2, true).await.is_ok());

@@ -9,6 +9,7 @@ use super::super::keys::{Measured, Named};
 use super::super::link::CALL_MAX;
 use super::super::trouble::Trouble;
 use super::super::{Member, Servers};
+use super::lane::Lane;
 use super::{Copying, IDLE, STEP_MAX};
 use crate::drive::redis::{Net, Request, Value, request};
 
@@ -43,7 +44,8 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                 true => self.send_text(self.last_large.clone()).await?,
                 false => self.copy_piece(self.last_large.clone()).await?,
             }
-            if self.mover.net.now() >= until {
+            let pending: u64 = self.lanes.values().map(Lane::pending_bytes).sum();
+            if self.mover.net.now() >= until || pending >= self.step_bytes() {
                 break;
             }
         }
@@ -173,6 +175,8 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             self.source.all_well_in(named.0, vec![vec![b"STRLEN".to_vec(), key()]], CALL_MAX);
         let length = length.await?.pop().and_then(|length| length.integer()).unwrap_or(0);
         let length = u64::try_from(length).unwrap_or(0);
+        lane.window.add(length);
+        lane.pieces.note_whole(named);
         target.begin(named.0, vec![b"SET".to_vec(), key()], length).await?;
         let mut sent = 0;
         while sent < length {
@@ -205,7 +209,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         let group = self.homes.of_named(named);
         if let Some(lane) = self.lanes.get_mut(&group) {
             lane.guests.add(named.0, i64::from(is_new));
-            lane.writes.extend(writes.into_iter().map(|write| (named.0, write)));
+            writes.into_iter().for_each(|write| lane.add_piece(named, write));
         }
     }
 

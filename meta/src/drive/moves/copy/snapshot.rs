@@ -149,12 +149,13 @@ impl<C: Connection> Snapshot<C> {
         }
     }
 
-    /// Reads the next keys. An error has a description.
+    /// Reads the next keys, up to about `bytes_max`. An error has a description.
     pub(super) async fn fill<N: Net<Connection = C>>(
         &mut self,
         net: &N,
         homes: &Homes,
         rules: &Rules,
+        bytes_max: u64,
     ) -> Result<Part, String> {
         // The slot of a key that has arrived in part may have been left out since the last call.
         let name = &self.buffers.key;
@@ -195,7 +196,7 @@ impl<C: Connection> Snapshot<C> {
                                 self.written.may_have(open.database, &self.buffers.key);
                             open.close(&mut part, &mut self.buffers, is_written, now_ms);
                         }
-                        if part.moving >= rules.batch_keys || part.bytes >= rules.batch_bytes {
+                        if part.moving >= rules.batch_keys || part.bytes >= bytes_max {
                             return Ok(part);
                         }
                     }

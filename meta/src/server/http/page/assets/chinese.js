@@ -361,6 +361,8 @@ export const chinese = {
   'The pause between steps': '步骤之间的停顿',
   'Pauses all moves of slots and discards unfinished copies': '不迁移任何槽位；已复制的数据作废',
   'Where copies must be stored before slots are handed over': '槽位切换之前副本必须到达何处',
+  'The most megabytes per second that all moves together copy; 0 means no limit':
+    '所有迁移每秒合计最多复制的兆字节数；0 表示不限制',
   'Whether keys are copied from a snapshot of the source, for which it forks':
     '是否从源服务器的快照复制键（源服务器会为此 fork）',
   'No longer has an effect: see `migration_async_numkeys`': '已不起作用：请看 `migration_async_numkeys`',

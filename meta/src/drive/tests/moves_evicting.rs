@@ -1,0 +1,66 @@
+//! Moves to targets that evict keys.
+
+use codis_conventions::reserved::MARK_KEY;
+use codis_testbed::{Redis, Value};
+
+use super::contents::count;
+use super::fixture::{redis, until};
+use super::moves::{at_rest, fill, meta_of, queue, run_all};
+
+fn cache(size: &str) -> Redis {
+    let (server, limit) = (redis(), format!("CONFIG SET maxmemory {size}"));
+    run_all(&server, &[&limit, "CONFIG SET maxmemory-policy allkeys-random"]);
+    server
+}
+
+/// Moves 40,000 keys to a cache, and runs a command there when it has begun to evict. Returns how
+/// many keys were copied and evicted, and the target.
+async fn move_to_a_full_cache(command: &str) -> (u64, u64, Redis) {
+    let (from, to) = (redis(), cache("3mb"));
+    fill(&from, 0, 40_000);
+    let meta = meta_of(&[&from], &[&to]).await;
+    meta.set("migration_mb_per_second", "1").await;
+    queue(&meta, 0, 1023, 2).await;
+    let drive = meta.drive("");
+    until("it warns", async || drive.moves().evicting == [to.address()]).await;
+    run_all(&to, &[command]);
+    meta.set("migration_mb_per_second", "0").await;
+    at_rest(&meta).await;
+    (drive.moves().keys_moved, drive.moves().keys_evicted, to)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_eviction_of_the_mark_restarts_no_move_and_evicted_keys_are_counted() {
+    let (copied, evicted, to) = move_to_a_full_cache(&format!("DEL {MARK_KEY}")).await;
+    assert_eq!(copied, 40_000);
+    // Reserved keys are evicted too, and the cache goes on evicting after the handover.
+    let lost = 40_000 - count(&to) as u64;
+    assert!(lost > 10_000 && evicted.abs_diff(lost) < 2000, "{evicted} of {lost}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flush_of_a_target_that_evicts_restarts_the_move() {
+    let (copied, ..) = move_to_a_full_cache("FLUSHDB").await;
+    assert!(copied >= 80_000, "{copied}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_keys_arrive_at_a_full_cache_whole_or_not_at_all() {
+    let (from, to) = (redis(), cache("8mb"));
+    let script = "for key = 1, 10 do for i = 1, 3000 do local v = i .. string.rep('v', 100) \
+                  redis.call('HSET', 'HLEN' .. key, i, v) redis.call('SADD', 'SCARD' .. key, v) \
+                  redis.call('RPUSH', 'LLEN' .. key, v) redis.call('ZADD', 'ZCARD' .. key, i, v) \
+                  end end";
+    assert!(from.client().call(&["EVAL", script, "0"]).error().is_none());
+    let meta = meta_of(&[&from], &[&to]).await;
+    meta.set("migration_big_bytes", "10kb").await;
+    queue(&meta, 0, 1023, 2).await;
+    let _drive = meta.drive("");
+    at_rest(&meta).await;
+    let mut lengths = std::collections::BTreeSet::new();
+    for command in ["HLEN", "SCARD", "LLEN", "ZCARD"] {
+        let length = |key| to.client().call(&[command, &format!("{command}{key}")]);
+        lengths.extend((1..=10).map(length).map(|length: Value| length.integer()));
+    }
+    assert_eq!(lengths, [0, 3000].into());
+}
