@@ -147,6 +147,8 @@ pub enum ShardMessage {
         /// Notified when the shard knows.
         done: oneshot::Sender<()>,
     },
+    /// Whether the proxy is cut off from its metadata group.
+    CutOff(bool),
     /// The server at this address is busy with a command of another shard, which explains its
     /// silence.
     Busy(Address),

@@ -101,7 +101,7 @@ impl Drive for Driver {
         self.backends.push((backend, usize::from(address.ends_with(":1"))));
         self.engine.on_backend_open(backend);
         self.on_backend_output(node, backend);
-        self.engine.on_backend_bytes(backend, b"+OK\r\n$-1\r\n");
+        self.engine.on_backend_bytes(backend, b"+OK\r\n+OK\r\n$-1\r\n");
         Ok(())
     }
 

@@ -357,7 +357,8 @@ impl Driver {
             if what & 8 == 0 {
                 // Random bytes would rarely complete a handshake.
                 let password: &[u8] = if self.password { b"+OK\r\n" } else { b"" };
-                self.engine.on_backend_bytes(backend, &[password, b"+OK\r\n$-1\r\n"].concat());
+                let replies = [password, b"+OK\r\n+OK\r\n$-1\r\n"].concat();
+                self.engine.on_backend_bytes(backend, &replies);
             }
         }
     }

@@ -163,6 +163,7 @@ impl FakeShard {
             ShardMessage::Resolved { backend, result } => Seen::Resolved(backend, result),
             ShardMessage::Settings(config) => Seen::Settings(config),
             ShardMessage::Topology(topology) => Seen::Topology(topology),
+            ShardMessage::CutOff(_) => return,
             ShardMessage::Busy(address) => Seen::Busy(address),
             ShardMessage::Scripts(loaded) => Seen::Scripts(loaded),
             ShardMessage::Monitoring { shards, done } => {
@@ -255,6 +256,7 @@ pub(super) fn stats(shard: usize) -> ShardStats {
         commands: vec![("client|list", CommandStats::default()), ("get", get)],
         backends: vec![master, replica],
         silences: Vec::new(),
+        isolated_masters: Vec::new(),
         cross_slots: Vec::new(),
         slow: slowlog(shard),
         hot_keys: Vec::new(),

@@ -22,6 +22,11 @@ pub enum Effect {
         /// The backend.
         backend: BackendId,
     },
+    /// Pass the local address of this backend's connection to `on_local_address`, if it uses TCP.
+    LocalAddress {
+        /// The backend.
+        backend: BackendId,
+    },
     /// Close this session's connection, then call `on_client_closed`.
     CloseClient {
         /// The session.

@@ -123,6 +123,8 @@ pub struct Engine {
     census: Census,
     /// When a server last reported that it is busy running a script.
     busy_us: Option<u64>,
+    /// See [`Engine::on_cut_off`].
+    is_cut_off: bool,
     pool: Pool,
     random: fastrand::Rng,
 
@@ -201,6 +203,7 @@ impl Engine {
             scripts: Scripts::default(),
             census: Census::default(),
             busy_us: None,
+            is_cut_off: false,
             pool: Pool::default(),
             random: fastrand::Rng::with_seed(seed),
             effects: Vec::new(),
@@ -244,7 +247,7 @@ impl Engine {
             flags.set(Flags::RESTRICTED);
         }
         self.on_session_opens(&mut flags);
-        if self.lacks_replicas() {
+        if self.needs_checks() {
             flags.set(Flags::WARY);
         }
         let none_yet = crate::command::ids::PING;

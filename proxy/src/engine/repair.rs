@@ -183,6 +183,7 @@ impl Engine {
         let seed = self.random.u64(..);
         let mut fresh = Self::new(settings, self.shard, self.unix_us_at_start, seed);
         fresh.now_us = self.now_us;
+        fresh.is_cut_off = self.is_cut_off;
         fresh.drain = self.drain.as_ref().map(|drain| drain.emptied());
         fresh.sessions = self.sessions.emptied();
         fresh.backends = self.backends.emptied();

@@ -1,5 +1,6 @@
 //! Tests of the engine with single situations that the simulation found or cannot reach.
 
+mod abandoned;
 mod cache;
 mod cross_slot;
 mod drain;
@@ -9,6 +10,7 @@ mod fence;
 mod gone;
 mod health;
 mod hello;
+mod isolation;
 mod learned;
 mod lending;
 mod many;
@@ -48,6 +50,8 @@ struct Rig {
     old: Vec<&'static str>,
     /// Servers reject handshake requests with this word as unknown.
     unknown: Option<&'static str>,
+    /// The servers' reply to CLIENT INFO.
+    identity: String,
 }
 
 fn settings() -> Settings {
@@ -140,7 +144,8 @@ impl Rig {
         engine.on_topology(&one_group(1, "a:1", &[]));
         let session = engine.on_client_open(1, None);
         let fence = "$-1\r\n".into();
-        let mut rig = Self { engine, session, epoch: 1, fence, old: Vec::new(), unknown: None };
+        let (old, identity) = (Vec::new(), bulk(""));
+        let mut rig = Self { engine, session, epoch: 1, fence, old, unknown: None, identity };
         rig.serve();
         rig
     }
@@ -174,6 +179,8 @@ impl Rig {
                 "$22\r\n# Server\r\nrun_id:two\r\n\r\n"
             } else if request.ends_with("\r\nHELLO\r\n$1\r\n3\r\n") && self.old.contains(&address) {
                 "-ERR unknown command `HELLO`, with args beginning with: `3`, \r\n"
+            } else if request.ends_with("\r\nCLIENT\r\n$4\r\nINFO\r\n") {
+                &self.identity
             } else if request.ends_with("\r\nCLIENT\r\n$2\r\nID\r\n") {
                 ":7\r\n"
             } else {
@@ -261,7 +268,10 @@ impl Drive for Servers<'_> {
     }
 
     fn observe(&mut self, _: usize, effect: &Effect) {
-        if !matches!(effect, Effect::Connect { .. } | Effect::CloseBackend { .. }) {
+        if !matches!(
+            effect,
+            Effect::Connect { .. } | Effect::CloseBackend { .. } | Effect::LocalAddress { .. }
+        ) {
             self.left.push(effect.clone());
         }
     }

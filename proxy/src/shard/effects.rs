@@ -40,6 +40,13 @@ impl Shard {
                 Effect::ClientInfo { session, .. } if !self.engine.has_session(session) => {}
                 Effect::Connect { backend, address } => self.connect(backend, &address),
                 Effect::CloseBackend { backend } => self.close_backend(backend),
+                Effect::LocalAddress { backend } => {
+                    let token = self.connections.backend(backend);
+                    let socket = token.and_then(|token| self.sockets.descriptor(token));
+                    if let Some(address) = socket.and_then(options::local_address) {
+                        self.work(None, |engine| engine.on_local_address(backend, address));
+                    }
+                }
                 Effect::CloseClient { session } => self.close_client(session),
                 Effect::Pause { session } => {
                     if let Some(token) = self.connections.session(session) {

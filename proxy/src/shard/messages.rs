@@ -112,6 +112,7 @@ impl Shard {
             ShardMessage::Scripts(loaded) => {
                 self.work(None, |engine| engine.on_scripts(loaded.as_deref()));
             }
+            ShardMessage::CutOff(is_cut_off) => self.insist(|engine| engine.on_cut_off(is_cut_off)),
             ShardMessage::Busy(address) => self.work(None, |engine| engine.on_busy(&address)),
             ShardMessage::MonitorLines(lines) => {
                 self.work(None, |engine| engine.on_monitor_lines(&lines));

@@ -24,6 +24,9 @@ pub(super) fn socket(address: &SockAddr, keepalive: Option<Duration>) -> io::Res
     let socket = Socket::new(address.domain(), Type::STREAM, None)?;
     if address.domain() != Domain::UNIX {
         tune(SockRef::from(&socket), keepalive);
+        // Closing resets the connection. Otherwise the kernel would go on sending requests whose
+        // clients already have an error, also after this process has ended.
+        socket.set_linger(Some(Duration::ZERO))?;
     }
     Ok(socket.into())
 }
@@ -51,8 +54,12 @@ fn tune(socket: SockRef<'_>, keepalive: Option<Duration>) {
 /// Adds the descriptor and the local address of the socket to `client`.
 pub(super) fn describe(socket: &OwnedFd, client: &mut ClientInfo) {
     client.fd = socket.as_raw_fd();
-    let ends = SockRef::from(socket);
-    client.laddr = ends.local_addr().ok().and_then(|address| address.as_socket()).map(canonical);
+    client.laddr = local_address(socket);
+}
+
+/// The local address of a TCP socket.
+pub(super) fn local_address(socket: &OwnedFd) -> Option<SocketAddr> {
+    SockRef::from(socket).local_addr().ok()?.as_socket().map(canonical)
 }
 
 /// The error as shown to clients and in the log: without its number.
@@ -61,5 +68,23 @@ pub(super) fn words(error: &io::Error) -> String {
     match text.split_once(" (os error") {
         Some((words, _)) => words.to_ascii_lowercase(),
         None => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Read;
+
+    #[test]
+    fn closing_a_connection_to_a_server_resets_it() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
+        let address = SockAddr::from(listener.local_addr().expect("it is bound"));
+        let ours = Socket::from(socket(&address, None).expect("a descriptor is free"));
+        ours.connect(&address).expect("it listens");
+        let (mut theirs, _) = listener.accept().expect("it has connected");
+        drop(ours);
+        let end = theirs.read(&mut [0]).map_err(|error| error.kind());
+        assert_eq!(end, Err(io::ErrorKind::ConnectionReset));
     }
 }

@@ -238,6 +238,8 @@ pub struct ShardStats {
     pub backends: Vec<BackendStats>,
     /// One entry per master that the shard has connections to.
     pub silences: Vec<MasterSilence>,
+    /// Masters that have lost replicas while the proxy is cut off from the metadata group.
+    pub isolated_masters: Vec<String>,
     /// The latest requests that needed keys of several slots on one server, by kind.
     pub cross_slots: Vec<CrossSlot>,
     /// The newest entries of the slow log, newest first.

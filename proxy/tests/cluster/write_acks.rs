@@ -1,7 +1,8 @@
 //! Writes that are acknowledged once replicas have them.
 
-use crate::bed::{Bed, key_of};
+use crate::bed::{Bed, json, key_of};
 use codis_testbed::{Client, Redis, RedisOptions, Value, encode, eventually};
+use serde_json::Value as Json;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
@@ -49,6 +50,37 @@ fn a_write_that_no_replica_has_is_an_error_and_later_ones_are_refused_before_the
     assert_eq!(set(&elsewhere, "other groups go on"), "OK");
     replica.process().thaw();
     eventually("it takes writes again", || set(&key, "last") == "OK");
+}
+
+#[test]
+fn a_proxy_without_the_metadata_group_serves_reads_only_while_the_master_has_its_replica() {
+    let mut bed = Bed::start(1);
+    bed.sync();
+    bed.admin.run("config set write_acks=1");
+    let (key, elsewhere) = (key_of(0), key_of(600));
+    let mut client = bed.proxies[0].client();
+    assert_eq!(client.call(&["SET", &key, "old"]), Value::ok());
+    // The proxy may get the setting after the command has returned.
+    let epoch = json(&bed.admin, "slots list")["epoch"].as_u64().expect("an epoch");
+    eventually("the proxy has the setting", || {
+        let health = serde_json::from_str::<Json>(&bed.proxies[0].admin("/healthz").body);
+        health.is_ok_and(|health| health["topology_epoch"].as_u64() >= Some(epoch))
+    });
+    bed.group.members[0].kill();
+    let health = || bed.proxies[0].admin("/healthz").status;
+    // This is longer than the proxy needs to count as cut off.
+    std::thread::sleep(Duration::from_secs(6));
+    assert_eq!((client.call(&["GET", &key]), health()), (Value::bulk("old"), 200));
+    let [master, replica] = &bed.servers[0];
+    assert_eq!(replica.client().run("REPLICAOF NO ONE"), Value::ok());
+    eventually("reads are refused", || {
+        client.call(&["GET", &key]).error().is_some_and(|error| error.starts_with("MASTERDOWN"))
+    });
+    eventually("the proxy is unhealthy", || health() == 503);
+    assert_eq!(client.call(&["GET", &elsewhere]), Value::NullBulk, "other groups go on");
+    replica.client().run(&format!("REPLICAOF 127.0.0.1 {}", master.port()));
+    eventually("it serves again", || client.call(&["GET", &key]) == Value::bulk("old"));
+    eventually("the proxy is healthy", || health() == 200);
 }
 
 #[test]

@@ -250,3 +250,25 @@ fn a_locked_out_connection_is_made_again_after_client_kill_on_the_server() {
     assert!(direct.run("CLIENT KILL TYPE normal").integer() >= 1);
     eventually("a new connection serves", || client.call(&["GET", &key]) == Value::bulk("1"));
 }
+
+#[test]
+fn a_write_that_a_relay_delivers_late_does_not_undo_the_next_write() {
+    let redis = Redis::start();
+    // Connections through `front` reach the server by `slow`, and later ones directly.
+    let slow = Relay::to(&redis.address());
+    let front = Relay::to(&slow.address());
+    let options = ProxyOptions::over(Path::new(BINARY), &[front.address()]);
+    let proxy = codis_testbed::Proxy::start(&options.set("backend_recv_timeout = \"500ms\""));
+    let mut client = proxy.client();
+    assert_eq!(client.run("SET k first"), Value::ok());
+    slow.set_blackhole(true);
+    front.set_upstream(&redis.address());
+    assert!(client.run("SET k old").error().is_some());
+    eventually("the proxy has reconnected", || client.run("SET k new") == Value::ok());
+    slow.set_blackhole(false);
+    let mut direct = redis.client();
+    eventually("the lost connection has ended on the server", || {
+        direct.run("CLIENT LIST").text().matches("name=codis-proxy:").count() == 1
+    });
+    assert_eq!(client.run("GET k"), Value::bulk("new"));
+}

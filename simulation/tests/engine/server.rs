@@ -270,6 +270,9 @@ impl Conn {
                     false => b"%1\r\n$5\r\nproto\r\n:3\r\n".to_vec(),
                 })
             }
+            (b"CLIENT", 0 | 1) if args[1] == b"INFO" => {
+                Ok(bulk(format!("id={0} addr=proxy:{0}\n", self.id + 1).as_bytes()))
+            }
             (b"CLIENT", greeted) if (greeted == 0) == context.auth.is_empty() && greeted < 2 => {
                 let expected = format!("codis-proxy:{}:", context.bearer);
                 if !args[2].starts_with(expected.as_bytes()) {
@@ -299,6 +302,8 @@ impl Conn {
                 self.is_lent = true;
                 Ok(format!(":{}\r\n", self.id + 1).into_bytes())
             }
+            // Connections that a proxy has closed end by themselves here.
+            (b"CLIENT", 3..) if args[1] == b"KILL" => Ok(b":0\r\n".to_vec()),
             (b"CLIENT", 3..) => {
                 let id = String::from_utf8_lossy(&args[2]).parse::<usize>().unwrap_or(0);
                 let ended = id > 0 && context.waits.unblock(self.server, id - 1);

@@ -9,6 +9,7 @@ use axum::extract;
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The `/healthz` page.
@@ -69,6 +70,13 @@ fn health(state: &State, snapshot: &Snapshot) -> Health {
                 .into(),
         );
     }
+    let isolated = snapshot.shards.iter().flat_map(|shard| &shard.isolated_masters);
+    reasons.extend(isolated.collect::<BTreeSet<_>>().into_iter().map(|master| {
+        format!(
+            "{master} may have been replaced: it has lost replicas, and this proxy cannot reach \
+             the metadata group"
+        )
+    }));
     let down = snapshot.totals.servers.iter().filter(|(_, server)| {
         server.in_state(BackendState::Down) > 0 && server.in_state(BackendState::Ready) == 0
     });

@@ -1,21 +1,50 @@
-//! The task that applies the newest topology.
+//! The task that tells the shards what the link knows: the newest topology, and whether a newer one
+//! could have been missed.
 
-use super::Received;
+use super::{Received, Status};
 use crate::control::state::State;
+use crate::messages::ShardMessage;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 use tracing::info;
 
-/// Installs each new topology on every shard.
-pub(super) async fn install(state: Arc<State>, mut received: watch::Receiver<Option<Received>>) {
-    // Also take the one received before there were shards.
-    received.mark_changed();
-    while received.changed().await.is_ok() {
+/// The proxy counts as cut off after this long without a stream. An election takes less.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(4);
+
+/// Installs each new topology on every shard, and tells them when the proxy is cut off.
+pub(super) async fn install(
+    state: Arc<State>,
+    mut received: watch::Receiver<Option<Received>>,
+    mut status: watch::Receiver<Status>,
+) {
+    let (mut lost_at, mut was_cut_off) = (None, false);
+    loop {
+        // A stream brings its topology before it counts as connected. Shards get them in the same
+        // order, so they do not return to a replaced master in between.
+        let is_connected = status.borrow_and_update().connected;
         let newest = received.borrow_and_update().clone();
-        let Some(Received { topology, .. }) = newest else { continue };
-        if topology.epoch > state.topology().epoch {
+        if let Some(Received { topology, .. }) = newest
+            && topology.epoch > state.topology().epoch
+        {
             info!("applying the topology of epoch {}", topology.epoch);
             state.install_topology(topology);
+        }
+        let now = Instant::now();
+        lost_at = (!is_connected).then(|| lost_at.unwrap_or(now));
+        let due = lost_at.unwrap_or(now) + CUT_OFF_AFTER;
+        let is_cut_off = now >= due;
+        if std::mem::replace(&mut was_cut_off, is_cut_off) != is_cut_off {
+            state.shards.tell_all(|| ShardMessage::CutOff(is_cut_off));
+        }
+        let changed = tokio::select! {
+            changed = received.changed() => changed,
+            changed = status.changed() => changed,
+            () = sleep_until(due), if !is_connected && !is_cut_off => Ok(()),
+        };
+        if changed.is_err() {
+            return;
         }
     }
 }

@@ -17,7 +17,7 @@
 //!
 //! The follower ends by itself only if the group refuses a proxy that serves no client yet. Even
 //! then it goes on if the process runs a member into which a backup may be restored. Losing the
-//! group changes nothing for clients.
+//! group changes nothing for clients, unless a master loses its replicas too.
 //!
 //! The rest of the process uses [`Link`]. Nothing here knows about the sockets of clients or
 //! servers.
@@ -258,7 +258,8 @@ impl Link {
         if let Some(orders) = self.orders.take() {
             tokio::spawn(orders::obey(Arc::clone(state), orders, self.shared.done.clone()));
         }
-        tokio::spawn(install::install(Arc::clone(state), self.shared.received.subscribe()));
+        let received = self.shared.received.subscribe();
+        tokio::spawn(install::install(Arc::clone(state), received, self.status()));
         tokio::spawn(stats::report(Arc::clone(state), Arc::clone(&self.shared)));
     }
 

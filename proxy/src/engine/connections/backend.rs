@@ -107,6 +107,8 @@ pub(in crate::engine) struct Backend {
     pub(in crate::engine) slots: SlotSet,
     /// The server's client id for a dedicated connection.
     pub(in crate::engine) client_id: i64,
+    /// The request that kills the present connection on its server, if one is known.
+    pub(in crate::engine) kill: Option<Vec<u8>>,
     /// The tracking commands to send at each handshake; may be empty.
     pub(in crate::engine) tracking: Vec<u8>,
     /// How much longer than usual a request on it may take, because it blocks.
@@ -226,6 +228,7 @@ impl Backend {
             holder: None,
             slots: SlotSet::default(),
             client_id: 0,
+            kill: None,
             tracking: Vec::new(),
             patience_us: 0,
             unblocks: 0,

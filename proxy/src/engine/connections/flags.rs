@@ -68,7 +68,7 @@ impl Flags {
     /// The proxy is draining, and the session is closed at its next quiet moment.
     pub(in crate::engine) const LEAVING: Self = Self(1 << 27);
 
-    /// A master has too few replicas for `write_acks`, so writes to it are refused.
+    /// Requests for some master are refused or have to wait, so each request is checked.
     pub(in crate::engine) const WARY: Self = Self(1 << 26);
 
     /// All requests in flight have arrived in one read.

@@ -6,6 +6,8 @@ use crate::engine::Engine;
 use crate::engine::connections::flags::Flags;
 use crate::engine::connections::session::Flow;
 use crate::engine::pubsub::subscribes;
+use crate::engine::servers::scripts::runs_script;
+use crate::engine::servers::server::Server;
 use crate::engine::servers::table::Route;
 use crate::engine::tracking::Tracking;
 use crate::ids::SessionId;
@@ -134,7 +136,8 @@ impl Engine {
         flow
     }
 
-    /// Refuses a write that could not be confirmed.
+    /// Refuses a write that could not be confirmed, and a read that could be stale. Delays a write
+    /// that an older one could undo.
     #[cold]
     pub(in crate::engine) fn refuse_unsafe(
         &mut self,
@@ -142,42 +145,86 @@ impl Engine {
         id: CommandId,
         request: &Request<'_>,
     ) -> Option<Flow> {
-        let writes = match id {
-            ids::EXEC => self.queued_commands(session).into_iter().any(command::may_write),
-            id => command::may_write(id),
-        };
+        let commands = if id == ids::EXEC { self.queued_commands(session) } else { vec![id] };
+        let writes = commands.iter().copied().any(command::may_write);
+        let reads = commands.iter().copied().any(command::is_read_only);
         // A request that has already begun must be completed.
-        if !writes || self.has_begun(session) {
+        if !(writes || reads) || self.has_begun(session) {
             return None;
         }
-        let slots = match id {
-            ids::EXEC => self.queued_slots(session),
-            id => {
-                let mut keys = Vec::new();
-                // A request whose keys cannot be found is refused for that reason later.
-                command::keys(id, request, &mut keys).ok()?;
-                self.routes.slots_in(self.next_database(session), id, request, &keys)
+        let slots = self.slots_concerned(session, id, request)?;
+        if writes && let Some(master) = self.master_that(&slots, Server::lacks_replicas) {
+            let master = &self.routes.servers[usize::from(master)];
+            let text = format!(
+                "NOREPLICAS Not enough good replicas to write: {} has fewer than the {} that \
+                 write_acks requires",
+                master.address(),
+                master.write_acks.replicas
+            );
+            return Some(self.refuse(session, id, &text));
+        }
+        if let Some(master) = self.master_that(&slots, Server::may_be_stale) {
+            let text = format!(
+                "MASTERDOWN {} may have been replaced: it has lost its replicas, and this proxy \
+                 cannot reach the metadata group; use another proxy",
+                self.routes.servers[usize::from(master)].address()
+            );
+            return Some(self.refuse(session, id, &text));
+        }
+        let is_queued = id != ids::EXEC && self.sessions[session].flags.has(Flags::MULTI);
+        let master = self.master_that(&slots, |server| !server.health.abandoned.is_empty())?;
+        if !writes || is_queued {
+            return None;
+        }
+        Some(match self.await_kills(session, master) {
+            Ok(flow) => flow,
+            Err(text) if id == ids::EXEC => {
+                self.refuse_exec(session, text.trim_start_matches("ERR "))
             }
-        };
+            Err(text) => self.fail(session, id, &text),
+        })
+    }
+
+    /// Refuses a request before it runs. For EXEC, this discards the transaction.
+    fn refuse(&mut self, session: SessionId, id: CommandId, text: &str) -> Flow {
+        match id {
+            ids::EXEC => self.refuse_exec(session, text),
+            _ => self.reject(session, id, text),
+        }
+    }
+
+    /// The slots of a request; empty if it is for all servers. `None` if its keys cannot be found:
+    /// it is refused for that reason later.
+    fn slots_concerned(
+        &mut self,
+        session: SessionId,
+        id: CommandId,
+        request: &Request<'_>,
+    ) -> Option<SlotSet> {
+        if id == ids::EXEC {
+            return Some(self.queued_slots(session));
+        }
+        let (mut keys, database) = (Vec::new(), self.next_database(session));
+        command::keys(id, request, &mut keys).ok()?;
+        let mut slots = self.routes.slots_in(database, id, request, &keys);
+        if keys.is_empty() && runs_script(id) {
+            slots.insert(self.slot_of_keyless(database, request)?);
+        }
+        Some(slots)
+    }
+
+    /// The first master of these slots that meets a condition.
+    fn master_that(&self, slots: &SlotSet, meets: fn(&Server) -> bool) -> Option<u16> {
+        let servers = &self.routes.servers;
+        // FLUSHALL and similar commands.
+        if *slots == SlotSet::default() {
+            return servers.iter().position(meets).map(|index| index as u16);
+        }
         let master = |slot: u16| match self.routes.slots[usize::from(slot)] {
-            Route::Server { master, .. } => Some(&self.routes.servers[usize::from(master)]),
+            Route::Server { master, .. } => Some(master),
             _ => None,
         };
-        let concerned = match slots == SlotSet::default() {
-            // FLUSHALL and similar commands.
-            true => self.routes.servers.iter().find(|server| server.lacks_replicas()),
-            false => slots.iter().filter_map(master).find(|server| server.lacks_replicas()),
-        };
-        let text = format!(
-            "NOREPLICAS Not enough good replicas to write: {} has fewer than the {} that \
-             write_acks requires",
-            concerned?.address(),
-            concerned?.write_acks.replicas
-        );
-        Some(match id {
-            ids::EXEC => self.refuse_exec(session, &text),
-            _ => self.reject(session, id, &text),
-        })
+        slots.iter().filter_map(master).find(|master| meets(&servers[usize::from(*master)]))
     }
 
     /// Whether the session's next request was offered before and has begun.

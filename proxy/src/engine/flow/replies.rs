@@ -178,9 +178,10 @@ impl Engine {
         let is_error = first == b'-' && !source.streaming;
         let (session, held) = match entry.kind {
             // Nobody reads the reply, however large it is. Only its end matters, and errors that
-            // the proxy understands are short.
+            // the proxy understands are short. Writes wait for the reply to a kill.
             Kind::Silent { .. } | Kind::Swallow
-                if !is_error || source.partial.len() + piece.len() > REPLY_BYTES_MAX =>
+                if entry.command != ids::CLIENT_KILL
+                    && (!is_error || source.partial.len() + piece.len() > REPLY_BYTES_MAX) =>
             {
                 source.partial = Vec::new();
                 source.streaming = true;

@@ -4,6 +4,7 @@
 //! In normal operation this is only called after a panic. The simulation and the fuzz targets call
 //! it after any turn. Each error names the rule that was broken.
 
+use crate::command::ids;
 use crate::engine::Engine;
 use crate::engine::connections::backend::{Backend, State};
 use crate::engine::connections::flags::Flags;
@@ -274,11 +275,13 @@ impl Engine {
             "backend {id} has {} requests in flight",
             backend.in_flight.len()
         );
+        // Writes wait for the first attempt to reconnect, if a lost connection has to be killed.
+        let is_awaited = backend.attempts == 1 && !backend.retired;
         if matches!(backend.state, State::Idle | State::Down | State::Closing) {
             rule!(
                 backend.owes_nothing()
                     && backend.output.unsent() == 0
-                    && backend.waiters.is_empty()
+                    && (backend.waiters.is_empty() || is_awaited)
                     && backend.partial.is_empty(),
                 "backend {id} has no connection and still holds requests"
             );
@@ -286,7 +289,10 @@ impl Engine {
         rule!(
             backend.waiters.is_empty()
                 // They wait for the connection.
+                || is_awaited
                 || matches!(backend.state, State::Connecting | State::Handshake(_))
+                // Their writes wait until a lost connection is dead.
+                || backend.in_flight.iter().any(|entry| entry.command == ids::CLIENT_KILL)
                 || backend.in_flight.len() > limits.config.backend_max_pipeline / 2
                 || backend.output.unsent() > limits.backend_output_bytes_max / 2,
             "backend {id} has room and lets sessions wait"

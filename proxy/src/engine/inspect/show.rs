@@ -54,6 +54,7 @@ impl Engine {
                 .map(|(_, backend)| self.backend_stats(backend))
                 .collect(),
             silences: self.silences(),
+            isolated_masters: self.isolated_masters(),
             cross_slots: self.cross_slots.all().to_vec(),
             slow: self.newest_slow(),
             hot_keys: self.hot_keys(),

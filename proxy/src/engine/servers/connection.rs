@@ -165,6 +165,7 @@ impl Engine {
             self.forget_dedicated(backend);
         }
         self.forget_health(backend);
+        self.note_abandoned(backend, was_ready);
         self.on_connection_lost(backend, was_ready, reason);
         self.wake_waiters(backend);
     }
@@ -216,9 +217,10 @@ impl Engine {
         let target = &mut self.backends[backend];
         match target.state {
             State::Idle | State::Down => {
+                self.wake_waiters(backend);
                 self.backends.remove(backend);
             }
-            State::Closing => {}
+            State::Closing => self.wake_waiters(backend),
             State::Connecting if !target.asked => {
                 self.wake_waiters(backend);
                 self.backends.remove(backend);

@@ -1,5 +1,5 @@
-//! The handshake with a server: AUTH, HELLO, CLIENT SETNAME, GET of the fence and SELECT, followed
-//! by the requests of [`super::user`].
+//! The handshake with a server: AUTH, HELLO, CLIENT INFO, CLIENT SETNAME, GET of the fence and
+//! SELECT, followed by the requests of [`super::user`].
 //!
 //! The connection's name tells the leader of the metadata group which proxy it belongs to and how
 //! old the proxy's topology was. The fence lets the leader shut out a proxy that it cannot reach.
@@ -61,8 +61,9 @@ fn greet(target: &mut Backend, auth: &[u8], name: &[u8], asks_run: bool) -> u8 {
         write::request(greeting, &[b"HELLO", b"3"]);
         count += 1;
     }
+    write::request(greeting, &[b"CLIENT", b"INFO"]);
     write::request(greeting, &[b"CLIENT", b"SETNAME", name]);
-    count += 1;
+    count += 2;
     if asks_run {
         write::request(greeting, &[b"INFO", b"server"]);
         count += 1;
@@ -211,6 +212,12 @@ impl Engine {
                     refusal(&reply)
                 )),
             }
+        } else if target.greeted.fence > 0
+            && missing == target.greeted.fence + 2 + u8::from(target.greeted.run)
+        {
+            // An error that matters is repeated for the next request.
+            self.on_identity(backend, &reply);
+            Ok(())
         } else if missing == target.greeted.hello && knows_no_resp3(&reply) {
             if !std::mem::replace(&mut target.resp2_only, true) {
                 let backend = &target.address;
@@ -342,6 +349,7 @@ impl Engine {
         if is_proof {
             self.note_answer(backend);
         }
+        self.kill_abandoned(backend);
         self.mark_dirty(backend);
         self.wake_waiters(backend);
         self.backend_timer(backend);

@@ -2,6 +2,7 @@
 //!
 //! - [`table`] has the servers and their slots, and [`server`] the connections to each of them.
 //! - [`connection`] makes a connection, gives it up and makes it again. [`handshake`] is its start.
+//! - [`abandoned`] kills lost connections on their server, so that no write arrives late.
 //! - [`requests`] writes requests to connections, and [`scripts`] loads their scripts first.
 //! - [`dedicated`] lends connections to one session at a time. [`apart`] uses them for requests
 //!   that would harm others on a shared one.
@@ -11,6 +12,7 @@
 //! - [`user`] runs the scripts of restricted users.
 //! - [`health`] finds servers that hang, lag or have another role.
 
+pub(super) mod abandoned;
 pub(super) mod apart;
 pub(super) mod connection;
 pub(super) mod dedicated;

@@ -231,6 +231,9 @@ impl Engine {
         entry: &InFlight,
         reply: &[u8],
     ) {
+        if entry.command == ids::CLIENT_KILL {
+            return self.on_killed(backend, reply);
+        }
         // A SELECT in the transaction has this command too, but is answered with QUEUED.
         if entry.command == ids::MULTI && reply == b"+OK\r\n" {
             self.backends[backend].in_multi = true;

@@ -49,6 +49,11 @@ impl Server {
         self.write_acks.replicas > 0 && self.health.lacks_replicas
     }
 
+    /// Whether requests for it have to be checked before they are routed.
+    pub(in crate::engine) fn needs_checks(&self) -> bool {
+        self.lacks_replicas() || self.may_be_stale() || !self.health.abandoned.is_empty()
+    }
+
     /// All connections that carry requests.
     pub(in crate::engine) fn connections(&self) -> impl Iterator<Item = BackendId> {
         self.shared().chain(self.dedicated.all.iter().copied())
@@ -126,6 +131,7 @@ impl ServerList {
         if replica {
             // If it becomes a master again, its replicas are counted anew.
             (health.lacking_since_us, health.lacks_replicas, health.is_late) = (None, false, false);
+            (health.abandoned, health.isolation) = Default::default();
         }
         let backends = match old {
             Some(old) if old.replica == replica || self.same_places => {

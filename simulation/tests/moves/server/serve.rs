@@ -350,7 +350,7 @@ impl World {
         let client = &mut self.wires[wire].client;
         client.command = format!("client|{}", String::from_utf8_lossy(&sub).to_ascii_lowercase());
         match sub.as_slice() {
-            b"ID" | b"UNBLOCK" if self.plan.codis => Reply::Error(
+            b"ID" | b"INFO" | b"UNBLOCK" if self.plan.codis => Reply::Error(
                 "ERR Syntax error, try CLIENT (LIST | KILL | GETNAME | SETNAME | PAUSE | REPLY)"
                     .into(),
             ),
@@ -359,6 +359,7 @@ impl World {
                 Reply::ok()
             }
             b"ID" => Reply::Int(client.id),
+            b"INFO" => Reply::bulk(format!("id={} addr=10.0.0.9:{wire}\n", client.id)),
             b"TRACKING" => self.begin_to_track(wire, args),
             b"LIST" => {
                 let line = |(id, wire): (&i64, &usize)| {
@@ -375,7 +376,10 @@ impl World {
             }
             b"KILL" if args[2].eq_ignore_ascii_case(b"ID") => {
                 let id = number(&args[3]).unwrap_or(0);
-                let found = self.servers[server].run.accepted.get(&id).copied();
+                let has_address = |found: &usize| {
+                    args.get(5).is_none_or(|addr| *addr == format!("10.0.0.9:{found}").as_bytes())
+                };
+                let found = self.servers[server].run.accepted.get(&id).copied().filter(has_address);
                 if let Some(found) = found {
                     self.kill(found);
                 }

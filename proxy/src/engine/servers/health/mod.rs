@@ -10,9 +10,11 @@
 //! - [`lag`]: allows reads from a replica only while it follows its group's master closely enough.
 //! - [`silence`]: gives up a server that does not respond, unless a long command explains it.
 //! - [`replicas`]: refuses writes while a master has fewer replicas than `write_acks` needs.
+//! - [`isolation`]: finds masters that may have been replaced while the proxy was cut off.
 //!
 //! None of this is on the path of a request, except one comparison for reads that go to replicas.
 
+mod isolation;
 mod lag;
 mod renew;
 mod replicas;
@@ -23,8 +25,10 @@ pub(in crate::engine) use renew::is_read_only_error;
 use crate::engine::Engine;
 use crate::engine::connections::backend::{Backend, Body, Role};
 use crate::engine::connections::in_flight::{InFlight, since_us};
+use crate::engine::servers::abandoned::Abandoned;
 use crate::ids::BackendId;
 use codis_service::lag::Offsets;
+use isolation::Isolation;
 use lag::Standing;
 use renew::Renewal;
 use report::Report;
@@ -57,6 +61,10 @@ pub(in crate::engine) struct Health {
     pub(in crate::engine) lacks_replicas: bool,
     /// Its replicas have not confirmed a write in time.
     pub(in crate::engine) is_late: bool,
+    /// If it is a master: whether it may have been replaced.
+    pub(in crate::engine) isolation: Isolation,
+    /// If it is a master: the lost connections that writes wait for.
+    pub(in crate::engine) abandoned: Abandoned,
     /// Until this time, a command of another shard explains its silence.
     busy_until_us: u64,
     /// When other shards were last told that a command of this shard explains its silence.
@@ -76,7 +84,7 @@ impl Engine {
         let lag_us = self.settings.replica_lag_us;
         let period_us = match server.replica || server.has_replicas {
             true if lag_us > 0 => (lag_us / 8).clamp(LOOK_US_MIN, LOOK_US_MAX),
-            _ if server.write_acks.replicas > 0 => LOOK_US_MAX,
+            _ if server.write_acks.replicas > 0 || self.is_cut_off => LOOK_US_MAX,
             _ => self.settings.ping_us,
         };
         if period_us == 0 {
@@ -114,6 +122,7 @@ impl Engine {
             Ok(report) if report.is_master => {
                 self.note_master(server, asked_us, &report);
                 self.note_replicas(server, report.replicas);
+                self.note_isolation(server, report.replicas.prompt);
             }
             Ok(_) => self.on_read_only(backend),
             // It is not an error if a master does not report its role.

@@ -38,19 +38,19 @@ impl Engine {
         self.mark_sessions();
     }
 
-    /// Makes requests be checked before they are routed, while a master lacks replicas.
+    /// Makes requests be checked before they are routed, while a master needs that.
     pub(in crate::engine) fn mark_sessions(&mut self) {
-        let lacks = self.lacks_replicas();
+        let is_wary = self.needs_checks();
         for (_, session) in self.sessions.iter_mut() {
-            match lacks {
+            match is_wary {
                 true => session.flags.set(Flags::WARY),
                 false => session.flags.unset(Flags::WARY),
             }
         }
     }
 
-    /// Whether a master has fewer replicas than it needs for writes.
-    pub(in crate::engine) fn lacks_replicas(&self) -> bool {
-        self.routes.servers.iter().any(|server| server.lacks_replicas())
+    /// Whether requests for any master have to be checked before they are routed.
+    pub(in crate::engine) fn needs_checks(&self) -> bool {
+        self.routes.servers.iter().any(|server| server.needs_checks())
     }
 }
