@@ -1,7 +1,7 @@
 # `make` alone lists the targets.
 .DEFAULT_GOAL := help
 .PHONY: help run test lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-instructions \
-	soak clients fuzz proto commands settings metrics interfaces package fixtures
+	soak fleet clients fuzz proto commands settings metrics interfaces package fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
 BOUND := exec setpriv --pdeathsig TERM --
@@ -65,6 +65,9 @@ fixtures: ## Keep what the programs of RELEASE=COMMIT store, as fixtures for the
 
 soak: ## Run long fault tests, checks and simulations; CODIS_FAULT_SECONDS=600, SEEDS=1000000
 	@scripts/soak.sh
+
+fleet: ## Run random histories on real servers, which it installs; SEEDS=100, SEED=first, RELEASE=COMMIT or OF=FOLDER
+	@$(BOUND) scripts/fleet.sh
 
 clients: ## Test client libraries and some 70 applications with a plain Redis and with clusters
 	@scripts/clients.sh

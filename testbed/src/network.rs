@@ -105,6 +105,15 @@ impl Host {
         ip(&format!("link set {} up", self.cable()));
     }
 
+    /// Limits the speed at which it receives, in megabits per second.
+    pub fn limit_speed(&self, megabits: u32) {
+        let cable = self.cable();
+        let args = format!(
+            "qdisc replace dev {cable} root tbf rate {megabits}mbit burst 128kb latency 50ms"
+        );
+        run(Command::new("tc").args(args.split(' ')));
+    }
+
     /// The switch's end of its cable.
     fn cable(&self) -> String {
         format!("codis{}", self.number)

@@ -44,6 +44,14 @@ impl Sandbox {
         }
         Self::Ran
     }
+
+    /// The command that runs `program` in a new sandbox, whose loopback interface is down.
+    ///
+    /// # Errors
+    /// The reason why this machine does not allow a sandbox.
+    pub fn command(program: &Path) -> Result<Command, String> {
+        allowed_flags().map(|flags| unshare(flags, program))
+    }
 }
 
 #[allow(clippy::print_stderr, reason = "what a run could not test must be seen")]
@@ -72,15 +80,18 @@ fn allowed_flags() -> Result<&'static [&'static str], String> {
     Err(reason)
 }
 
+fn unshare(flags: &[&str], program: &Path) -> Command {
+    let mut command = Command::new("unshare");
+    // Run setpriv last, because the kernel resets the parent-death signal when a process changes
+    // its user.
+    command.args(flags).args(["setpriv", "--pdeathsig", "KILL", "--"]).arg(program);
+    command
+}
+
 fn run_again(flags: &[&str], test: &str) {
     let folder = tempfile::TempDir::new().expect("a temporary folder can be made");
     let mark = folder.path().join("mark");
-    // Run setpriv last, because the kernel resets the parent-death signal when a process changes
-    // its user.
-    let status = Command::new("unshare")
-        .args(flags)
-        .args(["setpriv", "--pdeathsig", "KILL", "--"])
-        .arg(std::env::current_exe().expect("this program has a path"))
+    let status = unshare(flags, &std::env::current_exe().expect("this program has a path"))
         .args(["--exact", test, "--include-ignored", "--nocapture"])
         .env(MARK, &mark)
         .stdin(Stdio::null())

@@ -1,0 +1,299 @@
+//! What a seed decides: the fleet, and the episodes of its history.
+
+use crate::releases::Release;
+use fastrand::Rng;
+use std::fmt;
+use std::time::Duration;
+
+const EPISODES: usize = 3;
+
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) seed: u64,
+    pub(crate) setup: Setup,
+    pub(crate) episodes: Vec<Episode>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Setup {
+    /// The servers of each group. The first is the master, and has the oldest release.
+    pub(crate) groups: Vec<Vec<Release>>,
+    pub(crate) members: usize,
+    pub(crate) policy: &'static str,
+    pub(crate) memory: Memory,
+    pub(crate) persistence: Persistence,
+    pub(crate) password: bool,
+    pub(crate) config_renamed: bool,
+    /// Servers start from a file, which CONFIG REWRITE can change, and not from arguments.
+    pub(crate) config_files: bool,
+    pub(crate) short_repl_timeout: bool,
+    pub(crate) small_replica_buffers: bool,
+    /// The speed at which the servers that start as replicas receive; `None` for no limit.
+    pub(crate) replica_megabits: Option<u32>,
+    pub(crate) write_acks: bool,
+    pub(crate) keep_diverged: bool,
+    /// Moves are throttled so that they take seconds.
+    pub(crate) gentle_moves: bool,
+    pub(crate) migration_snapshot: &'static str,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Memory {
+    /// There is no limit.
+    Roomy,
+    /// A server has room for its own keys, but not for those of another group.
+    Tight,
+    /// Servers are at their limit, and clients keep adding keys.
+    Full,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Persistence {
+    None,
+    Snapshots,
+    AppendOnly,
+}
+
+/// An operation, a fault, or both. Each begins on a healthy product.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Episode {
+    pub(crate) operation: Option<Operation>,
+    pub(crate) fault: Option<Fault>,
+    /// When the fault strikes, from the start of the operation; `None` for right after its end.
+    pub(crate) fault_after: Option<Duration>,
+    /// Seeds the choices that depend on the state: groups, servers and durations.
+    pub(crate) choices: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Migrate,
+    Drain,
+    Rebalance,
+    Promote,
+    Sync,
+    AddReplica,
+    RemoveReplica,
+    /// Redis's own FAILOVER command.
+    RedisFailover,
+    /// After a FLUSHALL, the masters are restarted with a backup of their `dump.rdb`.
+    RestoreDump,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// The process is killed, and is started again later.
+    Kill(Victim, Disk),
+    /// The process is killed, and is started again at once.
+    Restart(Victim, Disk),
+    Freeze(Victim),
+    /// The host is cut off from all others.
+    Isolate(Victim),
+    /// A master and a proxy are cut off from all others.
+    IsolateMasterWithProxy,
+    /// One proxy cannot reach one master.
+    CutProxyFromMaster,
+    /// All processes are killed at one moment.
+    PowerCut,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Victim {
+    Master,
+    Replica,
+    Leader,
+    Proxy,
+}
+
+/// What happens to the data files of a server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Disk {
+    Kept,
+    Lost,
+}
+
+impl Setup {
+    /// Whether a server may evict a key.
+    pub(crate) fn may_evict(&self, expires: bool) -> bool {
+        self.memory != Memory::Roomy
+            && (self.policy.starts_with("allkeys") || (expires && self.policy != "noeviction"))
+    }
+
+    /// Whether a server may refuse a write for lack of memory.
+    pub(crate) fn may_run_out_of_memory(&self) -> bool {
+        self.memory != Memory::Roomy && !self.may_evict(false)
+    }
+}
+
+impl Operation {
+    pub(crate) fn moves_slots(self) -> bool {
+        matches!(self, Self::Migrate | Self::Drain | Self::Rebalance)
+    }
+}
+
+/// The plan of a seed. An installed release takes the place of each missing one.
+pub(crate) fn plan(seed: u64, installed: &[Release]) -> Plan {
+    let rng = &mut Rng::with_seed(seed);
+    let mut setup = setup(rng);
+    let episodes = (0..EPISODES).map(|_| episode(rng, &setup)).collect();
+    for group in &mut setup.groups {
+        if !group.iter().all(|release| installed.contains(release)) {
+            group.fill(installed[0]);
+        }
+    }
+    Plan { seed, setup, episodes }
+}
+
+fn weighted<T: Copy>(rng: &mut Rng, choices: &[(u32, T)]) -> T {
+    let mut left = rng.u32(..choices.iter().map(|(weight, _)| weight).sum::<u32>());
+    let chosen = choices.iter().find(|(weight, _)| {
+        let is_it = left < *weight;
+        left = left.saturating_sub(*weight);
+        is_it
+    });
+    chosen.expect("the number is below the sum of the weights").1
+}
+
+fn percent(rng: &mut Rng, chance: u32) -> bool {
+    rng.u32(..100) < chance
+}
+
+fn setup(rng: &mut Rng) -> Setup {
+    let write_acks = percent(rng, 35);
+    let policies = [
+        (4, "noeviction"),
+        (3, "allkeys-lfu"),
+        (2, "allkeys-random"),
+        (1, "allkeys-lru"),
+        (2, "volatile-lru"),
+    ];
+    let persistences =
+        [(2, Persistence::None), (2, Persistence::Snapshots), (1, Persistence::AppendOnly)];
+    let replica_megabits = weighted(rng, &[(6, None), (1, Some(16)), (1, Some(40))]);
+    Setup {
+        groups: groups(rng, write_acks),
+        members: weighted(rng, &[(6, 1), (1, 3)]),
+        policy: weighted(rng, &policies),
+        memory: weighted(rng, &[(2, Memory::Roomy), (1, Memory::Tight), (2, Memory::Full)]),
+        persistence: weighted(rng, &persistences),
+        password: percent(rng, 65),
+        config_renamed: percent(rng, 12),
+        config_files: percent(rng, 70),
+        short_repl_timeout: percent(rng, 30),
+        small_replica_buffers: percent(rng, if replica_megabits.is_some() { 70 } else { 15 }),
+        replica_megabits,
+        write_acks,
+        keep_diverged: percent(rng, 20),
+        gentle_moves: percent(rng, 25),
+        migration_snapshot: weighted(rng, &[(2, "auto"), (1, "always")]),
+    }
+}
+
+fn groups(rng: &mut Rng, write_acks: bool) -> Vec<Vec<Release>> {
+    use Release::{Redis62, Redis70, Redis88, Valkey91};
+    // A fleet has one release, or is in the middle of an upgrade.
+    let (old, new) = weighted(
+        rng,
+        &[
+            (3, (Redis62, Redis62)),
+            (4, (Redis70, Redis70)),
+            (4, (Redis88, Redis88)),
+            (4, (Valkey91, Valkey91)),
+            (1, (Redis62, Redis70)),
+            (1, (Redis62, Redis88)),
+            (1, (Redis62, Valkey91)),
+            (1, (Redis70, Redis88)),
+            (1, (Redis70, Valkey91)),
+        ],
+    );
+    let sizes = if write_acks { [(0, 1), (1, 2), (3, 3)] } else { [(1, 1), (6, 2), (2, 3)] };
+    let count = weighted(rng, &[(5, 2), (1, 3)]);
+    let mut group = || {
+        let size = weighted(rng, &sizes);
+        let mut servers: Vec<_> = (0..size).map(|_| if rng.bool() { old } else { new }).collect();
+        servers.sort();
+        servers
+    };
+    (0..count).map(|_| group()).collect()
+}
+
+fn episode(rng: &mut Rng, setup: &Setup) -> Episode {
+    use Operation::*;
+    // A server with an append-only file does not load `dump.rdb`.
+    let restores = u32::from(setup.persistence != Persistence::AppendOnly);
+    let operations = [
+        (9, None),
+        (5, Some(Migrate)),
+        (4, Some(Drain)),
+        (2, Some(Rebalance)),
+        (3, Some(Promote)),
+        (1, Some(Sync)),
+        (1, Some(AddReplica)),
+        (1, Some(RemoveReplica)),
+        (3, Some(RedisFailover)),
+        (restores, Some(RestoreDump)),
+    ];
+    let operation = weighted(rng, &operations);
+    let has_fault = match operation {
+        None => true,
+        // With a fault, these would lose data through what the operator does.
+        Some(RemoveReplica | RedisFailover | RestoreDump) => false,
+        Some(_) => percent(rng, 65),
+    };
+    let delay = Duration::from_millis(rng.u64(..if setup.gentle_moves { 4000 } else { 600 }));
+    let fault_after = (operation.is_some() && rng.bool()).then_some(delay);
+    let fault = has_fault.then(|| fault(rng, setup));
+    Episode { operation, fault, fault_after, choices: rng.u64(..) }
+}
+
+fn fault(rng: &mut Rng, setup: &Setup) -> Fault {
+    use Victim::{Leader, Master, Proxy, Replica};
+    let victim = weighted(rng, &[(12, Master), (3, Replica), (2, Leader), (1, Proxy)]);
+    let disk = if rng.bool() { Disk::Kept } else { Disk::Lost };
+    let faults = [
+        (6, Fault::Kill(victim, disk)),
+        (6, Fault::Restart(victim, disk)),
+        (2, Fault::Freeze(victim)),
+        (2, Fault::Isolate(victim)),
+        (1, Fault::IsolateMasterWithProxy),
+        (2, Fault::CutProxyFromMaster),
+        (if setup.persistence == Persistence::None { 1 } else { 6 }, Fault::PowerCut),
+    ];
+    weighted(rng, &faults)
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "seed {}: {:?}", self.seed, self.setup)?;
+        self.episodes.iter().try_for_each(|episode| write!(f, "\n  {episode}"))
+    }
+}
+
+impl fmt::Display for Episode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.operation, self.fault, self.fault_after) {
+            (Some(operation), Some(fault), Some(after)) => {
+                write!(f, "{operation:?}, and {after:?} after its start {fault:?}")
+            }
+            (Some(operation), Some(fault), None) => write!(f, "{operation:?}, then {fault:?}"),
+            (Some(operation), None, _) => write!(f, "{operation:?}"),
+            (None, Some(fault), _) => write!(f, "{fault:?}"),
+            (None, None, _) => f.write_str("nothing"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Release, plan};
+
+    #[test]
+    fn every_replica_can_read_its_first_master_whichever_releases_are_installed() {
+        for installed in [&Release::ALL[..], &Release::ALL[1..2], &Release::ALL[2..]] {
+            for group in (0..200).flat_map(|seed| plan(seed, installed).setup.groups) {
+                assert!(group.iter().all(|release| installed.contains(release)), "{group:?}");
+                assert!(group.iter().all(|release| release.reads(group[0])), "{group:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! Faults and their repair, and which writes Redis itself may lose in each.
+
+use crate::clients::Session;
+use crate::cluster::{Cluster, PROXY_ADMIN_PORT, Program, say};
+use crate::draw::{Disk, Fault, Persistence, Victim};
+use crate::operator::{POLL_INTERVAL, follows};
+use crate::rules::{Checked, PATIENCE, Rule};
+use crate::status::Status;
+use codis_testbed::{Host, Process, http_get};
+use fastrand::Rng;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+/// With `appendfsync everysec`, Redis delays a write to its file by up to 2 s.
+const APPEND_DELAY_MAX: Duration = Duration::from_secs(3);
+
+/// What a fault may have cost one group.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Damage {
+    pub(crate) gid: u64,
+    pub(crate) survives: Survives,
+    /// Writes that were sent after this are safe; `None` for the end of the episode.
+    pub(crate) until: Option<Instant>,
+}
+
+/// Which of a group's writes survive for certain.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Survives {
+    /// Those that were on its replicas. With `write_acks`, that is every acknowledged one.
+    Replicated,
+    /// Those in the snapshots that were made before the history began.
+    Saved,
+    /// Those that were replicated, and acknowledged before this moment.
+    Appended(Instant),
+    Nothing,
+}
+
+/// One fault, from its start to its repair.
+pub(crate) struct Strike<'a> {
+    pub(crate) cluster: &'a mut Cluster,
+    /// The status at the start of the episode, or after its operation.
+    pub(crate) status: &'a Status,
+    pub(crate) gid: u64,
+    /// No operation is running.
+    pub(crate) is_alone: bool,
+    pub(crate) rng: &'a mut Rng,
+}
+
+impl Strike<'_> {
+    /// Causes the fault, lets it last, and ends it.
+    pub(crate) fn run(mut self, fault: Fault) -> Checked<Vec<Damage>> {
+        let master = self.status.master(self.gid).to_owned();
+        match fault {
+            Fault::Kill(victim, disk) => return self.crash(victim, disk, true),
+            Fault::Restart(victim, disk) => return self.crash(victim, disk, false),
+            Fault::PowerCut => return Ok(self.cut_power()),
+            Fault::Freeze(victim) => {
+                let address = self.address(victim);
+                let must_fail_over = self.must_fail_over(&address);
+                self.set_frozen(&address, true);
+                self.last(must_fail_over)?;
+                self.set_frozen(&address, false);
+            }
+            Fault::Isolate(victim) => {
+                let address = self.address(victim);
+                let must_fail_over = self.must_fail_over(&address);
+                self.set_cut(&[&address], None, true);
+                self.last(must_fail_over)?;
+                self.set_cut(&[&address], None, false);
+            }
+            Fault::IsolateMasterWithProxy => {
+                let (proxy, must_fail_over) =
+                    (self.address(Victim::Proxy), self.must_fail_over(&master));
+                self.set_cut(&[&master, &proxy], None, true);
+                self.last(must_fail_over)?;
+                if must_fail_over {
+                    self.wait_until_proxy_notices(&proxy)?;
+                }
+                self.set_cut(&[&master, &proxy], None, false);
+            }
+            Fault::CutProxyFromMaster => {
+                let proxy = self.address(Victim::Proxy);
+                self.set_cut(&[&proxy], Some(&master), true);
+                // Around the time after which a proxy gives up a connection, or much longer.
+                let ms = if self.rng.u8(..4) == 0 { 14_000 } else { self.rng.u64(3000..5000) };
+                sleep(Duration::from_millis(ms));
+                self.set_cut(&[&proxy], Some(&master), false);
+                // TCP may still deliver what the proxy has given up.
+                sleep(Duration::from_secs(3));
+            }
+        }
+        // No data was destroyed. The caller sees whether the master has changed.
+        Ok(Vec::new())
+    }
+
+    /// A group without a replica offers its master.
+    fn address(&mut self, victim: Victim) -> String {
+        let servers = &self.status.group(self.gid).servers;
+        match victim {
+            Victim::Master => &servers[0],
+            Victim::Replica => self.rng.choice(&servers[1..]).unwrap_or(&servers[0]),
+            Victim::Leader => {
+                let members = &self.cluster.members;
+                let leader = members.iter().find(|member| member.address == self.status.leader);
+                &leader.unwrap_or(&members[0]).address
+            }
+            Victim::Proxy => &self.cluster.proxies[self.rng.usize(..2)].address,
+        }
+        .clone()
+    }
+
+    fn program(&mut self, address: &str) -> Option<&mut Program> {
+        self.cluster.programs().find(|program| program.address == address)
+    }
+
+    /// Whether this is a master that nothing keeps from being replaced.
+    fn must_fail_over(&self, address: &str) -> bool {
+        let servers = &self.status.group(self.gid).servers;
+        let is_linked = |replica: &String| {
+            let info = self.cluster.server(replica).info();
+            info.is_ok_and(|info| follows(&info, self.cluster.server(address)))
+        };
+        self.is_alone
+            && address == servers[0]
+            && servers.len() > 1
+            && servers[1..].iter().all(is_linked)
+    }
+
+    /// Lets the fault last until the master is replaced, or else for a random time.
+    fn last(&mut self, must_fail_over: bool) -> Checked {
+        if !must_fail_over {
+            sleep(Duration::from_millis(self.rng.u64(300..3500)));
+            return Ok(());
+        }
+        let (began, master) = (Instant::now(), self.status.master(self.gid));
+        sleep(Duration::from_secs(1));
+        loop {
+            let status = self.cluster.status()?;
+            if status.master(self.gid) != master {
+                say(&format!("{} has replaced {master}", status.master(self.gid)));
+                sleep(Duration::from_millis(self.rng.u64(..800)));
+                return Ok(());
+            }
+            if began.elapsed() > PATIENCE {
+                let how = format!("{master} stays the master; status says {:?}", status.problems);
+                return Err(Rule::Failover.broken(how));
+            }
+            sleep(2 * POLL_INTERVAL);
+        }
+    }
+
+    /// Which writes are on a server's disk.
+    fn on_disk(&self, disk: Disk) -> Survives {
+        match (disk, self.cluster.setup.persistence) {
+            (Disk::Lost, _) | (_, Persistence::None) => Survives::Nothing,
+            (_, Persistence::Snapshots) => Survives::Saved,
+            (_, Persistence::AppendOnly) => Survives::Appended(Instant::now() - APPEND_DELAY_MAX),
+        }
+    }
+
+    fn crash(mut self, victim: Victim, disk: Disk, stays_down: bool) -> Checked<Vec<Damage>> {
+        let address = self.address(victim);
+        let must_fail_over = stays_down && self.must_fail_over(&address);
+        let on_disk = self.on_disk(disk);
+        if let Some(program) = self.program(&address) {
+            program.kill();
+        } else {
+            let server = self.cluster.server_mut(&address);
+            server.note_evictions();
+            server.kill();
+            if disk == Disk::Lost {
+                server.lose_data_files();
+            }
+        }
+        let killed = Instant::now();
+        say(&format!("{address} is killed"));
+        if stays_down {
+            self.last(must_fail_over)?;
+        }
+        say(&format!("{address} starts"));
+        if let Some(program) = self.program(&address) {
+            program.start();
+            return Ok(Vec::new());
+        }
+        self.cluster.server_mut(&address).start();
+
+        let (gid, servers) = (self.gid, &self.status.group(self.gid).servers);
+        // During a promotion, any server may be the master.
+        let may_be_master = address == servers[0] || !self.is_alone;
+        // Without CONFIG, nothing can keep replicas from copying a master that has restarted.
+        let is_copied = self.cluster.setup.config_renamed && !must_fail_over;
+        Ok(match may_be_master {
+            false => Vec::new(),
+            true if servers.len() == 1 => {
+                vec![Damage { gid, survives: on_disk, until: Some(killed) }]
+            }
+            true if is_copied => vec![Damage { gid, survives: on_disk, until: None }],
+            true => vec![Damage { gid, survives: Survives::Replicated, until: Some(killed) }],
+        })
+    }
+
+    fn cut_power(self) -> Vec<Damage> {
+        let survives = self.on_disk(Disk::Kept);
+        let Self { cluster, status, rng, .. } = self;
+        cluster.servers_in_use().for_each(|server| server.note_evictions());
+        // Nothing may react to the death of another process.
+        cluster.servers_in_use().for_each(|server| server.freeze());
+        cluster.programs().for_each(|program| program.process = None);
+        cluster.servers_in_use().for_each(|server| server.kill());
+        cluster.programs().for_each(Program::kill);
+        let until = (!cluster.setup.config_renamed).then(Instant::now);
+        say("the power has failed");
+        let servers_first = rng.bool();
+        if !servers_first {
+            cluster.programs().for_each(Program::start);
+        }
+        let mut servers: Vec<_> = cluster.servers_in_use().collect();
+        rng.shuffle(&mut servers);
+        for server in servers {
+            sleep(Duration::from_millis(rng.u64(..400)));
+            say(&format!("{} starts", server.address()));
+            server.start();
+        }
+        if servers_first {
+            cluster.programs().for_each(Program::start);
+        }
+        status.groups.iter().map(|group| Damage { gid: group.gid, survives, until }).collect()
+    }
+
+    fn set_frozen(&mut self, address: &str, frozen: bool) {
+        say(&format!("{address} is {}", if frozen { "frozen" } else { "thawed" }));
+        match self.program(address) {
+            Some(program) => {
+                program.process.iter().for_each(if frozen {
+                    Process::freeze
+                } else {
+                    Process::thaw
+                });
+            }
+            None if frozen => self.cluster.server(address).freeze(),
+            None => self.cluster.server(address).thaw(),
+        }
+    }
+
+    /// Cuts or restores the paths from some hosts to another one, or to all others. Clients and the
+    /// operator always reach every host.
+    fn set_cut(&self, some: &[&str], other: Option<&str>, is_cut: bool) {
+        let hosts = self.cluster.hosts();
+        let (inside, outside): (Vec<_>, Vec<_>) =
+            hosts.iter().partition(|(address, _)| some.contains(&address.as_str()));
+        let set = if is_cut { Host::lose_what_goes_to } else { Host::reach };
+        for (_, far) in outside.iter().filter(|(at, _)| other.is_none_or(|other| other == at)) {
+            for (_, near) in &inside {
+                set(near, far);
+                set(far, near);
+            }
+        }
+        let verb = if is_cut { "cannot reach" } else { "can reach" };
+        say(&format!("{} {verb} {}", some.join(" and "), other.unwrap_or("the others")));
+    }
+
+    /// With `write_acks`, the proxy must stop reading from the replaced master. Without, it must at
+    /// least report itself unhealthy.
+    fn wait_until_proxy_notices(&self, proxy: &str) -> Checked {
+        let Some(key) = self.status.key_in(self.gid) else { return Ok(()) };
+        let (ip, _) = proxy.split_once(':').expect("an address has a port");
+        let began = Instant::now();
+        while Session::to(proxy).call(&["GET", &key]).is_ok() {
+            let health = http_get(&format!("{ip}:{PROXY_ADMIN_PORT}"), "/healthz").status;
+            if health != 200 && !self.cluster.setup.write_acks {
+                break;
+            }
+            if began.elapsed() > PATIENCE {
+                let how = format!("{proxy} still serves reads, and /healthz answers {health}");
+                return Err(Rule::NoStaleProxy.broken(how));
+            }
+            sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,271 @@
+//! The history of one seed: episodes, each followed by healing and a check of all data.
+
+use crate::clients::Clients;
+use crate::cluster::{Cluster, say};
+use crate::draw::{Episode, Operation, Persistence, Plan};
+use crate::faults::{Damage, Strike, Survives};
+use crate::ledger::{Allowance, Exposure};
+use crate::operations::{self, Groups};
+use crate::operator::{self, Healed};
+use crate::releases::Installed;
+use crate::rules::{Checked, Rule};
+use crate::server::PASSWORD;
+use crate::status::Status;
+use crate::watchdog::Watchdog;
+use fastrand::Rng;
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+struct History {
+    cluster: Cluster,
+    clients: Arc<Clients>,
+    watchdog: Watchdog,
+    /// The state before the current episode.
+    healed: Healed,
+    /// With snapshots, every server's file has the writes that were acknowledged before this.
+    saved: Instant,
+    /// The evictions of all servers before the last check began to read.
+    evicted: u64,
+    /// The totals for the summary.
+    items_checked: u64,
+    remedies: u64,
+}
+
+/// What an episode has done, as far as it can cost writes.
+#[derive(Debug, Default)]
+struct Events {
+    damages: Vec<Damage>,
+    /// A group whose master was changed on purpose and undisturbed, which must lose nothing.
+    handed_over: Option<u64>,
+    /// The moment of a backup that was restored.
+    restored: Option<Instant>,
+}
+
+/// Carries out a plan. Returns a summary, or the first broken rule.
+pub(crate) fn run(
+    plan: &Plan,
+    installed: &Installed,
+    programs: &Path,
+    folder: &Path,
+) -> Checked<String> {
+    let mut history =
+        History::begin(Cluster::start(&plan.setup, installed, programs, folder)?, plan)?;
+    for episode in &plan.episodes {
+        say(&format!("EPISODE: {episode}"));
+        let result = history.run(episode);
+        // A status that hides errors may be why the operator did not help.
+        history.watchdog.check().and(result)?;
+    }
+    check_passwords(&mut history.cluster)?;
+    let History { items_checked, remedies, .. } = history;
+    Ok(format!("{items_checked} values checked, remedies by the operator: {remedies}"))
+}
+
+impl History {
+    fn begin(mut cluster: Cluster, plan: &Plan) -> Checked<Self> {
+        let setup = &plan.setup;
+        let proxies: Vec<String> = cluster.proxies.iter().map(|one| one.address.clone()).collect();
+        let clients = Clients::start(setup, proxies.clone(), plan.seed);
+        if setup.write_acks {
+            cluster.must("config set write_acks=1")?;
+        }
+        for proxy in &proxies {
+            codis_testbed::eventually("a proxy serves", || {
+                crate::clients::Session::to(proxy).call(&["SET", "probe:0", "x"]).is_ok()
+            });
+        }
+        clients.load_stock();
+        let healed = operator::heal(&mut cluster, &clients)?;
+        if setup.persistence == Persistence::Snapshots {
+            cluster.servers.iter().for_each(|server| server.save());
+        }
+        if let Some(megabits) = setup.replica_megabits {
+            let replicas = healed.status.groups.iter().flat_map(|group| &group.servers[1..]);
+            replicas.for_each(|address| cluster.server(address).host.limit_speed(megabits));
+        }
+        let (watchdog, saved) = (Watchdog::start(&cluster.admin, &proxies), healed.at);
+        let mut history = Self {
+            cluster,
+            clients,
+            watchdog,
+            healed,
+            saved,
+            evicted: 0,
+            items_checked: 0,
+            remedies: 0,
+        };
+        // Keys that were evicted while they were loaded must not excuse a later loss.
+        if setup.may_evict(true) {
+            history.check(Vec::new(), 0, 0)?;
+        }
+        Ok(history)
+    }
+
+    fn run(&mut self, episode: &Episode) -> Checked {
+        let rng = &mut Rng::with_seed(episode.choices);
+        let moves = episode.operation.is_some_and(Operation::moves_slots);
+        if moves && self.cluster.setup.may_evict(false) {
+            // The earlier ones may have been evicted.
+            self.clients.load_collections();
+        }
+        self.clients.resume();
+        sleep(Duration::from_millis(rng.u64(300..1200)));
+        let events = self.play(episode, rng)?;
+        let healed = operator::heal(&mut self.cluster, &self.clients)?;
+        self.remedies += healed.remedies;
+        let exposures = self.exposures(&events, &healed);
+        self.healed = healed;
+        // A server takes its last evictions with it when it is killed.
+        let uncounted = if events.damages.is_empty() { 0 } else { 100 };
+        self.check(exposures, uncounted, rng.usize(..2))?;
+        self.release_old_copies()
+    }
+
+    /// Runs the operation and the fault.
+    fn play(&mut self, episode: &Episode, rng: &mut Rng) -> Checked<Events> {
+        let (cluster, mut status) = (&mut self.cluster, self.healed.status.clone());
+        let groups = choose_groups(&status, episode, rng);
+        let (mut events, mut running) = (Events::default(), None);
+        match episode.operation {
+            Some(Operation::RestoreDump) => {
+                events.restored = Some(operations::restore_dump(cluster, &self.clients)?);
+            }
+            Some(operation) => {
+                running = operations::begin(operation, groups, cluster, &status, rng)?
+            }
+            None => {}
+        }
+        let delay = episode.fault.and(episode.fault_after);
+        if let Some(delay) = delay {
+            sleep(delay);
+        } else if let Some(running) = running.take() {
+            running.finish(cluster)?;
+            status = cluster.status()?;
+        }
+        if let Some(fault) = episode.fault {
+            let moves = episode.operation.is_some_and(Operation::moves_slots);
+            let gid = if moves && rng.u8(..3) == 0 { groups.source } else { groups.target };
+            let is_alone = running.is_none();
+            events.damages = Strike { cluster, status: &status, gid, is_alone, rng }.run(fault)?;
+            sleep(Duration::from_millis(rng.u64(200..1000)));
+        } else if matches!(episode.operation, Some(Operation::Promote | Operation::RedisFailover)) {
+            events.handed_over = Some(groups.target);
+        }
+        if let Some(mut running) = running {
+            // The command may be waiting for the operator. After a fault, it may also fail.
+            let healed = operator::heal(cluster, &self.clients)?;
+            self.remedies += healed.remedies;
+            let forced = |&gid| Damage { gid, survives: Survives::Replicated, until: None };
+            events.damages.extend(healed.forced.iter().map(forced));
+            running.wait(cluster)?;
+        }
+        Ok(events)
+    }
+
+    /// The writes of this episode and of earlier ones that Redis itself may have lost.
+    fn exposures(&self, events: &Events, now: &Healed) -> Vec<Exposure> {
+        let (before, after) = (&self.healed.status, &now.status);
+        let mut damages = events.damages.clone();
+        for gid in after.groups.iter().map(|group| group.gid) {
+            // Any failover may lose the last writes, also one that a busy machine has caused.
+            let is_explained = events.handed_over == Some(gid)
+                || events.damages.iter().any(|damage| damage.gid == gid);
+            let has_failed_over = before.master(gid) != after.master(gid) && !is_explained;
+            if has_failed_over || now.forced.contains(&gid) {
+                damages.push(Damage { gid, survives: Survives::Replicated, until: None });
+            }
+        }
+        let (replicated, write_acks) = (self.healed.at, self.cluster.setup.write_acks);
+        let exposure = |Damage { gid, survives, until }| {
+            let from = match survives {
+                Survives::Replicated if write_acks => return None,
+                Survives::Replicated => Some(replicated),
+                Survives::Saved => Some(self.saved),
+                Survives::Appended(moment) if write_acks => Some(moment),
+                Survives::Appended(moment) => Some(moment.min(replicated)),
+                Survives::Nothing => None,
+            };
+            let owners = before.slots.iter().zip(&after.slots);
+            let slots = owners.map(|(before, after)| before.gid == gid || after.gid == gid);
+            Some(Exposure { slots: slots.collect(), from, until })
+        };
+        let since_backup =
+            |moment| Exposure { slots: vec![true; 1024], from: Some(moment), until: None };
+        damages.into_iter().filter_map(exposure).chain(events.restored.map(since_backup)).collect()
+    }
+
+    /// Reads everything through one proxy, and compares it with the ledger.
+    fn check(&mut self, exposures: Vec<Exposure>, uncounted: u64, proxy: usize) -> Checked {
+        // A key may be evicted right after it was read, so the next check counts from here.
+        let evicted_earlier = std::mem::replace(&mut self.evicted, self.cluster.evicted());
+        let read = self.clients.read_back(proxy)?;
+        let evictions = self.cluster.evicted() - evicted_earlier + uncounted;
+        let allowance = Allowance { exposures, evictions };
+        let tally = self.clients.ledger().check(&read, &self.cluster.setup, &allowance)?;
+        say(&format!("checked: {tally:?}, of at most {evictions} evictions"));
+        self.items_checked += read.len() as u64;
+        Ok(())
+    }
+
+    /// The check has shown that old copies which the product keeps are not needed.
+    fn release_old_copies(&mut self) -> Checked {
+        let has_any = |status: &Status| status.slots.iter().any(|slot| slot.has_leftovers);
+        if !has_any(&self.healed.status) {
+            return Ok(());
+        }
+        say(&format!("old copies are kept: {:?}", self.healed.status.problems));
+        self.remedies += 1;
+        self.cluster.must("config set migration_durability=none")?;
+        let began = Instant::now();
+        while has_any(&self.cluster.status()?) {
+            if began.elapsed() > crate::rules::PATIENCE {
+                return Err(Rule::Heals.broken("old copies stay with migration_durability=none"));
+            }
+            sleep(operator::POLL_INTERVAL);
+        }
+        self.cluster.must("config set migration_durability=replica")?;
+        self.healed = operator::heal(&mut self.cluster, &self.clients)?;
+        Ok(())
+    }
+}
+
+fn choose_groups(status: &Status, episode: &Episode, rng: &mut Rng) -> Groups {
+    let mut gids: Vec<u64> = status.groups.iter().map(|group| group.gid).collect();
+    rng.shuffle(&mut gids);
+    gids.sort_by_key(|&gid| status.slot_count(gid) == 0);
+    match episode.operation.is_some_and(Operation::moves_slots) {
+        true => Groups { source: gids[0], target: gids[gids.len() - 1] },
+        // A fault of a group without slots would show little.
+        false => Groups { source: gids[0], target: gids[0] },
+    }
+}
+
+/// No log has the password. If there is none, one that the operator adds to a server's file takes
+/// effect, whatever the product has written there. This ends the history.
+fn check_passwords(cluster: &mut Cluster) -> Checked {
+    for program in cluster.programs() {
+        program.kill();
+        if fs::read_to_string(&program.log).is_ok_and(|log| log.contains(PASSWORD)) {
+            let how = format!("the password is in {}", program.log.display());
+            return Err(Rule::Passwords.broken(how));
+        }
+    }
+    if cluster.setup.password || !cluster.setup.config_files {
+        return Ok(());
+    }
+    for server in cluster.servers_in_use() {
+        server.kill();
+        let file = server.file("redis.conf");
+        let config = fs::read_to_string(&file).expect("the server has started from it");
+        fs::write(&file, format!("{config}\nrequirepass {PASSWORD}\n")).expect("it can be written");
+        server.start();
+        if !server.call(&["DBSIZE"]).is_err_and(|error| error.contains("NOAUTH")) {
+            let how = format!("{} has requirepass, but serves anybody", file.display());
+            return Err(Rule::Passwords.broken(how));
+        }
+    }
+    Ok(())
+}

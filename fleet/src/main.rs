@@ -1,0 +1,171 @@
+//! `make fleet`: random histories of operations and faults on real servers and the real programs.
+//!
+//! A seed decides the [`draw::Plan`]. [`history`] carries it out on a [`cluster::Cluster`] while
+//! [`clients`] write, and checks the [`rules`] after each episode. Each seed is a process with its
+//! own network, in which every server, member and proxy has a host. The seed does not decide the
+//! timing, so a failure may need several runs to appear again.
+//!
+//! This crate knows only what users know of the programs: command lines, files and replies.
+
+#![allow(clippy::print_stdout, reason = "the output is the result of this program")]
+
+mod clients;
+mod cluster;
+mod draw;
+mod faults;
+mod history;
+mod ledger;
+mod operations;
+mod operator;
+mod releases;
+mod rules;
+mod server;
+mod status;
+mod values;
+mod watchdog;
+
+use clap::Parser;
+use codis_testbed::{Sandbox, beside};
+use releases::Installed;
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+/// Runs random histories on real servers, and checks that no data is lost.
+#[derive(Debug, Parser)]
+struct Options {
+    /// The first seed
+    #[arg(long, default_value_t = 0)]
+    seed: u64,
+    /// The number of seeds
+    #[arg(long, default_value_t = 1)]
+    seeds: u64,
+    /// How many seeds run at a time
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
+    jobs: u8,
+    /// The folder with codis-proxy, codis-meta and codis-admin [default: that of this program]
+    #[arg(long)]
+    programs: Option<PathBuf>,
+    /// Where the files of failed seeds are kept
+    #[arg(long)]
+    logs: PathBuf,
+    /// Also keep the files of seeds that pass
+    #[arg(long)]
+    keep: bool,
+    /// Do not fail if releases are missing, or if this machine allows no network namespace
+    #[arg(long)]
+    skip_missing: bool,
+    /// Run one seed in this process, which is in a sandbox
+    #[arg(long, hide = true)]
+    inside: bool,
+}
+
+impl Options {
+    fn programs(&self) -> PathBuf {
+        let this = || std::env::current_exe().expect("this program has a path");
+        let any = self.programs.as_ref().map_or_else(this, |folder| folder.join("codis-proxy"));
+        for name in ["codis-proxy", "codis-meta", "codis-admin"] {
+            let _ = beside(&any, name);
+        }
+        any.with_file_name("")
+    }
+
+    fn folder(&self, seed: u64) -> PathBuf {
+        std::path::absolute(self.logs.join(format!("seed-{seed}"))).expect("the path is valid")
+    }
+}
+
+fn main() -> ExitCode {
+    let options = Options::parse();
+    let installed = Installed::find();
+    let passed = match options.inside {
+        true => run_inside(&options, &installed),
+        false => run_all(&options, &installed),
+    };
+    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Runs one seed. The last line of the output is its result.
+fn run_inside(options: &Options, installed: &Installed) -> bool {
+    let plan = draw::plan(options.seed, &installed.releases());
+    println!("{plan}");
+    let result = history::run(&plan, installed, &options.programs(), &options.folder(options.seed));
+    match &result {
+        Ok(summary) => println!("{summary}"),
+        Err(broken) => println!("{broken}"),
+    }
+    result.is_ok()
+}
+
+fn sandbox() -> Result<Command, String> {
+    Sandbox::command(&std::env::current_exe().expect("this program has a path"))
+}
+
+fn run_all(options: &Options, installed: &Installed) -> bool {
+    let skipped = if options.skip_missing { "skipped" } else { "error" };
+    for release in installed.missing() {
+        println!("fleet: {skipped}: {release} is not installed; run scripts/servers.sh install");
+    }
+    if let Err(reason) = sandbox() {
+        println!("fleet: {skipped}: this user may not create a network namespace ({reason})");
+        return options.skip_missing;
+    }
+    if installed.releases().is_empty() || !(options.skip_missing || installed.missing().is_empty())
+    {
+        return options.skip_missing;
+    }
+    let (began, next, failures) = (Instant::now(), AtomicU64::new(0), Mutex::new(Vec::new()));
+    let work = || {
+        let offsets = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        for seed in offsets.take_while(|&offset| offset < options.seeds) {
+            let seed = options.seed.wrapping_add(seed);
+            if let Err(result) = run_apart(options, seed) {
+                failures.lock().expect("no panic under the lock").push((seed, result));
+            }
+        }
+    };
+    std::thread::scope(|scope| (0..options.jobs).for_each(|_| drop(scope.spawn(work))));
+    let mut failures = failures.into_inner().expect("no panic under the lock");
+    failures.sort();
+    let (failed, seconds) = (failures.len(), began.elapsed().as_secs());
+    println!("fleet: {failed} of {} seeds failed, in {seconds} s", options.seeds);
+    for (seed, result) in &failures {
+        println!("  seed {seed}: {result}");
+    }
+    failures.is_empty()
+}
+
+/// Runs one seed in a sandbox, and prints its result. Returns the result of a seed that fails.
+fn run_apart(options: &Options, seed: u64) -> Result<(), String> {
+    let (folder, began) = (options.folder(seed), Instant::now());
+    // An error means that no earlier run has left it.
+    let _ = fs::remove_dir_all(&folder);
+    let path = folder.join("history");
+    let history = fs::create_dir_all(&folder).and_then(|()| File::create(&path));
+    let history = history.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+    let status = sandbox()?
+        .args(["--inside", "--seed", &seed.to_string(), "--logs"])
+        .arg(&options.logs)
+        .arg("--programs")
+        .arg(options.programs())
+        .stdin(Stdio::null())
+        .stderr(history.try_clone().expect("a file can be opened twice"))
+        .stdout(history)
+        .status()
+        .map_err(|error| format!("cannot run unshare: {error}"))?;
+    let history = fs::read_to_string(&path).unwrap_or_default();
+    let result = history.lines().last().unwrap_or_default();
+    if status.success() {
+        println!("seed {seed} passed in {} s: {result}", began.elapsed().as_secs());
+        if !options.keep {
+            fs::remove_dir_all(&folder).map_err(|error| format!("cannot clean up: {error}"))?;
+        }
+        return Ok(());
+    }
+    let folder = folder.display();
+    println!("seed {seed} FAILED\n{history}logs: {folder}\nrun it again: make fleet SEED={seed}\n");
+    Err(result.to_owned())
+}

@@ -1,0 +1,208 @@
+//! Waits until the product is healthy, and does what `status` asks of an operator.
+//!
+//! The servers are asked directly, so a product that is wrong about its health is not believed.
+
+use crate::clients::{Clients, Session};
+use crate::cluster::{Cluster, say};
+use crate::rules::{Checked, PATIENCE, Rule};
+use crate::server::{Info, Server};
+use crate::status::{Group, Status};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+/// How long the operator leaves a problem to the product, and waits after each remedy.
+const HESITATION: Duration = Duration::from_secs(4);
+
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A healthy product.
+#[derive(Debug)]
+pub(crate) struct Healed {
+    pub(crate) status: Status,
+    /// Every write that was acknowledged before this moment is on all servers of its group.
+    pub(crate) at: Instant,
+    /// How often the operator had to act.
+    pub(crate) remedies: u64,
+    /// The groups whose master the operator has chosen by force.
+    pub(crate) forced: Vec<u64>,
+}
+
+/// Pauses the clients, and waits until every group serves and replicates and no slot moves.
+pub(crate) fn heal(cluster: &mut Cluster, clients: &Clients) -> Checked<Healed> {
+    clients.pause();
+    let (began, mut acted) = (Instant::now(), Instant::now());
+    let (mut remedies, mut forced, mut healthy_since) = (0, Vec::new(), None);
+    loop {
+        let (at, are_idle) = (Instant::now(), clients.are_idle());
+        let status = cluster.status()?;
+        upgrade_replicas(cluster, &status);
+        let found = match are_idle {
+            true => health(cluster, &status),
+            false => Err("a client's request gets no reply".to_owned()),
+        };
+        match found {
+            // The next fault should find a product that knows that it is healthy. Some problems,
+            // such as a full server, never end.
+            Ok(())
+                if status.passes || healthy_since.get_or_insert(at).elapsed() > HESITATION / 2 =>
+            {
+                return Ok(Healed { status, at, remedies, forced });
+            }
+            Ok(()) => {}
+            Err(problem) if began.elapsed() > PATIENCE + HESITATION * remedies.min(5) as u32 => {
+                let problems = &status.problems;
+                return Err(Rule::Heals.broken(format!("{problem}; status says {problems:?}")));
+            }
+            Err(problem) if acted.elapsed() > HESITATION => {
+                say(&format!("waiting: {problem}; status says {:?}", status.problems));
+                remedies += u64::from(cancel_blocked_moves(cluster, &status));
+                for group in &status.groups {
+                    remedies += u64::from(repair(cluster, &status, group, &mut forced));
+                }
+                (acted, healthy_since) = (Instant::now(), None);
+            }
+            Err(_) => healthy_since = None,
+        }
+        sleep(POLL_INTERVAL);
+    }
+}
+
+/// The first thing that is wrong.
+fn health(cluster: &Cluster, status: &Status) -> Result<(), String> {
+    for group in &status.groups {
+        replicates(cluster, group)?;
+    }
+    if let Some(slot) = status.slots.iter().position(|slot| slot.target.is_some()) {
+        return Err(format!("the move of slot {slot} does not end"));
+    }
+    // The product may keep old copies for good, if it says so.
+    let leftovers = status.slots.iter().position(|slot| slot.has_leftovers);
+    if let Some(slot) = leftovers.filter(|_| !status.reports(&["copies"])) {
+        return Err(format!("the leftovers of slot {slot} are not removed"));
+    }
+    let keys: Vec<_> = status.groups.iter().filter_map(|group| status.key_in(group.gid)).collect();
+    for proxy in &cluster.proxies {
+        let mut session = Session::to(&proxy.address);
+        for key in &keys {
+            match session.call(&["SET", key, "x"]) {
+                Err(error) if error.contains("OOM") && cluster.setup.may_run_out_of_memory() => {}
+                Err(error) => return Err(format!("{} answers {error}", proxy.address)),
+                Ok(_) => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn follows(replica: &Info, master: &Server) -> bool {
+    replica.text("master_host") == master.host.ip() && replica.text("master_link_status") == "up"
+}
+
+/// Whether all servers of a group have what its master has now, also in their append-only files.
+fn replicates(cluster: &Cluster, group: &Group) -> Result<(), String> {
+    let master = cluster.server(&group.servers[0]);
+    let leading = master.info()?;
+    if leading.text("role") != "master" || leading.text("master_failover_state") != "no-failover" {
+        return Err(format!("{} does not act as a master", master.address()));
+    }
+    for address in &group.servers {
+        let server = cluster.server(address);
+        let mut info = server.info()?;
+        if *address != master.address() && !follows(&info, master) {
+            return Err(format!("{address} does not follow its master {}", master.address()));
+        }
+        let lags = |info: &Info| {
+            info.text("master_replid") != leading.text("master_replid")
+                || info.number("master_repl_offset") < leading.number("master_repl_offset")
+        };
+        if lags(&info) {
+            sleep(Duration::from_millis(50));
+            info = server.info()?;
+        }
+        let busy = ["loading", "aof_rewrite_in_progress", "aof_rewrite_scheduled"];
+        if lags(&info) || busy.iter().any(|field| info.number(field) > 0) {
+            return Err(format!("{address} does not catch up"));
+        }
+    }
+    match group.is_changing {
+        true => Err(format!("the change of the master of group {} does not end", group.gid)),
+        false => Ok(()),
+    }
+}
+
+/// Redis does not support a replica that is older than its master, so the upgrade must go on.
+fn upgrade_replicas(cluster: &mut Cluster, status: &Status) {
+    for group in &status.groups {
+        let release = cluster.server(&group.servers[0]).release;
+        let program = cluster.installed.program(release).to_owned();
+        for address in &group.servers[1..] {
+            // The operator does not erase a server that has more than its master.
+            if !cluster.server(address).release.reads(release)
+                && is_serving(cluster, status, group)
+                && !has_much_more(cluster, address, &group.servers[0])
+            {
+                say(&format!("the operator upgrades {address} to {release}"));
+                cluster.server_mut(address).upgrade(release, &program);
+            }
+        }
+    }
+}
+
+/// Whether the group's master answers reads through a proxy, as far as that can be known.
+fn is_serving(cluster: &Cluster, status: &Status, group: &Group) -> bool {
+    let read = |key: String| Session::to(&cluster.proxies[0].address).call(&["GET", &key]).is_ok();
+    let master = cluster.server(&group.servers[0]).info();
+    master.is_ok_and(|info| info.text("role") == "master")
+        && status.key_in(group.gid).is_none_or(read)
+}
+
+fn has_much_more(cluster: &Cluster, one: &str, other: &str) -> bool {
+    let keys = |address| cluster.server(address).info().map(|info| info.keys());
+    matches!((keys(one), keys(other)), (Ok(one), Ok(other)) if one > 2 * other + 20)
+}
+
+/// Syncs or promotes a server if `status` asks for a decision. Returns whether it did.
+fn repair(cluster: &Cluster, status: &Status, group: &Group, forced: &mut Vec<u64>) -> bool {
+    let (gid, master) = (group.gid, &group.servers[0]);
+    let fuller = group.servers.iter().find(|one| has_much_more(cluster, one, master));
+    let is_asked = |address: &String| status.reports(&[address, "promote"]);
+    let chosen = match fuller {
+        Some(fuller) => {
+            status.reports(&[fuller]).then_some(fuller).or(is_asked(master).then_some(fuller))
+        }
+        None => (is_asked(master) && !is_serving(cluster, status, group)).then_some(master),
+    };
+    if let Some(address) = chosen {
+        cluster.run(&format!("group promote --gid {gid} --addr {address} --force"));
+        forced.push(gid);
+        return true;
+    }
+    let is_left_alone = |address: &&String| {
+        status.reports(&[address, "sync"])
+            && cluster.server(address).info().is_ok_and(|info| info.text("role") == "master")
+    };
+    let left_alone: Vec<&String> = group.servers[1..].iter().filter(is_left_alone).collect();
+    for address in &left_alone {
+        cluster.run(&format!("group sync --addr {address} --confirm"));
+    }
+    !left_alone.is_empty()
+}
+
+/// Whether keys may be unable to move between two groups, whatever the product does.
+pub(crate) fn has_obstacle(cluster: &Cluster, status: &Status, source: u64, target: u64) -> bool {
+    let release = |gid| cluster.server(status.master(gid)).release;
+    cluster.setup.may_run_out_of_memory() || !release(target).reads(release(source))
+}
+
+/// Cancels the moves if one has an obstacle and says that it waits. Returns whether it did.
+pub(crate) fn cancel_blocked_moves(cluster: &Cluster, status: &Status) -> bool {
+    let blocked = status.slots.iter().find(|slot| {
+        !slot.failure.is_empty()
+            && slot.target.is_some_and(|target| has_obstacle(cluster, status, slot.gid, target))
+    });
+    if let Some(slot) = blocked {
+        say(&format!("a move waits: {}", slot.failure));
+        cluster.run("slots cancel --beg 0 --end 1023");
+    }
+    blocked.is_some()
+}

@@ -1,0 +1,57 @@
+//! The rules that every history must keep.
+
+use std::fmt;
+use std::time::Duration;
+
+/// How long the product may take for anything that it must do. It is generous, because the machine
+/// is busy: no rule is about speed.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(45);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rule {
+    NoLoss,
+    WholeValues,
+    HonestExit,
+    HonestStatus,
+    Failover,
+    Heals,
+    OperationsEnd,
+    NoStaleProxy,
+    Passwords,
+}
+
+impl Rule {
+    fn text(self) -> &'static str {
+        match self {
+            Self::NoLoss => "nothing is lost beyond what Redis itself loses",
+            Self::WholeValues => "no value is partial or changed",
+            Self::HonestExit => "a command that exits with 0 has done its work, and names losses",
+            Self::HonestStatus => "status --check fails while clients get errors",
+            Self::Failover => "a replica that was up to date replaces a dead master",
+            Self::Heals => "the product heals, or tells the operator what helps",
+            Self::OperationsEnd => "an operation without an obstacle succeeds",
+            Self::NoStaleProxy => "a proxy that is cut off with a replaced master notices",
+            Self::Passwords => "passwords stay secret and in force",
+        }
+    }
+
+    pub(crate) fn broken(self, how: impl Into<String>) -> Broken {
+        Broken { rule: self, how: how.into() }
+    }
+}
+
+/// A broken rule, which ends a history.
+#[derive(Debug, Clone)]
+pub(crate) struct Broken {
+    pub(crate) rule: Rule,
+    how: String,
+}
+
+pub(crate) type Checked<T = ()> = Result<T, Broken>;
+
+/// One line.
+impl fmt::Display for Broken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "broken rule \"{}\": {}", self.rule.text(), self.how.replace('\n', " | "))
+    }
+}

@@ -1,0 +1,98 @@
+//! What `codis-admin status` reports.
+
+use codis_testbed::Admin;
+use serde_json::Value;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Status {
+    /// Whether `status --check` exits with 0.
+    pub(crate) passes: bool,
+    pub(crate) problems: Vec<String>,
+    pub(crate) groups: Vec<Group>,
+    pub(crate) slots: Vec<Slot>,
+    /// The address of the leader.
+    pub(crate) leader: String,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Group {
+    pub(crate) gid: u64,
+    /// Addresses; the master is the first.
+    pub(crate) servers: Vec<String>,
+    /// A promotion is running, or a replaced master is not a replica yet.
+    pub(crate) is_changing: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Slot {
+    pub(crate) gid: u64,
+    /// The group that it moves to.
+    pub(crate) target: Option<u64>,
+    /// Why its move waits; empty if it does not.
+    pub(crate) failure: String,
+    pub(crate) has_leftovers: bool,
+}
+
+fn list(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
+impl Status {
+    pub(crate) fn get(admin: &Admin) -> Result<Self, String> {
+        let ran = admin.try_run("--json --timeout=3 status --check");
+        let status: Value =
+            serde_json::from_str(&ran.out).map_err(|_| format!("status fails: {}", ran.err))?;
+        let group = |group: &Value| Group {
+            gid: group["gid"].as_u64().unwrap_or(0),
+            servers: list(&group["servers"]).map(|server| text(&server["addr"])).collect(),
+            is_changing: !group["promotion"].is_null()
+                || list(&group["servers"]).any(|server| !server["deposed"].is_null()),
+        };
+        let slot = |slot: &Value| Slot {
+            gid: slot["group"].as_u64().unwrap_or(0),
+            target: slot["action"]["target"].as_u64(),
+            failure: text(&slot["action"]["failure"]),
+            has_leftovers: list(&slot["leftovers_at"]).next().is_some(),
+        };
+        let leader = list(&status["members"]["members"]).find(|member| member["role"] == "leader");
+        Ok(Self {
+            passes: ran.code == Some(0),
+            problems: list(&status["warnings"]).map(text).collect(),
+            groups: list(&status["groups"]["groups"]).map(group).collect(),
+            slots: list(&status["slots"]["slots"]).map(slot).collect(),
+            leader: leader.map(|member| text(&member["addr"])).unwrap_or_default(),
+        })
+    }
+
+    pub(crate) fn group(&self, gid: u64) -> &Group {
+        self.groups.iter().find(|group| group.gid == gid).expect("no group is ever removed")
+    }
+
+    pub(crate) fn master(&self, gid: u64) -> &str {
+        &self.group(gid).servers[0]
+    }
+
+    pub(crate) fn slot_count(&self, gid: u64) -> usize {
+        self.slots.iter().filter(|slot| slot.gid == gid).count()
+    }
+
+    /// Whether `status --check` fails, and a problem contains all these words.
+    pub(crate) fn reports(&self, words: &[&str]) -> bool {
+        !self.passes && self.problems.iter().any(|one| words.iter().all(|word| one.contains(word)))
+    }
+
+    /// A key in a slot of this group, if it has slots.
+    pub(crate) fn key_in(&self, gid: u64) -> Option<String> {
+        let mut keys = (0..20_000).map(|number| format!("probe:{number}"));
+        keys.find(|key| self.slots[slot_of(key)].gid == gid)
+    }
+}
+
+/// The slot of a key without a hash tag.
+pub(crate) fn slot_of(key: &str) -> usize {
+    crc32fast::hash(key.as_bytes()) as usize % 1024
+}

@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# `make fleet`: random histories on real servers. See docs/internals/testing.md.
+#
+#   SEEDS     the number of seeds: 100, or 1 if SEED is set
+#   SEED      the first seed: 0
+#   JOBS      how many seeds run at a time: two per core
+#   RELEASE   a commit whose programs are tested in place of this build
+#   OF        a folder with the programs to test
+set -euo pipefail
+[ -z "${OF:-}" ] || OF=$(realpath "$OF")
+cd "$(dirname "$0")/.."
+
+scripts/install.sh ip=iproute2 tc=iproute2
+scripts/need-rust.sh
+scripts/servers.sh install
+
+target=${CARGO_TARGET_DIR:-target}
+build=(--bin codis-fleet)
+if [ -n "${RELEASE:-}" ]; then
+    OF=$(scripts/build-release.sh "$RELEASE")
+elif [ -z "${OF:-}" ]; then
+    build+=(--bin codis-proxy --bin codis-meta --bin codis-admin)
+fi
+cargo build --locked --workspace "${build[@]}"
+
+[ -z "${SEED:-}" ] || : "${SEEDS:=1}"
+exec "$target/debug/codis-fleet" --programs "${OF:-$target/debug}" --logs "$target/fleet" \
+    --seed "${SEED:-0}" --seeds "${SEEDS:-100}" --jobs "${JOBS:-$((2 * $(nproc)))}"
