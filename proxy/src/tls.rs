@@ -46,9 +46,13 @@ impl Tls {
     /// The first file that cannot be used.
     pub fn load(config: &ProxyConfig) -> Result<Self, TlsError> {
         let clients = (!config.proxy_tls_addr.is_empty()).then(|| serving(config)).transpose()?;
-        let servers = config.backend_tls.then(|| Dialing::load(&of_servers(config))).transpose()?;
-        Ok(Self { clients, servers })
+        Ok(Self { clients, servers: dialing(config)? })
     }
+}
+
+/// Reads the files for connections to servers; `None` if these use no TLS.
+pub(crate) fn dialing(config: &ProxyConfig) -> Result<Option<Dialing>, TlsError> {
+    config.backend_tls.then(|| Dialing::load(&of_servers(config))).transpose()
 }
 
 /// The modification times of the configured files. If they change, the files should be read again.

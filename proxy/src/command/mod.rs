@@ -153,6 +153,13 @@ impl Split {
             Self::Mget | Self::Sum => 1,
         }
     }
+
+    /// Whether a request has all arguments for each of its keys.
+    #[inline]
+    #[must_use]
+    pub fn fits(self, request: &crate::resp::Request<'_>) -> bool {
+        (request.len() - 1).is_multiple_of(self.stride())
+    }
 }
 
 /// The commands that the proxy answers itself.

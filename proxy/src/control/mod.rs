@@ -29,6 +29,7 @@ mod monitors;
 mod questions;
 mod rate;
 mod reload;
+mod replaced;
 mod report;
 mod resolve;
 mod restart;

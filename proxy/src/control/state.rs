@@ -44,6 +44,8 @@ pub(super) struct State {
     pub(super) sentinels: Sentinels,
     /// Where the settings are loaded from.
     pub(super) source: Source,
+    /// The masters that may have been replaced, found once for simultaneous callers.
+    pub(super) replaced: Rounds<Vec<String>>,
     config: watch::Sender<Arc<ProxyConfig>>,
     topology: watch::Sender<Arc<Topology>>,
     /// Requests to stop or restart go here, as if they were signals.
@@ -107,6 +109,7 @@ impl State {
             monitors: Monitors::default(),
             sentinels: Sentinels::default(),
             source,
+            replaced: Rounds::default(),
             config: watch::Sender::new(config),
             topology: watch::Sender::new(topology),
             signals,

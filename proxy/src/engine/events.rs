@@ -16,6 +16,7 @@ use super::connections::session::{Flow, Session};
 use super::pubsub::Subscriptions;
 use super::routing::lending::Loan;
 use super::servers::lookout;
+use super::servers::table::Route;
 use super::settings::Settings;
 use super::tracking::{Sought, Tracking};
 use super::transaction::{Replay, Transaction, Watch};
@@ -557,6 +558,16 @@ impl Engine {
     /// Slots have left their servers, and everything in flight for them there has been answered.
     pub(super) fn on_slots_left(&mut self, slots: &[u16]) {
         self.slots_left(slots);
+    }
+
+    /// A master may have been replaced, so what clients have cached from it may be out of date.
+    pub(super) fn on_reads_refused(&mut self, server: u16) {
+        let is_its = |slot: &u16| {
+            let route = self.routes.slots[usize::from(*slot)];
+            matches!(route, Route::Server { master, .. } if master == server)
+        };
+        let slots: Vec<u16> = (0..SLOT_COUNT as u16).filter(is_its).collect();
+        self.slots_left(&slots);
     }
 
     /// A server's fence is newer than the topology, so this proxy may not use the server.

@@ -215,6 +215,26 @@ metrics! {
     }
 }
 
+/// A master that has lost replicas while the proxy is cut off from the metadata group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IsolatedMaster {
+    /// Its address.
+    pub address: String,
+    /// Its replication id.
+    pub replication_id: String,
+    /// The replicas that it has lost; empty unless all of them are known.
+    pub lost: Vec<LostReplica>,
+}
+
+/// A replica that no longer follows its master.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LostReplica {
+    /// Its address, according to the master.
+    pub address: String,
+    /// It fell silent, instead of closing its connection to the master.
+    pub has_hung: bool,
+}
+
 /// A shard at one moment.
 #[derive(Debug, Clone, Default)]
 pub struct ShardStats {
@@ -239,7 +259,7 @@ pub struct ShardStats {
     /// One entry per master that the shard has connections to.
     pub silences: Vec<MasterSilence>,
     /// Masters that have lost replicas while the proxy is cut off from the metadata group.
-    pub isolated_masters: Vec<String>,
+    pub isolated_masters: Vec<IsolatedMaster>,
     /// The latest requests that needed keys of several slots on one server, by kind.
     pub cross_slots: Vec<CrossSlot>,
     /// The newest entries of the slow log, newest first.

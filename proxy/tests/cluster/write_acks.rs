@@ -1,7 +1,7 @@
 //! Writes that are acknowledged once replicas have them.
 
 use crate::bed::{Bed, json, key_of};
-use codis_testbed::{Client, Redis, RedisOptions, Value, encode, eventually};
+use codis_testbed::{Client, Redis, RedisOptions, Value, encode, eventually, free_port};
 use serde_json::Value as Json;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
@@ -54,7 +54,7 @@ fn a_write_that_no_replica_has_is_an_error_and_later_ones_are_refused_before_the
 
 #[test]
 fn a_proxy_without_the_metadata_group_serves_reads_only_while_the_master_has_its_replica() {
-    let mut bed = Bed::start(1);
+    let mut bed = Bed::start_with_password(1, "secret");
     bed.sync();
     bed.admin.run("config set write_acks=1");
     let (key, elsewhere) = (key_of(0), key_of(600));
@@ -81,6 +81,14 @@ fn a_proxy_without_the_metadata_group_serves_reads_only_while_the_master_has_its
     replica.client().run(&format!("REPLICAOF 127.0.0.1 {}", master.port()));
     eventually("it serves again", || client.call(&["GET", &key]) == Value::bulk("old"));
     eventually("the proxy is healthy", || health() == 200);
+    // Its master is nowhere, as that of a replica that has yet to connect.
+    replica.client().run(&format!("REPLICAOF 127.0.0.1 {}", free_port()));
+    eventually("reads are refused", || client.call(&["GET", &key]).error().is_some());
+    eventually("a replica has not replaced the master", || health() == 200);
+    bed.servers[0][1].kill();
+    eventually("a dead replica has not replaced the master", || {
+        bed.proxies[0].admin("/healthz").status == 200
+    });
 }
 
 #[test]

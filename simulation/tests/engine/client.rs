@@ -304,11 +304,12 @@ impl World {
                 bytes.escape_ascii()
             )),
             Some(Expect::Starts(start)) if reply.starts_with(start.as_bytes()) => Ok(()),
-            // If the server is not available, it cannot describe the command. Nor can it kill a
-            // lost connection, which a write needs before its arguments are checked.
-            Some(Expect::Starts(
-                "-ERR unknown command" | "-ERR wrong number of arguments for 'mset'",
-            )) if reply.starts_with(b"-ERR backend ") || reply.starts_with(b"-LOADING ") => Ok(()),
+            // If the server is not available, it cannot describe the command.
+            Some(Expect::Starts("-ERR unknown command"))
+                if reply.starts_with(b"-ERR backend ") || reply.starts_with(b"-LOADING ") =>
+            {
+                Ok(())
+            }
             Some(Expect::Starts(start)) => {
                 Err(format!("client {client} was sent {} and not {start}...", shown()))
             }

@@ -113,6 +113,21 @@ impl World {
         }
     }
 
+    /// Carries out CLIENT KILL. A proxy may only kill connections that it has given up.
+    fn kill_connection(&mut self, server: usize, conn: usize) -> Checked {
+        let target = &mut self.conns[conn];
+        if target.server != server || target.stage != Stage::Over && !target.closing && !target.lost
+        {
+            return Err(format!("a proxy has killed connection {conn}, which is in use"));
+        }
+        if self.plan.bug != Bug::KillIgnored {
+            target.to_server.clear();
+            target.lost = true;
+            self.waits.forget(conn);
+        }
+        Ok(())
+    }
+
     pub(crate) fn wake_server_reading(&mut self, conn: usize) {
         if !self.conns[conn].reading {
             self.conns[conn].reading = true;
@@ -229,6 +244,12 @@ impl World {
         if self.servers[server].frozen || self.conns[conn].lost {
             return Ok(());
         }
+        self.fail_relay(conn);
+        if self.now < self.conns[conn].held_until {
+            self.conns[conn].stepping = true;
+            self.at(self.conns[conn].held_until, Event::ServerReads(conn));
+            return Ok(());
+        }
         let count = self.chunk(self.conns[conn].to_server.len());
         let bytes = self.conns[conn].to_server.pop(count);
         self.conns[conn].quiet_since = self.now;
@@ -253,9 +274,11 @@ impl World {
             given_up,
             waits: &mut self.waits,
             changed: Vec::new(),
+            killed: Vec::new(),
         };
         let mut replies = self.conns[conn].serve(&bytes, &mut context)?;
-        let changed = context.changed;
+        let Context { changed, killed, .. } = context;
+        killed.into_iter().try_for_each(|killed| self.kill_connection(server, killed))?;
         if self.plan.bug == Bug::SwappedReplies && replies.len() > 1 && self.rng.u8(..4) == 0 {
             replies.swap(0, 1);
         }

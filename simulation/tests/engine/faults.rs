@@ -51,6 +51,18 @@ impl World {
         self.at(until, Event::Recover(server));
     }
 
+    /// Sometimes lets a relay reset the proxy's end of a connection with requests in transit. It
+    /// delivers them later.
+    pub(crate) fn fail_relay(&mut self, conn: usize) {
+        let target = &mut self.conns[conn];
+        let is_busy = target.stage == Stage::Open && !target.closing && target.to_server.len() > 0;
+        if self.plan.relays && !self.healed && is_busy && self.rng.u8(..40) == 0 {
+            target.held_until = self.now + self.rng.u64(..300_000);
+            self.servers[target.server].faulty = true;
+            self.server_lost(conn, "Connection reset by a relay");
+        }
+    }
+
     /// Closes a server's end of a connection. A part of its last data may have been sent.
     fn lose(&mut self, conn: usize) {
         let count = self.chunk(self.conns[conn].output.len());

@@ -118,6 +118,8 @@ pub(crate) struct Ledger {
     pub(crate) passed: HashSet<(Slot, u64)>,
     /// By client, database and name: the position of the newest acknowledged execution.
     acknowledged: HashMap<(usize, u16, usize), u64>,
+    /// By client, server and key: the number of the newest write that was executed.
+    written: HashMap<(usize, usize, Slot), usize>,
 }
 
 /// The connection on which a request is executed.
@@ -435,6 +437,27 @@ impl Ledger {
         }
         *newest = run.order;
         Ok(())
+    }
+
+    /// Checks that a write does not undo a later one of its session, even if it has failed. Proxies
+    /// ensure that only while the server at this address stays a master.
+    pub(crate) fn check_not_late(
+        &mut self,
+        client: usize,
+        number: usize,
+        slot: &Slot,
+        address: &str,
+    ) -> Checked {
+        let newest = self.written.entry((client, self.server, slot.clone())).or_default();
+        *newest = number.max(*newest);
+        let since = &self.topologies[self.asked[client][number].epoch as usize..];
+        let is_master = |topology: &Arc<Topology>| {
+            topology.groups.iter().any(|group| *group.master == *address)
+        };
+        match number < *newest && since.iter().all(is_master) {
+            true => Err(format!("write {client}.{number} ran after write {client}.{newest}")),
+            false => Ok(()),
+        }
     }
 
     /// Whether a slot named in an error was offline or moving while the request was in flight.

@@ -10,9 +10,9 @@
 //! The run checks the replies: each request gets one, in order, which is its server's reply or an
 //! error with a known cause. It checks the executions: nothing runs twice, on the wrong server, in
 //! the wrong database, or on a connection with the wrong protocol, and no refused request runs.
-//! Transactions are executed completely or not at all, and each list element goes to one client. It
-//! also checks the engine's invariants between turns, its limits, and that nothing hangs or is left
-//! over.
+//! No write of a lost connection undoes a later one of its session. Transactions are executed
+//! completely or not at all, and each list element goes to one client. It also checks the engine's
+//! invariants between turns, its limits, and that nothing hangs or is left over.
 //!
 //! A failure prints its seed. To run only this seed:
 //! `CODIS_SIM_SEED=<seed> cargo test -p codis-simulation --test engine -- --nocapture`

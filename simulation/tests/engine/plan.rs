@@ -45,10 +45,12 @@ pub(crate) enum Bug {
     /// A server executes its part of a transaction although a key that is watched on another server
     /// has changed.
     GuardIgnored,
+    /// A server confirms CLIENT KILL, but still executes the requests of that connection.
+    KillIgnored,
 }
 
 impl Bug {
-    pub(crate) const ALL: [Self; 18] = [
+    pub(crate) const ALL: [Self; 19] = [
         Self::SwappedReplies,
         Self::MissingReply,
         Self::SentTwice,
@@ -67,6 +69,7 @@ impl Bug {
         Self::ReplicaLacksWrites,
         Self::RefusalIgnored,
         Self::GuardIgnored,
+        Self::KillIgnored,
     ];
 }
 
@@ -114,6 +117,8 @@ pub(crate) struct Plan {
     /// In each of these faults, a server runs out of memory. Otherwise few parts of transactions
     /// would be refused.
     pub(crate) fills: bool,
+    /// Relays between proxies and servers fail too.
+    pub(crate) relays: bool,
     pub(crate) topology_changes: usize,
     /// How many times a fence is raised.
     pub(crate) fences: usize,
@@ -167,6 +172,7 @@ impl Plan {
             large,
             chaos_us: [20_000, 300_000, 3_000_000][rng.usize(..3)],
             server_faults: 0,
+            relays: false,
             fills: seed % 16 == 15 || bug == Bug::RefusalIgnored,
             topology_changes: 0,
             fences: 0,
@@ -191,6 +197,7 @@ impl Plan {
         }
         if !calm && rng.u8(..4) != 0 {
             plan.server_faults = skewed(rng, 4, 20);
+            plan.relays = plan.server_faults > 0 && seed.is_multiple_of(4);
         }
         if !calm && rng.bool() {
             plan.topology_changes = skewed(rng, 4, 16);

@@ -102,6 +102,8 @@ pub(crate) struct Conn {
     pub(crate) waiting: Option<u64>,
     pub(crate) replies: VecDeque<(u64, Vec<u8>)>,
     pub(crate) output: Pipe,
+    /// Its requests stay in the network until this time.
+    pub(crate) held_until: u64,
 }
 
 impl Conn {
@@ -142,6 +144,7 @@ impl Conn {
             waiting: None,
             replies: VecDeque::new(),
             output: Pipe::new(usize::MAX),
+            held_until: 0,
         }
     }
 }
@@ -168,6 +171,8 @@ pub(crate) struct Context<'a> {
     pub(crate) waits: &'a mut Waits,
     /// The changed keys, for client-side caching.
     pub(crate) changed: Vec<Slot>,
+    /// The connections that CLIENT KILL has named.
+    pub(crate) killed: Vec<usize>,
 }
 
 pub(crate) fn bulk(bytes: &[u8]) -> Vec<u8> {
@@ -302,8 +307,11 @@ impl Conn {
                 self.is_lent = true;
                 Ok(format!(":{}\r\n", self.id + 1).into_bytes())
             }
-            // Connections that a proxy has closed end by themselves here.
-            (b"CLIENT", 3..) if args[1] == b"KILL" => Ok(b":0\r\n".to_vec()),
+            (b"CLIENT", 3..) if args[1] == b"KILL" => {
+                let id = String::from_utf8_lossy(&args[3]).parse::<usize>();
+                context.killed.push(id.map_err(|_| "CLIENT KILL of no id".to_string())? - 1);
+                Ok(b":1\r\n".to_vec())
+            }
             (b"CLIENT", 3..) => {
                 let id = String::from_utf8_lossy(&args[2]).parse::<usize>().unwrap_or(0);
                 let ended = id > 0 && context.waits.unblock(self.server, id - 1);
@@ -453,6 +461,7 @@ impl Conn {
             let key = &asked.args[asked.keys[*place]];
             let slot = (self.database, read_key(key)?.0.to_string());
             if write {
+                context.ledger.check_not_late(client, number, &slot, &context.server.address)?;
                 *context.store.versions.entry(slot.clone()).or_default() += 1;
                 context.changed.push(slot);
             } else if let Some(tracked) = &mut self.tracked {

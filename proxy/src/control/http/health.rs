@@ -1,5 +1,6 @@
 //! `/healthz`: whether this proxy should get traffic.
 
+use super::super::replaced;
 use super::super::state::{Snapshot, State};
 use super::super::totals::ServerTotals;
 use super::json;
@@ -9,7 +10,6 @@ use axum::extract;
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde::Serialize;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The `/healthz` page.
@@ -44,17 +44,17 @@ struct Down {
 /// `GET /healthz`: 200, or 503 with the reasons.
 pub(super) async fn healthz(extract::State(state): extract::State<Arc<State>>) -> Response {
     let snapshot = state.snapshot().await;
-    let health = health(&state, &snapshot);
+    let health = health(&state, &snapshot).await;
     let healthy = health.reasons.is_empty();
     json(if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, &health)
 }
 
 /// Whether clients should connect to this proxy.
 pub(in crate::control) async fn is_healthy(state: &Arc<State>) -> bool {
-    health(state, &state.sample().await).reasons.is_empty()
+    health(state, &state.sample().await).await.reasons.is_empty()
 }
 
-fn health(state: &State, snapshot: &Snapshot) -> Health {
+async fn health(state: &State, snapshot: &Snapshot) -> Health {
     let mut reasons: Vec<String> = snapshot.missing.iter().map(ToString::to_string).collect();
     if state.is_draining() {
         reasons.push("the proxy is shutting down: connect to another one".into());
@@ -70,8 +70,7 @@ fn health(state: &State, snapshot: &Snapshot) -> Health {
                 .into(),
         );
     }
-    let isolated = snapshot.shards.iter().flat_map(|shard| &shard.isolated_masters);
-    reasons.extend(isolated.collect::<BTreeSet<_>>().into_iter().map(|master| {
+    reasons.extend(replaced::masters(state, snapshot).await.iter().map(|master| {
         format!(
             "{master} may have been replaced: it has lost replicas, and this proxy cannot reach \
              the metadata group"

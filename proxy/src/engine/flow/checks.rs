@@ -178,10 +178,14 @@ impl Engine {
         }
         Some(match self.await_kills(session, master) {
             Ok(flow) => flow,
-            Err(text) if id == ids::EXEC => {
-                self.refuse_exec(session, text.trim_start_matches("ERR "))
+            // The same reply as for any other request to a server that is down.
+            Err(text) => {
+                if id == ids::EXEC {
+                    self.end_transaction(session);
+                    self.end_watch(session);
+                }
+                self.fail(session, id, &text)
             }
-            Err(text) => self.fail(session, id, &text),
         })
     }
 
@@ -203,6 +207,9 @@ impl Engine {
     ) -> Option<SlotSet> {
         if id == ids::EXEC {
             return Some(self.queued_slots(session));
+        }
+        if matches!(id.command().route, command::Route::Split(split) if !split.fits(request)) {
+            return None;
         }
         let (mut keys, database) = (Vec::new(), self.next_database(session));
         command::keys(id, request, &mut keys).ok()?;

@@ -211,7 +211,7 @@ impl Engine {
         request: &Request<'_>,
     ) -> Flow {
         let stride = split.stride();
-        if !(request.len() - 1).is_multiple_of(stride) {
+        if !split.fits(request) {
             let name = command.command().name;
             let text = format!("ERR wrong number of arguments for '{name}' command");
             return self.reject(session, command, &text);

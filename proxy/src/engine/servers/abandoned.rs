@@ -9,7 +9,9 @@
 //! a restarted server reuses ids. Servers before 6.2 do not report them. There the kill names the
 //! socket's local address, which matches nothing behind address translation.
 //!
-//! A unix socket needs no kill: the server notices its end when it next replies.
+//! A unix socket needs no kill: the server notices its end when it next replies. That does not hold
+//! if a relay, such as a TLS tunnel, is in front of the server's unix socket. All clients have the
+//! same address there, so after a restart the kill may hit another one.
 
 use crate::command::{ids, may_write};
 use crate::engine::Engine;
@@ -56,10 +58,6 @@ fn kill_request(info: &[u8]) -> Option<Vec<u8>> {
         words.find_map(|word| word.strip_prefix(name))
     };
     let (id, address) = (field("id=")?, field("addr=")?);
-    // All clients of a unix socket have the same address.
-    if address.starts_with('/') {
-        return None;
-    }
     let mut request = Vec::new();
     let words = ["CLIENT", "KILL", "ID", id, "ADDR", address];
     write::request(&mut request, &words.map(str::as_bytes));
@@ -69,7 +67,8 @@ fn kill_request(info: &[u8]) -> Option<Vec<u8>> {
 impl Engine {
     /// Handles the handshake's reply to CLIENT INFO.
     pub(super) fn on_identity(&mut self, backend: BackendId, reply: &[u8]) {
-        self.backends[backend].kill = kill_request(reply);
+        let target = &mut self.backends[backend];
+        target.kill = kill_request(reply).filter(|_| !target.address.starts_with('/'));
         if reply.starts_with(b"-") {
             self.effects.push(Effect::LocalAddress { backend });
         }

@@ -127,6 +127,11 @@ fn lacks_client(reply: &[u8]) -> bool {
     reply.starts_with(b"-ERR unknown command") || reply.starts_with(b"-NOPERM")
 }
 
+/// Whether a server closes the connection after this error, instead of repeating it.
+fn ends_connection(reply: &[u8]) -> bool {
+    reply.starts_with(b"-DENIED ") || reply.starts_with(b"-ERR max number of clients")
+}
+
 /// The connection's client id, from the reply to CLIENT ID.
 fn client_id(reply: &[u8]) -> Option<i64> {
     strict_integer(reply.strip_prefix(b":")?.strip_suffix(b"\r\n")?)
@@ -214,6 +219,7 @@ impl Engine {
             }
         } else if target.greeted.fence > 0
             && missing == target.greeted.fence + 2 + u8::from(target.greeted.run)
+            && !ends_connection(&reply)
         {
             // An error that matters is repeated for the next request.
             self.on_identity(backend, &reply);

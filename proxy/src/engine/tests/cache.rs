@@ -370,3 +370,11 @@ fn a_wait_for_a_key_that_has_left_the_cache_is_not_counted_for_the_next_request(
     assert_eq!(rig.replies(), bulk("w") + &bulk("v"));
     assert!(rig.engine.slowlog().is_empty());
 }
+
+#[test]
+fn a_cached_value_of_a_master_that_may_have_been_replaced_is_not_served() {
+    let (mut rig, ..) = Rig::cached();
+    isolation::isolate(&mut rig);
+    rig.asks(GET);
+    assert!(rig.replies().starts_with("-MASTERDOWN "));
+}

@@ -15,8 +15,8 @@ fn rig(write_acks: u8) -> Rig {
 
 /// The master reports replicas with these lags, in seconds.
 fn reports(rig: &mut Rig, lags: &[u32]) {
-    let one = |lag| format!("slave0:ip=b,port=1,state=online,offset=1,lag={lag}\r\n");
-    let info = format!("role:master\r\n{}", lags.iter().map(one).collect::<String>());
+    let one = |(lag, port)| format!("slave0:ip=b,port={port},state=online,offset=1,lag={lag}\r\n");
+    let info = format!("role:master\r\n{}", lags.iter().zip(1..).map(one).collect::<String>());
     let entry = InFlight::look(rig.engine.now_us);
     rig.engine.on_role(rig.backend("a:1", 0), &entry, bulk(&info).as_bytes());
 }
@@ -87,4 +87,62 @@ fn a_master_that_is_alone_in_its_group_cannot_have_been_replaced() {
     rig.engine.on_cut_off(true);
     reports(&mut rig, &[]);
     assert_eq!(state(&mut rig), (true, true));
+}
+
+/// The addresses of the lost replicas, and whether each has hung.
+fn lost(rig: &mut Rig) -> Vec<(String, bool)> {
+    let masters = rig.engine.stats().isolated_masters.into_iter();
+    let lost = masters.flat_map(|master| master.lost);
+    lost.map(|replica| (replica.address, replica.has_hung)).collect()
+}
+
+#[test]
+fn lost_replicas_are_reported_with_the_way_in_which_they_were_lost() {
+    let mut rig = rig(0);
+    rig.engine.on_cut_off(true);
+    reports(&mut rig, &[0, 0, 0]);
+    rig.engine.set_now(1_000_000);
+    reports(&mut rig, &[0, 4]);
+    let expected = [("b:2".to_owned(), true), ("b:3".to_owned(), false)];
+    assert_eq!(lost(&mut rig), expected);
+    rig.engine.set_now(100_000_000);
+    reports(&mut rig, &[0]);
+    assert_eq!(lost(&mut rig), expected, "the master has dropped the one that hung");
+}
+
+#[test]
+fn with_write_acks_the_last_replica_is_remembered_however_long_it_has_been_gone() {
+    let mut rig = rig(1);
+    reports(&mut rig, &[0]);
+    rig.engine.set_now(100_000_000);
+    reports(&mut rig, &[]);
+    rig.engine.on_cut_off(true);
+    reports(&mut rig, &[]);
+    assert_eq!(lost(&mut rig), [("b:1".to_owned(), false)]);
+}
+
+/// Cuts the proxy off together with the master, which has `write_acks`.
+pub(super) fn isolate(rig: &mut Rig) {
+    let mut topology = (*rig.engine.routes.topology).clone();
+    topology.epoch += 1;
+    topology.groups[0].has_replicas = true;
+    topology.groups[0].write_acks = WriteAcks { replicas: 1, timeout_us: 1_000_000 };
+    rig.engine.on_topology(&Arc::new(topology));
+    rig.engine.on_cut_off(true);
+    reports(rig, &[]);
+}
+
+#[test]
+fn every_kind_of_read_is_refused_even_if_replicas_serve_reads() {
+    let lines = ["GET k", "MGET k l", "EVAL_RO return 1 k", "XREAD BLOCK 0 STREAMS k 0", "SCAN 0"];
+    for line in lines {
+        let mut rig = Rig::new(settings());
+        rig.install("a:1", &["b:1"]);
+        rig.run("READONLY");
+        rig.replies();
+        isolate(&mut rig);
+        rig.run(line);
+        let reply = rig.replies();
+        assert!(reply.starts_with("-MASTERDOWN "), "{line}: {reply}");
+    }
 }

@@ -488,3 +488,13 @@ fn a_watch_ends_when_the_session_begins_to_track_what_it_reads() {
     rig.run("EXEC");
     assert_eq!(rig.replies(), "_\r\n");
 }
+
+#[test]
+fn all_keys_are_invalidated_when_their_master_may_have_been_replaced() {
+    let mut rig = Rig::tracking("");
+    rig.run("GET k");
+    rig.answers(rig.tracker("a:1"), "$1\r\nv\r\n");
+    rig.replies();
+    isolation::isolate(&mut rig);
+    assert_eq!(rig.replies(), ALL);
+}

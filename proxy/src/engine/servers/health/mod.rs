@@ -121,8 +121,8 @@ impl Engine {
         match report {
             Ok(report) if report.is_master => {
                 self.note_master(server, asked_us, &report);
-                self.note_replicas(server, report.replicas);
-                self.note_isolation(server, report.replicas.prompt);
+                self.note_replicas(server, report.replicas());
+                self.note_isolation(server, &report);
             }
             Ok(_) => self.on_read_only(backend),
             // It is not an error if a master does not report its role.

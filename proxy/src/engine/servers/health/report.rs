@@ -13,24 +13,33 @@ pub(in crate::engine) struct Replicas {
     pub(in crate::engine) prompt: u8,
 }
 
-impl Replicas {
-    /// Counts the replica in a line of INFO replication:
-    /// `slave0:ip=10.0.0.2,port=1,state=online,offset=7,lag=0`.
-    fn count(&mut self, line: &str) {
-        let Some((name, about)) = line.trim_end().split_once(':') else { return };
-        let is_one = name.strip_prefix("slave").is_some_and(|place| place.parse::<u32>().is_ok());
+/// An online replica, as its master lists it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Listed {
+    pub(super) host: Box<str>,
+    pub(super) port: Box<str>,
+    /// It does not hang.
+    pub(super) is_prompt: bool,
+}
+
+impl Listed {
+    /// Parses a line of INFO replication: `slave0:ip=10.0.0.2,port=1,state=online,offset=7,lag=0`.
+    fn read(line: &str) -> Option<Self> {
+        let (name, about) = line.trim_end().split_once(':')?;
+        name.strip_prefix("slave")?.parse::<u32>().ok()?;
         let field = |name: &str| {
             about.split(',').find_map(|field| field.strip_prefix(name)?.strip_prefix('='))
         };
         // Tools that copy keys also appear as replicas, but have no port.
-        if !is_one || field("state") != Some("online") || field("port") == Some("0") {
-            return;
+        if field("state") != Some("online") || field("port") == Some("0") {
+            return None;
         }
-        self.online = self.online.saturating_add(1);
         let lag = field("lag").and_then(|lag| lag.parse::<u64>().ok());
-        if lag.is_none_or(|lag| lag <= PROMPT_S) {
-            self.prompt = self.prompt.saturating_add(1);
-        }
+        Some(Self {
+            host: field("ip").unwrap_or_default().into(),
+            port: field("port").unwrap_or_default().into(),
+            is_prompt: lag.is_none_or(|lag| lag <= PROMPT_S),
+        })
     }
 }
 
@@ -45,10 +54,17 @@ pub(super) struct Report {
     /// Whether a replica is connected to its master.
     pub(super) link_up: bool,
     /// The replicas of a master.
-    pub(super) replicas: Replicas,
+    pub(super) listed: Vec<Listed>,
 }
 
 impl Report {
+    /// Counts the replicas of a master.
+    pub(super) fn replicas(&self) -> Replicas {
+        let count = |count: usize| u8::try_from(count).unwrap_or(u8::MAX);
+        let prompt = self.listed.iter().filter(|replica| replica.is_prompt);
+        Replicas { online: count(self.listed.len()), prompt: count(prompt.count()) }
+    }
+
     /// Parses the reply. Returns an error if it does not describe the server's role.
     pub(super) fn read(reply: &[u8]) -> Result<Self, String> {
         let text = String::from_utf8_lossy(reply);
@@ -64,15 +80,13 @@ impl Report {
             Some(_) => false,
             None => return Err("its INFO replication names no role".into()),
         };
-        let mut replicas = Replicas::default();
-        text.lines().for_each(|line| replicas.count(line));
         let offset = if is_master { "master_repl_offset" } else { "slave_repl_offset" };
         Ok(Self {
             is_master,
             replication_id: field("master_replid").unwrap_or_default().into(),
             offset: field(offset).and_then(|offset| offset.parse().ok()).unwrap_or(0),
             link_up: field("master_link_status") == Some("up"),
-            replicas,
+            listed: text.lines().filter_map(Listed::read).collect(),
         })
     }
 }
@@ -92,7 +106,7 @@ mod tests {
             replication_id: "abc".into(),
             offset: 98,
             link_up: true,
-            replicas: Replicas::default(),
+            listed: Vec::new(),
         };
         assert_eq!(report, expected);
         let refused = Report::read(b"-ERR unknown command 'INFO'\r\n").expect_err("it does not");
@@ -109,6 +123,6 @@ mod tests {
             slave3:ip=10.0.0.5,port=0,state=online,offset=0,lag=0\r\n\
             slave_expires_tracked_keys:0\r\n\r\n";
         let report = Report::read(reply).expect("it says so");
-        assert_eq!(report.replicas, Replicas { online: 2, prompt: 1 });
+        assert_eq!(report.replicas(), Replicas { online: 2, prompt: 1 });
     }
 }
