@@ -130,7 +130,8 @@ impl Redis {
     /// It cannot save its data.
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
-        assert_eq!(self.client().call(&["SAVE"]), crate::Value::ok());
+        // It may still be busy with a snapshot for a replica.
+        crate::eventually("it saves", || self.client().call(&["SAVE"]) == crate::Value::ok());
         std::fs::read(self.snapshot_file()).expect("it has saved its data")
     }
 
