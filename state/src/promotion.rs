@@ -10,10 +10,11 @@
 //! need nothing that only that master could provide: no fence on it, and no last write. From the
 //! topology that names the new master on, the old one counts as deposed, and so does every server
 //! that did not answer. When they are back, the new master's data replaces their own, see
-//! `drive/failover`.
+//! `drive/reconcile`.
 
 use super::address::{self, Kind};
 use super::refusal::Refusal;
+use super::version::V3;
 use super::{actions, barrier, groups, identity, placement_rules, sync, text};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -75,6 +76,14 @@ pub(super) fn begin_failover(
         format!("{target} is already the master of group {}: name a replica", group.id)
     })?;
     identity::refuse_twin(data, &target)?;
+    let donor = if data.version >= V3 { change.donor.clone() } else { String::new() };
+    if !donor.is_empty() {
+        let is_other = ![0, position].contains(&groups::position(group, &donor)?);
+        Refusal::unless(is_other, Code::Malformed, || {
+            format!("{donor} is not another replica of group {}: report it", group.id)
+        })?;
+        identity::refuse_twin(data, &donor)?;
+    }
     let is_current = !change.cut_off || change.sync_steps == group.sync_steps;
     Refusal::unless(is_current, Code::EpochConflict, || {
         format!("a server of group {} was synced meanwhile: compare its servers again", group.id)
@@ -98,6 +107,7 @@ pub(super) fn begin_failover(
             tick: change.tick,
             cut_off: change.cut_off,
             acks: change.acks,
+            donor,
         }),
     });
     group.promotion_failure.clear();

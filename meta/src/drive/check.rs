@@ -7,8 +7,9 @@ use super::Context;
 use super::identity::same_run;
 use super::kind;
 use super::member::Member;
-use super::poll::{self, foreign};
-use super::server::{Marks, Seen, Servers};
+use super::poll;
+use super::reconcile::decide::roles::foreign;
+use super::server::{Marks, Masters, Seen, Servers};
 
 /// The default number of databases of a server.
 const DATABASES: u32 = 16;
@@ -30,7 +31,7 @@ struct Place {
 }
 
 /// See [`DriveHandle::check_new_server`](super::DriveHandle::check_new_server).
-pub(super) async fn new_server<M: Member, S: Servers>(
+pub(super) async fn new_server<M: Member, S: Masters>(
     context: &Context<M, S>,
     gid: u32,
     addr: &str,
@@ -83,13 +84,13 @@ fn refuse_unfit(addr: &str, seen: &Seen) -> Result<(), String> {
 
 /// Refuses a server that is already in a group under another address. All known servers are polled
 /// for this. The state has the last word, because another call may be adding the same server now.
-async fn refuse_known<M: Member, S: Servers>(
+async fn refuse_known<M: Member, S: Masters>(
     context: &Context<M, S>,
     addr: &str,
     seen: &Seen,
 ) -> Result<(), String> {
     poll::now(context).await.map_err(|lost| lost.to_string())?;
-    same_run(context, addr, seen).await.map_err(|doubt| doubt.to_string())?;
+    same_run(context, addr, seen.info("run_id")).await.map_err(|doubt| doubt.to_string())?;
     let (address, run_id) = (addr.to_owned(), seen.info("run_id").to_owned());
     let known = move |state: &pb::State| identity::refuse_known(state, &address, &run_id);
     let known = context.member.look(known).await.map_err(|lost| lost.to_string())?;

@@ -6,12 +6,13 @@
 //! and after: any other address that leads to it has reported that run id meanwhile. Servers that
 //! are looked at together share a poll.
 
+use codis_proto::meta::v1 as pb;
 use codis_state::identity;
 
 use super::Context;
 use super::member::{Lost, Member};
 use super::poll;
-use super::server::{Masters, Seen, ServerError, Servers};
+use super::server::{Masters, ServerError, Servers};
 
 /// Why a server may also be in the groups under another address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -27,34 +28,36 @@ pub(super) enum Doubt {
     Twin(String),
 }
 
-/// Ensures that the server at `address`, which was `seen` just before, has no other address in the
-/// groups.
-pub(super) async fn ensure_single<M: Member, S: Servers>(
+/// Ensures that the server at `address`, which has just reported `run_id`, has no other address in
+/// the groups. Returns its newest record; `None` if it has been removed.
+pub(super) async fn ensure_single<M: Member, S: Masters>(
     context: &Context<M, S>,
     address: &str,
-    seen: &Seen,
-) -> Result<(), Doubt> {
+    run_id: &str,
+) -> Result<Option<pb::Server>, Doubt> {
     poll::now(context).await?;
-    same_run(context, address, seen).await?;
+    same_run(context, address, run_id).await?;
     let own = address.to_owned();
-    let twin = context.member.look(move |state| {
+    let record = context.member.look(move |state| {
         let twins = identity::twins(state);
         let found = twins.iter().find(|twins| twins.servers.iter().any(|(_, one)| *one == own));
-        found.map(ToString::to_string)
+        let mut servers = state.groups.values().flat_map(|group| &group.servers);
+        let record = servers.find(|server| server.address == own).cloned();
+        found.map_or(Ok(record), |twins| Err(Doubt::Twin(twins.to_string())))
     });
-    twin.await?.map_or(Ok(()), |twin| Err(Doubt::Twin(twin)))
+    record.await?
 }
 
-/// Refuses a server that was restarted since it was `seen`, or whose name now leads to another
-/// server.
+/// Refuses a server that was restarted since it reported `run_id`, or whose name now leads to
+/// another server.
 pub(super) async fn same_run<M: Member, S: Servers>(
     context: &Context<M, S>,
     address: &str,
-    seen: &Seen,
+    run_id: &str,
 ) -> Result<(), Doubt> {
     let now = context.servers.look(address).await;
     let now = now.map_err(|error| Doubt::Passing(error.to_string()))?;
-    if now.info("run_id") == seen.info("run_id") {
+    if now.info("run_id") == run_id {
         return Ok(());
     }
     Err(Doubt::Passing(format!("{address} has been restarted just now: try again")))

@@ -183,17 +183,25 @@ impl Program {
     }
 }
 
+/// Whether a server can read the snapshots of another one. True if a version is not reported.
+pub(super) fn can_follow(replica: &ServerFacts, master: &ServerFacts) -> bool {
+    let Some((replica, master)) = Program::of(replica).zip(Program::of(master)) else {
+        return true;
+    };
+    let is_as_new = replica.kind == master.kind && replica.release >= master.release;
+    is_as_new || replica.reads(master.writes_for(replica))
+}
+
 /// Why the server at `address` cannot replicate from its master. `None` if it can, or does not
 /// report its version.
 pub(super) fn unreadable(
     (address, replica): (&str, &ServerFacts),
     (master_address, master): (&str, &ServerFacts),
 ) -> Option<String> {
-    let (replica, master) = (Program::of(replica)?, Program::of(master)?);
-    let is_as_new = replica.kind == master.kind && replica.release >= master.release;
-    if is_as_new || replica.reads(master.writes_for(replica)) {
+    if can_follow(replica, master) {
         return None;
     }
+    let (replica, master) = (Program::of(replica)?, Program::of(master)?);
     Some(format!(
         "{address} runs {}, which cannot read the snapshots of {master_address} ({}): as a replica \
          it would lose its data and stay empty",

@@ -10,21 +10,20 @@
 //! - **Servers refuse former leaders.** A leader may freeze between that read and the command,
 //!   while another one is elected. So each server holds an *order* (an epoch) under a reserved key.
 //!   Every change runs in a transaction that the server itself aborts if its order is newer.
-//! - **Only an operator destroys data.** A server that has data of its own becomes a replica only
-//!   by a sync, never as a side effect.
+//! - **Nothing is destroyed on a guess.** Each action that can destroy data needs evidence from the
+//!   gate (`reconcile/gate`) that the data survives elsewhere, or an operator's command.
 //!
-//! [`failover`] finds masters that are down and replaces them. [`let_in`] keeps replicas and
-//! proxies off a master that was restarted. [`promotion`], [`sync`], [`fence`] and [`moves`] are
-//! the operations that the leader drives. [`poll`] queries every server, and [`steps`] tracks which
-//! replicas keep up. [`check`] examines a server before it is added, [`identity`] and [`kind`]
-//! before it loses its data. [`server`] and [`member`] are traits for the two sides that the driver
-//! connects. [`redis`] is the client for servers, [`wire`] what they are asked, [`marks`] what is
-//! written to them, and [`info`] parses their INFO.
+//! Read [`reconcile`] first: it watches servers, replaces masters that are down, and takes back
+//! servers that return. [`promotion`], [`sync`], [`fence`] and [`moves`] are the operations that
+//! take several steps. [`let_in`] keeps replicas and proxies off a master that was restarted.
+//! [`check`] examines a server before it is added, [`identity`] and [`kind`] before it loses its
+//! data. [`server`] and [`member`] are traits for the two sides that the driver connects. [`redis`]
+//! is the client for servers, [`wire`] what they are asked, [`marks`] what is written to them, and
+//! [`info`] parses their INFO.
 
 mod barriers;
 mod check;
 mod condition;
-mod failover;
 mod fence;
 mod hours;
 mod identity;
@@ -34,12 +33,11 @@ mod let_in;
 mod marks;
 mod member;
 pub mod moves;
-mod poll;
 mod promotion;
+mod reconcile;
 mod redis;
 mod sentinels;
 mod server;
-mod steps;
 mod sync;
 mod take_over;
 #[cfg(test)]
@@ -59,6 +57,7 @@ use tokio::time::Instant;
 
 use crate::node::Node;
 use moves::{Board, Exclusion};
+use reconcile::observe::{Reports, poll};
 use redis::servers::RedisServers;
 use redis::{Net, Sockets};
 use troubles::Troubles;
@@ -74,14 +73,13 @@ struct Context<M, S> {
     member: M,
     servers: S,
     facts: Mutex<Arc<BTreeMap<String, ServerFacts>>>,
-    /// The replication lag of the replicas. Locked while every server is polled, so that newer
-    /// results are never replaced by older ones.
-    lags: tokio::sync::Mutex<poll::Lags>,
+    /// Locked while every server is polled, so that newer results are never replaced by older ones.
+    rounds: tokio::sync::Mutex<poll::Rounds>,
     troubles: Troubles,
     /// What each sentinel watches, and its problems, by address.
     sentinels: Mutex<Arc<BTreeMap<String, api::Sentinel>>>,
     /// The proxies' reports on masters that do not answer.
-    reports: failover::Reports,
+    reports: Reports,
     /// When this member last stepped down because it alone could not reach a master.
     stepped_down: Mutex<Option<Instant>>,
     sockets: Sockets,
@@ -96,10 +94,10 @@ impl<M: Member, S: Servers> Context<M, S> {
             member,
             servers,
             facts: Mutex::default(),
-            lags: tokio::sync::Mutex::default(),
+            rounds: tokio::sync::Mutex::default(),
             troubles: Troubles::default(),
             sentinels: Mutex::default(),
-            reports: failover::Reports::default(),
+            reports: Reports::default(),
             stepped_down: Mutex::default(),
             sockets,
             exclusion: Exclusion::default(),

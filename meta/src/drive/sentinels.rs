@@ -32,7 +32,7 @@ use super::redis::servers::{Kept, RedisServers};
 use super::redis::{CallError, CallResult, Request, Value, request};
 use super::server::{ServerError, Servers};
 use super::troubles::About;
-use super::{Context, failover, info};
+use super::{Context, info, reconcile};
 
 /// How often all sentinels are polled.
 const EVERY: Duration = Duration::from_millis(500);
@@ -328,7 +328,7 @@ async fn follow_switch<M: Member>(
         }
         if votes >= wanted.votes_needed() {
             let reason = format!("{votes} of {} sentinels name it", wanted.sentinels.len());
-            failover::follow(context, group.id, replica, reason).await?;
+            reconcile::follow(context, group.id, replica, reason).await?;
         }
         // The other sentinels have not learned of it yet, and must not be reconfigured meanwhile.
         return Ok(true);

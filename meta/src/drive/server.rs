@@ -297,7 +297,7 @@ pub trait Servers: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<u32>, ServerError>> + Send;
 }
 
-/// What the supervision of masters needs. See [`super::failover`].
+/// What the supervision of masters needs. See [`super::reconcile`].
 pub trait Masters: Servers {
     /// Checks a master, for at most half a second. `raise` is a run id and a number: the master's
     /// tick is raised to that number if the server is in that run.

@@ -12,12 +12,13 @@ use pb::command::Change;
 use tokio::time::{Instant, sleep};
 
 use super::Context;
-use super::identity::{self, Doubt};
-use super::kind;
 use super::member::{Lost, Member};
-use super::poll::foreign;
-use super::promotion::follow::replication_address;
-use super::server::{Guard, Marks, Seen, ServerError, Servers};
+use super::reconcile::decide::roles::foreign;
+use super::reconcile::decide::sync::{Step, decide};
+use super::reconcile::gate::{Expendable, Objection};
+use super::reconcile::group::Group;
+use super::reconcile::{act, observe};
+use super::server::{Guard, Marks, Masters, Seen, ServerError};
 
 /// How often to check a server that is being filled.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -36,43 +37,26 @@ enum Task {
     /// Begin the next sync.
     Begin { address: String, order: u64 },
     /// Continue the running sync.
-    Run(Running),
+    Run(Box<Running>),
 }
 
 /// A running sync, as recorded in the state.
 struct Running {
-    address: String,
+    group: Group,
+    server: pb::Server,
     order: u64,
-    master: String,
-    epoch: u64,
-    group: u32,
-    /// The run id that the server had when it was last seen, and whether it has restarted since it
-    /// was last in step. `None` if it has never had the group's data.
-    run: Option<(String, bool)>,
-}
-
-impl Running {
-    /// Whether the address of a server with the group's data now leads to one of another group.
-    fn leads_elsewhere(&self, seen: &Seen) -> bool {
-        let is_another =
-            |(run_id, restarted): &(String, bool)| *restarted || run_id != seen.info("run_id");
-        seen.is_of_another(self.group) && self.run.as_ref().is_some_and(is_another)
-    }
 }
 
 impl Task {
     fn of(state: &pb::State, id: u32) -> Option<Task> {
         let group = state.groups.get(&id)?;
-        let master = &group.servers.first()?.address;
         let syncs = group.servers.iter().filter_map(|server| Some((server, server.sync?)));
         // The running sync, or else the first one that is waiting.
         let (server, sync) = syncs.min_by_key(|(_, sync)| (!sync.running, sync.order))?;
         let address = server.address.clone();
         if sync.running {
-            let (order, master, epoch) = (sync.order, master.clone(), state.epoch);
-            let has_data = server.has_followed || server.deposed.is_some();
-            let run = has_data.then(|| (server.run_id.clone(), server.restarted));
-            return Some(Task::Run(Running { address, order, master, epoch, group: id, run }));
+            let (group, server) = (Group::of(state, id)?, server.clone());
+            return Some(Task::Run(Box::new(Running { group, server, order: sync.order })));
         }
         group.promotion.is_none().then_some(Task::Begin { address, order: sync.order })
     }
@@ -110,38 +94,8 @@ impl Attempt {
     }
 }
 
-/// Why a sync is not over yet.
-enum Unfinished {
-    /// The sync is in progress.
-    Copying,
-    /// The sync may still succeed.
-    Trouble(String),
-    /// The sync cannot succeed without help.
-    Hopeless(String),
-}
-
-impl From<ServerError> for Unfinished {
-    fn from(error: ServerError) -> Self {
-        match error {
-            ServerError::Silent { .. } => Unfinished::Trouble(error.to_string()),
-            ServerError::Refused { .. } | ServerError::Outranked { .. } => {
-                Unfinished::Hopeless(error.to_string())
-            }
-        }
-    }
-}
-
-impl From<Doubt> for Unfinished {
-    fn from(doubt: Doubt) -> Self {
-        match doubt {
-            Doubt::Lost(_) | Doubt::Passing(_) => Unfinished::Trouble(doubt.to_string()),
-            Doubt::Twin(why) => Unfinished::Hopeless(why),
-        }
-    }
-}
-
 /// Drives the syncs of a group one after the other, until there are none.
-pub(super) async fn drive<M: Member, S: Servers>(
+pub(super) async fn drive<M: Member, S: Masters>(
     context: &Context<M, S>,
     id: u32,
 ) -> Result<(), Lost> {
@@ -164,8 +118,8 @@ pub(super) async fn drive<M: Member, S: Servers>(
             Some(attempt) if attempt.order == running.order => attempt,
             other => other.insert(Attempt::new(running.order)),
         };
-        if let Some(failure) = turn(context, &running, attempt).await {
-            let (address, order) = (running.address, running.order);
+        if let Some(failure) = turn(context, &running, attempt).await? {
+            let (address, order) = (running.server.address, running.order);
             let change = pb::GroupSyncFinish { address, order, failure };
             let _ = context.member.step(Change::GroupSyncFinish(change), 0).await?;
         } else {
@@ -175,7 +129,7 @@ pub(super) async fn drive<M: Member, S: Servers>(
 }
 
 /// Waits for [`REFUSED_PAUSE`], or until the group is to get another master.
-async fn pause<M: Member, S: Servers>(context: &Context<M, S>, id: u32) -> Result<(), Lost> {
+async fn pause<M: Member, S: Masters>(context: &Context<M, S>, id: u32) -> Result<(), Lost> {
     let until = Instant::now() + REFUSED_PAUSE;
     loop {
         let applied = context.member.applied();
@@ -192,76 +146,60 @@ async fn pause<M: Member, S: Servers>(context: &Context<M, S>, id: u32) -> Resul
 
 /// Checks the progress of a sync and takes the next step. `None` while it is running. Otherwise its
 /// failure, which is empty if it succeeded.
-async fn turn<M: Member, S: Servers>(
+async fn turn<M: Member, S: Masters>(
     context: &Context<M, S>,
     running: &Running,
     attempt: &mut Attempt,
-) -> Option<String> {
-    match proceed(context, running, attempt).await {
-        Ok(()) => return Some(String::new()),
-        Err(Unfinished::Hopeless(failure)) => return Some(failure),
-        Err(Unfinished::Trouble(failure)) => attempt.failure = failure,
-        Err(Unfinished::Copying) => {}
+) -> Result<Option<String>, Lost> {
+    let Running { group, server, .. } = running;
+    let (mut facts, told) = (observe::begin(context), attempt.told);
+    let step = observe::until(context, &mut facts, |facts| decide(group, server, told, facts));
+    let step = step.await?;
+    let seen = facts.server(&server.address).ok().and_then(|answer| answer.as_ref().ok());
+    seen.inspect(|seen| attempt.note(seen));
+    let objection = match (step, seen) {
+        (Ok(Step::Done), _) => return Ok(Some(String::new())),
+        (Ok(Step::Follow(expendable)), Some(seen)) => {
+            let followed = follow(context, running, &expendable, seen).await?;
+            attempt.told |= followed.is_ok();
+            followed.err()
+        }
+        (step, _) => step.err(),
+    };
+    match objection {
+        Some(Objection::Refuse(failure)) => return Ok(Some(failure)),
+        Some(Objection::Wait(failure)) => attempt.failure = failure,
+        None => {}
     }
     let patience = if attempt.told { STUCK_AFTER } else { BEGIN_MAX };
     let stuck = attempt.since.elapsed() >= patience;
-    stuck.then(|| format!("no progress for {patience:?}: {}", attempt.failure))
+    Ok(stuck.then(|| format!("no progress for {patience:?}: {}", attempt.failure)))
 }
 
-async fn proceed<M: Member, S: Servers>(
+/// Writes the order on the master, and makes the server follow it.
+async fn follow<M: Member, S: Masters>(
     context: &Context<M, S>,
-    running: &Running,
-    attempt: &mut Attempt,
-) -> Result<(), Unfinished> {
-    let Running { address, master, epoch, .. } = running;
-    let seen = context.servers.look(address).await?;
-    attempt.note(&seen);
-    let of = context.servers.look(master).await?;
-    if !of.is_master() {
-        let why = format!("{master}, the group's master, follows {} itself", of.facts.master_addr);
-        return Err(Unfinished::Hopeless(why));
-    }
-    if seen.is_linked_to(&of) {
-        return Ok(());
-    }
-    if let Some(why) = kind::unreadable((address, &seen.facts), (master, &of.facts)) {
-        return Err(Unfinished::Hopeless(format!("{why}. Upgrade it, then sync it again")));
-    }
-    if !of.let_in {
-        return Err(Unfinished::Trouble(format!(
-            "{master}, the group's master, was restarted, and its data is being compared"
-        )));
-    }
-    let link = replication_address(master, &of).map_err(Unfinished::Hopeless)?;
-    if attempt.told && !seen.is_master() && seen.facts.master_addr == link {
-        return Err(Unfinished::Copying);
-    }
-    if seen.info("loading") == "1" {
-        // It was restarted, and refuses everything until it has its old data.
-        attempt.since = Instant::now();
-        return Err(Unfinished::Trouble(format!("{address} is loading its data")));
-    }
-    if running.leads_elsewhere(&seen) {
-        return Err(Unfinished::Hopeless(format!(
-            "{address} has the data of group {}: correct the address, or remove the server and add \
-             it again",
-            seen.group
-        )));
-    }
-    identity::ensure_single(context, address, &seen).await?;
-    let held = context.servers.raise(master, Marks { fence: 0, order: *epoch }).await?;
+    Running { group, server, .. }: &Running,
+    expendable: &Expendable,
+    seen: &Seen,
+) -> Result<Result<(), Objection>, Lost> {
+    let (address, master, order) = (&server.address, &group.master.address, group.epoch);
+    let held = match context.servers.raise(master, Marks { fence: 0, order }).await {
+        Ok(held) => held,
+        Err(error) => return Ok(Err((&error).into())),
+    };
     // Barriers may have written newer fences since the state was read.
-    let now = context.member.look(|state| state.epoch).await.map_err(Doubt::Lost)?;
+    let now = context.member.look(|state| state.epoch).await?;
     let of_others = foreign(master, held, now);
-    let of_others = of_others.or_else(|| foreign(address, seen.marks.unwrap_or_default(), now));
-    if let Some(why) = of_others {
-        return Err(Unfinished::Hopeless(why));
+    if let Some(why) = of_others.or_else(|| foreign(address, seen.marks.unwrap_or_default(), now)) {
+        return Ok(Err(Objection::Refuse(why)));
     }
-    if running.run.is_none() && seen.is_master() {
-        context.servers.forget_ticks(address).await?;
-    }
-    // The state was read just before, and said that this sync is running.
-    context.servers.follow(address, Some(&link), Guard::AtMost(*epoch)).await?;
-    attempt.told = true;
-    Err(Unfinished::Copying)
+    let followed = async {
+        if !server.has_followed && server.deposed.is_none() && seen.is_master() {
+            context.servers.forget_ticks(address).await?;
+        }
+        // The state was read just before, and said that this sync is running.
+        act::follow(context, expendable, Guard::AtMost(order)).await
+    };
+    Ok(followed.await.map_err(|error: ServerError| (&error).into()))
 }

@@ -14,7 +14,7 @@ use super::member::Member;
 use super::moves::Mover;
 use super::redis::servers::RedisServers;
 use super::server::Masters;
-use super::{Context, failover, fence, hours, poll, promotion, sentinels, sync};
+use super::{Context, fence, hours, poll, promotion, reconcile, sentinels, sync};
 use crate::node::Node;
 
 /// The pause after the group did not answer.
@@ -106,7 +106,7 @@ pub(super) async fn lead<M: Member, S: Masters>(context: &Arc<Context<M, S>>, te
     tokio::join!(
         poll::run(context),
         fence::run(context),
-        failover::run(context),
+        reconcile::run(context),
         drive_groups(context, term)
     );
 }

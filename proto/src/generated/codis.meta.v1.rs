@@ -387,6 +387,10 @@ pub mod promotion {
         /// decides between servers with the same tick.
         #[prost(uint64, tag = "4")]
         pub acks: u64,
+        /// From cluster version 3 on: a replica of a newer release that has more data than the target.
+        /// The target copies the rest from it before it becomes the master. Empty if there is none.
+        #[prost(string, tag = "5")]
+        pub donor: ::prost::alloc::string::String,
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Prepared {
@@ -1047,6 +1051,9 @@ pub struct GroupFailover {
     /// because a sync lets a replica follow again.
     #[prost(uint64, tag = "7")]
     pub sync_steps: u64,
+    /// As in Promotion.Failover.
+    #[prost(string, tag = "8")]
+    pub donor: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupPromoteAdvance {

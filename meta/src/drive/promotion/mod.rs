@@ -31,7 +31,8 @@
 //! arrives before that leaves a replica that does not follow. That is detected, and no write is
 //! lost, because the clients are back on the previous master.
 //!
-//! **A failover** uses the same steps, without the previous master: see [`previous`].
+//! **A failover** uses the same steps, without the previous master: see [`previous`] and
+//! [`donor`].
 //!
 //! **The fence.** The new master must hold every fence that the state mentions. It gets the state's
 //! own epoch S, which is at least as high as all of them, and Finished is proposed only for a
@@ -39,7 +40,8 @@
 //! run of the new master's process is let in as well (`let_in.rs`), because the run that it
 //! replicated is that of the previous master.
 
-pub(super) mod follow;
+mod donor;
+mod follow;
 mod previous;
 mod view;
 
@@ -50,9 +52,11 @@ use pb::command::Change;
 use pb::promotion::Phase;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::failover::first_tick;
 use super::member::{Lost, Member};
 use super::moves::Shut;
+use super::reconcile::act;
+use super::reconcile::decide::lineage::first_tick;
+use super::reconcile::gate::{Admission, Superseded};
 use super::server::{Guard, Marks, Masters, Seen, ServerError, Servers};
 use super::{Context, barriers, poll};
 use view::View;
@@ -165,7 +169,7 @@ async fn preparing<M: Member, S: Masters>(
         if view.is_failover {
             previous::acknowledged(&context.member, view.epoch).await;
             let is_fenced = previous::fence_previous(context, view).await;
-            if !is_fenced && !view.cut_off && view.acks > 0 {
+            if !is_fenced && !view.cut_off && view.servers.acks > 0 {
                 previous::cut_off_replicas(context, view).await;
             }
             attempt.has_previous = is_fenced && !view.cut_off;
@@ -190,10 +194,10 @@ async fn look_at_both<M: Member, S: Servers>(
     attempt: &Attempt,
 ) -> Result<(Seen, Seen), String> {
     let both = async {
-        tokio::try_join!(context.servers.look(&view.previous), context.servers.look(&view.target))
+        tokio::try_join!(context.servers.look(view.source()), context.servers.look(&view.target))
     };
     let (previous, target) = attempt.in_time(both).await?;
-    let View { target: address, previous: master, .. } = view;
+    let (address, master) = (&view.target, view.source());
     if !previous.is_master() {
         let of = &previous.facts.master_addr;
         return Err(format!(
@@ -258,14 +262,26 @@ async fn hand_over<M: Member, S: Masters>(
             return Ok(Err(reason));
         }
     };
-    if is_emptied(&seen, view) {
-        return Ok(Err(format!("{} has lost data since it was chosen", view.target)));
+    if view.donor.is_some() && !view.is_detached(&seen) && seen.order() != view.epoch {
+        if let Err(reason) = donor::connect(context, view, attempt).await? {
+            return Ok(Err(reason));
+        }
+        let caught_up = catch_up(context, view, attempt).await;
+        return Ok(caught_up.and(Err(format!("{} is catching up", view.target))));
     }
+    let admission = match Admission::of_chosen(&view.target, &seen, (&view.target_run, view.data)) {
+        Ok(admission) => admission,
+        Err(reason) => return Ok(Err(reason)),
+    };
     if !view.is_detached(&seen) {
         if let Err(reason) = keep_movers_off(context, view, attempt, shut).await {
             return Ok(Err(reason));
         }
-        let guard = match catch_up(context, view, attempt).await {
+        let caught_up = match view.donor {
+            Some(_) => Ok(()),
+            None => catch_up(context, view, attempt).await,
+        };
+        let guard = match caught_up {
             Ok(()) => Guard::Exactly(view.epoch),
             Err(reason) if !view.is_failover || attempt.waits_for_last_write() => {
                 return Ok(Err(reason));
@@ -279,14 +295,7 @@ async fn hand_over<M: Member, S: Masters>(
             return Ok(Err(reason));
         }
     }
-    name_target(context, view, attempt, seen.info("run_id")).await
-}
-
-/// Whether the target has less data than when it was chosen. A tick that was evicted meanwhile does
-/// not show that.
-fn is_emptied(target: &Seen, view: &View) -> bool {
-    let is_same_run = target.info("run_id") == view.target_run;
-    target.data() < view.data && !(is_same_run && target.has_lost_tick())
+    name_target(context, view, attempt, &admission).await
 }
 
 /// Ensures that nobody moves keys to or from the previous master any more. Keys that moved after
@@ -310,13 +319,13 @@ async fn keep_movers_off<M: Member, S: Servers>(
     Ok(())
 }
 
-/// Writes the order on the previous master, and checks whether it has reached the target.
+/// Writes the order on the previous master or the donor, and checks whether it has reached the target.
 async fn catch_up<M: Member, S: Servers>(
     context: &Context<M, S>,
     view: &View,
     attempt: &Attempt,
 ) -> Result<(), String> {
-    if !attempt.has_previous {
+    if !attempt.has_previous && view.donor.is_none() {
         return Err(format!("{} does not answer", view.previous));
     }
     let (previous, target) = look_at_both(context, view, attempt).await?;
@@ -324,10 +333,10 @@ async fn catch_up<M: Member, S: Servers>(
         return Ok(());
     }
     let marks = Marks { fence: 0, order: view.epoch };
-    let held = attempt.in_time(context.servers.raise(&view.previous, marks)).await?;
+    let held = attempt.in_time(context.servers.raise(view.source(), marks)).await?;
     if held.order != view.epoch {
         return Err(ServerError::Outranked {
-            address: view.previous.clone(),
+            address: view.source().clone(),
             held: held.order,
             order: view.epoch,
         }
@@ -336,7 +345,8 @@ async fn catch_up<M: Member, S: Servers>(
     let behind = previous.facts.replication_offset.saturating_sub(target.facts.replication_offset);
     Err(format!(
         "{} has not caught up with {}: it was {behind} bytes behind when last asked",
-        view.target, view.previous
+        view.target,
+        view.source()
     ))
 }
 
@@ -356,13 +366,11 @@ async fn name_target<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
     attempt: &Attempt,
-    run_id: &str,
+    admission: &Admission,
 ) -> Result<Result<(), String>, Lost> {
     let Some(view) = still_prepared(context, view).await? else { return Ok(Ok(())) };
-    // Fails if the target has been restarted since it was checked, because it may have lost its
-    // data.
-    let let_in = context.servers.let_in(&view.target, (run_id, view.group), view.state_epoch);
-    if let Err(reason) = attempt.in_time(let_in).await {
+    let admitted = act::admit(context, admission, view.group, view.state_epoch);
+    if let Err(reason) = attempt.in_time(admitted).await {
         return Ok(Err(reason));
     }
     let marks = Marks { fence: view.state_epoch, order: view.seal() };
@@ -423,10 +431,8 @@ async fn abort<M: Member, S: Servers>(
     if let Err(error) = context.servers.raise(previous, marks).await {
         tracing::warn!("after the promotion of {target} was aborted: {error}");
     }
-    if attempt.told {
-        let change = pb::GroupSyncBegin { address: target.clone() };
-        // Refused if an operator has already started a sync.
-        let _ = context.member.step(Change::GroupSyncBegin(change), 0).await?;
+    if let Some(target) = Superseded::of_aborted(&view.promotion).filter(|_| attempt.told) {
+        act::begin_sync(context, &target).await?;
     }
     Ok(())
 }
@@ -436,7 +442,7 @@ async fn abort<M: Member, S: Servers>(
 /// the target would seem to have more data than the servers that follow the previous master.
 async fn raise_tick<M, S: Masters>(context: &Context<M, S>, view: &View) {
     let raised = async {
-        // The data of a restarted master is compared first, see `failover`.
+        // The data of a restarted master is compared first, see `reconcile`.
         let seen = context.servers.look(&view.target).await.ok();
         if let Some(seen) = seen.filter(|seen| seen.is_master() && seen.let_in) {
             let raise = (seen.info("run_id"), first_tick(&seen).max(seen.tick + 1));

@@ -5,7 +5,7 @@
 //!
 //! - *Preparing.* Connected proxies have a moment to acknowledge. Then the previous master is
 //!   fenced, if it answers. If it does not, a proxy that has lost the metadata group but not that
-//!   master may continue to write there until it is fenced (`failover/returns.rs`).
+//!   master may continue to write there until it is fenced (`reconcile/decide/replicas.rs`).
 //!   `docs/operating/failover.md` tells operators how to limit that.
 //! - *Prepared.* If the previous master answered and the target follows it, the leader waits for
 //!   the order as in any promotion, and no write is lost. Otherwise the target continues with the
@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout};
 
 use super::view::View;
 use crate::drive::member::Member;
+use crate::drive::reconcile::act;
 use crate::drive::server::{Masters, Processes, Servers};
 use crate::drive::{Context, fence, identity};
 
@@ -84,18 +85,9 @@ pub(super) async fn fence_previous<M: Member, S: Servers>(
 /// Cuts all replicas off from a previous master that cannot be fenced, so that they confirm no more
 /// writes of proxies that still use it. Those writes would be lost.
 pub(super) async fn cut_off_replicas<M: Member, S: Masters>(context: &Context<M, S>, view: &View) {
-    let replicas = view.servers.iter().filter(|address| **address != view.previous);
-    let cut = async |replica: &String| match timeout(
-        FENCE_MAX,
-        identity::cut_off(context, view.group, replica),
-    )
-    .await
-    {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!("{replica} may still confirm writes: {error}"),
-        Err(_) => tracing::warn!("{replica} may still confirm writes: it does not answer"),
-    };
-    join_all(replicas.map(cut)).await;
+    for (replica, why) in act::cut_off(context, &view.servers, FENCE_MAX).await {
+        tracing::warn!("{replica} may still confirm writes: {why}");
+    }
 }
 
 /// Names a replica that is no longer cut off. A sync that was still running when the target was
@@ -104,7 +96,8 @@ pub(super) async fn reconnected<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
 ) -> Option<String> {
-    let others = view.servers.iter().filter(|one| ![&view.previous, &view.target].contains(one));
+    let others = view.servers.replicas.iter().map(|server| &server.address);
+    let others = others.filter(|one| ![view.source(), &view.target].contains(one));
     let look = async |other: &String| {
         let is_cut_off = timeout(FENCE_MAX, context.servers.is_cut_off(other)).await.ok()?.ok()?;
         let is_own = async || !identity::is_foreign(context, view.group, other).await;

@@ -2,10 +2,10 @@
 
 use codis_proto::meta::v1 as pb;
 use codis_state::promotion::fenced_groups;
-use codis_state::settings;
 use pb::promotion::Phase;
 
 use crate::drive::barriers;
+use crate::drive::reconcile::group::Group;
 use crate::drive::server::Seen;
 
 /// A promotion as recorded in the state, with everything needed to drive it.
@@ -18,7 +18,11 @@ pub(super) struct View {
     pub(super) previous: String,
     pub(super) epoch: u64,
     pub(super) phase: Phase,
-    pub(super) servers: Vec<String>,
+    pub(super) promotion: pb::Promotion,
+    /// The servers of the group. The target is their master from the phase Finished on.
+    pub(super) servers: Group,
+    /// The replica from which the target of a failover must copy the last writes.
+    pub(super) donor: Option<String>,
     pub(super) barrier: barriers::Barrier,
     /// The previous master is gone, or has lost data.
     pub(super) is_failover: bool,
@@ -27,8 +31,6 @@ pub(super) struct View {
     pub(super) data: (u64, u64),
     /// The replicas were cut off from the previous master beforehand.
     pub(super) cut_off: bool,
-    /// How many replicas must confirm a write.
-    pub(super) acks: u32,
     /// The epoch of the whole state.
     pub(super) state_epoch: u64,
 }
@@ -47,12 +49,13 @@ impl View {
             previous: promotion.previous.clone(),
             epoch: promotion.epoch,
             phase,
-            servers: group.servers.iter().map(|server| server.address.clone()).collect(),
+            promotion: promotion.clone(),
+            servers: Group::of(state, id)?,
+            donor: promotion.failover.iter().map(|it| it.donor.clone()).find(|it| !it.is_empty()),
             barrier: barriers::Barrier::of(state, promotion.epoch, &fenced_groups(id, promotion)),
             is_failover: promotion.failover.is_some(),
             data: promotion.failover.as_ref().map_or((0, 0), |chosen| (chosen.tick, chosen.acks)),
             cut_off: promotion.failover.as_ref().is_some_and(|failover| failover.cut_off),
-            acks: settings::write_acks(state, group),
             state_epoch: state.epoch,
         })
     }
@@ -63,9 +66,14 @@ impl View {
     }
 
     /// Whether `target` has stopped following for this promotion, with all data. After a failover,
-    /// the data of the target is all there is.
+    /// the data of the target is all there is, unless it has a donor.
     pub(super) fn is_detached(&self, target: &Seen) -> bool {
-        target.is_master() && self.is_failover
-            || target.is_master() && [self.epoch, self.seal()].contains(&target.order())
+        let has_all = [self.epoch, self.seal()].contains(&target.order());
+        target.is_master() && (has_all || self.is_failover && self.donor.is_none())
+    }
+
+    /// The server whose last write the target waits for.
+    pub(super) fn source(&self) -> &String {
+        self.donor.as_ref().unwrap_or(&self.previous)
     }
 }

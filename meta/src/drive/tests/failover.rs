@@ -76,11 +76,14 @@ struct Plan {
     broken: Broken,
     /// How long troubles are caused.
     storm: Duration,
+    /// The servers are full caches.
+    evicts: bool,
 }
 
 impl Plan {
     fn new(servers: usize, trouble: Trouble) -> Self {
-        Self { servers, trouble, failover_after: "2s", broken: Broken::Nothing, storm: STORM }
+        let (failover_after, broken) = ("2s", Broken::Nothing);
+        Self { servers, trouble, failover_after, broken, storm: STORM, evicts: false }
     }
 }
 
@@ -92,6 +95,8 @@ struct End {
     resigned: usize,
     /// The acknowledged writes that are lost.
     lost: Vec<u64>,
+    /// The group waits for an operator.
+    waits: bool,
 }
 
 /// Starts a new leader, to which proxies report. The previous leader may run for a while without
@@ -272,19 +277,24 @@ fn is_whole(world: &World) -> bool {
         && at_rest(world)
 }
 
-/// Waits until the group has recovered. With a defect that may never happen: a replica that has
-/// more data than its master is left alone.
-async fn rest(world: &Shared, seed: u64, broken: Broken) {
-    let sound = broken == Broken::Nothing;
-    let end = Instant::now() + if sound { REST_MAX } else { REST_BROKEN };
+/// Waits until the group has recovered. Returns whether it has. With a defect that may never
+/// happen. It also needs an operator if the evidence was evicted, or if a proxy with a topology from
+/// before the group was guarded has written to an empty master, whose data is then of unknown age.
+async fn rest(world: &Shared, seed: u64, plan: Plan) -> bool {
+    let sound = plan.broken == Broken::Nothing;
+    let end = Instant::now() + if sound && !plan.evicts { REST_MAX } else { REST_BROKEN };
     while !is_whole(&lock(world)) {
         if Instant::now() >= end {
-            assert!(!sound, "seed {seed}: no rest: {:#?}", lock(world).group());
-            return;
+            let world = lock(world);
+            let master = &world.servers[&world.group().servers[0].address];
+            let may_wait = !sound || plan.evicts || master.seen().has_lost_tick();
+            assert!(may_wait, "seed {seed}: no rest: {:#?}", world.group());
+            return false;
         }
         revive(world);
         sleep(Duration::from_millis(100)).await;
     }
+    true
 }
 
 /// Runs one simulated history.
@@ -296,6 +306,7 @@ async fn simulate(seed: u64, plan: Plan) -> End {
         let mut world = lock(&world);
         world.waits_for_replica = true;
         world.broken = broken;
+        world.servers.values_mut().for_each(|server| server.evicts = plan.evicts);
         if plan.storm < STORM {
             (world.pace, world.downtime) = (PACE_SHORT, DOWNTIME_SHORT);
         }
@@ -326,13 +337,17 @@ async fn simulate(seed: u64, plan: Plan) -> End {
     }
     lock(&world).calm = true;
     change_leader(&world, &mut leaders);
-    rest(&world, seed, broken).await;
+    let waits = !rest(&world, seed, plan).await;
     let world = lock(&world);
     let master = &world.servers[&world.group().servers[0].address];
-    let lost = master.lacks(world.acknowledged.iter().copied());
+    let mut lost = master.lacks(world.acknowledged.iter().copied());
+    if waits && broken == Broken::Nothing && !master.is_let_in() {
+        // It serves no client, and the operator can still choose any server.
+        lost = world.servers.values().fold(lost, |lost, server| server.lacks(lost));
+    }
     assert!(!world.acknowledged.is_empty(), "seed {seed}: nothing was written");
     tasks.into_iter().chain(leaders).for_each(|task| task.abort());
-    End { replaced: world.promoted, resigned: world.resigned, lost }
+    End { replaced: world.promoted, resigned: world.resigned, lost, waits }
 }
 
 fn run(seed: u64, plan: Plan) -> End {
@@ -437,6 +452,69 @@ fn in_many_short_histories_no_confirmed_write_is_lost() {
     };
     let (_, [replaced]) = SHORT.run("in_many_short_histories", SHORT.all, one);
     assert!(replaced > 0, "no master was replaced");
+}
+
+#[test]
+fn full_caches_lose_no_confirmed_write_and_seldom_need_an_operator() {
+    let one = |seed: u64| {
+        let troubles = [&TROUBLES[..], &[Trouble::SuccessorRestarts]].concat();
+        let trouble = troubles[seed as usize % troubles.len()];
+        let plan = Plan { storm: STORM_SHORT, evicts: true, ..Plan::new(3, trouble) };
+        caught(|| match run(seed, plan) {
+            End { lost, .. } if !lost.is_empty() => {
+                Err(format!("confirmed writes were lost: {lost:?}"))
+            }
+            End { waits: true, .. } if trouble == Trouble::Fault => {
+                Err("one fault needs an operator".to_owned())
+            }
+            End { replaced, waits, .. } => Ok([replaced as u64, waits.into()]),
+        })
+    };
+    let (seeds, [replaced, waits]) = SHORT.run("full_caches", SHORT.all / 2, one);
+    assert!(replaced > 0 && waits <= seeds.div_ceil(3), "{replaced} replaced, {waits} wait");
+}
+
+/// Kills the master of a group in which the only replica with the last writes is of a newer
+/// release. Returns whether an older one is the master afterwards.
+async fn fail_over_mixed(seed: u64, changes_leader: bool) -> bool {
+    let world: Shared = Arc::new(Mutex::new(World::new(seed, &SERVERS)));
+    {
+        let mut world = lock(&world);
+        (world.calm, world.waits_for_replica, world.pace) = (true, true, PACE_SHORT);
+        world.servers.get_mut(SERVERS[2]).expect("it is there").is_newer = true;
+    }
+    found(&world, &SERVERS, "2s");
+    let values = [("write_acks".to_owned(), (seed % 2).to_string())].into();
+    lock(&world).apply(Change::SettingsSet(pb::SettingsSet { values }), 0);
+    let tasks = start_world(&world);
+    let mut leaders = Vec::new();
+    change_leader(&world, &mut leaders);
+    rest(&world, seed, Plan::new(3, Trouble::Fault)).await;
+    lock(&world).freeze(SERVERS[1], true);
+    sleep(Duration::from_secs(3)).await;
+    lock(&world).kill(SERVERS[0]);
+    lock(&world).freeze(SERVERS[1], false);
+    while lock(&world).group().promotion.is_none() {
+        sleep(Duration::from_millis(1)).await;
+    }
+    if changes_leader {
+        let pause = lock(&world).random.u64(0..400);
+        sleep(Duration::from_millis(pause)).await;
+        change_leader(&world, &mut leaders);
+    }
+    rest(&world, seed, Plan::new(3, Trouble::Fault)).await;
+    tasks.into_iter().chain(leaders).for_each(|task| task.abort());
+    let world = lock(&world);
+    let master = &world.servers[&world.group().servers[0].address];
+    assert_eq!(master.lacks(world.acknowledged.iter().copied()), [0; 0], "seed {seed}");
+    !master.is_newer
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_oldest_release_becomes_the_master_and_gets_the_last_writes_of_a_newer_one() {
+    for seed in 0..2 * SEEDS.all {
+        assert!(fail_over_mixed(seed, seed > 1).await, "seed {seed}");
+    }
 }
 
 #[test]

@@ -108,7 +108,8 @@ pub(super) fn lock(world: &Shared) -> MutexGuard<'_, World> {
 impl World {
     pub(super) fn new(seed: u64, servers: &[&str]) -> World {
         let servers = (1..).zip(servers).map(|(run, address)| {
-            ((*address).to_owned(), Server { run, replication_id: run, ..Server::default() })
+            let began = Some(Instant::now());
+            ((*address).to_owned(), Server { run, replication_id: run, began, ..Server::default() })
         });
         World {
             state: State::new(),
@@ -222,8 +223,21 @@ impl World {
         server.down_since.get_or_insert_with(Instant::now);
     }
 
+    /// Lets each master that is a full cache evict its tick or `acks`, about once a second.
+    fn evict(&mut self) {
+        let is_active = |it: &&mut Server| it.follows.is_none() && !it.dead && !it.frozen;
+        for server in self.servers.values_mut().filter(|it| it.evicts).filter(is_active) {
+            if server.is_let_in() && self.random.u128(0..1000) < self.pace.as_millis() + 3 {
+                let key = if self.random.bool() { Write::Tick(0) } else { Write::Acks(0) };
+                say(|| format!("evict {key:?}"));
+                server.history.push(key);
+            }
+        }
+    }
+
     /// Replicates data from masters to replicas once.
     pub(super) fn replicate(&mut self) {
+        self.evict();
         let addresses: Vec<String> = self.servers.keys().cloned().collect();
         for address in addresses {
             let replica = &self.servers[&address];
@@ -242,6 +256,14 @@ impl World {
             }
             let kept = replica.history.len();
             let continues = master.history.continues(&replica.history);
+            if !continues && master.is_newer && !replica.is_newer {
+                // It drops its data, and then cannot read the snapshot.
+                if let Some(replica) = self.servers.get_mut(&address) {
+                    replica.history.truncate(0);
+                    replica.linked = false;
+                }
+                continue;
+            }
             let arrived = if continues {
                 let arrived = match self.late.as_ref() == Some(&address) {
                     true => master.history.len_before(LATE_S).max(kept),

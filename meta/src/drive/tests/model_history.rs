@@ -24,6 +24,8 @@ pub(super) struct Reserved {
     pub(super) tick: u64,
     pub(super) acks: u64,
     pub(super) run: u64,
+    /// How many keys clients have written.
+    pub(super) keys: u64,
 }
 
 /// A write, with the reserved keys after it. Its id is unique, and copies have the same one. So two
@@ -53,7 +55,7 @@ impl History {
     pub(super) fn push(&mut self, write: Write) -> (usize, u64) {
         let mut reserved = self.reserved();
         match write {
-            Write::Client(_) => {}
+            Write::Client(_) => reserved.keys += 1,
             Write::Marks(marks) => reserved.marks = marks,
             Write::Tick(tick) => reserved.tick = tick,
             Write::Acks(acks) => reserved.acks = acks,
@@ -93,7 +95,7 @@ impl History {
     /// Its length some seconds ago. A tick is written once a second.
     pub(super) fn len_before(&self, seconds: usize) -> usize {
         let ticks = self.entries.iter().enumerate().rev();
-        let mut ticks = ticks.filter(|(_, entry)| matches!(entry.write, Write::Tick(_)));
+        let mut ticks = ticks.filter(|(_, entry)| matches!(entry.write, Write::Tick(1..)));
         ticks.nth(seconds).map_or(0, |(place, _)| place)
     }
 

@@ -7,6 +7,8 @@ use tokio::time::Instant;
 use super::model_history::{History, Reserved};
 use crate::drive::server::Seen;
 
+const YEAR_2027_MS: u64 = 1_798_761_600_000;
+
 /// What is left on a server's disk when it restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kept {
@@ -36,6 +38,8 @@ pub(super) struct Server {
     pub(super) down_since: Option<Instant>,
     /// It restarted with all its data, from an append-only file.
     pub(super) keeps_all: bool,
+    /// How many writes it has loaded at its start.
+    pub(super) loaded: u64,
     /// Identifies its process, and when that started.
     pub(super) run: u64,
     pub(super) started: Option<Instant>,
@@ -51,6 +55,12 @@ pub(super) struct Server {
     pub(super) movers: Vec<(u64, u64)>,
     /// The highest term of a migrator that was here.
     pub(super) mover_term: u64,
+    /// It is a full cache, which evicts the tick and `acks` like other keys.
+    pub(super) evicts: bool,
+    /// It runs a release whose snapshots the others cannot read.
+    pub(super) is_newer: bool,
+    /// The start of the world, for its wall clock.
+    pub(super) began: Option<Instant>,
 }
 
 impl Server {
@@ -66,6 +76,7 @@ impl Server {
             Kept::All => self.history.len(),
         };
         self.history.truncate(len);
+        self.loaded = len as u64;
         // A snapshot records which history it is from.
         self.keeps_all = kept == Kept::All;
         self.left = matches!(kept, Kept::Snapshot(_)).then_some((self.replication_id, len));
@@ -112,13 +123,22 @@ impl Server {
             ("second_repl_offset", end.to_string()),
             ("run_id", self.run.to_string()),
             ("aof_enabled", u8::from(self.keeps_all).to_string()),
+            ("redis_version", if self.is_newer { "8.8.0" } else { "7.0.0" }.to_owned()),
+            ("maxmemory_policy", if self.evicts { "allkeys-lfu" } else { "noeviction" }.to_owned()),
+            ("rdb_last_load_keys_loaded", self.loaded.to_string()),
+            ("repl_backlog_first_byte_offset", "1".to_owned()),
             (
                 "uptime_in_seconds",
                 self.started.map_or(9999, |at| at.elapsed().as_secs()).to_string(),
             ),
         ];
         let info = info.map(|(name, value)| (name.to_owned(), value)).into();
+        let Reserved { marks, tick, acks, keys, .. } = self.history.reserved();
         let facts = ServerFacts {
+            unix_ms: YEAR_2027_MS + self.began.map_or(0, |at| at.elapsed().as_millis() as u64),
+            used_memory_bytes: 1,
+            max_memory_bytes: self.evicts.into(),
+            keys: keys + u64::from(marks.fence > 0) + u64::from(marks.order > 0),
             role: role.to_owned(),
             master_addr: self.follows.clone().unwrap_or_default(),
             master_link_up: self.linked,
@@ -126,7 +146,6 @@ impl Server {
             info,
             ..ServerFacts::default()
         };
-        let Reserved { marks, tick, acks, .. } = self.history.reserved();
         let (marks, let_in) = (Some(marks), self.is_let_in());
         Seen { facts, marks, tick, acks, let_in, ..Seen::default() }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::reports::Votes;
+use crate::drive::reconcile::observe::Votes;
 
 /// Proxies report once a second. Until then, the leader cannot know that they reach a master that
 /// it does not.
@@ -14,25 +14,25 @@ const BUSY_MAX: Duration = Duration::from_secs(30);
 
 /// The facts about a master that does not answer the leader.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Looks {
+pub(crate) struct Looks {
     /// The time since it last answered the leader.
-    pub(super) silent: Duration,
+    pub(crate) silent: Duration,
     /// Nothing listens at its address. A slow server would still listen, so half the timeout is
     /// enough.
-    pub(super) refused: bool,
+    pub(crate) refused: bool,
     /// Its machine accepts connections, and a proxy has sent it a request that can take as long.
-    pub(super) busy: bool,
+    pub(crate) busy: bool,
     /// The reports of the connected proxies.
-    pub(super) votes: Votes,
+    pub(crate) votes: Votes,
     /// How many proxies may use the master, connected to this member or not.
-    pub(super) users: usize,
+    pub(crate) users: usize,
     /// The setting `failover_after`.
-    pub(super) after: Duration,
+    pub(crate) after: Duration,
 }
 
 /// The decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     /// It may still answer.
     Wait,
     /// It probably runs a long command, and will answer afterwards. With the reason.
@@ -47,7 +47,7 @@ pub(super) enum Verdict {
 }
 
 /// Judges a master that does not answer the leader.
-pub(super) fn judge(looks: &Looks) -> Verdict {
+pub(crate) fn judge(looks: &Looks) -> Verdict {
     let patience = if looks.refused { looks.after / 2 } else { looks.after };
     if looks.silent < patience {
         return Verdict::Wait;

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How far a replica may lag, in ticks, which are seconds. Writes that it lacks are lost if it
-/// becomes the master.
-const BEHIND_MAX: u64 = 30;
+use crate::drive::reconcile::decide::lineage::BEHIND_MAX;
 
 /// How long a replica may be silent.
 const AWAY_MAX: Duration = Duration::from_secs(30);

@@ -13,7 +13,7 @@ const CONNECTED_MAX: Duration = Duration::from_secs(3);
 
 /// The latest report of each proxy.
 #[derive(Debug, Default)]
-pub(in crate::drive) struct Reports {
+pub(crate) struct Reports {
     proxies: Mutex<BTreeMap<String, Report>>,
 }
 
@@ -25,25 +25,25 @@ struct Report {
 
 /// What the connected proxies report about one master.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Votes {
+pub(crate) struct Votes {
     /// For each proxy that uses the master, how long it has not answered. Zero if it answers.
-    pub(super) silent: Vec<Duration>,
+    pub(crate) silent: Vec<Duration>,
     /// How many proxies have sent it no requests lately.
-    pub(super) idle: usize,
+    pub(crate) idle: usize,
     /// A proxy has sent it a request that can take as long as the silence.
-    pub(super) busy: bool,
+    pub(crate) busy: bool,
 }
 
 impl Votes {
     /// How many proxies have got no answer for at least this long.
-    pub(super) fn against(&self, patience: Duration) -> usize {
+    pub(crate) fn against(&self, patience: Duration) -> usize {
         self.silent.iter().filter(|silent| **silent >= patience && !silent.is_zero()).count()
     }
 }
 
 impl Reports {
     /// Records a report that a proxy has just sent.
-    pub(in crate::drive) fn note(&self, token: &str, silences: Vec<Silence>) {
+    pub(crate) fn note(&self, token: &str, silences: Vec<Silence>) {
         let report = Report { at: Instant::now(), silences };
         let mut proxies = self.lock();
         if proxies.insert(token.to_owned(), report).is_none() {
@@ -52,7 +52,7 @@ impl Reports {
     }
 
     /// The reports on one master.
-    pub(super) fn of(&self, master: &str) -> Votes {
+    pub(crate) fn of(&self, master: &str) -> Votes {
         // When many masters fail together, this runs thousands of times per second.
         let (proxies, now) = (self.lock(), Instant::now());
         let mut votes = Votes::default();

@@ -1,0 +1,37 @@
+//! The rules: pure functions from the state, the facts and the leader's memory to actions.
+//!
+//! A rule does no I/O and reads no clock. If it needs a fact that has not been observed, it returns
+//! the question, and runs again with the answer.
+//!
+//! | Module | Decides |
+//! |---|---|
+//! | [`master`] | what to do about a group's master, by its health |
+//! | [`judge`] | whether a master is down: the leader *and* most proxies must get no answer |
+//! | [`choice`] | which [`candidate`] replaces it |
+//! | [`lineage`] | which of two servers has more data |
+//! | [`replicas`] | what to do about the other servers while the master is healthy |
+//! | [`roles`] | what is wrong with a polled server, and which marks a master lacks |
+//! | [`sync`] | the next step of a sync |
+
+pub(crate) mod candidate;
+pub(crate) mod choice;
+mod judge;
+pub(crate) mod lineage;
+pub(crate) mod master;
+mod replicas;
+pub(crate) mod roles;
+pub(crate) mod sync;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use super::group::Group;
+use super::memory::Memory;
+use super::observe::Facts;
+
+/// Everything that a rule about a group may read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Inputs<'a> {
+    pub(crate) group: &'a Group,
+    pub(crate) memory: &'a Memory,
+    pub(crate) facts: &'a Facts,
+}

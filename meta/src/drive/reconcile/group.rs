@@ -1,0 +1,83 @@
+//! A group as the replicated state has it.
+
+use std::time::Duration;
+
+use codis_proto::meta::v1 as pb;
+use codis_state::settings::{self, Setting};
+
+/// Who replaces a master that is down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Authority {
+    Leader,
+    Sentinels,
+    /// `failover_after` is 0.
+    Operator,
+}
+
+/// A group that has a master, with the settings that apply to it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Group {
+    pub(crate) id: u32,
+    pub(crate) master: pb::Server,
+    pub(crate) replicas: Vec<pb::Server>,
+    pub(crate) promotion: Option<pb::Promotion>,
+    /// Proxies use its master only in a run that is admitted.
+    pub(crate) guarded: bool,
+    /// The lowest fence that its master must hold.
+    pub(crate) fence: u64,
+    /// The epoch and the cluster version of the whole state.
+    pub(crate) epoch: u64,
+    pub(crate) version: u32,
+    /// The setting `failover_after`; zero if only operators change masters.
+    pub(crate) after: Duration,
+    pub(crate) keep_diverged: bool,
+    /// How many replicas must confirm a write before the client gets its reply.
+    pub(crate) acks: u32,
+    /// See `Group.sync_steps`.
+    pub(crate) sync_steps: u64,
+    pub(crate) has_sentinels: bool,
+    /// The number of proxies that may be running.
+    pub(crate) proxies: usize,
+}
+
+impl Group {
+    /// `None` if the group does not exist or has no servers.
+    pub(crate) fn of(state: &pb::State, id: u32) -> Option<Group> {
+        let group = state.groups.get(&id)?;
+        let (master, replicas) = group.servers.split_first()?;
+        let runs = |proxy: &&pb::Proxy| proxy.presence() != pb::Presence::Stopped;
+        Some(Group {
+            id,
+            master: master.clone(),
+            replicas: replicas.to_vec(),
+            promotion: group.promotion.clone(),
+            guarded: group.guarded,
+            fence: state.fence_epoch,
+            epoch: state.epoch,
+            version: state.version,
+            after: Duration::from_micros(settings::number(state, Setting::FailoverAfter)),
+            keep_diverged: settings::flag(state, Setting::FailoverKeepDiverged),
+            acks: settings::write_acks(state, group),
+            sync_steps: group.sync_steps,
+            has_sentinels: !state.sentinels.is_empty(),
+            proxies: state.proxies.values().filter(runs).count(),
+        })
+    }
+
+    /// The group, if `master` is its master and is not being replaced.
+    pub(crate) fn led_by(state: &pb::State, id: u32, master: &str) -> Option<Group> {
+        Group::of(state, id).filter(|now| now.promotion.is_none() && now.master.address == master)
+    }
+
+    pub(crate) fn authority(&self) -> Authority {
+        match (self.has_sentinels, self.after.is_zero()) {
+            (true, _) => Authority::Sentinels,
+            (false, true) => Authority::Operator,
+            (false, false) => Authority::Leader,
+        }
+    }
+
+    pub(crate) fn replica(&self, address: &str) -> Option<&pb::Server> {
+        self.replicas.iter().find(|server| server.address == address)
+    }
+}

@@ -1,0 +1,183 @@
+//! The reconciler: keeps each group's servers as the replicated state wants them.
+//!
+//! ```text
+//!  state ──> group ─┐
+//!           memory ─┼─> decide ──actions──> act ──> servers, Raft log
+//! servers ─> observe┘     │ └─ gate: evidence for actions that destroy data
+//!               ▲─────────┘ questions
+//! ```
+//!
+//! One task per group makes a pass twice a second, and ten times a second while its master is not
+//! healthy. [`observe`] gathers facts, the pure rules of [`decide`] turn them into actions, and
+//! [`act`] carries these out. A change that takes several steps becomes a promotion or a sync in
+//! the state, so that any leader can continue it.
+//!
+//! **Ticks.** Once a second the leader raises a number under a reserved key of each master. It is
+//! replicated and saved like any other write, so it shows how recent a server's data is, also after
+//! a restart. With `write_acks`, proxies raise another number that decides between equal ticks.
+//! Both can be evicted. A missing tick means that the age is unknown, never that it is old.
+//!
+//! **A master that comes back with less data** than its replicas is the worst failure of Redis. It
+//! starts within a second, empty or from an old snapshot, its replicas copy that, and everything is
+//! lost. This is prevented as follows:
+//!
+//! 1. Replicas follow as a user that exists on the master only at run time. After a restart they
+//!    are refused, and keep their data.
+//! 2. Proxies use a master of a guarded group only in the run whose id is stored beside its fence.
+//! 3. The leader notices the new run, and the [`gate`] compares the data. If no replica has more,
+//!    the run is *admitted* (`let_in.rs`). Otherwise that replica becomes the master.
+//!
+//! Nothing may change a master's tick before that comparison. A barrier may still write a fence
+//! there, which does no harm because it does not include the run id.
+//!
+//! **Clocks are never compared.** Each leader measures the time since it last saw a master answer,
+//! on its own monotonic clock. Proxies report durations, not timestamps.
+
+pub(crate) mod act;
+pub(crate) mod decide;
+pub(crate) mod gate;
+pub(crate) mod group;
+mod memory;
+pub(crate) mod observe;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use codis_proto::meta::v1 as pb;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::Context;
+use super::member::{Lost, Member};
+use super::server::Masters;
+use super::troubles::About;
+use act::{Action, Outcome};
+use decide::Inputs;
+use decide::choice::Successor;
+use group::Group;
+use memory::{Memory, Note};
+use observe::Health;
+
+/// The pause between two passes while the master is healthy, and while it is not.
+const PASS_EVERY: Duration = Duration::from_millis(500);
+const PASS_EVERY_ILL: Duration = Duration::from_millis(100);
+
+/// How long to wait for new groups before checking anyway.
+const GROUPS_EVERY: Duration = Duration::from_secs(1);
+
+/// Keeps a task running for each group, until it is dropped.
+pub(super) async fn run<M: Member, S: Masters>(context: &Arc<Context<M, S>>) {
+    let mut tasks = JoinSet::new();
+    let mut watched = BTreeSet::new();
+    loop {
+        let applied = context.member.applied();
+        for id in context.member.peek(groups_with_a_master).await.unwrap_or_default() {
+            if watched.insert(id) {
+                let context = Arc::clone(context);
+                tasks.spawn(async move {
+                    watch(&context, id).await;
+                    id
+                });
+            }
+        }
+        tokio::select! {
+            biased;
+            Some(ended) = tasks.join_next() => match ended {
+                Ok(id) => drop(watched.remove(&id)),
+                // A task panicked, which has been reported: restart all of them.
+                Err(_) => { tasks.abort_all(); watched.clear(); sleep(GROUPS_EVERY).await; }
+            },
+            () = context.member.applied_beyond(applied, GROUPS_EVERY) => {}
+        }
+    }
+}
+
+/// The task of a group without servers would end at once, and be started again without a pause.
+fn groups_with_a_master(state: &pb::State) -> Vec<u32> {
+    let groups = state.groups.values().filter(|group| !group.servers.is_empty());
+    groups.map(|group| group.id).collect()
+}
+
+/// Makes passes over a group for as long as it has a master.
+async fn watch<M: Member, S: Masters>(context: &Context<M, S>, id: u32) {
+    let mut memory = Memory::new(Instant::now());
+    while let Ok(Some(group)) = context.member.peek(move |state| Group::of(state, id)).await {
+        memory.adapt(&group, Instant::now());
+        // A member that is no longer the leader is stopped elsewhere.
+        let is_healthy =
+            group.promotion.is_none() && pass(context, &group, &mut memory).await.unwrap_or(false);
+        sleep(if is_healthy { PASS_EVERY } else { PASS_EVERY_ILL }).await;
+    }
+    context.troubles.set(About::Master(id), None);
+}
+
+/// Observes, decides and acts once. Returns whether the master is healthy.
+async fn pass<M: Member, S: Masters>(
+    context: &Context<M, S>,
+    group: &Group,
+    memory: &mut Memory,
+) -> Result<bool, Lost> {
+    let health = observe::pulse(context, group, &mut memory.master).await;
+    let mut facts = observe::begin(context);
+    if health == Health::Ticked {
+        memory.read_poll(group, &facts);
+    }
+    loop {
+        let known = &*memory;
+        let actions = observe::until(context, &mut facts, |facts| {
+            decide::master::decide(Inputs { group, memory: known, facts }, health)
+        });
+        let mut outcome = Outcome::default();
+        let acted = act::run(context, group, actions.await?, &mut outcome).await;
+        for note in outcome.notes {
+            log_restart(group, memory, &note);
+            memory.note(note, Instant::now());
+        }
+        acted?;
+        let Some(uncut) = outcome.uncut else { break };
+        facts.add_cut(group, uncut);
+    }
+    Ok(!matches!(health, Health::Refused | Health::Silent) && memory.master.changed.is_none())
+}
+
+fn log_restart(group: &Group, memory: &Memory, note: &Note) {
+    if let Note::Admitted(seen) = note
+        && !["", seen.info("run_id")].contains(&memory.master.run_id.as_str())
+    {
+        let (address, id) = (&group.master.address, group.id);
+        tracing::warn!(
+            "the master {address} of group {id} was restarted and has all the data of its \
+             replicas: it stays the master"
+        );
+    }
+}
+
+/// Makes the group follow a replica that sentinels have made the master.
+pub(super) async fn follow<M: Member, S: Masters>(
+    context: &Context<M, S>,
+    id: u32,
+    master: &str,
+    reason: String,
+) -> Result<(), Lost> {
+    let Some(group) = context.member.look(move |state| Group::of(state, id)).await? else {
+        return Ok(());
+    };
+    // Its data is not compared, because the old master may have written more since.
+    let successor = Successor { address: master.to_owned(), ..Successor::default() };
+    let action = Action::FailOver { successor, cut_off: false, reason };
+    act::run(context, &group, vec![action], &mut Outcome::default()).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_groups_with_a_master_are_watched() {
+        let group = |id, servers| (id, pb::Group { id, servers, ..Default::default() });
+        let groups = [group(1, Vec::new()), group(2, vec![pb::Server::default()])].into();
+        let state = pb::State { groups, ..Default::default() };
+        assert_eq!(groups_with_a_master(&state), [2]);
+    }
+}
