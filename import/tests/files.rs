@@ -54,11 +54,16 @@ fn files_of_every_release_are_read_and_features_missing_at_the_target_are_named(
         troubles.sort();
         // Redis 7.0 has no fields that expire, and no vectors. It supports everything else, in its
         // own encodings.
-        let lacking: &[&str] = match name {
-            "redis-8.2" => &["hash 'fields:long'", "hash 'fields:small'", "module 'vectors'"],
-            "valkey-9.1" => &["hash 'fields:long'", "hash 'fields:small'"],
-            _ => &[],
-        };
+        let has_fields = matches!(name, "redis-8.2" | "valkey-9.1");
+        let features = [
+            ("hash 'fields:long'", "HEXPIRE", has_fields),
+            ("hash 'fields:small'", "HEXPIRE", has_fields),
+            ("module 'vectors'", "VADD", name == "redis-8.2"),
+        ];
+        let lacking = features.into_iter().filter(|(_, command, is_in_file)| {
+            *is_in_file && client.call(&["COMMAND", "INFO", command]).items()[0].is_null()
+        });
+        let lacking: Vec<&str> = lacking.map(|(trouble, ..)| trouble).collect();
         assert_eq!(troubles.len(), lacking.len(), "{name}: {troubles:#?}");
         for (trouble, beginning) in troubles.iter().zip(lacking) {
             assert!(trouble.starts_with(beginning), "{name}: {trouble}");

@@ -5,6 +5,7 @@ use codis_import::{
     Compared, ImportError, OnConflict, Outcome, Phase, Progress, Scope, Server, Settings, verify,
 };
 use codis_testbed::{Client, Redis, Relay, Value, eventually};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -36,9 +37,12 @@ impl Running {
     /// Waits until `count` more commands have been copied, or the import has failed.
     fn copy_commands(&self, count: u64) {
         let seen = self.progress.seen().commands;
-        eventually("commands are copied", || {
-            self.task.is_finished() || self.progress.seen().commands > seen + count
-        });
+        // In steps, because a busy machine may need longer than `eventually` waits.
+        for count in (0..count).step_by(500).chain([count]) {
+            eventually("commands are copied", || {
+                self.task.is_finished() || self.progress.seen().commands > seen + count
+            });
+        }
     }
 }
 
@@ -201,9 +205,10 @@ fn while_written<T>(bench: &Bench, work: impl FnOnce() -> T) -> T {
                 }
             }
         });
-        let done = work();
+        // The writer must also stop if the test fails, or the test would never end.
+        let done = catch_unwind(AssertUnwindSafe(work));
         enough.store(true, Ordering::Relaxed);
-        done
+        done.unwrap_or_else(|panic| resume_unwind(panic))
     })
 }
 

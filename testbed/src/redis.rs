@@ -57,6 +57,12 @@ pub struct Redis {
 }
 
 impl Redis {
+    /// The program that servers run, unless their options name another one.
+    #[must_use]
+    pub fn program() -> PathBuf {
+        env::var_os("CODIS_TEST_SERVER").map_or("redis-server".into(), PathBuf::from)
+    }
+
     /// Starts a server with the default options.
     #[must_use]
     pub fn start() -> Self {
@@ -204,8 +210,7 @@ fn launch(options: &RedisOptions, port: u16, folder: &Path) -> Process {
         set("--requirepass", options.password);
     }
     args.extend_from_slice(&options.args);
-    let of_tests = || env::var_os("CODIS_TEST_SERVER").map_or("redis-server".into(), PathBuf::from);
-    let program = options.program.clone().unwrap_or_else(of_tests);
+    let program = options.program.clone().unwrap_or_else(Redis::program);
     let log = folder.join("redis.log");
     match options.core {
         None => Process::start(&program, &args, &log),

@@ -2,7 +2,6 @@
 
 use crate::bed::{Bed, info, key_of};
 use codis_testbed::{Client, Process, Redis, RedisOptions, Value, eventually, free_port};
-use std::path::Path;
 use tempfile::TempDir;
 
 /// Three sentinels.
@@ -22,7 +21,7 @@ impl Sentinels {
                 .expect("it can be written");
             let args = [file.display().to_string(), "--sentinel".to_owned()];
             let log = folder.path().join(format!("{port}.log"));
-            Process::start(Path::new("redis-server"), &args, &log)
+            Process::start(&Redis::program(), &args, &log)
         };
         Self { ports, _processes: ports.map(start), _folder: folder }
     }

@@ -378,6 +378,7 @@ impl Shared {
                 Some("redis_version") => format!("redis_version:{VERSION}"),
                 Some("tcp_port") => format!("tcp_port:{}", self.port),
                 Some("master_replid" | "master_replid2" | "second_repl_offset") => continue,
+                Some("valkey_version") => continue,
                 _ => line.to_owned(),
             };
             info += &line;

@@ -15,8 +15,11 @@ fn sort_fails_after_another_client_has_sent_a_number_that_is_too_large() {
         let (mut sorter, mut other) = (server.client(), server.client());
         must(&mut other, "RPUSH prices 2.5 1.5");
         must(&mut sorter, "SORT prices");
-        must(&mut other, "ZCOUNT ranks 0 1e999");
-        let fails = is_refused(&sorter.run("SORT prices"), "scores");
+        // So may the server's periodic work.
+        let fails = (0..20).any(|_| {
+            must(&mut other, "ZCOUNT ranks 0 1e999");
+            is_refused(&sorter.run("SORT prices"), "scores")
+        });
         must(&mut other, "ZADD ranks 1.5 one");
         must(&mut sorter, "SORT prices");
         fails

@@ -162,7 +162,8 @@ async fn a_replica_is_still_protected_when_it_has_been_restarted_itself() {
         Redis::start_with(RedisOptions { has_config: true, ..RedisOptions::default() });
     let (_meta, drive) = group(&master, &replica).await;
     let user = |replica: &Redis| replica.client().run("CONFIG GET masteruser").items()[1].text();
-    until("it is saved", async || replica.config().contains("masteruser \"codis-replica\"")).await;
+    // Valkey saves the setting as `primaryuser`.
+    until("it is saved", async || replica.config().contains("user \"codis-replica\"")).await;
     drop(drive);
     replica.restart();
     assert_eq!(user(&replica), "codis-replica");
