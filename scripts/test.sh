@@ -1,62 +1,130 @@
 #!/usr/bin/env bash
-# `make test`: all tests of the workspace, and the test of `make run`.
+# `make test`: all tests of the workspace, and those of the scripts. With --lint, also `make lint`.
+#
+# Tests with real servers mostly wait. So work that only needs the CPU runs beside them, at idle
+# priority. Test programs are started without cargo, because they would wait for its builds.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+if [ $# -gt 0 ] && [ "$*" != --lint ]; then
+    echo "usage: scripts/test.sh [--lint]" >&2
+    exit 2
+fi
+lint=${1:-}
 scripts/install.sh redis-server=redis-server redis-cli=redis-tools valgrind=valgrind ip=iproute2 \
-    xz=xz-utils
+    xz=xz-utils jq=jq
 scripts/need-rust.sh
 # Tests with 10,000 connections need as many file descriptors. They report an error if this limit is
 # too low.
 ulimit -n "$(ulimit -Hn)" 2>/dev/null || true
+# shellcheck source=scripts/steps.sh
+source scripts/steps.sh
 
-# Two kinds of tests run in parallel with all others. Simulations have their own clock, so they run
-# at low priority. The load generator's test checks a cluster under faults for a minute, at a
-# moderate rate.
-#
-# Simulations need the proxy's engine optimised. All other tests wait more than they compute, and
-# are built faster without.
+# Simulations need the proxy's engine optimised. All other tests are built faster without.
 simulations=(--test engine --test moves --test hot_keys --test fuzz --test state
     --config profile.test.package.codis-proxy.opt-level=2)
 others=()
 for path in */tests/*; do
     name=$(basename "$path" .rs)
-    case " program shared page ${simulations[*]} " in
+    case " shared page ${simulations[*]} " in
     *" $name "*) ;;
     *) others+=(--test "$name") ;;
     esac
 done
 
-# Build everything at once, not crate by crate: some tests run programs of other crates.
-cargo test --locked --workspace --no-run --lib --bins "${others[@]}" --test program
-cargo test --locked --workspace --no-run "${simulations[@]}"
+# The test programs, by FOLDER/TARGET: proxy/cluster, meta/lib, meta/codis-admin.
+declare -A programs
 
-logs=$(mktemp -d)
-trap 'rm -rf "$logs"' EXIT
-run=(env --default-signal=INT cargo test --locked --workspace --no-fail-fast)
-nice -n 19 "${run[@]}" "${simulations[@]}" >"$logs/simulations" 2>&1 &
-simulated=$!
-"${run[@]}" --test program >"$logs/program" 2>&1 &
+# Builds everything at once, not crate by crate: some tests run programs of other crates.
+build() {
+    local name program
+    # shellcheck disable=SC2016 # for the inner shell
+    timed build bash -c '"$@" >"$0"' "$steps/built" cargo test --locked --workspace --no-run \
+        --lib --bins "${others[@]}" --message-format json-render-diagnostics
+    if has_failed; then finish; fi
+    while read -r name program; do
+        programs[$name]=$program
+    done < <(jq -r 'select(.profile.test and .executable)
+        | (if .target.kind == ["lib"] then "lib" else .target.name end) as $target
+        | "\(.manifest_path | split("/")[-2])/\($target) \(.executable)"' "$steps/built")
+}
+
+# tests NAME [ARGUMENT...]: runs a test program in its crate's folder, as cargo does. `with` says
+# how this run differs from the usual one, and `through` is the command that starts it.
+with=
+through=()
+tests() {
+    local run=(env -C "${1%/*}" "${programs[$1]:-$1}" "${@:2}")
+    if [ $# -gt 1 ] && ! "${run[@]}" --list | grep ': test$' >/dev/null; then
+        step "$1$with" sh -c 'echo "error: no test matches the filters in scripts/test.sh"; false'
+    else
+        step "$1$with" "${through[@]}" "${run[@]}"
+    fi
+}
+
+priority=(chrt --idle 0)
+"${priority[@]}" true 2>/dev/null || priority=(nice -n 19)
+idle() { step "$1" "${priority[@]}" "${@:2}"; }
+
+# Repeats the tests of failovers, moves and imports on another release.
+on_release() {
+    local server with=" on $1" through=()
+    if ! server=$(scripts/servers.sh path "$1" 2>/dev/null); then
+        skip "failovers, moves and imports on $1; run scripts/servers.sh install"
+        return
+    fi
+    # In a network of their own, they cannot take a port that a test beside them is about to use.
+    if unshare --net true 2>/dev/null; then
+        through=(unshare --net sh -c 'ip link set lo up && exec "$@"' sh)
+    fi
+    through+=(env "CODIS_TEST_SERVER=$server")
+    tests meta/lib drive:: --skip drive::tests::simulation --skip drive::tests::failover::
+    tests proxy/cluster failovers:: promotion:: sentinels:: write_acks:: moves:: imports::
+    tests proxy/faults
+    tests import/lib
+    tests import/files
+    tests import/live
+}
+
+# The tests of the scripts install what they need, or say that they cannot. This only saves time.
+packages=(node=nodejs npm=npm promtool=prometheus curl=curl)
+[ -n "${CODIS_CHROMIUM:-}" ] || packages+=(chromium=chromium)
+step "install packages" sh -c 'scripts/install.sh "$@" || true' sh "${packages[@]}" &
+build
+wait
+
+# Simulations make the engine panic on purpose, and each backtrace would take long.
+idle simulations env RUST_BACKTRACE=0 \
+    cargo test --locked --workspace --no-fail-fast "${simulations[@]}" &
+{
+    [ -z "$lint" ] || idle lint scripts/lint.sh
+    idle "doc tests" cargo test --locked --workspace --no-fail-fast --doc
+    idle "instruction counts" bench/instructions.sh --tested
+} &
+
+# Some of these tests need a high rate of requests, so they run before the machine gets busy.
+tests loadtest/program &
 checked=$!
-failed=
-"${run[@]}" --lib --bins "${others[@]}" || failed=yes
+tests proxy/integration
 # Socket-related tests, repeated with epoll. `make soak` repeats all integration tests with it.
-CODIS_TEST_IO=epoll "${run[@]}" --test integration -- sessions:: limits:: pubsub:: tls:: ||
-    failed=yes
-"${run[@]}" --doc || failed=yes
-wait "$checked" || failed=yes
-wait "$simulated" || failed=yes
-cat "$logs"/*
-[ -z "$failed" ] || exit 1
+CODIS_TEST_IO=epoll with=" with epoll" tests proxy/integration sessions:: limits:: pubsub:: tls::
+tests proxy/lib
+wait "$checked"
+unset 'programs[loadtest/program]' 'programs[proxy/integration]' 'programs[proxy/lib]'
 
-built=${CARGO_TARGET_DIR:-target}/debug
-export CODIS_LOADTEST_BINARY=$built/codis-loadtest
-scripts/test-need-rust.sh
-scripts/test-soak.sh
-scripts/test-run.sh
-scripts/test-start-pages.sh
-scripts/test-page.sh
-scripts/clients.sh '' quick
-scripts/test-monitoring.sh
-scripts/test-metrics-page.sh
-bench/instructions.sh --tested
+{
+    on_release redis-8.8
+    on_release valkey-9.1
+} &
+repeated=$!
+for name in $(printf '%s\n' "${!programs[@]}" | sort); do
+    tests "$name"
+done
+wait "$repeated"
+
+export CODIS_LOADTEST_BINARY=${CARGO_TARGET_DIR:-target}/debug/codis-loadtest
+for script in scripts/test-*.sh; do
+    step "$script" "$script"
+done
+step "applications" scripts/clients.sh '' quick
+finish
