@@ -1,9 +1,9 @@
 //! Finds out whether a master that has lost replicas may have been replaced.
 //!
 //! This matters only while the proxy is cut off from the metadata group. The successor would be one
-//! of the lost replicas, so each of them is asked. If all are dead or still replicas, the master has
-//! no successor. Without this check, one failed replica would make every proxy unhealthy while the
-//! metadata group is down.
+//! of the lost replicas, so each of them is asked. If all are dead or still replicas, the master
+//! has no successor. Without this check, one failed replica would make every proxy unhealthy while
+//! the metadata group is down.
 
 use super::state::{Snapshot, State};
 use crate::config::ProxyConfig;

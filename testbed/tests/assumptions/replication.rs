@@ -39,8 +39,8 @@ impl Link {
     }
 }
 
-/// So a move can set `repl-diskless-sync-delay` to 0, send PSYNC and restore the delay in one write.
-/// No other client sees the change, and the delay is restored even if the mover dies.
+/// So a move can set `repl-diskless-sync-delay` to 0, send PSYNC and restore the delay in one
+/// write. No other client sees the change, and it is undone even if the mover dies.
 #[test]
 fn a_replica_may_change_settings_only_if_it_gets_no_reply() {
     // Redis 6.2 keeps the link, and puts the reply into the replication stream.

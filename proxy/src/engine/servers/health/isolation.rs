@@ -36,7 +36,7 @@ pub(in crate::engine) struct Isolation {
 }
 
 impl Isolation {
-    /// Records the replicas in a report. With `forgets`, those that have long been gone are dropped.
+    /// Records the replicas in a report. With `forgets`, it drops those that are long gone.
     fn note(&mut self, report: &Report, now_us: u64, forgets: bool) {
         self.known.retain(|(old, listed_us)| {
             let is_same = |new: &Listed| (&new.host, &new.port) == (&old.host, &old.port);
