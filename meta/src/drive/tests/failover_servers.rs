@@ -4,7 +4,6 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use codis_conventions::reserved::TICK_KEY;
-use codis_proto::link::v1::Silence;
 use codis_proto::meta::v1 as pb;
 use codis_testbed::{Redis, RedisOptions, Value};
 use pb::command::Change;
@@ -17,7 +16,7 @@ use crate::drive::redis::servers::RedisServers;
 use crate::drive::server::{Masters, Pulse, Servers};
 
 /// A master and a protected replica that has caught up, with a running leader.
-async fn group(master: &Redis, replica: &Redis) -> (Meta, DriveHandle) {
+pub(super) async fn group(master: &Redis, replica: &Redis) -> (Meta, DriveHandle) {
     replicate(replica, master);
     let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
     let drive = meta.drive("");
@@ -26,7 +25,7 @@ async fn group(master: &Redis, replica: &Redis) -> (Meta, DriveHandle) {
 }
 
 /// Waits until `replica` could replace its master.
-async fn whole(meta: &Meta, replica: &Redis) {
+pub(super) async fn whole(meta: &Meta, replica: &Redis) {
     let is_protected = || {
         let user = replica.client().run("CONFIG GET masteruser");
         let Value::Array(pair) = user else { return false };
@@ -50,7 +49,7 @@ async fn leads(meta: &Meta, server: &Redis) {
 }
 
 /// Waits until the replica is the master and the old one follows it. Both must have these keys.
-async fn is_replaced(meta: &Meta, (old, new): (&Redis, &Redis), keys: &[String]) {
+pub(super) async fn is_replaced(meta: &Meta, (old, new): (&Redis, &Redis), keys: &[String]) {
     leads(meta, new).await;
     assert_eq!(missing(new, keys), Vec::<String>::new());
     until("the old master follows", async || is_linked(old, new)).await;
@@ -58,7 +57,7 @@ async fn is_replaced(meta: &Meta, (old, new): (&Redis, &Redis), keys: &[String])
 }
 
 /// Writes keys, and waits until the replica has them.
-fn write(master: &Redis, replica: &Redis) -> Vec<String> {
+pub(super) fn write(master: &Redis, replica: &Redis) -> Vec<String> {
     let keys: Vec<String> = (0..100).map(|number| format!("key:{number}")).collect();
     let mut client = master.client();
     for key in &keys {
@@ -558,87 +557,4 @@ async fn the_failover_command_of_redis_works_on_a_master_that_was_a_replica() {
     whole(&meta, &first).await;
     until("it has begun", async || second.client().run("FAILOVER") == Value::ok()).await;
     is_replaced(&meta, (&second, &first), &keys).await;
-}
-
-/// Waits until the leader reports a problem with these words.
-async fn reports(drive: &DriveHandle, words: &str) {
-    until(words, async || drive.troubles().iter().any(|problem| problem.contains(words))).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_lost_its_data_waits_for_a_silent_replica_until_that_is_removed() {
-    let (mut master, mut replica) = (redis(), redis());
-    let (meta, drive) = group(&master, &replica).await;
-    write(&master, &replica);
-    replica.kill();
-    master.restart();
-    reports(&drive, &format!("a replica may have more data ({}: ", replica.address())).await;
-    let servers = RedisServers::new(String::new());
-    let is_admitted = async || servers.look(&master.address()).await.is_ok_and(|it| it.let_in);
-    assert!(!is_admitted().await);
-    meta.ok(Change::ServerRemove(pb::ServerRemove { group: 1, address: replica.address() })).await;
-    until("it is admitted", is_admitted).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_from_elsewhere_neither_wipes_the_replica_nor_is_wiped() {
-    let (mut master, replica, other) = (redis(), redis(), redis());
-    assert_eq!(other.client().run("SET foreign data"), Value::ok());
-    let (meta, _drive) = group(&master, &replica).await;
-    let keys = write(&master, &replica);
-    master.restart_with(Some(&other.snapshot()));
-    until("it is kept", async || {
-        meta.group_1().await.servers[1].sync_failure.contains("1 keys of unknown age and origin")
-    })
-    .await;
-    assert_eq!(missing(&replica, &keys), Vec::<String>::new());
-    assert_eq!(master.client().run("GET foreign").text(), "data");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_only_a_proxy_cannot_reach_is_reported() {
-    let (master, replica) = (redis(), redis());
-    let (_meta, drive) = group(&master, &replica).await;
-    let silence = Silence { address: master.address(), ms: 9000, busy: false };
-    until("it is reported", async || {
-        drive.heard("cut off", vec![silence.clone()]);
-        drive.heard("connected", Vec::new());
-        drive.troubles().iter().any(|problem| problem.contains("but not 1 of the 2 proxies"))
-    })
-    .await;
-    until("that ends with the reports", async || drive.troubles().is_empty()).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_older_replica_gets_the_last_writes_of_a_newer_one_and_becomes_the_master() {
-    let start = |name| {
-        let program = Some(installed(name)?);
-        let args = ["--repl-diskless-sync-delay", "0"].map(str::to_owned).into();
-        Some(Redis::start_with(RedisOptions { program, args, ..RedisOptions::default() }))
-    };
-    let [Some(mut master), Some(old), Some(new)] =
-        ["redis-7.0", "redis-7.0", "redis-8.8"].map(start)
-    else {
-        return;
-    };
-    replicate(&old, &master);
-    replicate(&new, &master);
-    let meta = Meta::with_group(&[&master.address(), &new.address(), &old.address()]).await;
-    let _drive = meta.drive("");
-    whole(&meta, &old).await;
-    whole(&meta, &new).await;
-    // The older replica cannot connect again before the master is gone.
-    assert_eq!(master.client().run("ACL SETUSER codis-replica off"), Value::ok());
-    assert_eq!(old.client().run("CLIENT KILL TYPE master"), Value::Integer(1));
-    let keys = write(&master, &new);
-    master.kill();
-    is_replaced(&meta, (&new, &old), &keys).await;
-    master.restart();
-    is_replaced(&meta, (&master, &old), &keys).await;
-}
-
-fn installed(name: &str) -> Option<std::path::PathBuf> {
-    let out =
-        std::process::Command::new("../scripts/servers.sh").args(["path", name]).output().ok()?;
-    out.status.success().then(|| String::from_utf8_lossy(&out.stdout).trim().into())
 }

@@ -4,10 +4,12 @@
 mod check;
 mod contents;
 mod failover;
+mod failover_evidence;
 mod failover_servers;
 mod fence;
 mod fixture;
 mod model;
+mod model_faults;
 mod model_history;
 mod model_server;
 mod model_writers;

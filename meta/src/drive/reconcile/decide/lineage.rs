@@ -184,12 +184,13 @@ fn may_evict(seen: &Seen) -> bool {
     seen.info("maxmemory_policy").starts_with("allkeys")
 }
 
-/// Whether a restarted server can lack its tick without having loaded a snapshot from elsewhere: it
-/// evicts, or it has started empty and stray clients have written to it. Redis reports that from
-/// 7.0 on.
+/// Whether a restarted server can lack its tick without having loaded a snapshot from elsewhere. It
+/// evicts, has the mark of its group, or has started empty (which Redis reports from 7.0 on) and has
+/// only the writes of stray clients.
 pub(crate) fn explains_lost_tick(seen: &Seen) -> bool {
-    may_evict(seen)
-        || seen.info("rdb_last_load_keys_loaded") == "0" && seen.info("aof_enabled") == "0"
+    let was_empty =
+        seen.info("rdb_last_load_keys_loaded") == "0" && seen.info("aof_enabled") == "0";
+    may_evict(seen) || seen.group != 0 || was_empty
 }
 
 /// The lowest tick with which a master may go on if no leader remembers its last one. A server with
