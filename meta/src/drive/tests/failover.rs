@@ -111,11 +111,11 @@ fn in_many_short_histories_no_confirmed_write_is_lost() {
             End { lost, .. } if !lost.is_empty() => {
                 Err(format!("confirmed writes were lost: {lost:?}"))
             }
-            End { replaced, .. } => Ok([replaced as u64]),
+            End { replaced, waits, .. } => Ok([replaced as u64, waits.into()]),
         })
     };
-    let (_, [replaced]) = SHORT.run("in_many_short_histories", SHORT.all, one);
-    assert!(replaced > 0, "no master was replaced");
+    let (seeds, [replaced, waits]) = SHORT.run("in_many_short_histories", SHORT.all, one);
+    assert!(replaced > 0 && waits <= seeds.div_ceil(10), "{replaced} replaced, {waits} wait");
 }
 
 #[test]

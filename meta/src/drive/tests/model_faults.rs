@@ -279,15 +279,15 @@ pub(super) fn is_whole(world: &World) -> bool {
 /// happen. It also needs an operator if evidence was evicted, or if a server has keys of unknown
 /// age: from before the first tick, or from a proxy whose topology is as old.
 pub(super) async fn rest(world: &Shared, seed: u64, plan: Plan) -> bool {
-    let sound = plan.broken == Broken::Nothing;
-    let end = Instant::now() + if sound && !plan.evicts { REST_MAX } else { REST_BROKEN };
+    let began = Instant::now();
     while !is_whole(&lock(world)) {
-        if Instant::now() >= end {
+        if began.elapsed() >= REST_BROKEN {
             let world = lock(world);
             let is_undated = world.servers.values().any(|server| server.seen().has_lost_tick());
-            let may_wait = !sound || plan.evicts || is_undated;
-            assert!(may_wait, "seed {seed}: no rest: {:#?}", world.group());
-            return false;
+            if plan.broken != Broken::Nothing || plan.evicts || is_undated {
+                return false;
+            }
+            assert!(began.elapsed() < REST_MAX, "seed {seed}: no rest: {:#?}", world.group());
         }
         revive(world);
         sleep(Duration::from_millis(100)).await;

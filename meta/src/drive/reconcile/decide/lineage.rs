@@ -184,13 +184,15 @@ fn may_evict(seen: &Seen) -> bool {
     seen.info("maxmemory_policy").starts_with("allkeys")
 }
 
+/// Whether a server has loaded no keys at its start. Redis reports that from 7.0 on.
+pub(crate) fn has_started_empty(seen: &Seen) -> bool {
+    seen.info("rdb_last_load_keys_loaded") == "0" && seen.info("aof_enabled") == "0"
+}
+
 /// Whether a restarted server can lack its tick without having loaded a snapshot from elsewhere. It
-/// evicts, has the mark of its group, or has started empty (which Redis reports from 7.0 on) and has
-/// only the writes of stray clients.
+/// evicts, has the mark of its group, or has only what stray clients have written since its start.
 pub(crate) fn explains_lost_tick(seen: &Seen) -> bool {
-    let was_empty =
-        seen.info("rdb_last_load_keys_loaded") == "0" && seen.info("aof_enabled") == "0";
-    may_evict(seen) || seen.group != 0 || was_empty
+    may_evict(seen) || seen.group != 0 || has_started_empty(seen)
 }
 
 /// The lowest tick with which a master may go on if no leader remembers its last one. A server with

@@ -131,6 +131,7 @@ fn a_replica_whose_tick_was_evicted_is_judged_by_its_history() {
         (master(0, &from_snapshot(50)), &came_back, "admit"),
         (unrelated.clone(), &evicted("a", 50), "a"),
         (unrelated, &came_back, "wait"),
+        (master(0, "aof_enabled:0 rdb_last_load_keys_loaded:0 db0:keys=1"), &came_back, "a"),
     ] {
         assert_eq!(fate(&master, std::slice::from_ref(one), (0, 7), DAY_S), expected, "{master:?}");
     }

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use crate::drive::reconcile::decide::candidate::{Candidate, Data, Past, Tenure};
 use crate::drive::reconcile::decide::choice::{Election, Entry, Successor};
-use crate::drive::reconcile::decide::lineage::{Age, BEHIND_MAX, compare, is_close_call, lead};
+use crate::drive::reconcile::decide::lineage::{
+    Age, BEHIND_MAX, compare, has_started_empty, is_close_call, lead,
+};
 use crate::drive::reconcile::memory::Master;
 use crate::drive::server::Seen;
 
@@ -241,6 +243,11 @@ fn has_more((one, replica): Entry<'_>, master: &Seen, write_acks: u32) -> Option
         // has every write that was answered, but a snapshot may not.
         Some(Ordering::Equal) => Some(is_unrelated),
         // It would also have replaced the master if that had stayed down.
-        None => one.has_kept_up().then_some(true),
+        None if one.has_kept_up() => Some(true),
+        // The master has only what stray clients have written since its start.
+        None => {
+            let has_less = master.keys_of_clients() <= replica.keys_of_clients();
+            (one.tenure != Tenure::New && has_started_empty(master) && has_less).then_some(true)
+        }
     }
 }
