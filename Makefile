@@ -14,7 +14,7 @@ run: ## Run two Redis masters with replicas, the proxy and its metadata group on
 	@$(BOUND) scripts/run.sh
 
 test: ## Run all tests; installs redis-server, valgrind and iproute2 if they are missing
-	@scripts/test.sh
+	@scripts/test.sh $(if $(LINT),--lint)
 
 lint: ## Check formatting, links, clippy and shellcheck (if it is installed)
 	@scripts/lint.sh

@@ -319,7 +319,7 @@ async fn keep_movers_off<M: Member, S: Servers>(
     Ok(())
 }
 
-/// Writes the order on the previous master or the donor, and checks whether it has reached the target.
+/// Writes the order on the previous master or the donor, and checks whether the target has it.
 async fn catch_up<M: Member, S: Servers>(
     context: &Context<M, S>,
     view: &View,

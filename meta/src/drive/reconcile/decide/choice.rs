@@ -4,9 +4,9 @@
 //! |---|---|
 //! | 1 | A replica with the newest writes that someone else has promoted stays the master. |
 //! | 2 | Only [eligible](Candidate::eligible) replicas count. |
-//! | 3 | The most data wins; then the release that most servers can follow, the master's data center, and the lowest `replica-priority`. |
+//! | 3 | The most data wins. Ties: the oldest release, the same data center, the priority. |
 //! | 4 | With `write_acks`, fewer than that many servers may have more data than the winner. |
-//! | 5 | If more servers can follow an older release, such a replica gets the winner's last writes, and becomes the master. |
+//! | 5 | A replica of an older release takes the winner's place if it can copy the rest from it. |
 
 use std::cmp::{Ordering, Reverse};
 

@@ -116,7 +116,7 @@ pub(crate) fn lead(one: &Seen, other: &Seen) -> Option<i128> {
 /// | one is empty, without a tick | the other one has more |
 /// | are in the same history | offsets, which cannot be evicted |
 /// | both have ticks | the tick, then `acks`, then offsets in a common history |
-/// | one has lost its tick, or may have lost `acks` | which has all writes of the other; then the order |
+/// | may have lost the tick or `acks` | which has all writes of the other; then the order |
 ///
 /// Ticks come before offsets in a former history, because a server that has left it may have newer
 /// writes than one that has continued it on its own.
