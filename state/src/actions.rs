@@ -14,12 +14,15 @@
 use super::limits::SLOT_COUNT;
 use super::refusal::Refusal;
 use super::settings::{self, Setting};
-use super::{barrier, groups, identity, placement_rules, promotion, slots, text};
+use super::{barrier, groups, identity, placement_rules, promotion, slots, text, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::SlotStep as Step;
 use pb::slot_action::{Copying, Pending, Phase};
 use std::collections::BTreeSet;
+
+/// Run ids and replication ids have 40 bytes.
+const SERVER_ID_BYTES_MAX: usize = 64;
 
 fn phase(slot: &pb::Slot) -> Option<&Phase> {
     slot.action.as_ref()?.phase.as_ref()
@@ -202,10 +205,7 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::SlotActionAdvance) -> R
         check_phase(data, slot, step, change.phase_epoch)?;
     }
     check_targets(data, change)?;
-    let receipts = if data.version >= crate::version::V3 { &change.receipts[..] } else { &[] };
-    for id in receipts.iter().flat_map(|receipt| [&receipt.run_id, &receipt.replication_id]) {
-        text::check_text("id of a server", id, crate::limits::NAME_BYTES_MAX)?;
-    }
+    let receipts = checked_receipts(data, &change.receipts)?;
     match step {
         Step::Copy | Step::Prepare => check_groups(data, &chosen)?,
         Step::Done => {
@@ -252,6 +252,18 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::SlotActionAdvance) -> R
         }
     }
     Ok(())
+}
+
+/// The receipts of a command that the cluster version stores.
+pub(super) fn checked_receipts<'a>(
+    data: &pb::State,
+    receipts: &'a [pb::Receipt],
+) -> Result<&'a [pb::Receipt], Refusal> {
+    let receipts = if data.version >= version::V3 { receipts } else { &[] };
+    for id in receipts.iter().flat_map(|receipt| [&receipt.run_id, &receipt.replication_id]) {
+        text::check_text("id of a server", id, SERVER_ID_BYTES_MAX)?;
+    }
+    Ok(receipts)
 }
 
 /// Makes way for a new master in group `id`, whose old one is gone. Slots at the barrier of a move

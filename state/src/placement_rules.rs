@@ -201,6 +201,7 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::PlacementAdvance) -> Re
     if !fits || epoch != change.phase_epoch || under_way.rules != change.rules {
         return Err(wrong());
     }
+    let receipts = actions::checked_receipts(data, &change.receipts)?;
     match step {
         Step::Copy | Step::Prepare => check_calm(data)?,
         Step::Done => barrier::refuse_open(data, epoch, &groups_with_slots(data))?,
@@ -232,6 +233,8 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::PlacementAdvance) -> Re
     if step == Step::Done {
         let past = std::mem::replace(&mut placement.rules, under_way.rules);
         note_leftovers(data, &mut placement, past);
+        let of = |group: &u32| receipts.iter().find(|receipt| receipt.group == *group).cloned();
+        placement.receipts = placement.leftovers_at.iter().filter_map(of).collect();
     } else {
         placement.change = Some(under_way);
     }
@@ -281,6 +284,7 @@ fn forget(placement: &mut pb::Placement, group: u32) {
     placement.leftovers_at.retain(|other| *other != group);
     if placement.leftovers_at.is_empty() {
         (placement.past, placement.groups) = (Vec::new(), Vec::new());
+        placement.receipts.clear();
     }
 }
 

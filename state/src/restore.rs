@@ -144,6 +144,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
         placement.leftovers_at.clear();
         placement.past.clear();
         placement.groups.clear();
+        placement.receipts.clear();
         if let Some(change) = &mut placement.change {
             // It may have ended since. Then the keys at their new places are not copies.
             change.phase = Some(pb::placement_change::Phase::Pending(Pending {}));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
 
+use crate::drive::moves::Memory;
 use crate::drive::{DriveHandle, Fit, KeySample, Lost, SentinelSeen, SlotWeight};
 use crate::server::Servers;
 
@@ -39,8 +40,12 @@ impl Servers for DriveHandle {
         DriveHandle::heard(self, proxy, silences);
     }
 
-    async fn weigh(&self, addr: &str) -> Result<Vec<SlotWeight>, String> {
-        DriveHandle::weigh(self, addr).await
+    async fn weigh(&self, addr: &str, keys_max: u64) -> Result<Vec<SlotWeight>, String> {
+        DriveHandle::weigh(self, addr, keys_max).await
+    }
+
+    async fn memory(&self, addr: &str) -> Result<Memory, String> {
+        DriveHandle::memory(self, addr).await
     }
 
     async fn sample(&self, addr: &str) -> Result<Vec<KeySample>, String> {

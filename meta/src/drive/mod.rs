@@ -220,16 +220,25 @@ impl DriveHandle {
         self.running.context.reports.note(proxy, silences);
     }
 
-    /// Counts the keys and bytes of each slot on a master, by a scan over all of its keys.
+    /// Counts the keys and bytes of each slot on a master, from at most `keys_max` keys per database.
     ///
     /// # Errors
     /// The server could not be scanned. The message says why.
-    pub async fn weigh(&self, addr: &str) -> Result<Vec<SlotWeight>, String> {
+    pub async fn weigh(&self, addr: &str, keys_max: u64) -> Result<Vec<SlotWeight>, String> {
         let Running { context, product_auth, .. } = &*self.running;
         let placement = context.member.peek(|state| state.data().placement.clone()).await;
         let placement = placement.map_err(|lost| lost.to_string())?.unwrap_or_default();
         let placement = Placement::of(&placement.rules)?;
-        moves::weigh(&context.sockets, &placement, addr, product_auth).await
+        moves::weigh(&context.sockets, &placement, (addr, product_auth), keys_max).await
+    }
+
+    /// Asks a master about its memory.
+    ///
+    /// # Errors
+    /// It did not answer. The message says why.
+    pub async fn memory(&self, addr: &str) -> Result<moves::Memory, String> {
+        let Running { context, product_auth, .. } = &*self.running;
+        moves::memory(&context.sockets, addr, product_auth).await
     }
 
     /// Returns some keys of each database of a master.

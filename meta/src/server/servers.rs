@@ -6,6 +6,7 @@ use std::sync::Arc;
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
 
+use crate::drive::moves::Memory;
 use crate::drive::{Fit, KeySample, Lost, SentinelSeen, SlotWeight};
 
 /// The Redis servers, as the leader talks to them.
@@ -46,11 +47,18 @@ pub trait Servers: Send + Sync + 'static {
     /// Takes a proxy's report of the masters that do not answer it.
     fn heard(&self, _proxy: &str, _silences: Vec<Silence>) {}
 
-    /// Counts the keys and bytes of each slot on a master.
+    /// Counts the keys and bytes of each slot on a master. In each database, the first `keys_max`
+    /// keys stand for all.
     ///
     /// # Errors
     /// Why its keys could not be scanned.
-    async fn weigh(&self, addr: &str) -> Result<Vec<SlotWeight>, String>;
+    async fn weigh(&self, addr: &str, keys_max: u64) -> Result<Vec<SlotWeight>, String>;
+
+    /// Asks a master now about its memory.
+    ///
+    /// # Errors
+    /// Why it did not answer.
+    async fn memory(&self, addr: &str) -> Result<Memory, String>;
 
     /// Reads a sample of a master's keys, from each of its databases, large enough to be
     /// representative.

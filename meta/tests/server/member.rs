@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use codis_meta::auth::Token;
 use codis_meta::config::HttpCompat;
+use codis_meta::drive::moves::Memory;
 use codis_meta::drive::{Fit, KeySample, Lost, SentinelSeen, SlotWeight};
 use codis_meta::node::{Node, NodeConfig, Stopper};
 use codis_meta::raft::{Config, DiskStore, Founding, Identity};
@@ -96,7 +97,11 @@ impl Servers for FakeServers {
         self.moves.lock().expect("no test panics with it").clone()
     }
 
-    async fn weigh(&self, addr: &str) -> Result<Vec<SlotWeight>, String> {
+    async fn memory(&self, _addr: &str) -> Result<Memory, String> {
+        Ok(Memory { machine_bytes: Some(1 << 30), used_bytes: Some(0), ..Memory::default() })
+    }
+
+    async fn weigh(&self, addr: &str, _keys_max: u64) -> Result<Vec<SlotWeight>, String> {
         let weights = self.weights.lock().expect("no test panics with it");
         weights.get(addr).cloned().ok_or_else(|| format!("{addr} does not answer"))
     }

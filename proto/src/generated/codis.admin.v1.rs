@@ -520,9 +520,16 @@ pub struct MovesChecked {
     #[prost(message, repeated, tag = "1")]
     pub refused: ::prost::alloc::vec::Vec<PlacementSuggestion>,
     /// Notes for the operator: which servers have keys that do not move, because scripts have written
-    /// them without declaring them.
+    /// them without declaring them; which targets will evict keys, or have an unknown amount of room.
     #[prost(string, repeated, tag = "2")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For each target with a memory limit that the keys fit into: their size, and its room.
+    #[prost(string, repeated, tag = "3")]
+    pub room: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For each target that the keys cannot fit into: why, and what to do. MigrateSlots refuses such
+    /// moves.
+    #[prost(string, repeated, tag = "4")]
+    pub no_room: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetMovesRequest {}

@@ -116,6 +116,10 @@ pub struct Placement {
     /// copies.
     #[prost(uint32, repeated, tag = "5")]
     pub groups: ::prost::alloc::vec::Vec<u32>,
+    /// One for each group that received keys when the current rules took effect, while there are such
+    /// copies. Since cluster version 3.
+    #[prost(message, repeated, tag = "6")]
+    pub receipts: ::prost::alloc::vec::Vec<Receipt>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlacementChange {
@@ -1017,6 +1021,10 @@ pub struct PlacementAdvance {
     /// The rules that the change leads to. Refused if they are others now.
     #[prost(message, repeated, tag = "4")]
     pub rules: ::prost::alloc::vec::Vec<PlacementRule>,
+    /// For PLACEMENT_STEP_DONE: one for each group that has received keys. Ignored before cluster
+    /// version 3.
+    #[prost(message, repeated, tag = "5")]
+    pub receipts: ::prost::alloc::vec::Vec<Receipt>,
 }
 /// The servers of a group no longer have keys in the places of former rules.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

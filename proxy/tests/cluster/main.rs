@@ -26,6 +26,7 @@ mod promotion;
 mod proxies;
 mod pubsub;
 mod refusals;
+mod room;
 mod sentinels;
 mod tracking;
 mod waits;

@@ -6,10 +6,13 @@
 //! older encoding, and returns nothing if none can represent all of it.
 
 mod listpack;
+mod split;
 
 use crate::rdb::text::{number, text, text_size};
 use crate::rdb::{Damage, Flavour, Kind};
 use std::ops::Range;
+
+pub use split::SplitStream;
 
 /// Represents "no time to live" in Valkey's hashes.
 const NEVER: i64 = -1;

@@ -1,8 +1,7 @@
 //! Injects faults, and ends them.
 
-use crate::history::What;
 use crate::leader::desk::lock;
-use crate::plan::{Bug, Key, Trouble};
+use crate::plan::{Bug, Trouble};
 use crate::server::data::Value;
 use crate::server::{Run, Server};
 use crate::world::{Event, World};
@@ -61,6 +60,10 @@ impl World {
                 self.at(self.now + pause, Event::ThawServer { server, run });
             }
             (_, 6) => self.crash_or_fail_over(server, pause),
+            (_, 7) if self.plan.replicas && self.rng.bool() => {
+                self.tell(|| format!("the replica of server {server} is offline for {pause}"));
+                self.servers[server].replica_back_us = self.now + pause;
+            }
             (_, 7) => {
                 self.tell(|| format!("server {server} is full"));
                 self.servers[server].full = true;
@@ -99,7 +102,7 @@ impl World {
     }
 
     /// Crashes a server's process. The next one has all its data.
-    fn crash(&mut self, server: usize, pause: u64) {
+    pub(crate) fn crash(&mut self, server: usize, pause: u64) {
         self.tell(|| format!("server {server} crashes for {pause}"));
         for wire in 0..self.wires.len() {
             if self.wires[wire].server == server && !self.wires[wire].killed {
@@ -115,7 +118,7 @@ impl World {
     }
 
     /// The same, but sometimes the replica has all its data and replaces it.
-    fn crash_or_fail_over(&mut self, server: usize, pause: u64) {
+    pub(crate) fn crash_or_fail_over(&mut self, server: usize, pause: u64) {
         if !self.plan.replicas || self.rng.bool() {
             return self.crash(server, pause);
         }
@@ -131,8 +134,10 @@ impl World {
             // The previous failover of this group is not over.
             return self.crash(server, pause);
         }
+        let history = self.servers[server].history();
         self.crash(server, 0);
         let target = &mut self.servers[server];
+        target.run.former = Some(history);
         std::mem::swap(&mut target.address, &mut target.spare);
         if self.plan.bug == Bug::OlderReplica
             && let Some(older) = &target.replica
@@ -164,104 +169,6 @@ impl World {
             self.tell(|| format!("server {server} is back"));
             self.servers[server].down = false;
             self.wake_server(server);
-        }
-    }
-
-    pub(crate) fn take_snapshot(&mut self, server: usize) {
-        self.tell(|| format!("server {server} takes a snapshot"));
-        self.servers[server].snapshot = Some(self.servers[server].data.clone());
-    }
-
-    /// Makes a server lose data as a single server would: everything since its snapshot, whatever
-    /// its replica did not have, or one key.
-    fn lose_data(&mut self, server: usize, pause: u64) {
-        let before = self.truths();
-        let copies = self.copies_at(server);
-        let (kept, failed_over) = match self.rng.u8(..3) {
-            0 => (self.servers[server].snapshot.clone(), false),
-            1 => (self.servers[server].replica.clone(), true),
-            _ => (None, false),
-        };
-        let failed_over = failed_over && kept.is_some();
-        match kept {
-            Some(data) => {
-                match failed_over {
-                    true => self.crash_or_fail_over(server, pause),
-                    false => self.crash(server, pause),
-                }
-                self.tell(|| {
-                    format!("server {server} has lost data, to its replica: {failed_over}")
-                });
-                let fence = (0, FENCE_KEY.as_bytes().to_vec());
-                let raised = self.servers[server].data.get(&fence).map(|entry| entry.value.clone());
-                self.servers[server].data = data;
-                // Leftover keys may be back that placement rules have left there.
-                self.plan.strays |= self.plan.placed;
-                // The leader raises the fence again within a second. It is not defined which
-                // connections a Codis server accepts until then.
-                if let Some(raised) = raised.filter(|_| self.plan.codis) {
-                    self.servers[server].data.put(fence, raised, None);
-                }
-                let now_ms = self.now_ms();
-                self.servers[server].data.expire(now_ms);
-            }
-            None => {
-                let key = self.rng.usize(..self.plan.keys.len());
-                let place = self.plan.keys[key].place.clone();
-                if self.servers[server].data.remove(&place).is_some() {
-                    self.wake_server(server);
-                    self.tell(|| format!("server {server} evicts {}", place.1.escape_ascii()));
-                }
-            }
-        }
-        self.note_losses(before);
-        self.note_lost_copies(server, copies);
-    }
-
-    /// The keys that were copied to a server because their slots are about to move there.
-    fn copies_at(&self, server: usize) -> Vec<(Key, Value)> {
-        let Server { group, data, .. } = &self.servers[server];
-        let copy = |key: &Key| {
-            let entry = data.get(&key.place).filter(|_| self.is_pending_target(*group, &key.place));
-            Some((key.clone(), entry?.value.clone()))
-        };
-        self.plan.keys.iter().filter_map(copy).collect()
-    }
-
-    /// Records copies that were lost. When the slots arrive, their keys will be missing, or have a
-    /// value from before the slots were last given away: as if that had happened then.
-    fn note_lost_copies(&mut self, server: usize, copies: Vec<(Key, Value)>) {
-        for (key, copied) in copies {
-            let left = self.servers[server].data.get(&key.place).map(|entry| entry.value.clone());
-            if left.as_ref() != Some(&copied) {
-                self.histories.call(&key.place, What::Becomes(left), self.now, None);
-            }
-        }
-    }
-
-    /// The current value of each key on its owner.
-    pub(crate) fn truths(&mut self) -> Vec<(Key, Option<Value>)> {
-        let now_ms = self.now_ms();
-        self.servers.iter_mut().for_each(|server| server.data.expire(now_ms));
-        let keys = self.plan.keys.iter().map(|key| {
-            let owner = self.owner(&key.place) as usize;
-            let entry = self.servers[owner - 1].data.get(&key.place);
-            (key.clone(), entry.map(|entry| entry.value.clone()))
-        });
-        keys.collect()
-    }
-
-    /// Records losses that a single server would have had as well.
-    fn note_losses(&mut self, before: Vec<(Key, Option<Value>)>) {
-        let after = self.truths();
-        for ((key, before), (_, after)) in before.into_iter().zip(after) {
-            if before != after && self.is_at_barrier(&key.place) {
-                // The target's copy may be the valid one by the time of the next read. Then the key
-                // was never lost.
-                self.histories.call(&key.place, What::Becomes(after), self.now, None);
-            } else if before != after {
-                self.histories.now(&key.place, What::Becomes(after), self.now);
-            }
         }
     }
 
@@ -312,6 +219,7 @@ impl World {
             self.start_server(server);
             self.thaw_server(server, run);
             self.servers[server].full = false;
+            self.servers[server].replica_back_us = 0;
         }
         for proxy in 0..self.proxies.len() {
             let life = self.proxies[proxy].life;

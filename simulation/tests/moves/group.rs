@@ -84,6 +84,12 @@ impl World {
         self.tell(|| format!("the group applies {change:?}"));
         let is_done =
             matches!(&change, Change::PlacementAdvance(it) if it.step() == pb::PlacementStep::Done);
+        let hands_over =
+            matches!(&change, Change::SlotActionAdvance(it) if it.step() == pb::SlotStep::Done);
+        let owners = (is_done || hands_over).then(|| {
+            self.note_safe_copies();
+            self.owners()
+        });
         let (outcome, before, after) = {
             let mut group = lock(&self.group);
             let before = group.state.epoch();
@@ -103,6 +109,9 @@ impl World {
         self.tell(|| format!("  epoch {after}: {:?}", outcome.result));
         if is_done && matches!(outcome.result, Some(pb::outcome::Result::Accepted(_))) {
             self.placed += 1;
+        }
+        if let Some(owners) = owners {
+            self.note_handovers(owners);
         }
         if after > before {
             self.publish();

@@ -13,13 +13,14 @@
 //! The run checks the histories of all keys ([`history`]), the final place of each key, and that
 //! readers of streams miss nothing. No client may wait while one of its lists has an element. It
 //! also checks that clients with caches are notified about every change, that no client waits
-//! longer than a barrier allows, and the engine's own invariants. To show that the checks work, the
-//! protocol's rules are broken one by one ([`plan::Bug`]).
+//! longer than a barrier allows, that no old copy is deleted too early ([`old_copies`]), and the
+//! engine's own invariants. To show that the checks work, the protocol's rules are broken one by
+//! one ([`plan::Bug`]).
 //!
 //! Read the modules in this order: [`world`], then [`server`], [`proxies`], [`leader`], [`group`],
 //! [`clients`] with their requests ([`asks`], [`transactions`], [`pops`], [`readers`], [`walks`])
-//! and caches ([`caches`]). [`faults`] and [`operator`] cause the events, and [`verdict`] runs a
-//! seed from start to end.
+//! and caches ([`caches`]). [`faults`], [`losses`] and [`operator`] cause the events, and
+//! [`verdict`] runs a seed from start to end.
 //!
 //! A failure prints its seed. To run only this seed:
 //! `CODIS_SIM_SEED=<seed> cargo test -p codis-simulation --test moves -- --nocapture`
@@ -35,6 +36,8 @@ mod faults;
 mod group;
 mod history;
 mod leader;
+mod losses;
+mod old_copies;
 mod operator;
 mod plan;
 mod pops;

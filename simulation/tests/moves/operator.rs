@@ -25,6 +25,10 @@ impl World {
                 self.must_apply(Change::ServerAdd(add));
             }
         }
+        if self.plan.replicas {
+            let in_step = self.servers.iter().map(|server| (server.spare.clone(), true)).collect();
+            self.must_apply(Change::ServersSeen(pb::ServersSeen { in_step, ..Default::default() }));
+        }
         let slots = Some(pb::SlotRange { first: 0, last: 1023 });
         self.must_apply(Change::SlotsAssign(pb::SlotsAssign { slots, group: 1 }));
         self.set("barrier_deadline", &format!("{}ms", self.plan.deadline_ms));

@@ -50,6 +50,14 @@ pub(crate) enum Bug {
     RulesEarly,
     /// New placement rules take effect without the writes that followed the first copy.
     RulesBeforeWrites,
+    /// BGSAVE reports success, but writes nothing.
+    SaveFaked,
+    /// WAIT counts a replica that has not received the writes.
+    ReplicaFaked,
+    /// A server that has lost data reports that it continues its whole former history.
+    HistoryFaked,
+    /// A server tells the leader that a key exists which it has evicted.
+    EvictionHidden,
 }
 
 /// In one of this many seeds, the servers are Codis servers.
@@ -59,7 +67,7 @@ pub(crate) const CODIS_EVERY: u64 = 5;
 pub(crate) const PASSWORD: &str = "secret";
 
 impl Bug {
-    pub(crate) const ALL: [Self; 21] = [
+    pub(crate) const ALL: [Self; 25] = [
         Self::WritesUntold,
         Self::OffsetOld,
         Self::SnapshotOld,
@@ -81,6 +89,10 @@ impl Bug {
         Self::WaiterUntold,
         Self::RulesEarly,
         Self::RulesBeforeWrites,
+        Self::SaveFaked,
+        Self::ReplicaFaked,
+        Self::HistoryFaked,
+        Self::EvictionHidden,
     ];
 }
 
@@ -188,6 +200,10 @@ pub(crate) struct Plan {
     pub(crate) lags: bool,
     /// Most keys have no hash tag, and the operator uses placement rules to keep them together.
     pub(crate) placed: bool,
+    /// The servers save snapshots by themselves.
+    pub(crate) persists: bool,
+    /// The servers may evict any key.
+    pub(crate) evicts: bool,
     /// The servers are Codis servers with a password.
     pub(crate) codis: bool,
 }
@@ -248,8 +264,13 @@ impl Plan {
             readers: 0,
             lags: (seed / 4).is_multiple_of(4),
             placed: seed % 4 == 1,
+            persists: seed.is_multiple_of(3),
+            evicts: trouble == Trouble::Losses && !(seed / 11).is_multiple_of(3),
             codis: seed.is_multiple_of(CODIS_EVERY),
         };
+        if plan.persists && !replicas {
+            plan.durability = "replica";
+        }
         if plan.codis {
             PASSWORD.clone_into(&mut plan.settings.product_auth);
             plan.durability = "none";

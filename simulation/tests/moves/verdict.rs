@@ -4,9 +4,13 @@ use crate::leader::desk::lock;
 use crate::plan::{Bug, Plan, Trouble};
 use crate::world::{Event, World};
 use codis_conventions::reserved::RESERVED_KEYS;
+use std::time::Duration;
 
 /// How long everything may take to complete after the last fault, in microseconds.
 const HEALED_US_MAX: u64 = 300_000_000;
+
+/// How often the operator reads the status after that, in microseconds.
+const OPERATOR_US: usize = 2_000_000;
 
 /// How long a client may wait beyond a barrier's deadline: the time for the leader's messages and
 /// the servers' replies to a fence.
@@ -58,16 +62,11 @@ impl World {
         self.run_until(chaos, |_| false)?;
         self.heal();
         self.resume_moves();
-        self.run_until(self.now + HEALED_US_MAX, Self::is_over)?;
-        if !self.is_over() && self.has_copies_in_doubt() {
-            // The operator decides that clients have deleted the keys that their owner lacks.
-            self.set("migration_durability", "none");
-            self.run_until(self.now + HEALED_US_MAX, Self::is_over)?;
-        }
+        self.run_to_the_end()?;
         if self.plan.strays {
             // Do what the reported reasons ask of an operator.
             self.remove_strays();
-            self.run_until(self.now + HEALED_US_MAX, Self::is_over)?;
+            self.run_to_the_end()?;
         }
         self.check_end()?;
         Ok(Outcome {
@@ -86,11 +85,35 @@ impl World {
         self.clients.iter().all(crate::clients::Client::is_done) && self.open_actions().is_empty()
     }
 
-    /// Whether old copies remain of a slot whose owner has been restarted since the handover.
-    fn has_copies_in_doubt(&self) -> bool {
+    /// Runs until everything is over, or should have been. An operator who is told about old copies
+    /// in doubt decides that clients have deleted the keys that their owner lacks.
+    fn run_to_the_end(&mut self) -> Result<(), String> {
+        for end in (self.now..self.now + HEALED_US_MAX).step_by(OPERATOR_US) {
+            self.run_until(end, Self::is_over)?;
+            if self.is_over() {
+                break;
+            }
+            let leader = &self.leaders[lock(&self.group).leader()];
+            let kept = leader.board.show(Duration::from_micros(self.now)).kept;
+            if kept.iter().any(|why| why.contains("may have lost keys")) && self.has_doubt() {
+                self.set("migration_durability", "none");
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether old copies remain whose owner does not report that its data includes the handover.
+    fn has_doubt(&self) -> bool {
         let group = lock(&self.group);
-        let mut receipts = group.state.data().slots.iter().filter_map(|slot| slot.receipt.as_ref());
-        receipts.any(|receipt| self.servers.iter().all(|server| server.run_id() != receipt.run_id))
+        let data = group.state.data();
+        let of_slots = data.slots.iter().filter_map(|slot| slot.receipt.as_ref());
+        of_slots.chain(data.placement.iter().flat_map(|all| &all.receipts)).any(|receipt| {
+            let owner = &self.servers[receipt.group as usize - 1];
+            let continues = owner.run.former.as_ref().is_some_and(|(id, offset)| {
+                *id == receipt.replication_id && *offset as u64 >= receipt.offset
+            });
+            owner.run_id() != receipt.run_id && !continues
+        })
     }
 
     /// The slots that are being migrated, with the reasons. Migrations that wait for an operator

@@ -5,6 +5,7 @@ use crate::group::{Group, SharedGroup, UNIX_MS_AT_START};
 use crate::history::Histories;
 use crate::leader::desk::{SharedDesk, lock};
 use crate::leader::{Leader, Lines};
+use crate::old_copies::OldCopies;
 use crate::plan::Plan;
 use crate::proxies::{Backend, Node, Proxy};
 use crate::readers::Added;
@@ -55,6 +56,7 @@ pub(crate) enum Event {
     Promote { server: usize, epoch: u64 },
     Relieve(usize),
     Snapshot(usize),
+    Lose(usize),
     ThawProxy { proxy: usize, life: u64 },
     StartProxy(usize),
     ThawLeader(usize),
@@ -86,6 +88,7 @@ pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
     pub(crate) clients: Vec<Client>,
     pub(crate) histories: Histories,
+    pub(crate) old_copies: OldCopies,
     pub(crate) added: Added,
     /// By server: the keys of requests that were executed after their proxies had abandoned them.
     pub(crate) late: BTreeSet<(usize, Place)>,
@@ -132,6 +135,7 @@ impl World {
             nodes: Vec::new(),
             clients: clients.collect(),
             histories,
+            old_copies: OldCopies::new(),
             added: Added::new(),
             late: BTreeSet::new(),
             placed: 0,
@@ -265,6 +269,8 @@ impl World {
             Event::Promote { server, epoch } => self.promote(server, epoch),
             Event::Relieve(server) => self.servers[server].full = false,
             Event::Snapshot(server) => self.take_snapshot(server),
+            Event::Lose(_) if self.healed => {}
+            Event::Lose(server) => self.lose_data(server, 0),
             Event::ThawProxy { proxy, life } => self.thaw_proxy(proxy, life),
             Event::StartProxy(proxy) => self.start_proxy(proxy),
             Event::ThawLeader(leader) => self.thaw_leader(leader),

@@ -80,6 +80,7 @@ fn server_as_v1(server: pb::Server) -> pb::Server {
 pub(super) fn state_as_v2(data: &mut pb::State) {
     forget_times(data);
     data.slots.iter_mut().for_each(|slot| slot.receipt = None);
+    data.placement.iter_mut().for_each(|placement| placement.receipts.clear());
     for action in data.slots.iter_mut().filter_map(|slot| slot.action.as_mut()) {
         action.phase.take_if(|phase| matches!(phase, Phase::Migrating(_)));
     }

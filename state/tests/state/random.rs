@@ -250,7 +250,14 @@ impl Draw<'_> {
         };
         let reason = if self.rng.bool() { "why" } else { "" }.into();
         let (step, rules) = (step.into(), change.rules);
-        Change::PlacementAdvance(pb::PlacementAdvance { step, phase_epoch, reason, rules })
+        let receipts = vec![pb::Receipt { group: 1, run_id: "run".into(), ..Default::default() }];
+        Change::PlacementAdvance(pb::PlacementAdvance {
+            step,
+            phase_epoch,
+            reason,
+            rules,
+            receipts,
+        })
     }
 
     fn setting(&mut self) -> Change {

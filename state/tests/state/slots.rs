@@ -313,6 +313,30 @@ fn copying_for_rules() -> Cluster {
 }
 
 #[test]
+fn receipts_for_new_rules_stay_as_long_as_any_group_has_leftovers() {
+    let mut cluster = copying_for_rules();
+    let receipt = |group| pb::Receipt { group, run_id: "run".into(), ..Default::default() };
+    let advance = |step: pb::PlacementStep, phase_epoch| {
+        let (step, rules, receipts) = (step.into(), rules(), vec![receipt(2), receipt(9)]);
+        let reason = String::new();
+        Change::PlacementAdvance(pb::PlacementAdvance {
+            step,
+            phase_epoch,
+            reason,
+            rules,
+            receipts,
+        })
+    };
+    let epoch = cluster.ok(advance(pb::PlacementStep::Prepare, 0));
+    cluster.fence();
+    cluster.ok(advance(pb::PlacementStep::Done, epoch));
+    for (group, left) in [(2, vec![receipt(2)]), (1, Vec::new())] {
+        cluster.ok(Change::PlacementSwept(pb::PlacementSwept { group }));
+        assert_eq!(cluster.state.data().placement.clone().expect("it has rules").receipts, left);
+    }
+}
+
+#[test]
 fn rules_do_not_change_while_leftovers_are_removed_though_every_slot_is_offline() {
     let mut cluster = copying_for_rules();
     cluster.ok(place(Vec::new()));

@@ -9,7 +9,7 @@ use crate::drive::redis::{Request, Value, request};
 const NEEDED: [&str; 5] = ["EVAL", "SCAN", "DUMP", "RESTORE", "CLIENT"];
 
 /// Optional commands that moves can use.
-const TOLD: [&str; 4] = ["HPEXPIRETIME", "UNLINK", "MEMORY", "HSET"];
+const TOLD: [&str; 5] = ["HPEXPIRETIME", "UNLINK", "MEMORY", "HSET", "XADD"];
 
 /// The arity of HSET before Redis 4.0, where it sets a single field.
 const HSET_OF_ONE: i64 = 4;
@@ -21,6 +21,8 @@ pub(super) struct Abilities {
     pub(super) field_ttl: bool,
     /// It supports MEMORY USAGE.
     pub(super) memory_usage: bool,
+    /// RESTORE takes IDLETIME and FREQ. They came with streams, in Redis 5.0.
+    pub(super) restores_usage: bool,
     unlink: bool,
     hset_of_many: bool,
 }
@@ -50,6 +52,7 @@ impl Abilities {
             field_ttl: told(0),
             unlink: told(1),
             memory_usage: told(2),
+            restores_usage: told(4),
             hset_of_many: arity != Some(HSET_OF_ONE),
         })
     }

@@ -7,7 +7,8 @@
 //! RESTORE), and a deleted key is removed at the target. So it does not matter which commands
 //! changed it.
 //!
-//! A key's time to live is copied as the remaining time, so that no clocks are compared.
+//! A key's time to live is copied as the remaining time, so that no clocks are compared. Its idle
+//! time or frequency moves too ([`super::usage`]).
 //!
 //! Each step asks the source for some keys, the sizes of the next ones, and the next page of the
 //! scan. Meanwhile the targets receive the keys of the previous step. Both sides get their requests
@@ -26,13 +27,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use codis_proto::meta::v1 as pb;
 use codis_replication::Command;
 use futures_util::future::{OptionFuture, join, join_all, join3};
 
-use super::big::{Mirror, Noted};
+use super::big::{Mirror, Noted, known};
 use super::board::Step;
-use super::evidence::receipt;
 use super::exclusion::{Inside, Moment};
 use super::files::File;
 use super::filling::Filled;
@@ -41,10 +40,12 @@ use super::guests::Guests;
 use super::homes::Homes;
 use super::keys::{Keys, Measured, Named};
 use super::link::{CALL_MAX, Link};
+use super::memory::{Memory, Ranks};
 use super::plan::{Durability, Place, Placing, Plan, Rules};
-use super::saves::{Disk, persists};
+use super::saves::Disk;
 use super::touched::Touched;
 use super::trouble::Trouble;
+use super::usage::Usage;
 use super::walk::{Page, SCAN_COUNT, Walk};
 use super::weigh::{size_requests, sizes};
 use super::{Member, Mover, Servers};
@@ -110,6 +111,11 @@ pub(super) struct Copying<'p, 'm, M, S, N: Net> {
     last_large: Named,
     /// The recent average time to copy a key.
     each_takes: Duration,
+    /// How long the last step took, if it copied a large key as a whole.
+    stall: Duration,
+    ranks: Ranks,
+    /// Everything that the source's release stores about a key is known.
+    is_known: bool,
     /// The source is out of memory, and refuses MULTI.
     is_full: bool,
     /// A step has failed.
@@ -121,7 +127,7 @@ pub(super) struct Copying<'p, 'm, M, S, N: Net> {
     /// Set when another copy failed that must end together with this one.
     pub(super) stop: Arc<AtomicBool>,
     /// Targets that cannot take the copies, with the reasons.
-    blocked: BTreeMap<u32, String>,
+    blocked: BTreeMap<u32, Trouble>,
     applied: u64,
     looked: Duration,
     /// When the evicted keys were last counted.
@@ -144,7 +150,11 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let filled = mover.filling.begin(homes.pairs());
         let follower = mover.follow(&mut source).await?;
         let mut walk = Walk::begin(&mut source).await?;
-        let followed = follower.offset();
+        // Reads then leave the usage of keys alone. Servers before Redis 7.2 answer with an error.
+        source.ask(vec![(0, request(&["CLIENT", "NO-TOUCH", "ON"]))], CALL_MAX).await?;
+        let info = source.info(&["server", "memory"]).await?;
+        let ranks = Memory::read(&info).ranks;
+        let followed = (follower.offset(), ranks);
         let snapshot = mover.snapshot((plan, &homes, &walk), &mut source, followed).await?;
         if snapshot.is_some() {
             walk.end();
@@ -168,6 +178,9 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             given_up: BTreeSet::new(),
             last_large: Named::default(),
             each_takes: Duration::ZERO,
+            stall: Duration::ZERO,
+            ranks,
+            is_known: known::is_release(&info),
             most: Duration::MAX,
             late: Duration::MAX,
             is_full: false,
@@ -188,7 +201,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
     }
 
     /// Takes the targets that cannot take the copies, with the reasons.
-    pub(super) fn take_blocked(&mut self) -> BTreeMap<u32, String> {
+    pub(super) fn take_blocked(&mut self) -> BTreeMap<u32, Trouble> {
         std::mem::take(&mut self.blocked)
     }
 
@@ -217,7 +230,9 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             self.open_lanes(self.slots().into_values().collect()).await?;
         }
         self.copy_bulk().await?;
-        if self.rules.durability != Durability::None && persists(&mut self.source).await? {
+        if self.rules.durability != Durability::None
+            && self.mover.group_persists(&mut self.source, self.plan.source.group).await?
+        {
             self.save_bulk().await?;
             self.copy_bulk().await?;
         }
@@ -246,7 +261,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
                 disk.err().map(|trouble| (*group, trouble))
             });
             for (group, trouble) in join_all(asked).await.into_iter().flatten() {
-                self.block(group, trouble.to_string());
+                self.block(group, trouble);
             }
             if !self.lanes.values().any(is_open) {
                 return Ok(());
@@ -261,14 +276,15 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let mut chase = None;
         while !self.homes.are_here() {
             self.look().await?;
-            self.count_evictions().await?;
+            self.watch_memory().await?;
             self.pace().await?;
             self.step().await?;
             let are_copied_once = || self.keys.measured.iter().all(|key| key.again);
             if self.knows_all() && self.keys.found.is_empty() && are_copied_once() {
                 let left = self.keys.measured.len() + self.keys.written.len();
                 let nearly = self.given_up.is_empty() && self.large_are_nearly_equal();
-                if nearly && left <= NEARLY {
+                let is_small = |key: &Measured| key.size <= self.rules.big_bytes;
+                if nearly && left <= NEARLY && self.keys.measured.iter().all(is_small) {
                     break;
                 }
                 let now = self.mover.net.now();
@@ -317,7 +333,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let until = self.mover.net.now() + length;
         while self.mover.net.now() < until {
             self.look().await?;
-            self.count_evictions().await?;
+            self.watch_memory().await?;
             self.pace().await?;
             self.step().await?;
         }
@@ -351,31 +367,6 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let filled = self.lanes.values_mut().filter(|lane| lane.guests.counts().next().is_some());
         let each = filled.map(|lane| mover.settle(&mut lane.link, rules, lane.place));
         join_all(each).await.into_iter().collect()
-    }
-
-    /// Fails if a target has lost copies. Clients flush all servers, but not at the same moment.
-    /// Returns the receipts of the targets.
-    pub(super) async fn check_counts(&mut self) -> Result<Vec<pb::Receipt>, Trouble> {
-        let now = self.mover.net.now();
-        let mut receipts = Vec::new();
-        for (group, lane) in &mut self.lanes {
-            receipts.push(receipt(&mut lane.link, *group).await?);
-            lane.link.ask_well(lane.guests.tell(now), CALL_MAX).await?;
-            let marks = lane.link.ask_well(lane.guests.ask_marks(), CALL_MAX).await?;
-            let counters = lane.count(self.mover.board, self.plan.source.group).await?;
-            let why = if counters.evicts_any && !lane.counters.evicts_any {
-                "has got another maxmemory-policy, and may have evicted parts of keys"
-            } else if marks.contains(&Value::Nil) && !counters.show_only_eviction(&lane.counters) {
-                "has lost copies of keys, because it was flushed"
-            } else {
-                continue;
-            };
-            return Err(Trouble::Restart(format!(
-                "{} {why}: they are copied again",
-                lane.place.address
-            )));
-        }
-        Ok(receipts)
     }
 
     /// Moves the count of keys that do not belong to clients from the targets to the source, when
@@ -502,8 +493,9 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             false => Default::default(),
         };
         let mut requests: Vec<(u32, Request)> =
-            Vec::with_capacity(wanted.len() * 2 + new.keys.len() + 1);
+            Vec::with_capacity(wanted.len() * 3 + new.keys.len() + 1);
         for Measured { key: (database, key), .. } in &wanted {
+            requests.push((*database, Usage::question(self.ranks, key)));
             requests.push((*database, vec![b"PTTL".to_vec(), key.clone()]));
             requests.push((*database, vec![b"DUMP".to_vec(), key.clone()]));
         }
@@ -557,7 +549,6 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             }
         }
         self.keys.measured.extend(small);
-        let large = large.into_iter().map(|large| large.key).collect();
         if let Some(answer) = answers.next().filter(|_| scans) {
             let Page { database, keys } = self.walk.answer(&self.source, answer)?;
             let homes = &self.homes;
@@ -573,6 +564,9 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let step = Step { keys, bytes, took: now.saturating_sub(began) };
         if let Some(each) = step.took.checked_div(u32::try_from(wanted.len()).unwrap_or(u32::MAX)) {
             self.each_takes = each;
+        }
+        if wanted.iter().any(|key| key.size > self.rules.big_bytes) {
+            self.stall = step.took;
         }
         self.mover.board.step(self.plan.source.group, now, step, wanted.len());
         Ok(())
@@ -603,7 +597,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
                 lane.batches.push(batch);
             }
         }
-        self.keys.found.extend(part.large);
+        self.keys.found.extend(part.skipped);
         self.keys.written.extend(part.written);
         self.found += part.moving;
         self.walk.pass(part.passed);
@@ -620,7 +614,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             // These keys were there already. Copied again, they replace the old value.
             Ok(there) => self.keys.written.extend(there),
             Err((group, trouble)) => {
-                self.block(group, trouble.to_string());
+                self.block(group, trouble);
                 return false;
             }
         }
@@ -685,6 +679,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let mut bytes = 0;
         for Measured { key: named, again, .. } in keys {
             let (database, key) = named;
+            let usage = answers.next().and_then(|answer| Usage::read(self.ranks, &answer));
             let (left, value) = (answers.next(), answers.next());
             let write = match (left, value) {
                 (_, Some(Value::Nil)) => None,
@@ -703,6 +698,11 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             let group = self.homes.of(*database, key);
             if let Some(lane) = self.lanes.get_mut(&group) {
                 let old = again.then(|| vec![b"UNLINK".to_vec(), key.clone()]);
+                let usage = usage.filter(|_| lane.link.abilities.restores_usage);
+                let write = write.map(|mut restore| {
+                    restore.extend(usage.into_iter().flat_map(Usage::option));
+                    restore
+                });
                 lane.writes.extend(old.into_iter().chain(write).map(|write| (*database, write)));
             }
         }
@@ -718,7 +718,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             match self.open_lane(place, file).await {
                 Ok(lane) => drop(self.lanes.insert(group, lane)),
                 Err(trouble @ (Trouble::Lost(_) | Trouble::Stale)) => return Err(trouble),
-                Err(trouble) => self.block(group, trouble.to_string()),
+                Err(trouble) => self.block(group, trouble),
             }
         }
         Ok(())
@@ -747,7 +747,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
     }
 
     /// Gives up a target.
-    fn block(&mut self, group: u32, why: String) {
+    fn block(&mut self, group: u32, why: Trouble) {
         self.lanes.remove(&group);
         self.homes.give_up(group);
         self.drop_left_out();

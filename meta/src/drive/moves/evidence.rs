@@ -1,6 +1,6 @@
 //! The gate before old copies are deleted: evidence that the keys survive at their owner.
 //!
-//! 1. The owner's data includes the handover: its master is the process of the slot's receipt, or
+//! 1. The owner's data includes the handover: its master is the process of the receipt, or
 //!    continues that history. Otherwise it must have every key that is to be deleted.
 //! 2. The data survives the owner's master: a replica confirms a write, if the group has any.
 //! 3. It survives a power cut, if the old copies would: the master has saved since.
@@ -17,14 +17,14 @@ use codis_state::identity;
 use super::link::{CALL_MAX, Link, field};
 use super::names::shown;
 use super::plan::{self, Durability, Place, Plan};
-use super::saves::{Disk, persists};
+use super::saves::Disk;
 use super::trouble::Trouble;
 use super::walk::{Page, Walk};
 use super::{Member, Mover, Servers};
-use crate::drive::redis::{Connection, Net, Value};
+use crate::drive::redis::{Connection, Net, Request, Value};
 
 /// Permission to delete a group's old copies. Only this module creates it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Evidence {
     /// The slots that it covers, in ascending order.
     slots: Vec<u32>,
@@ -36,10 +36,17 @@ impl Evidence {
     pub(super) fn slots(&self) -> &[u32] {
         &self.slots
     }
+
+    /// The request that deletes these keys, if there are any. Scans delete keys in no other way.
+    #[allow(clippy::unused_self, reason = "the caller must have evidence")]
+    pub(super) fn removal(&self, Page { database, keys }: Page) -> Option<(u32, Request)> {
+        let unlink = std::iter::once(b"UNLINK".to_vec());
+        (!keys.is_empty()).then(|| (database, unlink.chain(keys).collect()))
+    }
 }
 
 /// What is known about the old copies at a group.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Findings {
     pub(super) evidence: Evidence,
     /// Some copies are not covered. There may be no obstacle: their owner may still be saving.
@@ -50,18 +57,46 @@ pub(super) struct Findings {
 
 /// A group that serves keys of which another group has old copies.
 struct Owner {
-    /// `None` for slots that are offline.
+    group: u32,
+    /// `None` for slots that are offline, and for a group without servers.
     place: Option<Place>,
     /// Empty for keys that were moved by placement rules.
     slots: Vec<u32>,
     receipts: Vec<pb::Receipt>,
 }
 
+impl Owner {
+    /// Whether an old copy is of a key that the group serves.
+    fn has(&self, plan: &Plan, database: u32, key: &[u8]) -> bool {
+        match plan.past.as_ref().filter(|_| self.slots.is_empty()) {
+            Some(past) => {
+                past.has_left(plan.source.group, database, key)
+                    && past.group_after(database, key) == self.group
+            }
+            None => self.slots.binary_search(&plan.placement.place(database, key).into()).is_ok(),
+        }
+    }
+
+    /// What an operator can do if the old copies may be the only ones.
+    fn remedy(&self, holder: &Place) -> String {
+        let delete = "To delete them, set migration_durability=none";
+        if self.slots.is_empty() {
+            return format!("Copy the keys that you need from {}. {delete}", holder.address);
+        }
+        format!(
+            "To serve the old copies, take the slots offline and assign them to group {}. \
+             {delete}. The slots are {}",
+            holder.group,
+            codis_state::ranges(self.slots.clone())
+        )
+    }
+}
+
 /// A search for evidence at one run of an owner, which may take several attempts.
 #[derive(Debug, Clone)]
 struct Inquiry {
-    /// The run id, the order of the newest move, and the slots.
-    subject: (String, u64, Vec<u32>),
+    /// The run ids of both masters, the order of the newest move, the slots and their receipts.
+    subject: ([String; 2], u64, Vec<u32>, Vec<pb::Receipt>),
     began: Duration,
     /// A key that the owner lacks, although its data may be older than the handover.
     missing: Option<String>,
@@ -115,6 +150,7 @@ fn owners_of_slots(state: &pb::State, slots: &[u32]) -> Vec<Owner> {
     for number in slots {
         let slot = &state.slots[*number as usize];
         let owner = owners.entry(slot.group).or_insert_with(|| Owner {
+            group: slot.group,
             place: place(state, slot.group),
             slots: Vec::new(),
             receipts: Vec::new(),
@@ -124,6 +160,23 @@ fn owners_of_slots(state: &pb::State, slots: &[u32]) -> Vec<Owner> {
         owner.receipts.extend(receipt.filter(|receipt| !owner.receipts.contains(receipt)));
     }
     owners.into_values().collect()
+}
+
+/// The groups that received keys when the rules changed. Without receipts, that may be any group
+/// that had slots and still has servers.
+fn owners_by_rules(state: &pb::State, holder: u32) -> Vec<Owner> {
+    let Some(all) = &state.placement else { return Vec::new() };
+    let owner =
+        |group, receipts| Owner { group, place: place(state, group), slots: Vec::new(), receipts };
+    let mut owners: Vec<Owner> =
+        all.receipts.iter().map(|receipt| owner(receipt.group, vec![receipt.clone()])).collect();
+    if owners.is_empty() {
+        let groups: BTreeSet<u32> = all.groups.iter().copied().collect();
+        let any = groups.into_iter().map(|group| owner(group, Vec::new()));
+        owners.extend(any.filter(|owner| owner.place.is_some()));
+    }
+    owners.retain(|owner| owner.group != holder);
+    owners
 }
 
 impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
@@ -138,20 +191,11 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         self.gather(plan, holder, owners).await
     }
 
-    /// The same for the keys that earlier rules placed at the plan's group. They may have gone to
-    /// any other group, unless an operator has removed its servers since.
-    pub(super) async fn evidence_for_rules(
-        &self,
-        plan: &Plan,
-        past: &plan::Change,
-    ) -> Result<Findings, Trouble> {
-        let mut groups: BTreeSet<u32> = past.groups.iter().copied().collect();
-        groups.remove(&plan.source.group);
-        let owner = |place| Owner { place: Some(place), slots: Vec::new(), receipts: Vec::new() };
-        let owners = move |state: &pb::State| {
-            groups.iter().filter_map(|group| place(state, *group)).map(owner).collect()
-        };
-        self.gather(plan, &plan.source, self.member.peek(owners).await?).await
+    /// The same for the keys that earlier rules placed at the plan's group.
+    pub(super) async fn evidence_for_rules(&self, plan: &Plan) -> Result<Findings, Trouble> {
+        let holder = plan.source.group;
+        let owners = self.member.peek(move |state| owners_by_rules(state, holder)).await?;
+        self.gather(plan, &plan.source, owners).await
     }
 
     async fn gather(
@@ -160,7 +204,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         holder: &Place,
         owners: Vec<Owner>,
     ) -> Result<Findings, Trouble> {
-        let mut found = Findings::default();
+        let evidence = Evidence { slots: Vec::new(), witnesses: Vec::new() };
+        let mut found = Findings { evidence, is_partial: false, obstacle: None };
         for owner in owners {
             if plan.rules.durability == Durability::None {
                 found.evidence.slots.extend(owner.slots);
@@ -195,7 +240,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         owner: &Owner,
     ) -> Result<Option<(Place, String)>, Trouble> {
         let Some(place) = &owner.place else {
-            return Err(Trouble::Unfit("their slots are offline: assign them to a group".into()));
+            return Err(Trouble::Unfit(match owner.group {
+                0 => "their slots are offline: assign them to a group".to_owned(),
+                group => format!("group {group} has no servers. {}", owner.remedy(holder)),
+            }));
         };
         if place.held {
             return Ok(None);
@@ -203,7 +251,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let (mut old, mut new) = (self.open(holder).await?, self.open(place).await?);
         old.refuse_same_server(&mut new).await?;
         let pair = (holder.group, place.group);
-        let subject = (new.run_id.clone(), plan.order_last, owner.slots.clone());
+        let runs = [old.run_id.clone(), new.run_id.clone()];
+        let subject = (runs, plan.order_last, owner.slots.clone(), owner.receipts.clone());
         let known = self.inquiries.lock().get(&pair).filter(|it| it.subject == subject).cloned();
         let inquiry = match known {
             Some(inquiry) => inquiry,
@@ -212,7 +261,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 let missing = match owner.receipts.iter().all(|it| includes(it, &new.run_id, &info))
                 {
                     true => None,
-                    false => self.find_missing(plan, &owner.slots, &mut old, &mut new).await?,
+                    false => self.find_missing(plan, owner, &mut old, &mut new).await?,
                 };
                 let inquiry = Inquiry { subject, began: self.net.now(), missing };
                 self.inquiries.lock().insert(pair, inquiry.clone());
@@ -221,33 +270,30 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         };
         if let Some(key) = inquiry.missing {
             return Err(new.unfit(&format!(
-                "may have lost keys in a restart or failover since the move: it lacks {key}. To \
-                 serve the old copies, take the slots offline and assign them to group {}. To \
-                 delete them, set migration_durability=none. The slots are {}",
-                holder.group,
-                codis_state::ranges(owner.slots.clone())
+                "may have lost keys in a restart or failover since the move: it lacks {key}. {}",
+                owner.remedy(holder)
             )));
         }
-        if persists(&mut old).await? && self.save(&mut new, inquiry.began).await? != Disk::Saved {
+        if self.group_persists(&mut old, holder.group).await?
+            && self.save(&mut new, inquiry.began).await? != Disk::Saved
+        {
             return Ok(None);
         }
         self.settle_on_replicas(&mut new, &plan.rules, place).await?;
         Ok(Some((place.clone(), new.run_id.clone())))
     }
 
-    /// Names a key of the slots that `old` has and `new` lacks. A client may have deleted it.
+    /// Names a key of the owner that `old` has and `new` lacks. A client may have deleted it.
     async fn find_missing(
         &self,
         plan: &Plan,
-        slots: &[u32],
+        owner: &Owner,
         old: &mut Link<N::Connection>,
         new: &mut Link<N::Connection>,
     ) -> Result<Option<String>, Trouble> {
         let mut walk = Walk::begin(old).await?;
         while let (_, Some(Page { database, mut keys })) = walk.next(old, Vec::new()).await? {
-            keys.retain(|key| {
-                slots.binary_search(&u32::from(plan.placement.place(database, key))).is_ok()
-            });
+            keys.retain(|key| owner.has(plan, database, key));
             let ask = keys.iter().map(|key| vec![b"EXISTS".to_vec(), key.clone()]).collect();
             let answers = new.all_well_in(database, ask, CALL_MAX).await?;
             if let Some(place) = answers.iter().position(|answer| *answer != Value::Integer(1)) {

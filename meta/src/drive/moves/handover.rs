@@ -145,7 +145,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     async fn settle_all_targets(&mut self) -> Result<(), Trouble> {
         self.settle().await?;
         match self.take_blocked().into_values().next() {
-            Some(why) => Err(Trouble::Unfit(why)),
+            Some(why) => Err(Trouble::Unfit(why.to_string())),
             None => Ok(()),
         }
     }

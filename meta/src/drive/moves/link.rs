@@ -31,6 +31,9 @@ pub(in crate::drive) const NAME: &str = "codis-mover:";
 /// The name of a connection that only reads.
 const VISITOR: &str = "codis-visitor";
 
+/// The same for a server that need not be a master.
+const REPLICA_VISITOR: &str = "codis-replica-visitor";
+
 /// What the migrator remembers about a server within a term.
 #[derive(Debug, Default)]
 pub(super) struct Host {
@@ -138,6 +141,17 @@ pub(super) async fn visit<N: Net>(
     Ok(link)
 }
 
+/// Connects to a replica, only to read its settings.
+pub(super) async fn visit_replica<N: Net>(
+    net: &N,
+    address: &str,
+    password: &str,
+) -> Result<Link<N::Connection>, Trouble> {
+    let mut link = connect(net, Arc::default(), address).await?;
+    link.introduce(password, REPLICA_VISITOR).await?;
+    Ok(link)
+}
+
 async fn connect<N: Net>(
     net: &N,
     host: Arc<Host>,
@@ -199,7 +213,7 @@ impl<C: Connection> Link<C> {
         self.id = id.integer().unwrap_or(0);
         self.run_id = field(info, "run_id").to_owned();
         self.release = release(info);
-        if field(info, "role") != "master" {
+        if field(info, "role") != "master" && name != REPLICA_VISITOR {
             let of = (field(info, "master_host"), field(info, "master_port"));
             let what = format!(
                 "is not a master, it follows {}:{}: make it a master with REPLICAOF NO ONE",

@@ -33,6 +33,7 @@ mod handover;
 mod homes;
 mod keys;
 mod link;
+mod memory;
 mod names;
 mod placing;
 mod plan;
@@ -46,6 +47,7 @@ mod sweep;
 mod tests;
 mod touched;
 mod trouble;
+mod usage;
 mod walk;
 mod weigh;
 
@@ -81,7 +83,8 @@ pub use exclusion::Exclusion;
 pub(super) use exclusion::Moment;
 pub(super) use exclusion::Shut;
 pub(super) use link::{client_field, older_mover};
-pub(super) use weigh::{sample, weigh};
+pub use memory::{Evicts, Memory, Ranks};
+pub(super) use weigh::{memory, sample, weigh};
 
 /// How long to wait for a change of the state before checking anyway.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -6,6 +6,7 @@
 //! are made, and the rules take effect. The groups' own tasks remove what is left behind
 //! ([`super::sweep`]).
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -53,6 +54,14 @@ fn worst(results: Vec<Result<(), Trouble>>) -> Result<(), Trouble> {
     troubles.max_by_key(weight).map_or(Ok(()), Err)
 }
 
+/// The latest receipt of each group. Fails if a group's receipts are of different processes.
+fn latest(mut receipts: Vec<pb::Receipt>) -> Result<Vec<pb::Receipt>, Trouble> {
+    receipts.sort_by_key(|receipt| (receipt.group, Reverse(receipt.offset)));
+    receipts.dedup_by(|one, other| (one.group, &one.run_id) == (other.group, &other.run_id));
+    let is_restarted = receipts.windows(2).any(|pair| pair[0].group == pair[1].group);
+    if is_restarted { Err(Trouble::Stale) } else { Ok(receipts) }
+}
+
 /// The barrier before the rules take effect, if the change is still at it.
 fn barrier_of(state: &pb::State, epoch: u64) -> Option<Barrier> {
     let at_it = Placing::of(state)?.barrier == epoch;
@@ -91,6 +100,12 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 Err(trouble) => {
                     rests.failed((), self.net.now());
                     self.note_placing(&trouble.to_string()).await?;
+                    if trouble.is_full()
+                        && let Some(newest) = self.member.look(Placing::of).await?
+                    {
+                        // Clients need the memory. An error shows again in the next attempt.
+                        let _ = self.clear_homes(&newest, &moment).await;
+                    }
                 }
             }
         }
@@ -149,7 +164,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                     copying.keep_up(KEEP_UP).await?;
                 }
                 match copying.take_blocked().into_values().next() {
-                    Some(why) => Err(Trouble::Unfit(why)),
+                    Some(why) => Err(why),
                     None => Ok(()),
                 }
             };
@@ -209,8 +224,11 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 && groups_of_slots(state) == planned.groups
                 && state.slots.iter().all(|slot| slot.leftovers_at.is_empty())
         };
+        // Rules change only when no group has old copies of slots.
+        let evidence = self.evidence_for_room(plan, &plan.source, &[]).await?;
         let means = (judge, still);
-        let (foreign, abilities) = self.clear(plan, moment, &plan.source, means).await?;
+        let (foreign, abilities) =
+            self.clear(plan, moment, (&plan.source, &evidence), means).await?;
         match foreign.into_values().next() {
             Some(foreign) => Err(Trouble::Unfit(foreign.reason(&plan.source.address, abilities))),
             None => Ok(()),
@@ -271,11 +289,17 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         // Only when all have finished, because this step makes the copies of large keys unusable
         // for another attempt.
         let concluded = join_all(copies.iter_mut().map(|copying| copying.conclude())).await;
-        worst(concluded.into_iter().map(|receipts| receipts.map(drop)).collect())?;
-        match self.advance_placing(placing, Step::Done, epoch, "").await? {
-            Some(_) => Ok(()),
-            None => Err(Trouble::Stale),
-        }
+        let mut receipts = Vec::new();
+        worst(concluded.into_iter().map(|own| own.map(|own| receipts.extend(own))).collect())?;
+        let done = pb::PlacementAdvance {
+            step: Step::Done.into(),
+            phase_epoch: epoch,
+            reason: String::new(),
+            rules: placing.rules.clone(),
+            receipts: latest(receipts)?,
+        };
+        let outcome = self.member.step(Change::PlacementAdvance(done), 0).await?;
+        outcome.map(drop).map_err(|_| Trouble::Stale)
     }
 
     /// Records why the rules are not in force yet.
@@ -303,6 +327,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             phase_epoch,
             reason: reason.to_owned(),
             rules: placing.rules.clone(),
+            receipts: Vec::new(),
         };
         let outcome = self.member.step(Change::PlacementAdvance(change), 0).await?;
         Ok(outcome.ok().map(|outcome| outcome.epoch))

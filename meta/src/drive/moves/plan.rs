@@ -402,7 +402,7 @@ fn all_moves(state: &pb::State) -> Vec<SlotMove> {
     all
 }
 
-fn replicas(state: &pb::State, group: u32) -> Vec<String> {
+pub(super) fn replicas(state: &pb::State, group: u32) -> Vec<String> {
     let servers =
         state.groups.get(&group).into_iter().flat_map(|group| group.servers.iter().skip(1));
     servers.map(|server| server.address.clone()).collect()

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::link::{CALL_MAX, Link, field};
+use futures_util::future::join_all;
+
+use super::link::{self, CALL_MAX, Link, field};
+use super::plan;
 use super::trouble::Trouble;
 use super::{Member, Mover, Servers};
 use crate::drive::redis::{Connection, Net, Value, request};
@@ -57,7 +60,7 @@ async fn setting<C: Connection>(link: &mut Link<C>, name: &str) -> Result<Option
 }
 
 /// Whether a server may keep its data on disk. One that does not tell its settings may.
-pub(super) async fn persists<C: Connection>(link: &mut Link<C>) -> Result<bool, Trouble> {
+async fn persists<C: Connection>(link: &mut Link<C>) -> Result<bool, Trouble> {
     Ok(field(&persistence(link).await?, "aof_enabled") == "1"
         || setting(link, "save").await?.is_none_or(|points| !points.is_empty()))
 }
@@ -70,6 +73,23 @@ fn cannot_save<C: Connection>(link: &Link<C>, why: &str) -> Trouble {
 }
 
 impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
+    /// Whether a group may keep its data on disk. Often only its replicas do.
+    pub(super) async fn group_persists(
+        &self,
+        master: &mut Link<N::Connection>,
+        group: u32,
+    ) -> Result<bool, Trouble> {
+        if persists(master).await? {
+            return Ok(true);
+        }
+        let replicas = self.member.peek(move |state| plan::replicas(state, group)).await?;
+        let asked = replicas.iter().map(|address| async {
+            persists(&mut link::visit_replica(self.net, address, self.password).await?).await
+        });
+        // A replica that is down keeps its files, whatever is deleted at its master.
+        Ok(join_all(asked).await.contains(&Ok(true)))
+    }
+
     /// Whether a server has on disk what it had in memory at `since`. Starts a snapshot if one is
     /// needed, but does not wait for it.
     pub(super) async fn save(

@@ -103,21 +103,31 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         self.board.doing(plan.source.group, "copying");
         let mut copying =
             Copying::begin(self, (plan, moment), Homes::of_slots(plan, &ready)).await?;
-        let mut rest = REST_MIN;
+        let (mut rest, mut full) = (REST_MIN, BTreeMap::new());
         loop {
             copying.catch_up().await?;
             for (target, why) in copying.take_blocked() {
                 let to: Vec<SlotMove> =
                     ready.iter().filter(|one| one.target == target).cloned().collect();
-                self.put_off(&to, &why).await?;
+                self.put_off(&to, &why.to_string()).await?;
+                full.extend(why.is_full().then_some((target, to)));
             }
             if copying.slots().is_empty() || copying.hand_over().await? {
-                return Ok(());
+                break;
             }
             // Clients are served meanwhile, so retries must not be too frequent.
             copying.keep_up(rest).await?;
             rest = (rest * 2).min(REST_MAX);
         }
+        drop(copying);
+        // The clients of a full target need its memory until the next attempt.
+        for (target, mut slots) in full {
+            let Some(place) = plan.targets.get(&target) else { continue };
+            slots.iter_mut().for_each(|one| (one.copying, one.leftovers) = (true, true));
+            // An error shows again in the next attempt.
+            let _ = self.remove_copies(plan, moment, place, &slots).await;
+        }
+        Ok(())
     }
 
     /// Records why slots do not move, and lets them rest.

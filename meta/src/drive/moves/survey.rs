@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use codis_conventions::reserved::{MOVER_KEY, WAIT_KEY};
+use codis_conventions::reserved::WAIT_KEY;
 use codis_conventions::slots::slot as own_slot;
 use codis_proto::meta::v1 as pb;
 use codis_state::slots::has_leftovers_at;
 use pb::SlotStep;
 
 use super::abilities::Abilities;
+use super::evidence::Evidence;
 use super::exclusion::Moment;
 use super::guests::Guests;
 use super::link::{CALL_MAX, Link};
@@ -23,6 +24,12 @@ use crate::drive::server::Marks;
 
 /// How many keys a message names.
 const NAMED_MAX: usize = 3;
+
+/// Returns a value as DUMP writes it. After the DEL, a server that is out of memory accepts SET.
+const WRITE_AND_DUMP: &str = "\
+redis.call('DEL', KEYS[1])
+redis.call('SET', KEYS[1], '0')
+return redis.call('DUMP', KEYS[1])";
 
 /// Keys of a slot on its target that were not left by a move.
 #[derive(Debug, Default)]
@@ -93,14 +100,25 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         target: &Place,
         slots: &[SlotMove],
     ) -> Result<(BTreeMap<u32, Foreign>, Abilities), Trouble> {
-        let leftovers: BTreeMap<u32, bool> =
-            slots.iter().map(|one| (one.slot, one.leftovers)).collect();
         self.compare(plan, target).await?;
         if target.has_replicas || target.acks > 0 {
             // Better to wait now than to find out when everything has been copied.
             self.settle_on_replicas(&mut self.open(target).await?, &plan.rules, target).await?;
         }
-        self.ensure_expendable(plan, target, slots).await?;
+        self.remove_copies(plan, moment, target, slots).await
+    }
+
+    /// Removes the leftovers of the slots on their target. Returns their other keys, by slot.
+    pub(super) async fn remove_copies(
+        &self,
+        plan: &Plan,
+        moment: &Moment,
+        target: &Place,
+        slots: &[SlotMove],
+    ) -> Result<(BTreeMap<u32, Foreign>, Abilities), Trouble> {
+        let evidence = self.evidence_for_room(plan, target, slots).await?;
+        let leftovers: BTreeMap<u32, bool> =
+            slots.iter().map(|one| (one.slot, one.leftovers)).collect();
         let (from, group, wanted) = (plan.source.group, target.group, leftovers.clone());
         let placement = Arc::clone(&plan.placement);
         let still = move |state: &pb::State| {
@@ -118,17 +136,17 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             // A write may have come late, by other placement rules.
             Some((slot, *leftovers.get(&slot)? || swept.contains(&own_slot(key))))
         };
-        self.clear(plan, moment, target, (judge, still)).await
+        self.clear(plan, moment, (target, &evidence), (judge, still)).await
     }
 
     /// Slots may move back before their old copies are deleted. Making room deletes these, so it
     /// needs the same evidence as a sweep.
-    async fn ensure_expendable(
+    pub(super) async fn evidence_for_room(
         &self,
         plan: &Plan,
         target: &Place,
         slots: &[SlotMove],
-    ) -> Result<(), Trouble> {
+    ) -> Result<Evidence, Trouble> {
         let group = target.group;
         let mut back: Vec<u32> =
             slots.iter().filter(|one| !one.copying).map(|one| one.slot).collect();
@@ -141,7 +159,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let found =
             self.evidence_for_slots(plan, target, self.member.peek(given_away).await?).await?;
         if !found.is_partial {
-            return Ok(());
+            return Ok(found.evidence);
         }
         Err(Trouble::Unfit(found.obstacle.unwrap_or_else(|| {
             format!("group {group} keeps old copies of the keys until their owner has saved them")
@@ -211,7 +229,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         &self,
         plan: &Plan,
         moment: &Moment,
-        target: &Place,
+        (target, evidence): (&Place, &Evidence),
         (judge, still): (
             impl Fn(u32, &[u8]) -> Option<(u32, bool)>,
             impl Fn(&pb::State) -> bool + Clone + Send + 'static,
@@ -236,7 +254,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 return Err(link.refused("UNLINK", why));
             }
             let Some(page) = page else { break };
-            removals.extend(unlink(left_over(page, &judge, &mut foreign)));
+            removals.extend(evidence.removal(left_over(page, &judge, &mut foreign)));
             drop(inside);
             if !rules.scan_pause().is_zero() {
                 self.net.sleep(rules.scan_pause()).await;
@@ -253,7 +271,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         source: &mut Link<N::Connection>,
         target: &mut Link<N::Connection>,
     ) -> Result<(), Trouble> {
-        let dump = source.all_well_in(0, vec![request(&["DUMP", MOVER_KEY])], CALL_MAX).await?;
+        let dump = vec![request(&["EVAL", WRITE_AND_DUMP, "1", WAIT_KEY])];
+        let dump = source.all_well_in(0, dump, CALL_MAX).await?;
         let Some(dump) = dump.into_iter().next().and_then(Value::into_bytes) else {
             return Err(source.refused("DUMP", "the key that was just written is not there"));
         };
@@ -268,7 +287,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                     source.address()
                 )))
             }
-            Some(Value::Error(why)) => Err(target.refused("RESTORE", &why)),
+            // A full target may have room when its leftovers are removed.
+            Some(Value::Error(why)) if !why.starts_with("OOM") => {
+                Err(target.refused("RESTORE", &why))
+            }
             _ => Ok(()),
         }
     }
@@ -300,16 +322,6 @@ fn left_over(
         is_left_over
     };
     Page { database, keys: keys.into_iter().filter(is_left_over).collect() }
-}
-
-/// The request that removes these keys, if there are any.
-pub(super) fn unlink(page: Page) -> Option<(u32, Request)> {
-    if page.keys.is_empty() {
-        return None;
-    }
-    let mut request = vec![b"UNLINK".to_vec()];
-    request.extend(page.keys);
-    Some((page.database, request))
 }
 
 impl Foreign {

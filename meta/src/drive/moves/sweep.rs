@@ -23,7 +23,6 @@ use super::exclusion::Moment;
 use super::guests::{Guests, unmark};
 use super::link::{CALL_MAX, Link};
 use super::plan::{self, Place, Plan};
-use super::survey::unlink;
 use super::trouble::Trouble;
 use super::walk::{Page, Walk};
 use super::{Member, Mover, Servers};
@@ -156,7 +155,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         begun: &mut Option<Sweep>,
     ) -> Result<bool, Trouble> {
         let Findings { evidence, is_partial, obstacle } = match &plan.past {
-            Some(past) => self.evidence_for_rules(plan, past).await?,
+            Some(_) => self.evidence_for_rules(plan).await?,
             None => self.evidence_for_slots(plan, &plan.source, slots).await?,
         };
         self.board.keeps(plan.source.group, obstacle);
@@ -281,7 +280,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                     return Ok(true);
                 };
                 keys.retain(|key| is_left(database, key));
-                sweep.removals.extend(unlink(Page { database, keys }));
+                sweep.removals.extend(evidence.removal(Page { database, keys }));
             }
             rest += self.net.now().saturating_sub(began).max(rules.scan_pause());
             if rest >= REST_MIN {

@@ -33,6 +33,9 @@ pub(super) enum Trouble {
     /// The server cannot be used. The message names it.
     #[error("{0}")]
     Unfit(String),
+    /// A target has no room for more copies. The message names it.
+    #[error("{0}")]
+    Full(String),
     /// Copying must start again, after a pause.
     #[error("{0}")]
     Restart(String),
@@ -43,7 +46,15 @@ impl Trouble {
     pub(super) fn server(&self) -> Option<&str> {
         match self {
             Self::Away { address, .. } | Self::Refused { address, .. } => Some(address),
-            Self::Lost(_) | Self::Stale | Self::Unfit(_) | Self::Restart(_) => None,
+            Self::Lost(_) | Self::Stale | Self::Unfit(_) | Self::Full(_) | Self::Restart(_) => None,
+        }
+    }
+
+    /// Whether a server is out of memory.
+    pub(super) fn is_full(&self) -> bool {
+        match self {
+            Self::Refused { why, .. } => why.contains("OOM "),
+            trouble => matches!(trouble, Self::Full(_)),
         }
     }
 }

@@ -143,10 +143,19 @@ impl Walk {
 }
 
 /// The databases that have keys, by ascending number, with their key counts.
-fn databases(info: &str) -> Vec<(u32, u64)> {
+pub(super) fn databases(info: &str) -> Vec<(u32, u64)> {
+    counts(info, "keys=")
+}
+
+/// The number of keys with a time to live in all databases.
+pub(super) fn expiring_keys(info: &str) -> u64 {
+    counts(info, "expires=").into_iter().map(|(_, keys)| keys).sum()
+}
+
+fn counts(info: &str, name: &str) -> Vec<(u32, u64)> {
     let one = |line: &str| {
         let (number, facts) = line.strip_prefix("db")?.split_once(':')?;
-        let keys = facts.strip_prefix("keys=")?.split(',').next()?;
+        let keys = facts.split(',').find_map(|fact| fact.strip_prefix(name))?;
         Some((number.parse().ok()?, keys.parse().ok()?))
     };
     let mut found: Vec<(u32, u64)> = info.lines().filter_map(one).collect();

@@ -1,10 +1,13 @@
 //! Measures how much data each slot has on a server.
 
+use std::time::Duration;
+
 use codis_state::limits::SLOT_COUNT;
 use codis_state::placement::Placement;
 
 use super::abilities::Abilities;
 use super::link::{self, Link};
+use super::memory::Memory;
 use super::trouble::Trouble;
 use super::walk::{Page, Walk};
 use crate::drive::redis::{Connection, Net, Request, Value, request};
@@ -22,45 +25,71 @@ const SIZES: &str = concat!(
 /// How many keys a script measures. The server cannot serve others meanwhile.
 const SCRIPT_KEYS: usize = 100;
 
+/// How long a server may take to measure a page of keys.
+const MEASURE_MAX: Duration = Duration::from_secs(5);
+
 /// The number of keys that are sampled per database.
 const SAMPLE_KEYS: usize = 5000;
 
-/// Scans all keys of a server. The placement rules map them to slots.
+/// Asks a master about its memory.
+pub(in crate::drive) async fn memory<N: Net>(
+    net: &N,
+    address: &str,
+    password: &str,
+) -> Result<Memory, String> {
+    let info =
+        async { link::visit(net, address, password).await?.info(&["memory", "keyspace"]).await };
+    info.await.map(|info| Memory::read(&info)).map_err(|trouble| trouble.to_string())
+}
+
+/// Scans the keys of a server. The placement rules map them to slots. In each database, the first
+/// `keys_max` keys stand for all.
 pub(in crate::drive) async fn weigh<N: Net>(
     net: &N,
     placement: &Placement,
-    address: &str,
-    password: &str,
+    (address, password): (&str, &str),
+    keys_max: u64,
 ) -> Result<Vec<SlotWeight>, String> {
-    let weights = weigh_slots(net, placement, address, password).await;
-    weights.map_err(|trouble| format!("cannot measure the slots of {address}: {trouble}"))
+    let weights = async {
+        weigh_slots(&mut link::visit(net, address, password).await?, placement, keys_max).await
+    };
+    weights.await.map_err(|trouble| format!("cannot measure the slots of {address}: {trouble}"))
 }
 
-async fn weigh_slots<N: Net>(
-    net: &N,
+async fn weigh_slots<C: Connection>(
+    link: &mut Link<C>,
     placement: &Placement,
-    address: &str,
-    password: &str,
+    keys_max: u64,
 ) -> Result<Vec<SlotWeight>, Trouble> {
-    let mut link = link::visit(net, address, password).await?;
-    let mut walk = Walk::begin(&mut link).await?;
+    let mut walk = Walk::begin(link).await?;
     let mut weights = vec![SlotWeight::default(); SLOT_COUNT];
-    let mut asked = Page::default();
-    loop {
-        let requests = size_requests(link.abilities, &asked);
-        let (answers, page) = walk.next(&mut link, requests).await?;
-        for (bytes, key) in sizes(&link, answers)?.into_iter().zip(&asked.keys) {
-            // Keys that have been deleted meanwhile have no size.
-            if let Some(bytes) = bytes {
-                let slot = placement.place(asked.database, key);
-                let weight = &mut weights[usize::from(slot)];
-                weight.keys += 1;
-                weight.bytes += bytes;
+    while let Some(current @ (database, total)) = walk.database() {
+        let mut found = vec![SlotWeight::default(); SLOT_COUNT];
+        let mut seen = 0;
+        while walk.database() == Some(current) && seen < keys_max {
+            let page = walk.next(link, Vec::new()).await?.1.unwrap_or_default();
+            let answers = link.ask(size_requests(link.abilities, &page), MEASURE_MAX).await?;
+            seen += page.keys.len() as u64;
+            for (bytes, key) in sizes(link, answers)?.into_iter().zip(&page.keys) {
+                // Keys that have been deleted meanwhile have no size.
+                if let Some(bytes) = bytes {
+                    let weight = &mut found[usize::from(placement.place(database, key))];
+                    weight.keys += 1;
+                    weight.bytes += bytes;
+                }
             }
         }
-        let Some(page) = page else { return Ok(weights) };
-        asked = page;
+        let is_sample = walk.database() == Some(current);
+        let scale = if is_sample { total as f64 / seen.max(1) as f64 } else { 1.0 };
+        if is_sample {
+            walk.skip();
+        }
+        for (weight, found) in weights.iter_mut().zip(found) {
+            weight.keys += (found.keys as f64 * scale) as u64;
+            weight.bytes += (found.bytes as f64 * scale) as u64;
+        }
     }
+    Ok(weights)
 }
 
 /// Reads some keys of each database of a server.

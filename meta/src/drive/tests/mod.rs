@@ -18,6 +18,7 @@ mod moves_big;
 mod moves_codis;
 mod moves_durable;
 mod moves_evicting;
+mod moves_exact;
 mod promotion;
 mod simulation;
 mod sync;

@@ -339,7 +339,7 @@ async fn a_move_to_a_target_whose_replica_is_gone_waits_until_the_replica_is_rem
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_error_of_a_full_target_is_reported_and_the_move_resumes_when_it_has_room() {
+async fn a_move_stops_before_its_target_is_full_and_resumes_when_that_has_room() {
     let args = ["--maxmemory", "3mb", "--maxmemory-policy", "noeviction"].map(str::to_owned);
     let to = Redis::start_with(RedisOptions { args: args.to_vec(), ..RedisOptions::default() });
     let from = redis();
@@ -360,6 +360,9 @@ async fn the_error_of_a_full_target_is_reported_and_the_move_resumes_when_it_has
         false
     })
     .await;
+    until("its memory is free again", async || count(&to) == 0).await;
+    let errors = to.client().run("INFO errorstats").text();
+    assert!(!errors.contains("OOM"), "no client can have been refused: {errors}");
     run_all(&to, &["CONFIG SET maxmemory 0"]);
     at_rest(&meta).await;
     assert_eq!((contents(&from), contents(&to)), (Contents::new(), before));
@@ -438,12 +441,12 @@ async fn a_server_is_weighed_by_slot() {
     fill(&server, 0, 1000);
     fill(&server, 2, 1000);
     let meta = Meta::start().await;
-    let weights = meta.drive("").weigh(&server.address()).await.expect("it answers");
+    let weights = meta.drive("").weigh(&server.address(), u64::MAX).await.expect("it answers");
     assert_eq!(weights.len(), 1024);
     assert_eq!(weights.iter().map(|weight| weight.keys).sum::<u64>(), 2000);
     let slot = crc32fast::hash(b"key:1") as usize % 1024;
     assert!(weights[slot].keys >= 2 && weights[slot].bytes > 200);
-    let silent = meta.drive("").weigh("127.0.0.1:1").await.expect_err("nobody is there");
+    let silent = meta.drive("").weigh("127.0.0.1:1", 1).await.expect_err("nobody is there");
     assert!(silent.contains("127.0.0.1:1"), "{silent}");
 }
 
@@ -675,4 +678,19 @@ async fn a_short_repl_timeout_restarts_no_move() {
     let drive = meta.drive("");
     at_rest(&meta).await;
     assert_eq!(drive.moves().keys_moved, 500);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_size_of_a_large_database_is_estimated_from_a_sample() {
+    let server = redis();
+    fill(&server, 0, 10_000);
+    fill(&server, 3, 100);
+    let meta = Meta::with_group(&[&server.address()]).await;
+    let drive = meta.drive("");
+    let bytes = async |keys_max| -> u64 {
+        let weights = drive.weigh(&server.address(), keys_max).await.expect("it answers");
+        weights.iter().map(|weight| weight.bytes).sum()
+    };
+    let (estimate, all) = (bytes(1000).await, bytes(u64::MAX).await);
+    assert!(estimate.abs_diff(all) < all / 20, "{estimate} of {all}");
 }

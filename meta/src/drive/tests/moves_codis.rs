@@ -126,8 +126,9 @@ async fn a_server_that_does_not_measure_keys_is_weighed_by_their_first_elements(
     let server = CodisServer::start();
     let before = make(&server, 50);
     let net = Sockets::default();
-    let weights =
-        weigh(&net, &Placement::default(), &server.address(), "").await.expect("it is weighed");
+    let weights = weigh(&net, &Placement::default(), (&server.address(), ""), u64::MAX)
+        .await
+        .expect("it is weighed");
     let keys: u64 = weights.iter().map(|weight| weight.keys).sum();
     assert_eq!(keys, before.len() as u64);
     let slot = |key: &str| &weights[crc32fast::hash(key.as_bytes()) as usize % 1024];

@@ -96,6 +96,20 @@ async fn a_new_leader_has_the_owner_save_before_it_deletes_old_copies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_target_saves_keys_that_only_a_replica_of_their_source_had_on_disk() {
+    let (from, replica, mut to) = (redis(), saving(), redis());
+    fill(&from, 0, KEYS);
+    replicate(&replica, &from);
+    let meta = meta_of(&[&from, &replica], &[&to]).await;
+    queue(&meta, 0, 1023, 2).await;
+    let drive = meta.drive("");
+    at_rest(&meta).await;
+    drop(drive);
+    cut_power(&mut to);
+    assert_eq!((count(&from), count(&to)), (0, KEYS as usize));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_target_with_an_append_only_file_makes_no_snapshot() {
     let (from, to) = (saving(), redis());
     run_all(&to, &["CONFIG SET appendonly yes"]);
@@ -148,6 +162,38 @@ async fn old_copies_stay_if_their_owner_has_restarted_without_the_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn old_copies_of_placement_rules_stay_if_their_owner_has_restarted_without_the_keys() {
+    let (from, mut to) = (saving(), saving());
+    fill(&from, 0, KEYS);
+    let meta = meta_of(&[&from], &[&to]).await;
+    // No key has this slot, before the rule gives it to all.
+    let slot = crc32fast::hash(b"tag") % 1024;
+    let of_slot = |key: &String| crc32fast::hash(key.as_bytes()) % 1024 == slot;
+    for key in (1..=KEYS).map(|number| format!("key:{number}")).filter(of_slot) {
+        run_all(&from, &[&format!("DEL {key}")]);
+    }
+    let (before, slots) = (count(&from), Some(pb::SlotRange { first: slot, last: slot }));
+    meta.ok(Change::SlotsOffline(pb::SlotsOffline { slots })).await;
+    meta.ok(Change::SlotsAssign(pb::SlotsAssign { slots, group: 2 })).await;
+    let add = vec![pb::PlacementRule { database: Some(0), keys: String::new(), tag: "tag".into() }];
+    meta.ok(Change::PlacementEdit(pb::PlacementEdit { add, remove: Vec::new() })).await;
+    // The snapshot after the handover takes a second.
+    run_all(&to, &["CONFIG SET rdb-key-save-delay 500"]);
+    let drive = meta.drive("");
+    let placement = async || meta.state().await.placement.unwrap_or_default();
+    until("the rule is in force", async || !placement().await.rules.is_empty()).await;
+    drop(drive);
+    assert_eq!(placement().await.receipts[0].run_id, info(&to, "run_id"));
+    to.restart_with(None);
+    let drive = meta.drive("");
+    until_kept(&drive, "may have lost keys").await;
+    assert_eq!(count(&from), before);
+    meta.set("migration_durability", "none").await;
+    until("they are deleted", async || placement().await.leftovers_at.is_empty()).await;
+    assert_eq!(count(&from), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn old_copies_stay_while_their_owner_has_no_replica_online() {
     let (from, to, mut replica) = (redis(), redis(), redis());
     replicate(&replica, &to);
@@ -192,6 +238,37 @@ async fn a_copy_waits_for_a_replica_that_stalls_and_does_not_overflow_its_buffer
     at_rest(&meta).await;
     assert_eq!((info(&to, "sync_full"), info(&to, "sync_partial_ok")), ("1".into(), "0".into()));
     assert_eq!(count(&replica), 80 * 16);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_string_that_is_longer_than_the_buffer_of_a_replica_arrives_in_ranges() {
+    let (from, to, replica) = (redis(), redis(), redis());
+    let value = "0123456789abcdef".repeat(1_500_000) + "end";
+    assert!(from.client().call(&["SET", "long", &value]).error().is_none());
+    replicate(&replica, &to);
+    run_all(&to, &["CONFIG SET client-output-buffer-limit \"slave 12mb 0 0\""]);
+    let meta = meta_of(&[&from], &[&to, &replica]).await;
+    queue(&meta, 0, 1023, 2).await;
+    let _drive = meta.drive("");
+    at_rest(&meta).await;
+    assert_eq!((info(&to, "sync_full"), info(&to, "sync_partial_ok")), ("1".into(), "0".into()));
+    assert!(replica.client().run("GET long").text() == value);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_string_keeps_to_the_limit_in_megabytes_per_second() {
+    let (from, to) = (redis(), redis());
+    run_all(&from, &["SETRANGE long 8000000 x"]);
+    let meta = meta_of(&[&from], &[&to]).await;
+    meta.set("migration_mb_per_second", "1").await;
+    queue(&meta, 0, 1023, 2).await;
+    let _drive = meta.drive("");
+    let received = || info(&to, "total_net_input_bytes").parse::<u64>().expect("a number");
+    until("it has begun", async || received() > 1_000_000).await;
+    assert!(received() < 8_000_000);
+    meta.set("migration_mb_per_second", "0").await;
+    at_rest(&meta).await;
+    assert_eq!(to.client().run("STRLEN long").integer(), 8_000_001);
 }
 
 #[tokio::test(flavor = "multi_thread")]

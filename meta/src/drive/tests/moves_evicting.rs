@@ -1,6 +1,6 @@
 //! Moves to targets that evict keys.
 
-use codis_conventions::reserved::MARK_KEY;
+use codis_conventions::reserved::{COPY_KEY, MARK_KEY, WAIT_KEY};
 use codis_testbed::{Redis, Value};
 
 use super::contents::count;
@@ -63,4 +63,55 @@ async fn large_keys_arrive_at_a_full_cache_whole_or_not_at_all() {
         lengths.extend((1..=10).map(length).map(|length: Value| length.integer()));
     }
     assert_eq!(lengths, [0, 3000].into());
+}
+
+/// Moves 2,000 keys, and runs commands on the target once it has some, or all the time. Returns how
+/// many keys were copied.
+async fn move_despite(commands: &[&str], all_the_time: bool) -> u64 {
+    let (from, to) = (redis(), redis());
+    fill(&from, 0, 2000);
+    let meta = meta_of(&[&from], &[&to]).await;
+    meta.set("migration_async_numkeys", "16").await;
+    meta.set("migration_interval", "5ms").await;
+    queue(&meta, 0, 1023, 2).await;
+    let drive = meta.drive("");
+    until("it has begun", async || count(&to) > 100).await;
+    run_all(&to, commands);
+    until("it has ended", async || {
+        run_all(&to, if all_the_time { commands } else { &[] });
+        meta.state().await.slots[0].group == 2
+    })
+    .await;
+    assert_eq!(count(&to), 2000);
+    drive.moves().keys_moved
+}
+
+// On one thread, so that the move cannot end before the commands have run.
+#[tokio::test]
+async fn a_script_that_deletes_or_overwrites_reserved_keys_restarts_no_move() {
+    let delete = format!("DEL {MARK_KEY} {COPY_KEY} {WAIT_KEY}");
+    assert_eq!(move_despite(&[&delete], true).await, 2000);
+    let overwrite = format!("MSET {MARK_KEY} x {COPY_KEY} x {WAIT_KEY} x");
+    assert_eq!(move_despite(&[&overwrite], true).await, 2000);
+}
+
+#[tokio::test]
+async fn a_script_that_empties_the_target_restarts_the_move() {
+    let empty =
+        "EVAL \"for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('DEL', key) end\" 0";
+    assert_eq!(move_despite(&[empty], false).await, 4000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_keys_that_a_volatile_policy_evicts_are_counted() {
+    let (from, to) = (redis(), cache("3mb"));
+    run_all(&to, &["CONFIG SET maxmemory-policy volatile-lru"]);
+    let script = "for i = 1, 5000 do redis.call('SET', i, string.rep('v', 900), 'EX', 9999) end";
+    assert!(from.client().call(&["EVAL", script, "0"]).error().is_none());
+    let meta = meta_of(&[&from], &[&to]).await;
+    queue(&meta, 0, 1023, 2).await;
+    let drive = meta.drive("");
+    at_rest(&meta).await;
+    let (evicted, lost) = (drive.moves().keys_evicted, 5000 - count(&to) as u64);
+    assert!(lost > 2000 && evicted.abs_diff(lost) < 500, "{evicted} of {lost}");
 }

@@ -8,12 +8,13 @@ use codis_proto::link::v1::CrossSlot;
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
 use codis_state::placement::{self, Advice, Placement, Suggestion};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use tonic::{Request, Status};
 
 use super::homes::Homes;
 use super::misplaced;
 use super::plain::OneChange;
+use super::room::{Moves, Verdict};
 use crate::drive::KeySample;
 use crate::server::refused;
 use crate::server::serving::Serving;
@@ -126,7 +127,8 @@ fn givers(homes: &Homes, before: &[u32], after: &[u32]) -> BTreeMap<u32, String>
 }
 
 /// Lists requests that clients send successfully now and that would be refused after the moves.
-/// Also names keys that do not move because they are not in the slots of their group.
+/// Also names keys that do not move because they are not in the slots of their group, and
+/// compares the size of the others with the room on their targets.
 pub(super) async fn check_moves(
     serving: &Serving,
     request: Request<api::MigrateSlotsRequest>,
@@ -134,9 +136,10 @@ pub(super) async fn check_moves(
     let (_, change) = request.into_inner().take_apart();
     let read = serving.node.read(move |state| {
         let (data, after) = (state.data(), state.after(&change)?);
-        Ok::<_, Refusal>((Homes::of(data), groups_after_moves(data), groups_after_moves(&after)))
+        let groups = (groups_after_moves(data), groups_after_moves(&after));
+        Ok::<_, Refusal>((Homes::of(data), groups, Moves::between(data, &after)))
     });
-    let (homes, before, after) = read.await?.map_err(refused::by_rule)?;
+    let (homes, (before, after), moves) = read.await?.map_err(refused::by_rule)?;
     let mut parted =
         parted(&homes, &after, serving.links.cross_slots()).map_err(Status::internal)?;
     // The counters are about refusals under the current placement, not after the moves.
@@ -144,8 +147,17 @@ pub(super) async fn check_moves(
     let suggestions = placement::suggest(&homes.rules, &parted).map_err(Status::internal)?;
     let refused = suggestions.iter().map(|one| show(one, &parted)).collect();
     let givers = givers(&homes, &before, &after);
-    let notes = misplaced::notes(serving, &homes.rules, &givers).await?;
-    Ok(api::MovesChecked { refused, notes })
+    let (notes, verdicts) =
+        join(misplaced::notes(serving, &homes.rules, &givers), moves.judge(serving)).await;
+    let mut checked = api::MovesChecked { refused, notes: notes?, ..Default::default() };
+    for verdict in verdicts {
+        match verdict {
+            Verdict::Fits(text) => checked.room.push(text),
+            Verdict::Warning(text) => checked.notes.push(text),
+            Verdict::NoRoom(text) => checked.no_room.push(text),
+        }
+    }
+    Ok(checked)
 }
 
 /// The requests of `kinds` that work now, but would not if each slot was on its group in `after`.

@@ -25,6 +25,7 @@ mod plan;
 mod promote;
 mod proxies;
 pub(super) mod rebalance;
+mod room;
 mod sentinels;
 mod settings;
 mod slots;

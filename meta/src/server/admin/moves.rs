@@ -2,18 +2,32 @@
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_state::State;
 use codis_state::settings::{self, Setting};
 use pb::slot_action::Phase;
 use tonic::{Request, Status};
 
-use super::{change, view};
+use super::plain::OneChange;
+use super::room::{Moves, Verdict};
+use super::{change, groups, view};
 use crate::server::serving::Serving;
 
-/// Queues moves, and reports what they have to wait for.
+/// Queues moves, and reports what they have to wait for. Refuses them if the keys cannot fit.
 pub(super) async fn migrate(
     serving: &Serving,
     request: Request<api::MigrateSlotsRequest>,
 ) -> Result<api::Changed, Status> {
+    let (_, change) = request.get_ref().clone().take_apart();
+    // If the state refuses the change, this may be the retry of a call that has already run.
+    let moves =
+        move |state: &State| Some(Moves::between(state.data(), &state.after(&change).ok()?));
+    if let Some(moves) = serving.node.peek(moves).await? {
+        for verdict in moves.judge(serving).await {
+            if let Verdict::NoRoom(why) = verdict {
+                return Err(groups::not_fit(serving, why));
+            }
+        }
+    }
     let mut changed = change::one(serving, request).await?;
     changed.notes = serving.node.peek(|state| notes(state.data())).await?;
     Ok(changed)

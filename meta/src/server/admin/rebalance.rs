@@ -134,14 +134,16 @@ fn notes(data: &pb::State, drained: u32) -> impl Iterator<Item = String> + use<>
 async fn weigh(serving: &Serving, look: &Look) -> Result<Weights, Status> {
     let with_keys: BTreeSet<u32> = look.slots.iter().flat_map(groups_of).collect();
     let walks = look.masters.iter().filter(|(group, _)| with_keys.contains(group));
-    let walks = walks.map(async |(group, master)| match serving.servers.weigh(master).await {
-        Ok(weights) => Ok((*group, weights)),
-        Err(why) => {
-            let why =
-                format!("group {group} cannot be weighed: {why}: plan by slots, or fix the server");
-            Err(groups::not_fit(serving, why))
-        }
-    });
+    let walks =
+        walks.map(async |(group, master)| match serving.servers.weigh(master, u64::MAX).await {
+            Ok(weights) => Ok((*group, weights)),
+            Err(why) => {
+                let why = format!(
+                    "group {group} cannot be weighed: {why}: plan by slots, or fix the server"
+                );
+                Err(groups::not_fit(serving, why))
+            }
+        });
     Ok(try_join_all(walks).await?.into_iter().collect())
 }
 

@@ -195,6 +195,7 @@ impl Admin for Fake {
         self.read("check_moves", &request, |held| pb::MovesChecked {
             refused: held.suggestions.suggestions.clone(),
             notes: held.suggestions.notes.clone(),
+            ..Default::default()
         })
     }
 

@@ -30,6 +30,7 @@ type Working = Pin<Box<dyn Future<Output = ()>>>;
 pub(crate) struct Leader {
     working: Option<Working>,
     woken: Arc<Woken>,
+    pub(crate) board: Arc<Board>,
     pub(crate) frozen: bool,
 }
 
@@ -87,12 +88,14 @@ impl World {
             bug: self.plan.bug,
             password,
         };
+        let board = Arc::new(Board::default());
+        let own = Arc::clone(&board);
         let working: Working = Box::pin(async move {
-            let (exclusion, board) = (Exclusion::default(), Board::default());
-            Mover::new((&seat, &seat, &seat), &exclusion, &board, password, term).run().await;
+            let exclusion = Exclusion::default();
+            Mover::new((&seat, &seat, &seat), &exclusion, &own, password, term).run().await;
         });
         let woken = Arc::new(Woken(AtomicBool::new(true)));
-        self.leaders.push(Leader { working: Some(working), woken, frozen: false });
+        self.leaders.push(Leader { working: Some(working), woken, board, frozen: false });
         self.soon(GROUP_US_MAX, Event::LeaderTurn(leader));
     }
 

@@ -99,7 +99,7 @@ pub(crate) fn run(call: &mut Call<'_>, args: &[Vec<u8>]) -> Option<Reply> {
         match name.as_slice() {
             b"PING" => Ok(Reply::Status("PONG".into())),
             b"GET" | b"SET" | b"SETNX" | b"INCR" | b"APPEND" | b"GETRANGE" | b"STRLEN"
-            | b"GETSET" => call.text(&name, args),
+            | b"GETSET" | b"SETRANGE" => call.text(&name, args),
             b"MGET" | b"MSET" | b"MSETNX" | b"DEL" | b"UNLINK" | b"EXISTS" | b"TOUCH" => {
                 call.many(&name, args)
             }
@@ -164,6 +164,11 @@ impl Call<'_> {
                 let (mut text, expires) = old.unwrap_or((Vec::new(), None));
                 let answer = if name == b"APPEND" {
                     text.extend_from_slice(&args[2]);
+                    text.len() as i64
+                } else if name == b"SETRANGE" {
+                    let at = number(&args[2])? as usize;
+                    text.resize(text.len().max(at + args[3].len()), 0);
+                    text[at..at + args[3].len()].copy_from_slice(&args[3]);
                     text.len() as i64
                 } else {
                     let next = if text.is_empty() { 1 } else { number(&text)? + 1 };
@@ -254,7 +259,12 @@ impl Call<'_> {
         Ok(match name {
             b"SCARD" => Reply::Int(items.len() as i64),
             b"SMEMBERS" => flat(items),
-            b"SSCAN" => Reply::Array(vec![Reply::bulk("0"), flat(items)]),
+            // One member at a time, so that a set is copied in several pieces.
+            b"SSCAN" => {
+                let at = number(&args[2])? as usize;
+                let next = if at + 1 < items.len() { at + 1 } else { 0 };
+                Reply::Array(vec![Reply::bulk(next.to_string()), flat(items.into_iter().nth(at))])
+            }
             _ => {
                 let before = items.len();
                 for item in &args[2..] {
@@ -374,6 +384,7 @@ impl Call<'_> {
                 let bytes = |entry: &Entry| entry.value.bytes() + place.1.len();
                 entry.map_or(Reply::Nil, |entry| Reply::Int(bytes(entry) as i64))
             }
+            b"OBJECT" if args[1] == b"IDLETIME" => entry.map_or(Reply::Nil, |_| Reply::Int(0)),
             b"OBJECT" => entry.map_or(Reply::Nil, |_| Reply::bulk("embstr")),
             _ => {
                 let to = self.place(args, 2);

@@ -159,6 +159,8 @@ pub(crate) struct Data {
     touched: Vec<Place>,
     /// The keys changed since the last call, for replicas.
     written: Vec<Place>,
+    /// For a snapshot or a replica: the replication id and the offset that it has reached.
+    pub(crate) history: Option<(String, usize)>,
 }
 
 /// Appends a string as in an RDB file.

@@ -7,6 +7,7 @@
 
 pub(crate) mod commands;
 pub(crate) mod data;
+mod info;
 pub(crate) mod lua;
 mod replica;
 pub(crate) mod reply;
@@ -45,6 +46,8 @@ pub(crate) struct Server {
     pub(crate) snapshot: Option<Data>,
     /// The data of its replica, if it has one.
     pub(crate) replica: Option<Data>,
+    /// The replica is offline until this time.
+    pub(crate) replica_back_us: u64,
 }
 
 /// The state of a server's process.
@@ -59,6 +62,12 @@ pub(crate) struct Run {
     /// Its next turn has been scheduled.
     pub(crate) scheduled: bool,
     pub(crate) tracked: Tracked,
+    /// The snapshot that is being written, and when it is complete.
+    pub(crate) saving: Option<(u64, Data)>,
+    /// The replication history that its data came from, and the offset at which it left that.
+    pub(crate) former: Option<(String, usize)>,
+    pub(crate) evicted: u64,
+    pub(crate) commands: u64,
 }
 
 impl Server {
@@ -75,7 +84,20 @@ impl Server {
             full: false,
             snapshot: None,
             replica: None,
+            replica_back_us: 0,
         }
+    }
+
+    /// Its replication id and offset.
+    pub(crate) fn history(&self) -> (String, usize) {
+        (self.run_id(), self.run.stream.offset())
+    }
+
+    /// Its present data, for a snapshot or a replica.
+    pub(crate) fn image(&self) -> Data {
+        let mut image = self.data.clone();
+        image.history = Some(self.history());
+        image
     }
 
     pub(crate) fn run_id(&self) -> String {

@@ -2,6 +2,7 @@
 
 use super::commands::number;
 use super::reply::{Reply, Request};
+use crate::plan::Bug;
 use crate::world::{Event, World};
 
 /// The maximum lag of a replica, in microseconds.
@@ -20,6 +21,7 @@ impl World {
         let slow = self.servers_may_fail() && self.rng.u8(..8) == 0;
         let lag = self.rng.u64(..LAG_US_MAX) * if slow { 20 } else { 1 };
         let has_replica = self.servers[server].replica.is_some();
+        let lag = lag + self.servers[server].replica_back_us.saturating_sub(self.now);
         let follows = has_replica && lag < patience_us;
         let run = self.servers[server].runs;
         self.wires[wire].client.waits = true;
@@ -39,8 +41,8 @@ impl World {
         }
         self.wires[wire].client.waits = false;
         let follows = follows && target.replica.is_some();
-        if follows {
-            target.replica = Some(target.data.clone());
+        if follows && self.plan.bug != Bug::ReplicaFaked {
+            target.replica = Some(target.image());
         }
         self.answer(wire, &Reply::Int(i64::from(follows)));
         self.wake_server(server);

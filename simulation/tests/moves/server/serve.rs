@@ -11,8 +11,8 @@ use crate::world::{Event, World};
 const REQUEST_US_MAX: u64 = 20;
 
 /// Commands that the server's COMMAND INFO knows.
-const KNOWN: [&[u8]; 8] =
-    [b"eval", b"scan", b"dump", b"restore", b"client", b"hset", b"memory", b"unlink"];
+const KNOWN: [&[u8]; 9] =
+    [b"eval", b"scan", b"dump", b"restore", b"client", b"hset", b"memory", b"unlink", b"xadd"];
 
 /// How many of them a Codis server knows.
 const KNOWN_TO_CODIS: usize = 6;
@@ -77,6 +77,8 @@ impl World {
                 let near = self.wires[wire].near;
                 self.tell(|| format!("server {server} runs for {near:?}: {}", shown(&request)));
                 self.note_late(server, wire, &request);
+                self.servers[server].run.commands += 1;
+                self.evict_before(server, wire, &request);
                 let skips_reply = std::mem::take(&mut self.wires[wire].client.skips_reply);
                 let reply = self.take_request(server, wire, &request).filter(|_| !skips_reply);
                 self.invalidate(server, Some(wire));
@@ -93,6 +95,7 @@ impl World {
     /// The tasks that a server performs between requests.
     pub(crate) fn end_turn(&mut self, server: usize) {
         let now_ms = self.now_ms();
+        self.end_snapshot(server);
         self.servers[server].data.expire(now_ms);
         self.invalidate(server, None);
         self.tell_all(server);
@@ -251,7 +254,7 @@ impl World {
             }
             b"CLIENT" => self.client_command(server, wire, args),
             b"BLPOP" | b"BLMOVE" => self.try_at_once(server, wire, args),
-            b"INFO" => Reply::bulk(self.info(server)),
+            b"INFO" => Reply::bulk(self.info(server, args)),
             b"TIME" => {
                 let now_ms = self.now_ms();
                 let parts = [now_ms / 1_000, now_ms % 1_000 * 1_000];
@@ -259,8 +262,11 @@ impl World {
             }
             b"CONFIG" if args[1].eq_ignore_ascii_case(b"SET") => Reply::ok(),
             b"CONFIG" if args[2] == b"save" => {
-                let points = if self.plan.seed.is_multiple_of(3) { "3600 1" } else { "" };
+                let points = if self.plan.persists { "3600 1" } else { "" };
                 Reply::Array(vec![Reply::bulk("save"), Reply::bulk(points)])
+            }
+            b"BGSAVE" if self.servers[server].run.saving.is_some() => {
+                Reply::Error("ERR Background save already in progress".into())
             }
             b"BGSAVE" => {
                 self.take_snapshot(server);
@@ -290,6 +296,11 @@ impl World {
         if self.hides_leftovers(server, wire, args) {
             return Reply::Int(args.len() as i64 - 1);
         }
+        let of_leader = matches!(self.wires[wire].near, Near::Leader { .. });
+        if self.plan.bug == Bug::EvictionHidden && of_leader && args[0] == b"EXISTS" {
+            return Reply::Int(1);
+        }
+        self.check_deletion(server, wire, args);
         if self.plan.codis && is_too_new(args) {
             return Reply::Error("ERR unknown command".into());
         }
@@ -354,6 +365,7 @@ impl World {
                 "ERR Syntax error, try CLIENT (LIST | KILL | GETNAME | SETNAME | PAUSE | REPLY)"
                     .into(),
             ),
+            b"NO-TOUCH" => Reply::Error("ERR unknown subcommand 'NO-TOUCH'".into()),
             b"SETNAME" => {
                 client.name = String::from_utf8_lossy(&args[2]).into_owned();
                 Reply::ok()
@@ -399,32 +411,6 @@ impl World {
         }
     }
 
-    fn info(&self, server: usize) -> String {
-        let target = &self.servers[server];
-        let replicas = match target.replica {
-            Some(_) => {
-                "connected_slaves:1\r\nslave0:ip=10.0.0.2,port=1,state=online,offset=1,lag=0\r\n"
-            }
-            None => "connected_slaves:0\r\n",
-        };
-        let mut info = format!(
-            "# Server\r\nredis_version:7.0.15\r\nrun_id:{}\r\n# Memory\r\nused_memory:1000000\r\nmaxmemory:0\r\n\
-             # Persistence\r\nrdb_bgsave_in_progress:0\r\nrdb_last_bgsave_status:ok\r\n\
-             # Replication\r\nrole:master\r\n{replicas}master_replid:{}\r\nmaster_repl_offset:{}\r\n\
-             repl_backlog_active:1\r\n# Keyspace\r\n",
-            target.run_id(),
-            target.run_id(),
-            self.reported_offset(server),
-        );
-        for database in 0..16 {
-            let keys = target.data.of_database(database).count();
-            if keys > 0 {
-                info += &format!("db{database}:keys={keys},expires=0,avg_ttl=0\r\n");
-            }
-        }
-        info
-    }
-
     /// Runs a script to its end. After its first write, a lack of memory does not stop it.
     fn script(&mut self, server: usize, wire: usize, args: &Request) -> Reply {
         let count = number(&args[2]).unwrap_or(0) as usize;
@@ -437,7 +423,7 @@ impl World {
                 Step::Answers(reply) => break reply,
                 Step::Calls(call) => {
                     let reply = match call[0].eq_ignore_ascii_case(b"INFO") {
-                        true => Reply::bulk(self.info(server)),
+                        true => Reply::bulk(self.info(server, &call)),
                         false => self.on_data(server, wire, database, &call),
                     };
                     self.servers[server].full &= !commands::writes(&call, &reply);

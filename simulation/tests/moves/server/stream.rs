@@ -32,6 +32,12 @@ pub(crate) struct Stream {
     past: Vec<(u64, Data)>,
 }
 
+impl Stream {
+    pub(crate) fn offset(&self) -> usize {
+        self.bytes.len()
+    }
+}
+
 impl World {
     /// Sends the changed keys to followers.
     pub(crate) fn feed_followers(&mut self, server: usize) {

@@ -28,6 +28,11 @@ fn parted(checked: &api::MovesChecked) -> Option<String> {
     (!checked.refused.is_empty()).then(|| output::parted(checked))
 }
 
+/// Fails if the keys do not fit into some targets.
+fn refuse_without_room(reasons: &[String]) -> Result<(), Failure> {
+    if reasons.is_empty() { Ok(()) } else { Err(Failure::Said(reasons.join("\n"))) }
+}
+
 /// The slots to move, and their target.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct Which {
@@ -175,7 +180,10 @@ impl Session {
         consent: Consent,
     ) -> Result<(), Failure> {
         let checked = self.check(request).await?;
-        checked.notes.iter().for_each(|note| self.output.said(&format!("note: {note}")));
+        refuse_without_room(&checked.no_room)?;
+        for note in checked.room.iter().chain(&checked.notes) {
+            self.output.said(&format!("note: {note}"));
+        }
         if let Some(parted) = parted(&checked) {
             return confirm::ask(&format!("{parted}\n{what}"), consent.confirm);
         }
@@ -199,18 +207,21 @@ impl Session {
         let request = api::RebalanceRequest { by: by.into(), drain_gid };
         let call = self.client.call_for(PLAN_TIME, request, async |api, q| api.rebalance(q).await);
         let mut plan = call.await?;
+        let mut no_room = Vec::new();
         if !plan.moves.is_empty() {
             let moves = plan.moves.clone();
             let request = api::MigrateSlotsRequest { moves, ..Default::default() };
             let checked = self.check(&request).await?;
             let parted = parted(&checked);
-            plan.notes.extend(checked.notes.into_iter().chain(parted));
+            plan.notes.extend(checked.room.into_iter().chain(checked.notes).chain(parted));
+            no_room = checked.no_room;
         }
         let is_run = consent.confirm && !plan.moves.is_empty();
         if self.output.is_for_people() || !is_run {
             self.output
                 .answer("codis.admin.v1.RebalancePlan", &plan, || output::plan(&plan, by))?;
         }
+        refuse_without_room(&no_room)?;
         if plan.moves.is_empty() || (!self.output.is_for_people() && !is_run) {
             return Ok(());
         }

@@ -1,6 +1,7 @@
 //! The state of the product, as tables.
 
 use super::moves::{Alike, alike};
+pub(super) use codis_conventions::text::bytes;
 use codis_meta::clock::time_text;
 use codis_meta::load;
 use codis_proto::admin::v1 as api;
@@ -369,15 +370,6 @@ pub(crate) fn settings(settings: &[api::Setting]) -> String {
         table.add_row(cells);
     }
     table.to_string()
-}
-
-/// A size in a readable unit.
-pub(super) fn bytes(bytes: u64) -> String {
-    let units = [(1 << 30, "GB"), (1 << 20, "MB"), (1 << 10, "KB")];
-    match units.iter().find(|(size, _)| bytes >= *size) {
-        Some((size, unit)) => format!("{:.1} {unit}", bytes as f64 / *size as f64),
-        None => format!("{bytes} B"),
-    }
 }
 
 #[cfg(test)]

@@ -274,10 +274,10 @@ impl Elements {
         let is_gone = |element: &&Vec<u8>| gone.contains(element);
         let times = if self.field_ttl { answers.next()?.into_items()? } else { Vec::new() };
         let times = again.iter().zip(times).filter(|(element, _)| !is_gone(element));
-        let times = times.filter_map(|(field, left)| Some((field, left.integer()?)));
-        let expiring = times.filter(|(_, left)| *left > 0);
+        let times = times.filter_map(|(field, at)| Some((field, at.integer()?)));
+        let expiring = times.filter(|(_, at)| *at > 0);
         let expiring: Vec<Request> =
-            expiring.map(|(field, left)| expire_field(key, field, left)).collect();
+            expiring.map(|(field, at)| expire_field(key, field, at)).collect();
         if !gone.is_empty() {
             let command = match self.kind {
                 Kind::Hash => "HDEL",
@@ -314,18 +314,18 @@ impl Elements {
     }
 }
 
-/// Requests the remaining times to live of fields.
+/// Requests the times at which fields expire. They are copied as they are, as by DUMP.
 fn field_times(key: &[u8], fields: &[Vec<u8>]) -> Request {
-    let mut ask = vec![b"HPTTL".to_vec(), key.to_vec(), b"FIELDS".to_vec()];
+    let mut ask = vec![b"HPEXPIRETIME".to_vec(), key.to_vec(), b"FIELDS".to_vec()];
     ask.push(fields.len().to_string().into_bytes());
     ask.extend(fields.iter().cloned());
     ask
 }
 
-fn expire_field(key: &[u8], field: &[u8], left: i64) -> Request {
-    let (command, fields) = (b"HPEXPIRE".to_vec(), b"FIELDS".to_vec());
-    let left = left.to_string().into_bytes();
-    vec![command, key.to_vec(), left, fields, b"1".to_vec(), field.to_vec()]
+fn expire_field(key: &[u8], field: &[u8], at_ms: i64) -> Request {
+    let (command, fields) = (b"HPEXPIREAT".to_vec(), b"FIELDS".to_vec());
+    let at_ms = at_ms.to_string().into_bytes();
+    vec![command, key.to_vec(), at_ms, fields, b"1".to_vec(), field.to_vec()]
 }
 
 #[cfg(test)]

@@ -13,12 +13,14 @@
 
 mod chunk;
 mod elements;
+pub(super) mod known;
 mod list;
 mod stream;
 mod text;
 
 use codis_replication::Command;
 
+use super::usage::Usage;
 use crate::drive::redis::{Request, Value};
 use elements::{Elements, Kind};
 use list::List;
@@ -47,34 +49,55 @@ enum Content {
     Stream(Stream),
 }
 
+/// What decides how a large key is copied.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Means {
+    /// Pieces include everything that the source knows about the value. See [`known`].
+    pub(super) is_exact: bool,
+    /// Fields of hashes can have a time to live.
+    pub(super) field_ttl: bool,
+    /// A large command would fill the target's replication buffer.
+    pub(super) has_replicas: bool,
+    pub(super) is_same_release: bool,
+    /// What the copy gets when it is complete.
+    pub(super) usage: Option<Usage>,
+}
+
 /// A copy of a large key.
 #[derive(Debug)]
 pub(super) struct Mirror {
     content: Content,
     /// Something has been written to the target.
     begun: bool,
+    usage: Option<Usage>,
+    /// A client has written to the key.
+    is_written: bool,
 }
 
 impl Mirror {
     /// Creates the copy for a key of a type as reported by TYPE. `None` if keys of this type are
-    /// copied as a whole. `field_ttl` means that both servers support a time to live for fields.
-    pub(super) fn of(kind: &[u8], field_ttl: bool) -> Option<Mirror> {
-        let elements = |kind| Content::Elements(Elements::new(kind, field_ttl));
+    /// copied as a whole.
+    pub(super) fn of(kind: &[u8], means: Means) -> Option<Mirror> {
+        let elements = |kind| Content::Elements(Elements::new(kind, means.field_ttl));
         let content = match kind {
+            b"stream" => Content::Stream(Stream::new(
+                means.is_exact && means.has_replicas && means.is_same_release,
+            )),
+            _ if !means.is_exact => return None,
             b"hash" => elements(Kind::Hash),
             b"set" => elements(Kind::Set),
             b"zset" => elements(Kind::Zset),
             b"list" => Content::List(List::new()),
-            b"string" => Content::Text(Text::default()),
-            b"stream" => Content::Stream(Stream::default()),
+            b"string" => Content::Text(Text::new(means.has_replicas)),
             _ => return None,
         };
-        Some(Mirror { content, begun: false })
+        Some(Mirror { content, begun: false, usage: means.usage, is_written: false })
     }
 
     /// Whether the target has any part of the key.
     pub(super) fn is_begun(&self) -> bool {
-        self.begun || matches!(self.content, Content::Text(_) | Content::Stream(_))
+        // A stream counts when it is restored.
+        self.begun || matches!(self.content, Content::Stream(_))
     }
 
     /// Whether the target has what the source had when it was last read, except for the time to
@@ -107,11 +130,14 @@ impl Mirror {
     pub(super) fn sent(&mut self, length: u64) {
         if let Content::Text(text) = &mut self.content {
             text.sent(length);
+            self.begun = true;
         }
     }
 
     /// The source has run a command on the key.
     pub(super) fn note(&mut self, key: &[u8], command: &Command<'_>) -> Noted {
+        self.is_written = true;
+        self.usage.take_if(|usage| matches!(usage, Usage::IdleSeconds(_)));
         if matches!(&*word(command), "EXPIRE" | "EXPIREAT" | "PEXPIRE" | "PEXPIREAT" | "PERSIST") {
             return Noted::Kept;
         }
@@ -145,16 +171,19 @@ impl Mirror {
         if answers.iter().any(|answer| matches!(answer, Value::Error(_))) {
             return None;
         }
+        // The target may have a copy from before the key was large.
+        let old = (!self.is_begun()).then(|| vec![b"UNLINK".to_vec(), key.to_vec()]);
+        self.begun = true;
         let writes = match &mut self.content {
             Content::Elements(elements) => elements.answer(key, offset, answers),
             Content::List(list) => list.answer(key, offset, answers),
-            Content::Text(text) => return text.answer(key, answers),
-            Content::Stream(stream) => return stream.answer(key, offset, answers),
+            Content::Text(text) => text.answer(key, answers),
+            Content::Stream(stream) => stream.answer(key, offset, answers),
         };
-        // The target may have a copy from before the key was large.
-        let old = (!std::mem::replace(&mut self.begun, true))
-            .then(|| vec![b"UNLINK".to_vec(), key.to_vec()]);
-        Some(old.into_iter().chain(writes?).collect())
+        // A key that is written to all the time becomes equal only while clients wait.
+        let is_complete = if self.is_written { self.is_nearly_equal() } else { self.is_equal() };
+        let usage = self.usage.take_if(|_| is_complete).map(|usage| usage.set(key));
+        Some(old.into_iter().chain(writes?).chain(usage).collect())
     }
 }
 
@@ -177,7 +206,9 @@ mod tests {
 
     #[test]
     fn a_copy_gets_no_time_to_live_that_a_client_may_renew() {
-        let mut mirror = Mirror::of(b"set", false).expect("sets are copied in pieces");
+        assert!(Mirror::of(b"set", Means::default()).is_none(), "it may have unknown parts");
+        let means = Means { is_exact: true, ..Means::default() };
+        let mut mirror = Mirror::of(b"set", means).expect("sets are copied in pieces");
         assert_eq!(mirror.ask(b"k").len(), 1);
         let member = Value::Array(vec![Value::Bytes(b"member".to_vec())]);
         let page = Value::Array(vec![Value::Bytes(b"0".to_vec()), member]);

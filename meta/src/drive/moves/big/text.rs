@@ -1,6 +1,9 @@
 //! Long strings: copied in one command whose argument is sent in pieces. Appending the pieces would
 //! make the target reallocate the string as it grows. Ranges that are written to, meanwhile or
 //! later, are copied again.
+//!
+//! A target with replicas would pass that command on at once. There the string is created at its
+//! full length, and filled range by range.
 
 use std::ops::Range;
 
@@ -14,7 +17,10 @@ pub(in crate::drive::moves) const PIECE: u64 = 256 << 10;
 
 /// The maximum number of separate ranges that were written to. Beyond that they are merged into
 /// one.
-const PLACES_MAX: usize = 64;
+const PLACES_MAX: usize = 4096;
+
+/// How many ranges are read at a time.
+const RANGES_MAX: usize = 200;
 
 /// See the module documentation.
 #[derive(Debug, Default)]
@@ -24,10 +30,15 @@ pub(super) struct Text {
     written: Vec<Range<u64>>,
     /// Something may have been appended.
     grown: bool,
-    asked: Option<Range<u64>>,
+    asked: Vec<Range<u64>>,
+    in_ranges: bool,
 }
 
 impl Text {
+    pub(super) fn new(in_ranges: bool) -> Self {
+        Self { in_ranges, ..Self::default() }
+    }
+
     pub(super) fn is_equal(&self) -> bool {
         self.there.is_some() && self.written.is_empty() && !self.grown
     }
@@ -39,7 +50,7 @@ impl Text {
 
     /// Whether the whole string has to be sent.
     pub(super) fn is_missing(&self) -> bool {
-        self.there.is_none()
+        self.there.is_none() && !self.in_ranges
     }
 
     /// The whole string has been sent, with this length.
@@ -77,49 +88,63 @@ impl Text {
         Noted::Kept
     }
 
-    /// The request for the next piece.
+    /// The requests for the next piece.
     pub(super) fn ask(&mut self, key: &[u8]) -> Vec<Request> {
-        let there = self.there.unwrap_or(0);
-        let piece = match self.written.pop() {
-            Some(place) => {
-                let end = place.end.min(place.start + PIECE);
-                if end < place.end {
-                    self.written.push(end..place.end);
-                }
-                place.start..end
+        let Some(there) = self.there else { return vec![vec![b"STRLEN".to_vec(), key.to_vec()]] };
+        let mut room = PIECE;
+        while room > 0
+            && self.asked.len() < RANGES_MAX
+            && let Some(place) = self.written.pop()
+        {
+            let end = place.end.min(place.start + room);
+            if end < place.end {
+                self.written.push(end..place.end);
             }
-            None => {
-                self.grown = false;
-                there..there + PIECE
-            }
+            room -= end - place.start;
+            self.asked.extend((end > place.start).then_some(place.start..end));
+        }
+        if self.asked.is_empty() {
+            self.grown = false;
+            self.asked.push(there..there + PIECE);
+        }
+        let range = |piece: &Range<u64>| {
+            let ends = request(&[piece.start.to_string(), (piece.end - 1).to_string()]);
+            [vec![b"GETRANGE".to_vec(), key.to_vec()], ends].concat()
         };
-        let mut range = vec![b"GETRANGE".to_vec(), key.to_vec()];
-        range.extend(request(&[piece.start.to_string(), (piece.end - 1).to_string()]));
-        self.asked = Some(piece);
-        vec![range]
+        self.asked.iter().map(range).collect()
     }
 
     /// The writes for the target. `None` if the key has been replaced.
     pub(super) fn answer(&mut self, key: &[u8], answers: Vec<Value>) -> Option<Vec<Request>> {
-        let bytes = answers.into_iter().next()?.into_bytes()?;
-        let piece = self.asked.take()?;
-        if bytes.is_empty() {
-            return Some(Vec::new());
-        }
-        let end = piece.start + bytes.len() as u64;
-        let there = self.there.as_mut()?;
-        if end > *there {
-            if piece.start > *there {
-                // Appended before this piece was written, and not read yet.
-                self.written.push(*there..piece.start);
+        let write = |at: u64, bytes: Vec<u8>| {
+            vec![b"SETRANGE".to_vec(), key.to_vec(), at.to_string().into_bytes(), bytes]
+        };
+        let Some(there) = &mut self.there else {
+            let length = u64::try_from(answers.first()?.integer()?).ok()?;
+            let last = length.checked_sub(1)?;
+            self.sent(length);
+            self.written.push(0..length);
+            return Some(vec![write(last, vec![0])]);
+        };
+        let mut writes = Vec::new();
+        for (piece, answer) in std::mem::take(&mut self.asked).into_iter().zip(answers) {
+            let bytes = answer.into_bytes()?;
+            if bytes.is_empty() {
+                continue;
             }
-            *there = end;
-            // There may be more data after it.
-            self.grown |= end == piece.end;
+            let end = piece.start + bytes.len() as u64;
+            if end > *there {
+                if piece.start > *there {
+                    // Appended before this piece was written, and not read yet.
+                    self.written.push(*there..piece.start);
+                }
+                *there = end;
+                // There may be more data after it.
+                self.grown |= end == piece.end;
+            }
+            writes.push(write(piece.start, bytes));
         }
-        let mut write = vec![b"SETRANGE".to_vec(), key.to_vec()];
-        write.extend([piece.start.to_string().into_bytes(), bytes]);
-        Some(vec![write])
+        Some(writes)
     }
 }
 

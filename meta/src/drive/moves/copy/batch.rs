@@ -1,5 +1,6 @@
 //! Values from a snapshot, encoded as requests to a target as they arrive.
 
+use super::super::usage::Usage;
 use crate::drive::redis::resp::{self, Reader};
 use crate::drive::redis::{Request, Value};
 
@@ -57,11 +58,13 @@ impl Batch {
     }
 
     /// Adds a value with its time to live in ms, where 0 means none.
-    pub(super) fn value(&mut self, key: &[u8], left_ms: u64, payload: &[u8]) {
-        self.requests.begin(b"RESTORE", 3);
+    pub(super) fn value(&mut self, key: &[u8], left_ms: u64, payload: &[u8], usage: Option<Usage>) {
+        let option = usage.map(Usage::option).unwrap_or_default();
+        self.requests.begin(b"RESTORE", 3 + option.len());
         for part in [key, left_ms.to_string().as_bytes(), payload] {
             resp::bulk(part, &mut self.requests.bytes);
         }
+        option.iter().for_each(|part| resp::bulk(part, &mut self.requests.bytes));
         self.keys += 1;
     }
 
@@ -113,7 +116,7 @@ impl Batch {
         let request = Reader::default().next(&self.requests.bytes, &mut start.clone());
         let parts = request.ok().flatten().and_then(Value::into_items).unwrap_or_default();
         let mut parts = parts.into_iter().filter_map(Value::into_bytes);
-        let step = if parts.next().is_some_and(|name| name == b"MSETNX") { 2 } else { 3 };
+        let step = if parts.next().is_some_and(|name| name == b"MSETNX") { 2 } else { usize::MAX };
         parts.step_by(step)
     }
 }
@@ -128,7 +131,7 @@ mod tests {
         for number in 0..TEXTS_MAX + 1 {
             batch.text(format!("t{number}").as_bytes(), b"x");
         }
-        batch.value(b"v\r\n", 7, b"payload");
+        batch.value(b"v\r\n", 7, b"payload", Some(Usage::Frequency(9)));
         batch.end(&[vec![b"PING".to_vec()]]);
         let (requests, count) = batch.requests();
         let last =

@@ -2,13 +2,15 @@
 //!
 //! A snapshot contains all keys, also those that stay. And the fork stops the server for about 20
 //! ms per GB. So snapshots are used if many of the source's keys move. A replica makes it if
-//! possible, else the master, if that is small.
+//! possible, else the master, if that is small. Only the master knows how its keys are used, so no
+//! replica makes the snapshot of a server that evicts by that.
 
 use codis_replication::{Link as Replication, LinkEvent, Login, Start, Temporary};
 
 use super::super::follow;
 use super::super::homes::Homes;
 use super::super::link::{CALL_MAX, Link, field, release};
+use super::super::memory::Ranks;
 use super::super::plan::{Plan, Snapshots};
 use super::super::walk::Walk;
 use super::super::{Member, Mover, Servers};
@@ -56,7 +58,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         &self,
         (plan, homes, walk): (&Plan, &Homes, &Walk),
         source: &mut Link<N::Connection>,
-        offset: u64,
+        (offset, ranks): (u64, Ranks),
     ) -> Result<Option<Snapshot<N::Connection>>, Trouble> {
         if !is_wanted(plan, homes, walk) {
             return Ok(None);
@@ -66,11 +68,13 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let time = source.all_well(vec![request(&["TIME"])]).await?.pop();
         let time = time.as_ref().and_then(read_clock);
         let clock = (time.ok_or_else(|| source.unfit("does not tell its time"))?, self.net.now());
-        for address in plan.replicas.iter().chain([&plan.source.address]) {
+        let replicas = plan.replicas.iter().filter(|_| ranks == Ranks::Not);
+        for address in replicas.chain([&plan.source.address]) {
             match self.begin_at(plan, address, &needs).await {
                 Ok((connection, replication)) => {
                     tracing::info!("{address} makes a snapshot to copy keys from");
-                    return Ok(Some(Snapshot::new(connection, replication, clock)));
+                    let is_of_replica = *address != plan.source.address;
+                    return Ok(Some(Snapshot::new(connection, replication, is_of_replica, clock)));
                 }
                 Err(why) => tracing::info!("{address} makes no snapshot to copy keys from: {why}"),
             }

@@ -1,14 +1,20 @@
-//! Targets that evict keys while they receive copies.
+//! Targets that lose copies: by eviction, or by a flush.
 //!
-//! Such a target may lose whole keys: that is what a cache does. But it must not keep a part of a
-//! large key, and the loss of the copy's mark must not be taken for a flush.
+//! A target may evict whole keys: that is what a cache does. But it must not keep a part of a large
+//! key. And the copy's mark may be evicted or deleted like any key, so its loss restarts the copy
+//! only if the server's counters do not rule out a flush.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use codis_proto::meta::v1 as pb;
+
+use super::super::evidence::receipt;
 use super::super::keys::Named;
-use super::super::link::{Link, field};
+use super::super::link::{CALL_MAX, Link, field};
+use super::super::memory::{Evicts, Memory};
 use super::super::trouble::Trouble;
+use super::super::walk::databases;
 use super::super::{Member, Servers};
 use super::Copying;
 use crate::drive::redis::{Connection, Net, Request, Value, request};
@@ -19,41 +25,53 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 /// Commands that take keys out of a database all at once.
 const FLUSHES: [&str; 3] = ["cmdstat_flushdb", "cmdstat_flushall", "cmdstat_swapdb"];
 
-/// What a server reports about lost keys. Unlike keys, these counters cannot be evicted.
-#[derive(Debug, Default, Clone, Copy)]
+/// What a server reports about its keys. Unlike keys, these counters cannot be evicted.
+#[derive(Debug, Default, Clone)]
 pub(super) struct Counters {
     pub(super) evicted: u64,
+    expired: u64,
     /// `None` if the server has no statistics of commands.
     flushes: Option<u64>,
     commands: u64,
-    may_evict: bool,
-    /// It may evict keys without a time to live, as the copies of large keys are.
-    pub(super) evicts_any: bool,
+    /// By database.
+    keys: BTreeMap<u32, u64>,
+    pub(super) memory: Memory,
 }
 
 impl Counters {
     pub(super) async fn of<C: Connection>(link: &mut Link<C>) -> Result<Self, Trouble> {
-        Ok(Self::read(&link.info(&["memory", "stats", "commandstats"]).await?))
+        // Keys that vanish between the sections are counted twice rather than never.
+        Ok(Self::read(&link.info(&["memory", "keyspace", "stats", "commandstats"]).await?))
     }
 
     fn read(info: &str) -> Self {
         let calls =
             |name| field(info, name).strip_prefix("calls=")?.split(',').next()?.parse::<u64>().ok();
-        let policy = field(info, "maxmemory_policy");
+        let number = |name| field(info, name).parse().unwrap_or(0);
         Self {
-            evicted: field(info, "evicted_keys").parse().unwrap_or(0),
+            evicted: number("evicted_keys"),
+            expired: number("expired_keys"),
             flushes: info.contains("cmdstat_").then(|| FLUSHES.into_iter().filter_map(calls).sum()),
-            commands: field(info, "total_commands_processed").parse().unwrap_or(0),
-            may_evict: !matches!(policy, "" | "noeviction"),
-            evicts_any: policy.starts_with("allkeys"),
+            commands: number("total_commands_processed"),
+            keys: databases(info).into_iter().collect(),
+            memory: Memory::read(info),
         }
     }
 
-    /// Whether only eviction can have removed a key without a time to live since `before`.
-    pub(super) fn show_only_eviction(&self, before: &Self) -> bool {
+    /// Whether it may evict keys without a time to live, as the copies of large keys are.
+    pub(super) fn evicts_any(&self) -> bool {
+        self.memory.evicts == Evicts::Any
+    }
+
+    /// Whether a database that has received `copies` keys since `before` was not emptied: no flush
+    /// has run, and no script can have deleted them all.
+    fn rule_out_flush(&self, before: &Self, (database, copies): (u32, i64)) -> bool {
         // CONFIG RESETSTAT lowers the counters.
-        let is_continued = self.commands > before.commands && self.evicted > before.evicted;
-        is_continued && self.evicts_any && self.flushes.is_some() && self.flushes == before.flushes
+        let is_continued = self.commands > before.commands && self.flushes.is_some();
+        let gone = (self.evicted + self.expired).checked_sub(before.evicted + before.expired);
+        let keys = self.keys.get(&database).copied().unwrap_or(0);
+        let are_there = gone.is_some_and(|gone| keys + gone >= copies.max(0).unsigned_abs());
+        is_continued && self.flushes == before.flushes && are_there
     }
 }
 
@@ -117,23 +135,58 @@ impl Pieces {
 }
 
 impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
-    /// Reports the keys that targets have evicted, from time to time.
-    pub(super) async fn count_evictions(&mut self) -> Result<(), Trouble> {
+    /// Reports the keys that targets have evicted, from time to time. Gives up targets that have no
+    /// room left, before their own clients get errors.
+    pub(super) async fn watch_memory(&mut self) -> Result<(), Trouble> {
         let now = self.mover.net.now();
-        let may_evict = self.lanes.values().any(|lane| lane.counters.may_evict);
-        if !may_evict || now.saturating_sub(self.counted) < ASK_EVERY {
-            return Ok(());
+        let is_time = now.saturating_sub(self.counted) >= ASK_EVERY;
+        let due = self.lanes.iter().filter(|(_, lane)| {
+            let may_evict = lane.memory.evicts != Evicts::Nothing;
+            (is_time && may_evict) || lane.window.unmeasured >= lane.measure_every()
+        });
+        let due: Vec<u32> = due.map(|(group, _)| *group).collect();
+        if is_time {
+            self.counted = now;
         }
-        self.counted = now;
-        self.flush().await?;
-        let mut failed = Vec::new();
-        for (group, lane) in self.lanes.iter_mut().filter(|(_, lane)| lane.counters.may_evict) {
-            if let Err(trouble) = lane.count(self.mover.board, self.plan.source.group).await {
-                failed.push((*group, trouble.to_string()));
+        if !due.is_empty() {
+            self.flush().await?;
+        }
+        for group in due {
+            let Some(lane) = self.lanes.get_mut(&group) else { continue };
+            let is_filling = lane.window.unmeasured >= lane.measure_every();
+            let counted = lane.count(self.mover.board, self.plan.source.group).await;
+            let room = counted.and_then(|_| lane.ensure_room(u64::from(is_filling)));
+            if let Err(trouble) = room {
+                self.block(group, trouble);
             }
         }
-        failed.into_iter().for_each(|(group, why)| self.block(group, why));
         Ok(())
+    }
+
+    /// Fails if a target has lost copies. Clients flush all servers, but not at the same moment.
+    /// Returns the receipts of the targets.
+    pub(in super::super) async fn check_counts(&mut self) -> Result<Vec<pb::Receipt>, Trouble> {
+        let now = self.mover.net.now();
+        let mut receipts = Vec::new();
+        for (group, lane) in &mut self.lanes {
+            receipts.push(receipt(&mut lane.link, *group).await?);
+            lane.link.ask(lane.guests.tell(now), CALL_MAX).await?;
+            let marks = lane.link.ask(lane.guests.ask_marks(), CALL_MAX).await?;
+            let counters = lane.count(self.mover.board, self.plan.source.group).await?;
+            let is_intact = |(mark, copies): (&Value, (u32, i64))| {
+                mark.bytes().is_some() || counters.rule_out_flush(&lane.counters, copies)
+            };
+            let why = if counters.evicts_any() && !lane.counters.evicts_any() {
+                "has begun to evict any key, and may have evicted parts of keys"
+            } else if !marks.iter().zip(lane.guests.counts()).all(is_intact) {
+                "has lost copies of keys, because it was flushed"
+            } else {
+                continue;
+            };
+            let address = &lane.place.address;
+            return Err(Trouble::Restart(format!("{address} {why}: they are copied again")));
+        }
+        Ok(receipts)
     }
 }
 
@@ -142,17 +195,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn eviction_explains_a_missing_mark_only_if_nothing_was_flushed() {
-        let read = |commands, evicted, more: &str| {
+    fn a_missing_mark_is_harmless_only_if_nothing_was_flushed_and_the_keys_add_up() {
+        let read = |commands, evicted, keys, more: &str| {
             Counters::read(&format!(
-                "maxmemory_policy:allkeys-lfu\r\ntotal_commands_processed:{commands}\r\n\
-                 evicted_keys:{evicted}\r\ncmdstat_flushdb:calls=2,usec=9\r\n{more}"
+                "total_commands_processed:{commands}\r\nevicted_keys:{evicted}\r\n\
+                 cmdstat_flushdb:calls=2,usec=9\r\ndb3:keys={keys},expires=0\r\n{more}"
             ))
         };
-        let before = read(100, 5, "");
-        assert!(read(200, 6, "").show_only_eviction(&before));
-        assert!(!read(200, 5, "").show_only_eviction(&before));
-        assert!(!read(200, 6, "cmdstat_flushall:calls=1,usec=9\r\n").show_only_eviction(&before));
-        assert!(!read(50, 6, "").show_only_eviction(&before), "the statistics were reset");
+        let is_harmless = |now: Counters| now.rule_out_flush(&read(100, 5, 0, ""), (3, 50));
+        assert!(is_harmless(read(200, 5, 50, "")));
+        assert!(is_harmless(read(200, 25, 30, "")));
+        assert!(!is_harmless(read(200, 5, 30, "")), "a script has deleted copies");
+        assert!(!is_harmless(read(200, 6, 90, "cmdstat_flushall:calls=1,usec=9\r\n")));
+        assert!(!is_harmless(read(50, 6, 90, "")), "the statistics were reset");
     }
 }

@@ -8,6 +8,7 @@ use super::super::files::File;
 use super::super::guests::{Guests, KEEP_EVERY};
 use super::super::keys::Named;
 use super::super::link::{CALL_MAX, Link};
+use super::super::memory::Memory;
 use super::super::names::shown;
 use super::super::plan::Place;
 use super::super::trouble::Trouble;
@@ -16,6 +17,12 @@ use super::batch::Batch;
 use super::eviction::{Counters, Pieces};
 use super::pace::Window;
 use crate::drive::redis::{Connection, Request, Value, request};
+
+/// Compressed values and tiny keys may take this many times their transferred size in memory.
+const EXPANSION_MAX: u64 = 64;
+
+/// A target that is nearly full is measured after this many bytes.
+const MEASURE_BYTES_MIN: u64 = 8 << 10;
 
 /// See the module documentation.
 pub(super) struct Lane<'p, C> {
@@ -36,6 +43,8 @@ pub(super) struct Lane<'p, C> {
     pub(super) pieces: Pieces,
     /// Its counters before the first copy.
     pub(super) counters: Counters,
+    /// Its memory when it was last measured.
+    pub(super) memory: Memory,
     /// How many keys it has received.
     pub(super) guests: Guests,
     /// When it was last shown that the connection is in use, if it has received no keys.
@@ -61,6 +70,7 @@ impl<'p, C: Connection> Lane<'p, C> {
             writes: Vec::new(),
             piece_of: BTreeMap::new(),
             pieces: Pieces::default(),
+            memory: counters.memory,
             counters,
             guests: Guests::of_group(source),
             told: Duration::ZERO,
@@ -74,7 +84,7 @@ impl<'p, C: Connection> Lane<'p, C> {
 
     /// Adds a write to a large key.
     pub(super) fn add_piece(&mut self, named: &Named, write: Request) {
-        if self.counters.evicts_any {
+        if self.counters.evicts_any() {
             self.piece_of.insert(self.writes.len(), named.clone());
         }
         self.writes.push((named.0, write));
@@ -85,7 +95,30 @@ impl<'p, C: Connection> Lane<'p, C> {
         let now = Counters::of(&mut self.link).await?;
         let target = (self.place.address.as_str(), self.link.run_id.as_str());
         board.evicted(source, target, self.counters.evicted..now.evicted);
+        (self.memory, self.window.unmeasured) = (now.memory, 0);
         Ok(now)
+    }
+
+    /// The bytes that it may still receive; `None` if it makes room by itself, or does not tell.
+    fn room(&self) -> Option<u64> {
+        self.memory.room_bytes().filter(|_| !self.memory.can_evict())
+    }
+
+    /// How many bytes it may receive before its memory is measured again.
+    pub(super) fn measure_every(&self) -> u64 {
+        self.room().map_or(u64::MAX, |room| (room / EXPANSION_MAX).max(MEASURE_BYTES_MIN))
+    }
+
+    /// Fails unless it had room for this many bytes when it was last measured.
+    pub(super) fn ensure_room(&self, bytes: u64) -> Result<(), Trouble> {
+        if self.room().is_none_or(|room| room >= bytes) {
+            return Ok(());
+        }
+        Err(Trouble::Full(format!(
+            "{} has no room for the keys, and its own clients would get OOM errors: raise its \
+             maxmemory, or cancel the move",
+            self.place.address
+        )))
     }
 
     /// The size of the pending writes.
@@ -166,7 +199,8 @@ impl<'p, C: Connection> Lane<'p, C> {
         let counts = self.guests.tell(now);
         if !counts.is_empty() {
             self.confirm(there).await?;
-            self.link.ask_well(counts, CALL_MAX).await?;
+            // Only DBSIZE depends on the counts, so an error does not stop the copy.
+            self.link.ask(counts, CALL_MAX).await?;
         }
         Ok(())
     }

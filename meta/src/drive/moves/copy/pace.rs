@@ -13,6 +13,7 @@ use super::super::settle::online_replicas;
 use super::super::trouble::Trouble;
 use super::super::{Member, Servers};
 use super::Copying;
+use super::lane::Lane;
 use crate::drive::redis::{Net, request};
 
 /// The limits of a window. A replica's buffer takes 64 MB for long by default
@@ -33,6 +34,9 @@ const STUCK: Duration = Duration::from_secs(5);
 const WAIT_MS: &str = "50";
 const SLEEP_MAX: Duration = Duration::from_millis(20);
 
+/// The longest pause after a large key. The source expects an acknowledgement every second.
+const STALL_MAX: Duration = Duration::from_millis(500);
+
 /// Under a limit, a step copies at most what the limit allows in this time.
 const BURST: Duration = Duration::from_millis(100);
 
@@ -43,6 +47,8 @@ pub(super) struct Window {
     unconfirmed: u64,
     /// Not yet counted for the limit.
     uncharged: u64,
+    /// Sent since the target's memory was measured.
+    pub(super) unmeasured: u64,
     round_trip: Duration,
     /// How many replicas are waited for at most, because the others are stuck.
     replicas_max: usize,
@@ -54,6 +60,7 @@ impl Default for Window {
             size: WINDOW_MIN,
             unconfirmed: 0,
             uncharged: 0,
+            unmeasured: 0,
             round_trip: ROUND_TRIP_MAX,
             replicas_max: usize::MAX,
         }
@@ -64,6 +71,7 @@ impl Window {
     pub(super) fn add(&mut self, bytes: u64) {
         self.unconfirmed += bytes;
         self.uncharged += bytes;
+        self.unmeasured += bytes;
     }
 
     /// The replicas have caught up after `waited`.
@@ -106,7 +114,8 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         let first = self.lanes.is_empty().then_some(WINDOW_MIN);
         let burst =
             self.rules.bytes_per_second.map(|rate| rate * BURST.subsec_millis() as u64 / 1000);
-        windows.chain(first).chain(burst).fold(self.rules.batch_bytes, u64::min)
+        let rooms = self.lanes.values().map(Lane::measure_every);
+        windows.chain(rooms).chain(first).chain(burst).fold(self.rules.batch_bytes, u64::min)
     }
 
     /// Waits until the next step may run. Not for the time when clients are held up.
@@ -120,10 +129,15 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         for group in full {
             self.await_replicas(group).await?;
         }
+        // After a large key, both servers get as much time for their clients.
+        let stall = std::mem::take(&mut self.stall);
+        if !stall.is_zero() {
+            self.mover.net.sleep(stall.min(STALL_MAX)).await;
+        }
         self.throttle().await
     }
 
-    async fn throttle(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn throttle(&mut self) -> Result<(), Trouble> {
         let sent = self.lanes.values_mut().map(|lane| std::mem::take(&mut lane.window.uncharged));
         let (sent, limit): (u64, _) = (sent.sum(), self.rules.bytes_per_second);
         let Some(rate) = limit.filter(|_| sent > 0) else { return Ok(()) };
@@ -168,7 +182,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             let (wanted, confirmed) = match asked.await {
                 Ok(counts) => counts,
                 Err(trouble) => {
-                    self.block(group, trouble.to_string());
+                    self.block(group, trouble);
                     break;
                 }
             };
@@ -183,7 +197,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                         lane.place.address
                     );
                     if waited >= self.rules.timeout {
-                        self.block(group, why);
+                        self.block(group, Trouble::Unfit(why));
                     } else if !std::mem::replace(&mut told, true) {
                         self.note(&why).await?;
                     }

@@ -3,11 +3,13 @@
 use std::ops::Bound;
 use std::time::Duration;
 
-use super::super::big::{Mirror, PIECE};
+use super::super::big::{Means, Mirror, PIECE, known};
 use super::super::follow::{offset_in, offset_question};
 use super::super::keys::{Measured, Named};
 use super::super::link::CALL_MAX;
+use super::super::memory::Ranks;
 use super::super::trouble::Trouble;
+use super::super::usage::Usage;
 use super::super::{Member, Servers};
 use super::lane::Lane;
 use super::{Copying, IDLE, STEP_MAX};
@@ -15,6 +17,9 @@ use crate::drive::redis::{Net, Request, Value, request};
 
 /// The maximum number of pieces per step.
 const PIECES_MAX: usize = 16;
+
+/// Larger keys do not get their usage, because that would block the target for too long.
+const USAGE_BYTES_MAX: u64 = 16 << 20;
 
 /// Runs requests, each preceded by its number of words, and returns their replies.
 const AT_ONCE: &str = "\
@@ -127,7 +132,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             let all = [vec![multi], questions.clone(), vec![exec]].concat();
             match self.source.all_well_in(database, all, STEP_MAX).await {
                 // A server that is out of memory queues no commands.
-                Err(trouble) if trouble.to_string().contains("OOM") => self.is_full = true,
+                Err(trouble) if trouble.is_full() => self.is_full = true,
                 answers => return Ok(items(answers?)),
             }
         }
@@ -154,7 +159,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             Err(trouble @ (Trouble::Lost(_) | Trouble::Stale)) => Err(trouble),
             Err(trouble) if trouble.server() == Some(self.source.address()) => Err(trouble),
             Err(trouble) => {
-                self.block(group, trouble.to_string());
+                self.block(group, trouble);
                 Ok(())
             }
         }
@@ -170,12 +175,11 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         let gone = target.all_well_in(named.0, vec![vec![b"UNLINK".to_vec(), key()]], CALL_MAX);
         let gone = gone.await?.pop().and_then(|gone| gone.integer()).unwrap_or(0);
         lane.guests.add(named.0, 1 - gone);
-        target.ask_well(lane.guests.tell(self.mover.net.now()), CALL_MAX).await?;
+        target.ask(lane.guests.tell(self.mover.net.now()), CALL_MAX).await?;
         let length =
             self.source.all_well_in(named.0, vec![vec![b"STRLEN".to_vec(), key()]], CALL_MAX);
         let length = length.await?.pop().and_then(|length| length.integer()).unwrap_or(0);
         let length = u64::try_from(length).unwrap_or(0);
-        lane.window.add(length);
         lane.pieces.note_whole(named);
         target.begin(named.0, vec![b"SET".to_vec(), key()], length).await?;
         let mut sent = 0;
@@ -195,6 +199,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             // gives this copy up.
             piece.resize(usize::try_from(end - sent).unwrap_or(usize::MAX), 0);
             target.push(&piece, STEP_MAX).await?;
+            self.pace_text(group, end - sent).await?;
             sent = end;
         }
         target.finish("SET", STEP_MAX).await?;
@@ -202,6 +207,19 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             mirror.sent(length);
         }
         Ok(())
+    }
+
+    /// Keeps a long string to the limit in MB/s, unless clients are waiting.
+    async fn pace_text(&mut self, group: u32, bytes: u64) -> Result<(), Trouble> {
+        if let Some(lane) = self.lanes.get_mut(&group) {
+            lane.window.add(bytes);
+        }
+        if self.rules.bytes_per_second.is_none() || self.most < Duration::MAX {
+            return Ok(());
+        }
+        // This keeps the other connections open.
+        self.flush().await?;
+        self.throttle().await
     }
 
     /// Adds writes for a key's target to the next step. `is_new` means that they create the key.
@@ -213,24 +231,43 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         }
     }
 
-    /// Begins to copy keys in pieces. Keys that do not support this are copied as a whole.
-    pub(super) async fn begin_large(&mut self, mut keys: Vec<Named>) -> Result<(), Trouble> {
+    /// Begins to copy keys in pieces. Keys that pieces may not copy exactly are copied as a whole.
+    pub(super) async fn begin_large(&mut self, mut keys: Vec<Measured>) -> Result<(), Trouble> {
         // A key that was written to is found again by the scan or in the snapshot. Its copy has
         // followed every write, and need not start over.
-        keys.retain(|key| !self.large.contains_key(key));
+        keys.retain(|one| !self.large.contains_key(&one.key));
         if keys.is_empty() {
             return Ok(());
         }
-        let ask = |(database, key): &Named| (*database, vec![b"TYPE".to_vec(), key.clone()]);
-        let kinds = self.source.ask_well(keys.iter().map(ask).collect(), CALL_MAX).await?;
-        self.open_lanes(keys.iter().map(|key| self.homes.of_named(key)).collect()).await?;
-        for (named, kind) in keys.into_iter().zip(kinds) {
-            let group = self.homes.of_named(&named);
+        let ask = |Measured { key: (database, key), .. }: &Measured| {
+            let kind = vec![b"TYPE".to_vec(), key.clone()];
+            let encoding = vec![b"OBJECT".to_vec(), b"ENCODING".to_vec(), key.clone()];
+            [kind, encoding, Usage::question(self.ranks, key)].map(|one| (*database, one))
+        };
+        let answers = self.source.ask(keys.iter().flat_map(ask).collect(), CALL_MAX).await?;
+        self.open_lanes(keys.iter().map(|one| self.homes.of_named(&one.key)).collect()).await?;
+        for (one, [kind, encoding, usage]) in keys.into_iter().zip(answers.as_chunks::<3>().0) {
+            let group = self.homes.of_named(&one.key);
             let Some(lane) = self.lanes.get(&group) else { continue };
-            let field_ttl = self.source.abilities.field_ttl && lane.link.abilities.field_ttl;
-            match Mirror::of(kind.bytes().unwrap_or_default(), field_ttl) {
-                Some(mirror) => drop(self.large.insert(named, mirror)),
-                None => self.keys.measured.push_back(Measured { key: named, size: 0, again: true }),
+            // The target may have an older copy, whose memory becomes free.
+            if let Err(trouble) = lane.ensure_room(if one.again { 0 } else { one.size }) {
+                self.block(group, trouble);
+                continue;
+            }
+            let (source, target) = (self.source.abilities, lane.link.abilities);
+            let is_known = self.is_known && encoding.text().is_some_and(known::is_encoding);
+            let is_ranked = lane.memory.ranks != Ranks::Not && target.restores_usage;
+            let means = Means {
+                is_exact: is_known && (target.field_ttl || !source.field_ttl),
+                field_ttl: source.field_ttl,
+                has_replicas: lane.place.has_replicas,
+                is_same_release: self.source.release == lane.link.release,
+                usage: Usage::read(self.ranks, usage)
+                    .filter(|_| is_ranked && one.size <= USAGE_BYTES_MAX),
+            };
+            match Mirror::of(kind.bytes().unwrap_or_default(), means) {
+                Some(mirror) => drop(self.large.insert(one.key, mirror)),
+                None => self.keys.measured.push_back(one),
             }
         }
         Ok(())

@@ -18,6 +18,7 @@ use codis_replication::{Event, Key, Kind, Link as Replication, LinkEvent, payloa
 use super::super::homes::Homes;
 use super::super::keys::Named;
 use super::super::plan::Rules;
+use super::super::usage::Usage;
 use super::batch::Batch;
 use crate::drive::redis::{Connection, Net, Value};
 
@@ -39,8 +40,9 @@ const WRITTEN_BITS: usize = 1 << 26;
 pub(super) struct Part {
     /// By group and database.
     pub(super) batches: BTreeMap<(u32, u32), Batch>,
-    /// Keys that must be copied from the source: large ones, and those that were written to.
-    pub(super) large: Vec<Named>,
+    /// Keys that must be copied from the source: those that are large or incomplete here, and those
+    /// that were written to.
+    pub(super) skipped: Vec<Named>,
     pub(super) written: Vec<Named>,
     /// How many keys were read, and how many of them move.
     pub(super) passed: u64,
@@ -86,13 +88,16 @@ struct Open {
     expires_at_ms: Option<u64>,
     /// The group that it goes to.
     group: u32,
-    is_large: bool,
+    usage: Option<Usage>,
+    is_skipped: bool,
 }
 
 /// See the module documentation.
 pub(super) struct Snapshot<C> {
     connection: C,
     replication: Replication,
+    is_of_replica: bool,
+    began: Duration,
     written: Written,
     /// The source's time in ms, and when it was read.
     clock: (i64, Duration),
@@ -120,10 +125,17 @@ pub(super) fn read_clock(answer: &Value) -> Option<i64> {
 
 impl<C: Connection> Snapshot<C> {
     /// Reads a snapshot that has begun. `clock` is the source's time in ms, and when it was read.
-    pub(super) fn new(connection: C, replication: Replication, clock: (i64, Duration)) -> Self {
+    pub(super) fn new(
+        connection: C,
+        replication: Replication,
+        is_of_replica: bool,
+        clock: (i64, Duration),
+    ) -> Self {
         Self {
             connection,
             replication,
+            is_of_replica,
+            began: clock.1,
             written: Written::default(),
             clock,
             open: None,
@@ -166,6 +178,7 @@ impl<C: Connection> Snapshot<C> {
         let began = net.now();
         let elapsed_ms = i64::try_from(began.saturating_sub(self.clock.1).as_millis());
         let now_ms = self.clock.0 + elapsed_ms.unwrap_or(0);
+        let age_s = began.saturating_sub(self.began).as_secs();
         loop {
             while let Some(event) = self.replication.next().map_err(|error| error.to_string())? {
                 let LinkEvent::Snapshot(event) = event else { continue };
@@ -173,7 +186,8 @@ impl<C: Connection> Snapshot<C> {
                     Event::Key(key) => {
                         part.passed += 1;
                         let group = homes.of(u32::try_from(key.database).unwrap_or(0), key.name);
-                        self.open = (group != 0).then(|| Open::new(&key, group));
+                        self.open =
+                            (group != 0).then(|| Open::new(&key, group, self.is_of_replica, age_s));
                         let Buffers { key: name, value, .. } = &mut self.buffers;
                         name.clear();
                         name.extend_from_slice(key.name);
@@ -183,8 +197,8 @@ impl<C: Connection> Snapshot<C> {
                     Event::Value { bytes, last } => {
                         let Some(open) = &mut self.open else { continue };
                         let value = &mut self.buffers.value;
-                        open.is_large |= (value.len() + bytes.len()) as u64 > rules.big_bytes;
-                        if !open.is_large {
+                        open.is_skipped |= (value.len() + bytes.len()) as u64 > rules.big_bytes;
+                        if !open.is_skipped {
                             value.extend_from_slice(bytes);
                         }
                         if !last {
@@ -230,13 +244,16 @@ impl<C: Connection> Snapshot<C> {
 }
 
 impl Open {
-    fn new(key: &Key<'_>, group: u32) -> Self {
+    fn new(key: &Key<'_>, group: u32, is_of_replica: bool, age_s: u64) -> Self {
+        // Masters do not replicate all counters and times of a stream's groups.
+        let is_incomplete = key.has_metadata || (is_of_replica && key.kind.name() == "stream");
         Self {
             database: u32::try_from(key.database).unwrap_or(0),
             kind: key.kind,
             expires_at_ms: key.expires_at_ms,
             group,
-            is_large: false,
+            usage: Usage::in_snapshot(key, age_s),
+            is_skipped: is_incomplete,
         }
     }
 
@@ -251,14 +268,16 @@ impl Open {
         if is_written {
             return part.written.push((self.database, key.clone()));
         }
-        if self.is_large {
-            return part.large.push((self.database, key.clone()));
+        if self.is_skipped {
+            return part.skipped.push((self.database, key.clone()));
         }
         let batch = part.batches.entry((self.group, self.database)).or_default();
         batch.database = self.database;
         part.bytes += value.len() as u64;
         match self.expires_at_ms {
-            None if payload::text(self.kind, &value[1..], text) => batch.text(key, text),
+            None if self.usage.is_none() && payload::text(self.kind, &value[1..], text) => {
+                batch.text(key, text)
+            }
             expires_at_ms => {
                 let left = |at: u64| i64::try_from(at).unwrap_or(i64::MAX).saturating_sub(now_ms);
                 let left_ms = match expires_at_ms.map(left) {
@@ -268,7 +287,7 @@ impl Open {
                     Some(left) => left.unsigned_abs(),
                 };
                 payload::finish(self.kind, value);
-                batch.value(key, left_ms, value);
+                batch.value(key, left_ms, value, self.usage);
             }
         }
     }

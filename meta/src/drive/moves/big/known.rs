@@ -1,0 +1,54 @@
+//! The releases and encodings whose values can be rebuilt exactly from pieces.
+//!
+//! A newer release may store something about a value that no piece includes, such as a time to live
+//! for each member of a set. Its keys are not refused: they are copied whole, by DUMP and RESTORE.
+//! Before you add a release here, check what its `rdbSaveObject` writes.
+
+use super::super::link::field;
+
+/// The field of INFO with the version, and the newest known release. Forks also report a Redis
+/// version, so Redis comes last.
+const NEWEST: [(&str, (u32, u32)); 2] = [("valkey_version", (9, 1)), ("redis_version", (8, 8))];
+
+/// The answers to OBJECT ENCODING.
+const ENCODINGS: [&str; 12] = [
+    "embstr",
+    "hashtable",
+    "int",
+    "intset",
+    "linkedlist",
+    "listpack",
+    "listpackex",
+    "quicklist",
+    "raw",
+    "skiplist",
+    "stream",
+    "ziplist",
+];
+
+/// Whether the release in this INFO is known.
+pub(in super::super) fn is_release(info: &str) -> bool {
+    let own = NEWEST.into_iter().find(|(name, _)| !field(info, name).is_empty());
+    own.is_some_and(|(name, newest)| {
+        let mut numbers = field(info, name).split('.').map(|number| number.parse::<u32>().ok());
+        numbers.next().flatten().zip(numbers.next().flatten()).is_some_and(|it| it <= newest)
+    })
+}
+
+pub(in super::super) fn is_encoding(encoding: &str) -> bool {
+    ENCODINGS.contains(&encoding)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn releases_after_the_table_are_not_known() {
+        let redis = |version| is_release(&format!("redis_version:{version}\r\n"));
+        assert_eq!(["3.2.11", "7.10.0", "8.8.9"].map(redis), [true; 3]);
+        assert_eq!(["8.12.0", "9.0.0", "255.255.255", "next", ""].map(redis), [false; 5]);
+        let valkey = |own| is_release(&format!("redis_version:7.2.4\r\nvalkey_version:{own}\r\n"));
+        assert_eq!(["9.1.3", "9.2.0"].map(valkey), [true, false]);
+    }
+}
