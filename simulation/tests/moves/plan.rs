@@ -279,12 +279,9 @@ impl Plan {
             plan.faults = 12;
             plan.operations = 8;
         }
-        if bug == Bug::RulesEarly {
-            // The bug only has an effect while another proxy still uses the old rules.
-            (plan.placed, plan.proxies) = (true, 2);
-        }
+        plan.favour(bug);
         plan.choose_keys(rng);
-        if plan.tags.len() > 1 && (seed / 2).is_multiple_of(3) {
+        if plan.tags.len() > 1 && ((seed / 2).is_multiple_of(3) || bug == Bug::WaiterUntold) {
             plan.choose_queues(rng);
         }
         plan.speaks = vec![Speaks::Resp2; plan.all_clients()];
@@ -295,6 +292,24 @@ impl Plan {
             plan.choose_protocols(rng);
         }
         plan
+    }
+
+    /// Creates the conditions in which a rare bug has an effect, so that few seeds find it.
+    fn favour(&mut self, bug: Bug) {
+        match bug {
+            // Another proxy must still use the old rules.
+            Bug::RulesEarly => (self.placed, self.proxies) = (true, 2),
+            Bug::HistoryFaked | Bug::EvictionHidden => {
+                (self.trouble, self.copy) = (Trouble::Losses, false);
+                (self.evicts, self.big, self.operations) = (true, true, 8);
+            }
+            // A write must come just before a handover, and reach the leader late.
+            Bug::OffsetOld => {
+                (self.lags, self.delay_us, self.rest_ms, self.operations) = (true, 30, 0, 8);
+                (self.chaos_us, self.think_us, self.requests) = (200_000, 15_000, 24);
+            }
+            _ => {}
+        }
     }
 
     fn choose_queues(&mut self, rng: &mut fastrand::Rng) {

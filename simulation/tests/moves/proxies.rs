@@ -268,8 +268,15 @@ impl World {
         if engine.next_deadline().is_some_and(|due| due <= self.now) {
             engine.on_tick();
         }
-        self.carry_out(node)?;
-        self.send_output(node);
+        // Effects and sent bytes may let sessions go on.
+        loop {
+            while self.carry_out(node)? {}
+            self.nodes[node].touched = false;
+            self.send_output(node);
+            if !self.nodes[node].touched {
+                break;
+            }
+        }
         if let Some(due) = self.nodes[node].engine.next_deadline()
             && due < self.nodes[node].tick
         {

@@ -124,7 +124,8 @@ impl World {
 
     fn send_back(&mut self, wire: usize, bytes: &[u8]) {
         if self.plan.lags {
-            let until = self.now + self.rng.u64(..LAG_US);
+            let lag_us = if self.plan.bug == Bug::OffsetOld { OLD_US } else { LAG_US };
+            let until = self.now + self.rng.u64(..lag_us);
             self.wires[wire].stalled_us = self.wires[wire].stalled_us.max(until);
         }
         let target = &mut self.wires[wire];
