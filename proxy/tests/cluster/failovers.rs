@@ -2,7 +2,7 @@
 
 use crate::bed::{Bed, info, key_of};
 use crate::dataset::{assert_same, fill, snapshot};
-use crate::moves::{MOVED, count_moved, has_all, snapshot_of_replica};
+use crate::moves::{MOVED, count_moved, has_all};
 use codis_testbed::{Redis, RedisOptions, Relay, Value, eventually};
 
 /// The place of a group's master, and that of its replica, once the replica follows.
@@ -19,9 +19,10 @@ fn roles(servers: &[Redis; 2]) -> [usize; 2] {
 #[test]
 fn slots_arrive_whole_though_a_master_is_replaced_while_they_move() {
     let mut bed = Bed::start(1);
-    bed.sync();
+    // Only a full sync gives a replica the exact times of a stream's consumers.
     fill(&bed.servers[0][0], MOVED, 2_000);
-    let before = snapshot_of_replica(&bed.servers[0]);
+    bed.sync();
+    let before = snapshot(&bed.servers[0][0]);
     // So that the moves take a while.
     bed.admin.run("config set migration_parallel_slots=64 migration_interval=20ms");
     for (to, lost, by_force) in [(2, 1, false), (1, 1, false), (2, 2, true)] {

@@ -3,7 +3,7 @@
 //! `CODIS_MOVE_KEYS` and `CODIS_MOVE_FREEZE_SECONDS` make the tests larger. `make soak` sets them.
 
 use crate::bed::{Bed, IDLE, json, key_of};
-use crate::dataset::{Snapshot, assert_same, fill, keys, snapshot};
+use crate::dataset::{assert_same, fill, keys, snapshot};
 use codis_proxy::slots::slot;
 use codis_testbed::{Redis, Traffic, Value, eventually};
 use std::time::Duration;
@@ -49,15 +49,6 @@ fn assert_swept(redis: &Redis) {
     eventually("the old copies are removed", || left(redis).is_empty());
 }
 
-/// The data of a master's only replica, which makes the snapshots. It may differ from the master in
-/// the times at which consumers of streams were last seen.
-pub fn snapshot_of_replica([master, replica]: &[Redis; 2]) -> Snapshot {
-    let mut client = master.client();
-    client.run("PING");
-    assert_eq!(client.run("WAIT 1 60000"), Value::Integer(1));
-    snapshot(replica)
-}
-
 #[test]
 fn slots_move_there_and_back_under_load_and_no_client_notices() {
     let bed = Bed::start(1);
@@ -83,7 +74,7 @@ fn replicas_have_the_moved_keys_before_the_source_removes_them() {
     let bed = Bed::start(1);
     bed.sync();
     fill(&bed.servers[0][0], MOVED, 1_500);
-    let before = snapshot_of_replica(&bed.servers[0]);
+    let before = snapshot(&bed.servers[0][0]);
     let traffic = bed.traffic();
     move_all(&bed, 2);
     let replica = &bed.servers[1][1];
@@ -98,7 +89,7 @@ fn a_replica_makes_the_snapshot_and_no_setting_stays_changed() {
     bed.sync();
     let [master, replica] = &bed.servers[0];
     fill(master, MOVED, 1_500);
-    let before = snapshot_of_replica(&bed.servers[0]);
+    let before = snapshot(&bed.servers[0][0]);
     let snapshots = |redis: &Redis| {
         let info = redis.client().run("INFO stats").text();
         let count = info.lines().find_map(|line| line.strip_prefix("sync_full:"));
