@@ -66,7 +66,7 @@ pub fn secret_of(password: &str) -> String {
     hex(&Sha256::digest(format!("marks of codis {password}")))
 }
 
-fn seal(key: &str, number: &str, rest: &str, secret: &str) -> String {
+pub(crate) fn seal(key: &str, number: &str, rest: &str, secret: &str) -> String {
     hex(&Sha1::digest(format!("{key}{number}{rest}{secret}")))
 }
 

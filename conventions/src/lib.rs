@@ -3,6 +3,7 @@
 //! proxies, how proxies name their connections to servers, and how messages write numbers.
 
 pub mod connection;
+pub mod copies;
 pub mod fence;
 pub mod identity;
 pub mod reserved;

@@ -1,4 +1,4 @@
-//! Numbers in messages.
+//! Numbers and servers' errors in messages.
 
 use std::fmt::Display;
 
@@ -18,6 +18,13 @@ pub fn bytes(bytes: u64) -> String {
         Some((size, unit)) => format!("{:.1} {unit}", bytes as f64 / *size as f64),
         None => format!("{bytes} B"),
     }
+}
+
+/// A server's error without the arguments that it repeats for an unknown command. They may be
+/// passwords, and errors go to logs, to operators and to clients.
+#[must_use]
+pub fn without_arguments(error: &str) -> &str {
+    error.split(", with args beginning with").next().unwrap_or(error)
 }
 
 #[cfg(test)]

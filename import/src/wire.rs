@@ -150,7 +150,7 @@ impl Wire {
         let number = || text.parse::<i64>().map_err(|_| invalid());
         match kind {
             b'+' => Ok(Reply::Status(text.into_owned())),
-            b'-' => Ok(Reply::Error(text.into_owned())),
+            b'-' => Ok(Reply::Error(codis_conventions::text::without_arguments(&text).to_owned())),
             b':' => Ok(Reply::Integer(number()?)),
             b'$' => match usize::try_from(number()?) {
                 Ok(len) => Ok(Reply::Bulk(Some(self.bulk(len).await?))),

@@ -307,7 +307,11 @@ impl Link {
             State::Alone => self.ask_psync(),
             State::Psync => return self.begin(line),
             State::Announcement => self.announced(line)?,
-            _ => return Err(self.refused(line.into())),
+            _ => {
+                // A server repeats the arguments of an unknown command, which may be a password.
+                let answer = line.split(", with args beginning with").next().unwrap_or(line);
+                return Err(self.refused(answer.into()));
+            }
         }
         Ok(Answered::Next)
     }
@@ -556,6 +560,11 @@ mod tests {
         };
         for (password, answers, words) in [
             (Some("x"), &["-WRONGPASS no\r\n"][..], "the server refuses AUTH: -WRONGPASS no"),
+            (
+                Some("x"),
+                &["-ERR unknown command 'AUTH', with args beginning with: 'x'\r\n"],
+                "the server refuses AUTH: -ERR unknown command 'AUTH'",
+            ),
             (None, &["-NOAUTH needed\r\n"], "the server refuses REPLCONF: -NOAUTH needed"),
             (
                 None,

@@ -169,6 +169,15 @@ impl Redis {
         std::fs::read_to_string(file).expect("it was started with has_config")
     }
 
+    /// Adds lines to its configuration file, as an operator would before a restart.
+    ///
+    /// # Panics
+    /// It has none.
+    pub fn add_to_config(&self, lines: &str) {
+        let text = format!("{}\n{lines}\n", self.config());
+        std::fs::write(self.folder.path().join("redis.conf"), text).expect("it can be written");
+    }
+
     fn snapshot_file(&self) -> PathBuf {
         self.folder.path().join("dump.rdb")
     }

@@ -24,6 +24,10 @@ impl Servers for DriveHandle {
         DriveHandle::take_over(self, addr, confirm).await
     }
 
+    async fn release(&self, asked: api::ReleaseServersRequest) -> Result<api::Released, String> {
+        DriveHandle::release(self, asked).await
+    }
+
     async fn prepare_master(&self, addr: &str) -> Result<(), String> {
         DriveHandle::prepare_master(self, addr).await
     }

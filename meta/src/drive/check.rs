@@ -4,11 +4,13 @@ use codis_proto::meta::v1 as pb;
 use codis_state::identity;
 
 use super::Context;
+use super::condition::remarks;
 use super::identity::same_run;
 use super::kind;
 use super::member::Member;
 use super::poll;
 use super::reconcile::decide::roles::foreign;
+use super::redis::servers::RedisServers;
 use super::server::{Marks, Masters, Seen, Servers};
 
 /// The default number of databases of a server.
@@ -31,8 +33,8 @@ struct Place {
 }
 
 /// See [`DriveHandle::check_new_server`](super::DriveHandle::check_new_server).
-pub(super) async fn new_server<M: Member, S: Masters>(
-    context: &Context<M, S>,
+pub(super) async fn new_server<M: Member>(
+    context: &Context<M, RedisServers>,
     gid: u32,
     addr: &str,
 ) -> Result<Fit, String> {
@@ -44,9 +46,9 @@ pub(super) async fn new_server<M: Member, S: Masters>(
         // attempt.
         return Ok(Fit::default());
     };
-    let seen = context.servers.look(addr).await;
-    let seen =
-        seen.map_err(|error| format!("{error}: correct the address or start the server first"))?;
+    let unreachable = |error| format!("{error}: correct the address or start the server first");
+    let of_commands = context.servers.check_commands(addr).await.map_err(unreachable)??;
+    let seen = context.servers.look(addr).await.map_err(unreachable)?;
     refuse_unfit(addr, &seen)?;
     refuse_known(context, addr, &seen).await?;
     let databases = context.servers.databases(addr).await.map_err(|error| error.to_string())?;
@@ -54,14 +56,22 @@ pub(super) async fn new_server<M: Member, S: Masters>(
         None => first(addr, &seen, databases, epoch),
         Some(master) => further(context, addr, &seen, databases, &master).await,
     };
-    let no_config = databases.is_none().then(|| {
-        format!(
-            "{addr} does not answer CONFIG: set masterauth in its configuration file, if the \
-             servers have a password. As a replica it is not protected from a restarted master"
-        )
-    });
-    let notes = notes?.into_iter().chain(no_config).collect();
+    let remarks = remarks(addr, &seen.facts).into_iter().map(|remark| remark.sentence);
+    let notes = notes?.into_iter().chain(remarks).chain(of_commands).chain(rewrite(addr, &seen));
+    let notes = notes.collect();
     Ok(Fit { notes, run_id: seen.info("run_id").to_owned() })
+}
+
+/// The note for a replica whose file is going to be rewritten, see
+/// [`config_file`](super::redis::config_file).
+fn rewrite(addr: &str, seen: &Seen) -> Option<String> {
+    let file = seen.info("config_file");
+    (!seen.is_master() && !file.is_empty()).then(|| {
+        format!(
+            "{addr} already follows a master, so the leader keeps its master and its login up to \
+             date in {file}, with CONFIG REWRITE"
+        )
+    })
 }
 
 /// `None` if the group does not exist, or the server is already in a group.

@@ -28,6 +28,78 @@ pub(super) const SUBSCRIBERS_DEFAULT: &str = "pubsub 33554432 8388608 60";
 pub(super) const SUBSCRIBERS_MAX: &str = "pubsub 1073741824 0 0";
 const SUBSCRIBERS_BYTES: u64 = 1 << 30;
 
+/// The field among a server's facts with the words of its [`Finding`]s, separated by commas.
+pub const FINDINGS: &str = "codis_findings";
+
+/// Something about a server's setup that its operator should know.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Finding {
+    /// It keeps no ACL users, and so no copies of its marks.
+    NoUsers,
+    /// It does not answer CONFIG.
+    NoConfig,
+    /// Its `requirepass` has no effect.
+    PasswordOverridden,
+    /// It is a master whose file could not be rewritten.
+    FileOutdated,
+    /// A leader has rewritten its file lately.
+    FileRewritten,
+}
+
+impl Finding {
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::NoUsers => "no-users",
+            Self::NoConfig => "no-config",
+            Self::PasswordOverridden => "password-overridden",
+            Self::FileOutdated => "file-outdated",
+            Self::FileRewritten => "file-rewritten",
+        }
+    }
+}
+
+/// A line of the status about a server's setup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Remark {
+    /// Whether it fails `status --check`.
+    pub is_problem: bool,
+    /// What was found, and what to do.
+    pub sentence: String,
+}
+
+/// What the status says about the setup of the server at `address`.
+#[must_use]
+pub fn remarks(address: &str, facts: &ServerFacts) -> Vec<Remark> {
+    let words = facts.info.get(FINDINGS).map_or("", String::as_str);
+    let has = |finding: Finding| words.split(',').any(|word| word == finding.word());
+    let unprotected = "replicas are not protected from a restarted master";
+    let evicted = "eviction or a flush removes its fence for up to a second";
+    let login = "it needs masterauth in its configuration file if the servers have a password";
+    let lacks = match (has(Finding::NoUsers), has(Finding::NoConfig)) {
+        (false, false) => None,
+        (true, false) => Some(format!("ACL (Redis 6.0 or newer): {evicted}, and {unprotected}")),
+        (false, true) => Some(format!("CONFIG: {unprotected}, and {login}")),
+        (true, true) => Some(format!("ACL and CONFIG: {evicted}, {unprotected}, and {login}")),
+    };
+    let overridden = "ignores its requirepass, because its default user has another password or \
+                      none: remove the line `user default` from its configuration and restart it, \
+                      or make both the same";
+    let outdated = "is a master, but its configuration file could not be rewritten, and may make \
+                    it follow its former master after a restart: remove `replicaof` there";
+    let rewritten = "has had its configuration file rewritten by the leader. The line `user \
+                     default` there overrides requirepass: remove it when you change the password";
+    let all = [
+        (true, has(Finding::PasswordOverridden).then(|| overridden.to_owned())),
+        (false, lacks.map(|lacks| format!("lacks a guarantee, because it does not allow {lacks}"))),
+        (false, has(Finding::FileOutdated).then(|| outdated.to_owned())),
+        (false, has(Finding::FileRewritten).then(|| rewritten.to_owned())),
+    ];
+    let remark = |(is_problem, what): (bool, Option<String>)| {
+        Some(Remark { is_problem, sentence: format!("{address} {}", what?) })
+    };
+    all.into_iter().filter_map(remark).collect()
+}
+
 /// The problem of a server that closes a proxy's connection because of one client's large reply, or
 /// because of large messages. All other clients lose their requests or their messages on that
 /// connection too.

@@ -11,31 +11,39 @@
 //! proxy uses a connection to the master of a guarded group only if the server is in that run. An
 //! old snapshot contains the run id of the process that wrote it.
 //!
+//! The admission has a copy that survives eviction and flushes, see [`super::marks`].
+//!
 //! The group's id stands beside the run id. An address may later lead to a server of another group:
 //! a host name is given to another machine, or a container gets the address of one that is gone.
 //! Proxies and the leader recognize such a server by its own data.
 //!
 //! Cluster version 1 has none of this: every master counts as let in.
 
-use codis_conventions::fence::{self, Fence};
-use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, TICK_KEY};
-use sha2::{Digest, Sha256};
+use codis_conventions::reserved::{ORDER_KEY, TICK_KEY};
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use super::info;
-use super::marks::{FORGET_V1, numbers, raise_marks, write_marks};
+use super::marks::{FORGET_V1, Held, numbers, raise_marks, write_marks};
+use super::redis::config_file::{self, DUE};
+use super::redis::copies::Copies;
+use super::redis::password::hashed;
 use super::redis::servers::{RedisServers, in_time};
-use super::redis::{CallError, CallResult, Client, Value, request};
+use super::redis::settings::{
+    LOGIN_USER as USER, forget_login, has_login_user as has_user, set, setting,
+};
+use super::redis::{CallError, CallResult, Client, request};
 use super::server::{Masters, Pulse, ServerError};
-
-/// The user that replicas follow as.
-const USER: &str = "codis-replica";
+use super::wire::replicaof;
 
 /// The password of a replica that must not reconnect to its master.
 const CUT_OFF: &str = "cut off by codis: a replica of its group is to be the master";
+
+/// The port of its master for such a replica, if its login cannot be changed. Nothing can listen
+/// there.
+const NO_PORT: &str = "0";
 
 /// Why a replica cannot follow as that user.
 const NO_USERS: &str =
@@ -47,42 +55,9 @@ const RIGHTS: [&str; 4] = ["+psync", "+sync", "+replconf", "+ping"];
 /// The time limit for a check of a master's pulse.
 const PULSE_MAX: Duration = Duration::from_millis(500);
 
-/// Writes a run id and a group beside the fence, and raises the fence to at least the argument.
-const LET_IN: &str = "\
-local value = redis.pcall('GET', KEYS[1])
-if type(value) ~= 'string' then value = '' end
-local now, seal, rest = string.match(value, '^(%d+):(%x+)(.*)$')
-if not now or seal ~= redis.sha1hex(KEYS[1] .. now .. rest .. ARGV[1]) then now = '0' end
-if tonumber(now) < tonumber(ARGV[2]) then now = ARGV[2] end
-redis.call('DEL', KEYS[1])
-seal = redis.sha1hex(KEYS[1] .. now .. ARGV[3] .. ARGV[1])
-redis.call('SET', KEYS[1], now .. ':' .. seal .. ARGV[3])";
-
-fn hex(text: &str) -> String {
-    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Removes the user from a server that now follows another one.
-pub(super) async fn forget(connection: &mut Client) -> CallResult<()> {
-    connection.call(&["ACL", "DELUSER", USER]).await.map(drop)
-}
-
-/// Whether a server has the user. `None` if it does not support users, or does not say.
-async fn has_user(connection: &mut Client) -> CallResult<Option<bool>> {
-    match connection.call(&["ACL", "GETUSER", USER]).await {
-        Ok(user) => Ok(Some(user != Value::Nil)),
-        Err(CallError::Refused(_)) => Ok(None),
-        Err(lost) => Err(lost),
-    }
-}
-
 /// A replica's setting `masteruser`. `None` if it has no such setting, or does not say.
 async fn master_user(connection: &mut Client) -> CallResult<Option<String>> {
-    match connection.call(&["CONFIG", "GET", "masteruser"]).await {
-        Ok(pair) => Ok(pair.into_texts().into_iter().nth(1)),
-        Err(CallError::Refused(_)) => Ok(None),
-        Err(lost) => Err(lost),
-    }
+    setting(connection, "masteruser").await
 }
 
 /// The run id of a server.
@@ -93,24 +68,14 @@ async fn run_id_of(connection: &mut Client) -> CallResult<String> {
 
 /// Makes a replica follow its master as [`USER`], with this password.
 async fn follow_as_user(connection: &mut Client, password: &str) -> CallResult<()> {
-    let set = |name: &str, value: &str| request(&["CONFIG", "SET", name, value]);
     let change = vec![set("masteruser", USER), set("masterauth", password)];
     connection.transact(change).await.map(drop)
 }
 
-/// Gives a former replica the ordinary login back. Its own replicas do not have [`USER`], so it
-/// could not follow one of them after Redis's FAILOVER command, and would block writes for ever.
-async fn forget_login(connection: &mut Client, password: &str) -> CallResult<()> {
-    if master_user(connection).await?.as_deref() == Some(USER) {
-        let set = |name: &str, value: &str| request(&["CONFIG", "SET", name, value]);
-        connection.ask(&[set("masteruser", ""), set("masterauth", password)]).await?;
-    }
-    Ok(())
-}
-
-/// Ends a replica's link to its master, and makes it connect again. This also ends an attempt to
-/// connect, and a copy in progress, which CLIENT KILL does not.
-async fn reconnect(connection: &mut Client) -> CallResult<()> {
+/// Ends a replica's link to its master, and makes it connect again, to `other_port` if there is
+/// one. This also ends an attempt to connect, and a copy in progress, which CLIENT KILL does not.
+async fn reconnect(connection: &mut Client, other_port: Option<&str>) -> CallResult<()> {
+    let word = replicaof(connection).await?;
     // The order changes when the server becomes the master. Then it must not follow again.
     let questions = [request(&["WATCH", ORDER_KEY]), request(&["INFO", "replication"])];
     let info = connection.calls(&questions).await?.pop().ok_or_else(CallError::odd)?;
@@ -118,10 +83,12 @@ async fn reconnect(connection: &mut Client) -> CallResult<()> {
     let change = match (info.get("master_host"), info.get("master_port")) {
         // REPLICAOF does nothing if it names the master that the server has already. Nothing
         // connects to the other one, because both commands run in one step.
-        (Some(host), Some(port)) => vec![
-            request(&["REPLICAOF", "127.0.0.1", "1"]),
-            request(&["REPLICAOF", host.as_str(), port.as_str()]),
-        ],
+        (Some(host), Some(port)) => {
+            vec![
+                request(&[word, "127.0.0.1", "1"]),
+                request(&[word, host.as_str(), other_port.unwrap_or(port)]),
+            ]
+        }
         _ => vec![request(&["PING"])],
     };
     let ran = connection.transact(change).await?;
@@ -131,7 +98,7 @@ async fn reconnect(connection: &mut Client) -> CallResult<()> {
 impl RedisServers {
     /// The password of [`USER`], derived from the servers' password alone.
     fn replica_password(&self) -> String {
-        hex(&format!("replicas of codis {}", self.password))
+        hashed(format!("replicas of codis {}", self.password))
     }
 
     /// The credentials with which the server behind `replica` is to follow `master`. `None` if one
@@ -158,6 +125,23 @@ impl RedisServers {
         }
     }
 
+    /// Removes what a master has left from its time as a replica: the login, and `replicaof` in its
+    /// configuration file.
+    async fn stop_being_replica(&self, connection: &mut Client, address: &str) -> CallResult<()> {
+        let mut copies = Copies::read(connection, self.seal()).await?;
+        if !copies.is_master {
+            return Ok(());
+        }
+        let is_due = config_file::prepare(connection, &mut copies).await?;
+        forget_login(connection, &self.password).await?;
+        // A rewrite would disconnect replicas that are let in already.
+        if is_due && has_user(connection).await? != Some(true) {
+            let about = (address, "so that it stays a master after a restart");
+            config_file::rewrite(connection, self.seal(), about).await?;
+        }
+        Ok(())
+    }
+
     async fn pulse_once(&self, address: &str, raise: Option<(&str, u64)>) -> CallResult<Pulse> {
         let mut connection = self.kept(address).await?;
         let run_id = run_id_of(&mut connection).await?;
@@ -169,11 +153,15 @@ impl RedisServers {
         match write_marks(&mut connection, &raise).await {
             Ok(tick) => {
                 let [tick] = numbers(tick).ok_or_else(CallError::odd)?;
-                // If the run id that was let in is gone, the server has been flushed.
-                let fence = connection.call(&["GET", FENCE_KEY]).await?;
-                let fence = fence.into_text();
-                let fence = Fence::parse(FENCE_KEY, &fence, &self.secret);
-                let is_marked = fence.is_some_and(|fence| fence.run == run_id);
+                let held = Held::read(&mut connection, self).await?;
+                // A refusal is tried again at the next tick.
+                if let Err(CallError::Lost(error)) =
+                    held.restore_keys(&mut connection, &self.secret).await
+                {
+                    return Err(error.into());
+                }
+                // A server without copies loses its admission with its keys.
+                let is_marked = held.admitted().is_some();
                 Ok(Pulse::Beats { run_id, tick: Some(if is_marked { tick } else { 0 }) })
             }
             // The server refuses writes, or is busy with a script.
@@ -239,7 +227,7 @@ impl Masters for RedisServers {
         fence: u64,
     ) -> Result<(), ServerError> {
         let what = "the script that lets replicas and proxies in";
-        let password = hex(&self.replica_password());
+        let password = hashed(self.replica_password());
         let done = self.call(address, what, async |mut connection| {
             if run_id_of(&mut connection).await? != run_id {
                 return Ok(false);
@@ -247,6 +235,7 @@ impl Masters for RedisServers {
             if self.is_v1() {
                 return Ok(true);
             }
+            self.stop_being_replica(&mut connection, address).await?;
             // The user comes first, because a master may refuse writes until it has replicas.
             // Before Redis 6.0 there are no users.
             let password = format!("#{password}");
@@ -255,11 +244,8 @@ impl Masters for RedisServers {
             if let Err(CallError::Lost(error)) = made {
                 return Err(error.into());
             }
-            forget_login(&mut connection, &self.password).await?;
-            let least = fence.max(1).to_string();
-            let rest = fence::rest(run_id, group);
-            let script = ["EVAL", LET_IN, "1", FENCE_KEY, &self.secret, &least, &rest];
-            write_marks(&mut connection, &request(&script)).await?;
+            let mut held = Held::read(&mut connection, self).await?;
+            held.admit(&mut connection, (group, fence), &self.secret).await?;
             // If the server refuses, the keys only take up space.
             connection.ask(&[request(&["EVAL", FORGET_V1, "0"])]).await.map(|_| true)
         });
@@ -273,43 +259,42 @@ impl Masters for RedisServers {
     }
 
     async fn cut_off(&self, replica: &str) -> Result<(), ServerError> {
-        let what = "CONFIG SET masterauth";
-        let user = self.call(replica, what, async |mut connection| {
-            let user = master_user(&mut connection).await?;
-            if matches!(user.as_deref(), Some("" | USER)) {
-                // The master refuses this password. The user name stays, so that `protect` leaves
-                // the replica alone.
-                follow_as_user(&mut connection, CUT_OFF).await?;
-                match reconnect(&mut connection).await {
-                    // It cannot be interrupted while it loads its data. `is_cut_off` says whether
-                    // it has a link afterwards.
-                    Err(CallError::Refused(why)) if why.starts_with("LOADING") => {}
-                    reconnected => reconnected?,
-                }
-                return Ok(Some(USER.to_owned()));
+        self.call(replica, "the commands that cut it off", async |mut connection| {
+            let takes_login =
+                matches!(master_user(&mut connection).await?.as_deref(), Some("" | USER));
+            if !takes_login {
+                return reconnect(&mut connection, Some(NO_PORT)).await;
             }
-            Ok(user)
-        });
-        let why = match user.await? {
-            Some(user) if user == USER => return Ok(()),
-            Some(user) => format!("it follows as the user {user:?} of its own configuration"),
-            None => NO_USERS.to_owned(),
-        };
-        Err(ServerError::Refused { address: replica.to_owned(), what, why })
+            // The master refuses this password. The user name stays, so that `protect` leaves the
+            // replica alone.
+            follow_as_user(&mut connection, CUT_OFF).await?;
+            match reconnect(&mut connection, None).await {
+                // It cannot be interrupted while it loads its data. `is_cut_off` says whether it
+                // has a link afterwards.
+                Err(CallError::Refused(why)) if why.starts_with("LOADING") => Ok(()),
+                reconnected => reconnected,
+            }
+        })
+        .await
     }
 
     async fn is_cut_off(&self, replica: &str) -> Result<Option<bool>, ServerError> {
         let own = self.replica_password();
         self.call(replica, "CONFIG GET masterauth", async |mut connection| {
             let user = master_user(&mut connection).await?;
-            let pair = connection.call(&["CONFIG", "GET", "masterauth"]).await?.into_texts();
+            let password = setting(&mut connection, "masterauth").await?;
             // A link that was made with the former password may be up.
-            let info = connection.call(&["INFO", "replication"]).await?.into_text();
-            // Another password is CUT_OFF, or that of a former `product_auth`.
-            let is_cut_off = user.as_deref() == Some(USER)
-                && pair.get(1).is_some_and(|password| *password != own)
-                && !info::parse(&info).master_link_up;
-            Ok(matches!(user.as_deref(), Some("" | USER)).then_some(is_cut_off))
+            let facts = info::parse(&connection.call(&["INFO", "replication"]).await?.into_text());
+            let is_cut_off = match user.as_deref() {
+                // Another password is CUT_OFF, or that of a former `product_auth`.
+                Some("" | USER) => {
+                    user.as_deref() == Some(USER)
+                        && password.is_some_and(|password| password != own)
+                        && !facts.master_link_up
+                }
+                _ => facts.info.get("master_port").is_none_or(|port| port == NO_PORT),
+            };
+            Ok(Some(is_cut_off))
         })
         .await
     }
@@ -328,17 +313,20 @@ impl Masters for RedisServers {
             if !matches!(user.as_deref(), Some("" | USER)) {
                 return Ok((user, None));
             }
+            let mut copies = Copies::read(&mut connection, self.seal()).await?;
+            let mut is_due = copies.get(DUE).is_some();
             if user.as_deref() == Some("") {
+                is_due = config_file::prepare(&mut connection, &mut copies).await?;
                 follow_as_user(&mut connection, &password).await?;
             }
-            // A former master may have it, and must not save it.
-            let _ = forget(&mut connection).await;
+            // A former master may have it.
+            connection.ask(&[request(&["ACL", "DELUSER", USER])]).await?;
             // Both servers may restart at once. Then the replica must not follow as its
             // configuration file said before.
-            let unsaved = match connection.call(&["CONFIG", "REWRITE"]).await {
-                Err(CallError::Refused(why)) if !why.contains("without a config file") => Some(why),
-                Err(CallError::Lost(error)) => return Err(error.into()),
-                _ => None,
+            let about = (replica, "so that it does not copy an emptied master after a restart");
+            let unsaved = match is_due {
+                true => config_file::rewrite(&mut connection, self.seal(), about).await?,
+                false => None,
             };
             Ok((Some(USER.to_owned()), unsaved))
         });

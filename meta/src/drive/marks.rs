@@ -1,5 +1,15 @@
 //! The numbers that the leader writes under reserved keys of servers. They never go back.
+//!
+//! The fence, the order and the mark of moves also have [`Copies`], which a server cannot evict or
+//! flush. A copy is written before its key. The keys remain, because transactions watch them,
+//! replicas inherit them, and older proxies and servers know nothing else.
 
+use codis_conventions::copies::ADMITTED;
+use codis_conventions::fence::{self, Fence};
+use codis_conventions::reserved::{FENCE_KEY, MOVER_KEY, ORDER_KEY};
+
+use super::redis::copies::Copies;
+use super::redis::servers::RedisServers;
 use super::redis::{CallError, CallResult, Client, Request, Value, request};
 
 /// Raises each key to at least its argument, and returns the resulting numbers. All have the
@@ -47,6 +57,141 @@ for i, key in ipairs(KEYS) do
   held[i] = now
 end
 return held";
+
+/// Writes a run id and a group beside the fence, and raises the fence to at least the argument.
+const LET_IN: &str = "\
+local value = redis.pcall('GET', KEYS[1])
+if type(value) ~= 'string' then value = '' end
+local now, seal, rest = string.match(value, '^(%d+):(%x+)(.*)$')
+if not now or seal ~= redis.sha1hex(KEYS[1] .. now .. rest .. ARGV[1]) then now = '0' end
+if tonumber(now) < tonumber(ARGV[2]) then now = ARGV[2] end
+redis.call('DEL', KEYS[1])
+seal = redis.sha1hex(KEYS[1] .. now .. ARGV[3] .. ARGV[1])
+redis.call('SET', KEYS[1], now .. ':' .. seal .. ARGV[3])";
+
+/// The marks that have copies.
+pub(super) const COPIED: [&str; 3] = [FENCE_KEY, ORDER_KEY, MOVER_KEY];
+
+/// The marks of a server, from its keys and their copies.
+#[derive(Debug)]
+pub(super) struct Held {
+    pub(super) copies: Copies,
+    /// The numbers under the keys of [`COPIED`]; 0 for a key that is missing.
+    pub(super) keys: [u64; 3],
+    /// The run id and the group beside the fence in its key; empty and 0 if there are none.
+    beside: (String, u32),
+}
+
+impl Held {
+    /// From the copies, the numbers of the keys, and the value of the fence's key.
+    pub(super) fn of(copies: Copies, keys: [u64; 3], fence: Value, secret: &str) -> Self {
+        let fence = fence.into_text();
+        let fence = Fence::parse(FENCE_KEY, &fence, secret);
+        let beside = fence.map(|fence| (fence.run.to_owned(), fence.group)).unwrap_or_default();
+        Self { copies, keys, beside }
+    }
+
+    /// Asks a server.
+    pub(super) async fn read(connection: &mut Client, servers: &RedisServers) -> CallResult<Self> {
+        let script = raise_marks("", servers.seal(), &COPIED.map(|key| (key, 0)));
+        let more = [script, request(&["GET", FENCE_KEY])];
+        let (copies, [keys, fence]) = Copies::read_with(connection, servers.seal(), more).await?;
+        Ok(Self::of(copies, numbers(keys).ok_or_else(CallError::odd)?, fence, &servers.secret))
+    }
+
+    /// The numbers of [`COPIED`]. A replica's keys overrule its copies, because a takeover of its
+    /// master lowers them.
+    pub(super) fn numbers(&self) -> [u64; 3] {
+        std::array::from_fn(|place| match self.keys[place] {
+            key if key > 0 && !self.copies.is_master => key,
+            key => key.max(self.copies.get(COPIED[place]).unwrap_or(0)),
+        })
+    }
+
+    /// The fence, with the run that is admitted and its group.
+    pub(super) fn fence(&self) -> Fence<'_> {
+        let key = Fence { epoch: self.keys[0], run: &self.beside.0, group: self.beside.1 };
+        self.copies.fence().with_key(Some(key), &self.copies.run)
+    }
+
+    /// The group for which the present run is admitted, if it is.
+    pub(super) fn admitted(&self) -> Option<u32> {
+        let fence = self.fence();
+        (!fence.run.is_empty() && fence.run == self.copies.run).then_some(fence.group)
+    }
+
+    /// Makes the copies agree with the keys. So they appear after an upgrade, a restart and ACL
+    /// LOAD, and on replicas.
+    pub(super) async fn copy_keys(&mut self, connection: &mut Client) -> CallResult<()> {
+        let mut requests = Vec::new();
+        for (name, number) in COPIED.into_iter().zip(self.numbers()) {
+            requests.extend(self.copies.set(name, (number > 0).then_some(number)));
+        }
+        let admitted = self.admitted().filter(|_| self.copies.is_master);
+        requests.extend(self.copies.set(ADMITTED, admitted.map(u64::from)));
+        requests.extend(self.copies.remove_void());
+        self.copies.write(connection, requests).await
+    }
+
+    /// Writes the keys again that an admitted master has lost.
+    pub(super) async fn restore_keys(
+        &self,
+        connection: &mut Client,
+        secret: &str,
+    ) -> CallResult<()> {
+        let Some(group) = self.admitted().filter(|_| self.copies.is_master) else { return Ok(()) };
+        let numbers = self.numbers();
+        if self.beside.0.is_empty() {
+            write_marks(connection, &self.admission(group, numbers[0], secret)).await?;
+        }
+        if numbers != self.keys {
+            let marks: Vec<_> = COPIED.into_iter().zip(numbers).collect();
+            write_marks(connection, &raise_marks("", Some(secret), &marks)).await?;
+        }
+        Ok(())
+    }
+
+    /// Admits the present run for `group`, and raises the fence to at least `fence`.
+    pub(super) async fn admit(
+        &mut self,
+        connection: &mut Client,
+        (group, fence): (u32, u64),
+        secret: &str,
+    ) -> CallResult<()> {
+        let fence = self.numbers()[0].max(fence);
+        if self.copies.is_master {
+            let admitted = self.copies.set(ADMITTED, Some(group.into()));
+            let requests = [self.copies.raise(FENCE_KEY, fence), admitted].concat();
+            self.copies.write(connection, requests).await?;
+        }
+        write_marks(connection, &self.admission(group, fence, secret)).await.map(drop)
+    }
+
+    fn admission(&self, group: u32, fence: u64, secret: &str) -> Request {
+        let (least, rest) = (fence.max(1).to_string(), fence::rest(&self.copies.run, group));
+        request(&["EVAL", LET_IN, "1", FENCE_KEY, secret, &least, &rest])
+    }
+}
+
+/// Raises marks of a master, and their copies, to at least these numbers. Returns the resulting
+/// numbers.
+pub(super) async fn raise<const N: usize>(
+    connection: &mut Client,
+    secret: Option<&str>,
+    mut marks: [(&str, u64); N],
+) -> CallResult<[u64; N]> {
+    let mut copies = Copies::read(connection, secret).await?;
+    // A replica has only the marks of its master, and refuses the script.
+    if copies.is_master {
+        let requests = marks.iter().flat_map(|(name, least)| copies.raise(name, *least)).collect();
+        copies.write(connection, requests).await?;
+        for (name, least) in &mut marks {
+            *least = copies.get(name).unwrap_or(0).max(*least);
+        }
+    }
+    let held = write_marks(connection, &raise_marks("", secret, &marks)).await?;
+    numbers(held).ok_or_else(CallError::odd)
+}
 
 /// Removes what the moves of cluster version 1 keep on a master: its marks for MIGRATE, and
 /// unfinished copies of large keys.

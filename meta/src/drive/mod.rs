@@ -30,12 +30,14 @@ mod identity;
 mod info;
 mod kind;
 mod let_in;
+mod look;
 mod marks;
 mod member;
 pub mod moves;
 mod promotion;
 mod reconcile;
 mod redis;
+mod release;
 mod sentinels;
 mod server;
 mod sync;
@@ -63,6 +65,7 @@ use redis::{Net, Sockets};
 use troubles::Troubles;
 
 pub use check::Fit;
+pub use condition::{FINDINGS, Remark, remarks};
 pub use member::{Lost, Member};
 pub use redis::ServerDialer;
 pub use sentinels::{SentinelSeen, masters_named_by};
@@ -198,6 +201,17 @@ impl DriveHandle {
     /// The server could not be read or taken over. The message says why.
     pub async fn take_over(&self, addr: &str, confirm: bool) -> Result<api::TakenOver, String> {
         take_over::take_over(&self.running.context, addr, confirm).await
+    }
+
+    /// Undoes what Codis has done to servers that are in no group, or only shows why it would not.
+    ///
+    /// # Errors
+    /// A server is in a group, or this member is no longer the leader.
+    pub async fn release(
+        &self,
+        asked: api::ReleaseServersRequest,
+    ) -> Result<api::Released, String> {
+        release::release(&self.running.context, asked).await
     }
 
     /// The last answer of every server, by address. Empty while the member is not the leader. A

@@ -36,6 +36,8 @@ pub struct Seen {
     pub group: u32,
     /// The number of reserved keys that it holds for moves, including the tick and `acks`.
     pub keys_of_moves: u64,
+    /// How many of `marks` it holds only as copies, because their keys were evicted or flushed.
+    pub marks_without_key: u64,
     /// It has the commands with which Codis's own servers move keys.
     pub codis: bool,
     /// The error with which it answers CLIENT, if any: the command is renamed or forbidden.
@@ -68,6 +70,15 @@ impl Seen {
     /// Whether it accepts writes from clients.
     pub(super) fn is_master(&self) -> bool {
         self.facts.role == "master"
+    }
+
+    /// Whether it follows `master`, or would if it had not been cut off by the port 0.
+    pub(super) fn is_told_to_follow(&self, master: &str) -> bool {
+        let told = self.facts.master_addr.as_str();
+        match (told.strip_suffix(":0"), master.rsplit_once(':')) {
+            (Some(host), Some((of_master, _))) => host.eq_ignore_ascii_case(of_master),
+            _ => told.eq_ignore_ascii_case(master),
+        }
     }
 
     /// Whether it followed `previous` until it became a master itself.
@@ -145,7 +156,7 @@ impl Seen {
     pub(super) fn keys_of_clients(&self) -> u64 {
         let Marks { fence, order } = self.marks.unwrap_or_default();
         let own = u64::from(fence > 0) + u64::from(order > 0) + self.keys_of_moves;
-        self.facts.keys.saturating_sub(own)
+        self.facts.keys.saturating_sub(own.saturating_sub(self.marks_without_key))
     }
 }
 

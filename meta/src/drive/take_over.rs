@@ -52,8 +52,24 @@ pub(super) async fn take_over(
     address: &str,
     confirm: bool,
 ) -> Result<api::TakenOver, String> {
-    // Read the marks before the state, which then has the newest that this group has written.
     let seen = context.servers.look(address).await.map_err(|error| error.to_string())?;
+    let (marks, left) = left(context, address).await?;
+    let done = confirm && !left.marks.is_empty();
+    if done {
+        let taken = context.servers.take_over(address, !seen.is_master(), marks).await;
+        taken.map_err(|error| error.to_string())?;
+        tracing::warn!("took {address} over from another metadata group: {:?}", left.marks);
+    }
+    let keys = seen.keys_of_clients();
+    Ok(api::TakenOver { keys, master_addr: seen.facts.master_addr, done, ..left })
+}
+
+/// The marks of this group, and the marks and proxies of others on a server. Changes nothing.
+pub(super) async fn left(
+    context: &Context<Node, RedisServers>,
+    address: &str,
+) -> Result<(Marks, api::TakenOver), String> {
+    // Read the marks before the state, which then has the newest that this group has written.
     let left = context.servers.left_by_others(address).await;
     let mut left = left.map_err(|error| error.to_string())?;
     let own = address.to_owned();
@@ -69,20 +85,7 @@ pub(super) async fn take_over(
         let own = if name == MOVER_KEY { term } else { marks.order };
         *held > own
     });
-    let done = confirm && !left.marks.is_empty();
-    if done {
-        let taken = context.servers.take_over(address, !seen.is_master(), marks).await;
-        taken.map_err(|error| error.to_string())?;
-        tracing::warn!("took {address} over from another metadata group: {:?}", left.marks);
-    }
     let strangers = left.proxies.into_iter().filter(|(process, _)| !proxies.contains(process));
     let strangers = BTreeSet::from_iter(strangers.map(|(_, token)| token)).into_iter().collect();
-    Ok(api::TakenOver {
-        marks: left.marks,
-        strangers,
-        keys: seen.keys_of_clients(),
-        master_addr: seen.facts.master_addr,
-        gid,
-        done,
-    })
+    Ok((marks, api::TakenOver { marks: left.marks, strangers, gid, ..Default::default() }))
 }

@@ -6,17 +6,19 @@
 use std::collections::BTreeMap;
 
 use codis_conventions::connection;
-use codis_conventions::fence::Fence;
+use codis_conventions::copies::ADMITTED;
 use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, MOVER_KEY, ORDER_KEY, TICK_KEY, WAIT_KEY};
 use tokio::time::Instant;
 
-use super::condition::{REPLIES_MAX, SETTINGS, SUBSCRIBERS_DEFAULT, SUBSCRIBERS_MAX};
-use super::marks::{TAKE_OVER, numbers, raise_marks, write_marks};
+use super::marks::{self, COPIED, Held, TAKE_OVER, raise_marks, write_marks};
 use super::moves::{client_field, older_mover};
+use super::redis::config_file;
+use super::redis::copies::Copies;
+use super::redis::needed;
 use super::redis::servers::{CALL_MAX, RedisServers, in_time};
+use super::redis::settings::{LOGIN_USER, set, setting};
 use super::redis::{CallError, CallResult, Client, Request, Value, request};
 use super::server::{Guard, Marks, Processes, Seen, ServerError, Servers};
-use super::{info, kind, let_in};
 
 /// What other groups have left on a server, and their proxies that still use it.
 #[derive(Debug, Default)]
@@ -28,102 +30,35 @@ pub(super) struct Left {
 }
 
 impl RedisServers {
-    async fn look_once(&self, address: &str) -> Result<Seen, ServerError> {
-        self.call(address, "INFO", async |mut connection| {
-            let marks = [(FENCE_KEY, 0), (ORDER_KEY, 0), (TICK_KEY, 0)];
-            let questions = [
-                request(&["INFO"]),
-                raise_marks("", self.seal(), &marks),
-                request(&["GET", FENCE_KEY]),
-                request(&["GET", ACKS_KEY]),
-                request(&["EXISTS", MOVER_KEY, WAIT_KEY, TICK_KEY, ACKS_KEY]),
-                request(&["CLIENT", "GETNAME"]),
-                request(&["COMMAND", "INFO", "slotsmgrttagone", "slotsrestore"]),
-                request(&["DUMP", TICK_KEY]),
-            ];
-            let mut replies = connection.ask(&questions).await?;
-            let refuses =
-                |marks: &Value| matches!(marks, Value::Error(why) if why.starts_with("MASTERDOWN"));
-            if replies.get(1).is_some_and(refuses) {
-                serve_stale_data(&mut connection, address).await?;
-                replies = connection.ask(&questions).await?;
-            }
-            let replies: [Value; 8] = replies.try_into().map_err(|_| CallError::odd())?;
-            let [info, marks, fence, acks, keys_of_moves, name, codis, dump] = replies;
-            if let Value::Error(text) = info {
-                return Err(CallError::Refused(text));
-            }
-            let mut facts = info::parse(&info.into_text());
-            let dump = match dump {
-                // From Redis 7.0 on, a server without keys can show its format too.
-                Value::Nil => connection.ask(&[request(&["FUNCTION", "DUMP"])]).await?.pop(),
-                dump => Some(dump),
-            };
-            if let Some(format) =
-                dump.and_then(Value::into_bytes).as_deref().and_then(kind::format_of)
-            {
-                facts.info.insert(kind::FORMAT.to_owned(), format.to_string());
-            }
-            let has_reason = |(_, field, reason): &(&str, &str, &str)| {
-                facts.info.get(*field).is_some_and(|said| reason.is_empty() || said == reason)
-            };
-            let wanted: Vec<&str> =
-                SETTINGS.into_iter().filter(has_reason).map(|(setting, ..)| setting).collect();
-            facts.info.extend(settings_of(&mut connection, address, &wanted).await?);
-            let marks = numbers(marks);
-            let tick = marks.map_or(0, |[_, _, tick]| tick);
-            let marks = marks.map(|[fence, order, _]| Marks { fence, order });
-            let run_id = facts.info.get("run_id").map_or("", String::as_str);
-            let fence = fence.into_text();
-            let fence = Fence::parse(FENCE_KEY, &fence, &self.secret);
-            let is_let_in = |fence: Fence<'_>| !run_id.is_empty() && fence.run == run_id;
-            let (let_in, group) = (
-                self.is_v1() || fence.is_some_and(is_let_in),
-                fence.map_or(0, |fence| fence.group),
-            );
-            let keys_of_moves = keys_of_moves.integer().and_then(|keys| u64::try_from(keys).ok());
-            let no_client = if let Value::Error(text) = name { Some(text) } else { None };
-            Ok(Seen {
-                facts,
-                marks,
-                tick,
-                acks: acks.integer().and_then(|acks| u64::try_from(acks).ok()).unwrap_or(0),
-                let_in,
-                group,
-                keys_of_moves: keys_of_moves.unwrap_or(0),
-                codis: knows_all(&codis),
-                no_client,
-            })
-        })
-        .await
-    }
-
     /// Looks for marks of metadata groups, and for their proxies.
     pub(super) async fn left_by_others(&self, address: &str) -> Result<Left, ServerError> {
         self.call(address, "CLIENT LIST", async |mut connection| {
-            let questions = [
-                raise_marks(
-                    "",
-                    self.seal(),
-                    &[FENCE_KEY, ORDER_KEY, MOVER_KEY].map(|key| (key, 0)),
-                ),
-                request(&["CLIENT", "LIST"]),
-            ];
-            let replies: [Value; 2] =
-                connection.calls(&questions).await?.try_into().map_err(|_| CallError::odd())?;
-            let [marks, list] = replies;
-            let [fence, order, mover] = numbers(marks).ok_or_else(CallError::odd)?;
-            let marks = [(FENCE_KEY, fence), (ORDER_KEY, order), (MOVER_KEY, mover)];
+            let held = Held::read(&mut connection, self).await?;
+            let list = connection.call(&["CLIENT", "LIST"]).await?;
             let proxy = |line| {
                 let named = connection::parse(client_field(line, "name")?)?;
                 Some((named.process, named.token.to_owned()))
             };
             Ok(Left {
-                marks: marks.map(|(name, held)| (name.to_owned(), held)).into(),
+                marks: COPIED.map(str::to_owned).into_iter().zip(held.numbers()).collect(),
                 proxies: list.into_text().lines().filter_map(proxy).collect(),
             })
         })
         .await
+    }
+
+    /// Checks that a server has the commands that the product needs. Returns notes about lost
+    /// guarantees, or why it cannot be used.
+    pub(super) async fn check_commands(
+        &self,
+        address: &str,
+    ) -> Result<Result<Vec<String>, String>, ServerError> {
+        let checked = async {
+            let mut connection = self.connect(address).await?;
+            let word = replicaof(&mut connection).await?;
+            needed::check(connection, address, word).await
+        };
+        in_time(address, "the check of its commands", checked).await
     }
 
     /// Replaces everything that metadata groups have written with `marks`. A server that `follows`
@@ -137,9 +72,18 @@ impl RedisServers {
         if follows {
             let mut connection = in_time(address, "AUTH", self.connect(address)).await?;
             let word = in_time(address, "COMMAND", replicaof(&mut connection)).await?;
-            in_time(address, "REPLICAOF", connection.call(&[word, "NO", "ONE"])).await?;
+            let stop = async {
+                let mut copies = Copies::read(&mut connection, self.seal()).await?;
+                config_file::prepare(&mut connection, &mut copies).await?;
+                connection.call(&[word, "NO", "ONE"]).await
+            };
+            in_time(address, "REPLICAOF", stop).await?;
         }
         self.call(address, "the script that takes it over", async |mut connection| {
+            let mut copies = Copies::read(&mut connection, self.seal()).await?;
+            let names = COPIED.into_iter().chain([ADMITTED]);
+            let requests = names.flat_map(|name| copies.set(name, None)).collect();
+            copies.write(&mut connection, requests).await?;
             let own = [(FENCE_KEY, marks.fence), (ORDER_KEY, marks.order)];
             let removed = [(ACKS_KEY, 0), (MOVER_KEY, 0), (WAIT_KEY, 0)];
             // A master keeps its tick, so that a replica with older data cannot seem to have more.
@@ -168,9 +112,8 @@ impl Servers for RedisServers {
     async fn raise(&self, address: &str, marks: Marks) -> Result<Marks, ServerError> {
         self.call(address, "the script that raises its reserved keys", async |mut connection| {
             let marks = [(FENCE_KEY, marks.fence), (ORDER_KEY, marks.order)];
-            let script = raise_marks("", self.seal(), &marks);
-            let held = numbers(write_marks(&mut connection, &script).await?);
-            held.map(|[fence, order]| Marks { fence, order }).ok_or_else(CallError::odd)
+            let [fence, order] = marks::raise(&mut connection, self.seal(), marks).await?;
+            Ok(Marks { fence, order })
         })
         .await
     }
@@ -183,10 +126,12 @@ impl Servers for RedisServers {
     ) -> Result<(), ServerError> {
         let mut connection = in_time(address, "AUTH", self.connect(address)).await?;
         let word = in_time(address, "COMMAND", replicaof(&mut connection)).await?;
-        let has_config = in_time(address, "CONFIG GET", has_config(&mut connection)).await?;
+        let limit = in_time(address, "CONFIG GET", setting(&mut connection, "maxmemory")).await?;
+        let has_config = limit.is_some();
+        let mut rewrites = false;
         let mut attempt = async |is_full: bool| {
-            let held = in_time(address, "WATCH", watch(&mut connection, self.seal())).await?;
-            refuse_outranked(address, held, guard)?;
+            let mut held = in_time(address, "WATCH", watch(&mut connection, self)).await?;
+            refuse_outranked(address, order_for(guard, &held), guard)?;
             let login = match master {
                 Some(master) => self.credentials(&mut connection, master).await?,
                 None => None,
@@ -195,6 +140,8 @@ impl Servers for RedisServers {
             let login = has_config.then(|| login_requests(login, &self.password));
             let change = change_of_master(word, login.unwrap_or_default(), master, address)?;
             let ran = async {
+                rewrites |=
+                    has_config && config_file::prepare(&mut connection, &mut held.copies).await?;
                 match is_full {
                     true => transact_when_full(&mut connection, change).await,
                     false => connection.transact(change).await,
@@ -209,16 +156,25 @@ impl Servers for RedisServers {
             ran => ran?,
         };
         if ran.is_none() {
-            let held = in_time(address, "GET", watch(&mut connection, self.seal())).await?;
+            let held = in_time(address, "GET", watch(&mut connection, self)).await?;
+            let held = order_for(guard, &held);
             let (Guard::Exactly(order) | Guard::AtMost(order)) = guard;
             return Err(ServerError::Outranked { address: address.to_owned(), held, order });
         }
-        // The user for replicas must not get into the snapshot or the configuration file: a
-        // restarted master must not have it.
-        let _ = in_time(address, "ACL DELUSER", let_in::forget(&mut connection)).await;
-        // So that the server still follows after a restart. This fails on a server without a
-        // configuration file.
-        let _ = in_time(address, "CONFIG REWRITE", connection.call(&["CONFIG", "REWRITE"])).await;
+        // A new master's file is rewritten when it is let in. The change itself has succeeded, and
+        // later checks of the server finish what fails here.
+        let tidy = async {
+            let copies = Copies::read(&mut connection, self.seal()).await?;
+            let mut requests = copies.set(ADMITTED, None);
+            requests.push(request(&["ACL", "DELUSER", LOGIN_USER]));
+            connection.ask(&requests).await?;
+            if rewrites && master.is_some() {
+                let about = (address, "because it named another master or login");
+                config_file::rewrite(&mut connection, self.seal(), about).await?;
+            }
+            Ok(())
+        };
+        let _ = in_time(address, "CONFIG REWRITE", tidy).await;
         Ok(())
     }
 
@@ -248,12 +204,10 @@ impl Servers for RedisServers {
     async fn keep_movers_off(&self, address: &str, term: u64) -> Result<(), ServerError> {
         let what = "the script that raises its mark of moves";
         let held = self.call(address, what, async |mut connection| {
-            let script = raise_marks("", self.seal(), &[(MOVER_KEY, term)]);
-            let held = write_marks(&mut connection, &script).await?;
+            let [held] = marks::raise(&mut connection, self.seal(), [(MOVER_KEY, term)]).await?;
             let list = connection.call(&["CLIENT", "LIST"]).await?.into_text();
             let older = list.lines().filter_map(|line| older_mover(line, term));
             kill(&mut connection, older).await?;
-            let [held] = numbers(held).ok_or_else(CallError::odd)?;
             Ok(held)
         });
         let held = held.await?;
@@ -284,73 +238,29 @@ fn host_and_port(address: &str) -> Option<(&str, u16)> {
     Some((host, port.parse().ok()?))
 }
 
-/// Makes a replica answer while it has no link to its master. With `replica-serve-stale-data no` it
-/// refuses almost every command then, so that nobody could find out what data it has when its
-/// master is down. Proxies decide by themselves how old the data may be that they read.
-async fn serve_stale_data(connection: &mut Client, address: &str) -> CallResult<()> {
-    // The old name of the setting is known to all releases.
-    let set = connection.call(&["CONFIG", "SET", "slave-serve-stale-data", "yes"]).await;
-    match set {
-        Ok(_) => tracing::warn!(
-            "{address} refuses commands while its master is down: `replica-serve-stale-data` was \
-             set to yes there, because a replica that does not answer cannot replace its master"
-        ),
-        Err(CallError::Refused(_)) => {}
-        Err(lost) => return Err(lost),
-    }
-    Ok(())
+/// Watches the order on a server, and then reads its marks.
+async fn watch(connection: &mut Client, servers: &RedisServers) -> CallResult<Held> {
+    connection.call(&["WATCH", ORDER_KEY]).await?;
+    Held::read(connection, servers).await
 }
 
-/// Raises a server's default limit for subscribers above the size of any message. One large message
-/// would make the server close the connection on which all clients of a proxy's shard receive
-/// theirs. There is still a limit, because a proxy that hangs reads nothing.
-async fn raise_limit_of_subscribers(connection: &mut Client, address: &str) -> CallResult<()> {
-    match connection.call(&["CONFIG", "SET", REPLIES_MAX, SUBSCRIBERS_MAX]).await {
-        Ok(_) => tracing::info!(
-            "`{REPLIES_MAX}` was set to `{SUBSCRIBERS_MAX}` on {address}: one large message would \
-             have cut off all subscribers of a proxy"
-        ),
-        Err(CallError::Refused(_)) => {}
-        Err(lost) => return Err(lost),
+/// The order that a guard is compared with. Only its key shows that a replica has received data: a
+/// copy remains when the data is replaced.
+fn order_for(guard: Guard, held: &Held) -> u64 {
+    match guard {
+        Guard::Exactly(_) if !held.copies.is_master => held.keys[1],
+        _ => held.numbers()[1],
     }
-    Ok(())
-}
-
-/// The values of a server's settings, by name; `""` in quotes if one is empty. Settings that the
-/// server does not return are left out. A default limit for subscribers is raised.
-async fn settings_of(
-    connection: &mut Client,
-    address: &str,
-    names: &[&str],
-) -> CallResult<BTreeMap<String, String>> {
-    let questions: Vec<Request> =
-        names.iter().map(|name| request(&["CONFIG", "GET", name])).collect();
-    let answers = connection.ask(&questions).await?;
-    let mut values: BTreeMap<String, String> =
-        answers.into_iter().flat_map(Value::into_fields).collect();
-    values.values_mut().filter(|value| value.is_empty()).for_each(|value| value.push_str("\"\""));
-    if values.get(REPLIES_MAX).is_some_and(|limits| limits.contains(SUBSCRIBERS_DEFAULT)) {
-        raise_limit_of_subscribers(connection, address).await?;
-    }
-    Ok(values)
-}
-
-/// Watches the order on a server, and returns it.
-async fn watch(connection: &mut Client, secret: Option<&str>) -> CallResult<u64> {
-    let look = [request(&["WATCH", ORDER_KEY]), raise_marks("", secret, &[(ORDER_KEY, 0)])];
-    let held = connection.calls(&look).await?.pop().and_then(numbers);
-    let [held] = held.ok_or_else(CallError::odd)?;
-    Ok(held)
 }
 
 /// Whether an answer to COMMAND INFO describes every command.
-fn knows_all(about: &Value) -> bool {
+pub(super) fn knows_all(about: &Value) -> bool {
     let is_known = |one: &Value| matches!(one, Value::Array(one) if !one.is_empty());
     matches!(about, Value::Array(all) if all.iter().all(is_known))
 }
 
 /// The server's name for REPLICAOF, which was SLAVEOF before Redis 5.0.
-async fn replicaof(connection: &mut Client) -> CallResult<&'static str> {
+pub(super) async fn replicaof(connection: &mut Client) -> CallResult<&'static str> {
     match connection.call(&["COMMAND", "INFO", "replicaof"]).await {
         Ok(about) if !knows_all(&about) => Ok("SLAVEOF"),
         Err(CallError::Lost(error)) => Err(error.into()),
@@ -366,16 +276,9 @@ fn refuse_outranked(address: &str, held: u64, guard: Guard) -> Result<(), Server
     Err(ServerError::Outranked { address: address.to_owned(), held, order })
 }
 
-/// Whether the server has CONFIG under that name.
-async fn has_config(connection: &mut Client) -> CallResult<bool> {
-    let answer = connection.ask(&[request(&["CONFIG", "GET", "maxmemory"])]).await?.pop();
-    Ok(!matches!(answer, Some(Value::Error(why)) if why.starts_with("ERR unknown command")))
-}
-
 /// Sets the login of a replica: a user, or else the servers' password. An empty password is set
 /// too, because a master without a password refuses a replica that sends one.
 fn login_requests(user: Option<(&str, String)>, password: &str) -> Vec<Request> {
-    let set = |name: &str, value: &str| request(&["CONFIG", "SET", name, value]);
     match user {
         Some((user, password)) => vec![set("masteruser", user), set("masterauth", &password)],
         None => vec![set("masterauth", password)],
@@ -406,7 +309,7 @@ async fn transact_when_full(
     requests: Vec<Request>,
 ) -> CallResult<Option<Vec<Value>>> {
     let limit = connection.call(&["CONFIG", "GET", "maxmemory"]).await?.into_texts().pop();
-    let set = |value: &str| vec![request(&["CONFIG", "SET", "maxmemory", value])];
+    let set = |value: &str| vec![set("maxmemory", value)];
     connection.transact_between(set("0"), requests, set(&limit.ok_or_else(CallError::odd)?)).await
 }
 

@@ -31,6 +31,14 @@ pub trait Servers: Send + Sync + 'static {
     /// Why it could not be done.
     async fn take_over(&self, addr: &str, confirm: bool) -> Result<api::TakenOver, String>;
 
+    /// Undoes what Codis has done to servers that are in no group, or only shows why it would not.
+    ///
+    /// # Errors
+    /// Why it could not be done.
+    async fn release(&self, _asked: api::ReleaseServersRequest) -> Result<api::Released, String> {
+        Err("the servers cannot be asked".to_owned())
+    }
+
     /// Writes the fence on a master that is about to receive slots.
     ///
     /// # Errors

@@ -90,6 +90,7 @@ pub(crate) fn operate(product: &Product, proxy: &Proxy, found: &mut List) {
         &format!("group add --gid 3 --addr {}", product.empty.address()),
         &format!("group del --gid 3 --addr {} --confirm", product.empty.address()),
         "group remove --gid 3 --confirm",
+        &format!("group release --addr {} --confirm", product.empty.address()),
     ] {
         run(product, line, found);
     }

@@ -361,6 +361,44 @@ pub struct TakenOver {
     #[prost(bool, tag = "6")]
     pub done: bool,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseServersRequest {
+    /// A master together with its replicas, or any other servers.
+    #[prost(string, repeated, tag = "1")]
+    pub addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether to release the servers. Otherwise the reply only shows the reasons not to, and the
+    /// servers may still be in a group.
+    #[prost(bool, tag = "2")]
+    pub confirm: bool,
+    /// Release the servers that answer in spite of such reasons.
+    #[prost(bool, tag = "3")]
+    pub force: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Released {
+    #[prost(message, repeated, tag = "1")]
+    pub servers: ::prost::alloc::vec::Vec<ReleasedServer>,
+    /// Whether the release was carried out. It is complete if no server has an error.
+    #[prost(bool, tag = "2")]
+    pub done: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleasedServer {
+    #[prost(string, tag = "1")]
+    pub addr: ::prost::alloc::string::String,
+    /// The master that the server follows; empty for a master.
+    #[prost(string, tag = "2")]
+    pub master_addr: ::prost::alloc::string::String,
+    /// What was changed on the server; empty if Codis had left nothing there.
+    #[prost(string, repeated, tag = "3")]
+    pub changes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What the operator should know.
+    #[prost(string, repeated, tag = "4")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Why the server is not released, or not completely.
+    #[prost(string, tag = "5")]
+    pub error: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SyncProgress {
     #[prost(enumeration = "sync_progress::Phase", tag = "1")]
@@ -1245,6 +1283,29 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "TakeOver"));
             self.inner.unary(req, path, codec).await
         }
+        /// Undoes what Codis has done to servers that are in no group any more. They keep their data, and
+        /// replicas keep following their masters.
+        pub async fn release_servers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReleaseServersRequest>,
+        ) -> std::result::Result<tonic::Response<super::Released>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/ReleaseServers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "ReleaseServers"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn list_slots(
             &mut self,
             request: impl tonic::IntoRequest<super::ListSlotsRequest>,
@@ -2031,6 +2092,12 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::TakeOverRequest>,
         ) -> std::result::Result<tonic::Response<super::TakenOver>, tonic::Status>;
+        /// Undoes what Codis has done to servers that are in no group any more. They keep their data, and
+        /// replicas keep following their masters.
+        async fn release_servers(
+            &self,
+            request: tonic::Request<super::ReleaseServersRequest>,
+        ) -> std::result::Result<tonic::Response<super::Released>, tonic::Status>;
         async fn list_slots(
             &self,
             request: tonic::Request<super::ListSlotsRequest>,
@@ -2657,6 +2724,51 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TakeOverSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/ReleaseServers" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReleaseServersSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::ReleaseServersRequest>
+                    for ReleaseServersSvc<T> {
+                        type Response = super::Released;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReleaseServersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::release_servers(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReleaseServersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -46,6 +46,8 @@ struct Rig {
     epoch: u64,
     /// The servers' reply to GET of the fence.
     fence: String,
+    /// Their reply to ACL USERS.
+    users: String,
     /// The addresses of servers that do not support HELLO.
     old: Vec<&'static str>,
     /// Servers reject handshake requests with this word as unknown.
@@ -143,9 +145,10 @@ impl Rig {
         let mut engine = Engine::new(settings, 0, 0, 1);
         engine.on_topology(&one_group(1, "a:1", &[]));
         let session = engine.on_client_open(1, None);
-        let fence = "$-1\r\n".into();
+        let (fence, users) = ("$-1\r\n".into(), "*0\r\n".into());
         let (old, identity) = (Vec::new(), bulk(""));
-        let mut rig = Self { engine, session, epoch: 1, fence, old, unknown: None, identity };
+        let mut rig =
+            Self { engine, session, epoch: 1, fence, users, old, unknown: None, identity };
         rig.serve();
         rig
     }
@@ -175,6 +178,8 @@ impl Rig {
                 "-ERR unknown command\r\n"
             } else if request.ends_with("\r\nGET\r\n$15\r\n__codis_fence__\r\n") {
                 &self.fence
+            } else if request.ends_with("\r\nACL\r\n$5\r\nUSERS\r\n") {
+                &self.users
             } else if request.ends_with("\r\nINFO\r\n$6\r\nserver\r\n") {
                 "$22\r\n# Server\r\nrun_id:two\r\n\r\n"
             } else if request.ends_with("\r\nHELLO\r\n$1\r\n3\r\n") && self.old.contains(&address) {

@@ -26,6 +26,7 @@ mod promotion;
 mod proxies;
 mod pubsub;
 mod refusals;
+mod release;
 mod room;
 mod sentinels;
 mod tracking;

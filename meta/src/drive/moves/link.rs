@@ -20,6 +20,7 @@ use super::abilities::Abilities;
 use super::trouble::Trouble;
 use crate::drive::kind;
 use crate::drive::marks::raise_marks;
+use crate::drive::redis::copies::Copies;
 use crate::drive::redis::{Connection, Net, Request, Value, request, resp};
 
 /// How long a server may take for commands that need little work.
@@ -233,17 +234,18 @@ impl<C: Connection> Link<C> {
         group: u32,
         password: &str,
     ) -> Result<(), Trouble> {
+        let secret = secret_of(password);
+        let copy = self.copies(Some(&secret)).await?.fence();
         let fence = self.all_well(vec![request(&["GET", FENCE_KEY])]).await?.pop();
         let fence = fence.and_then(Value::into_bytes).unwrap_or_default();
         let fence = String::from_utf8_lossy(&fence);
-        match Fence::parse(FENCE_KEY, &fence, &secret_of(password)) {
-            Some(fence) if fence.run != self.run_id => {}
-            Some(fence) if fence.group == group => return Ok(()),
-            Some(fence) => {
+        match copy.with_key(Fence::parse(FENCE_KEY, &fence, &secret), &self.run_id) {
+            fence if fence.run != self.run_id => {}
+            fence if fence.group == group => return Ok(()),
+            fence => {
                 let what = format!("holds the data of group {}, not of group {group}", fence.group);
                 return Err(self.unfit(&what));
             }
-            None => {}
         }
         Err(self.unfit("was restarted, and its data has yet to be compared with its replicas"))
     }
@@ -259,9 +261,22 @@ impl<C: Connection> Link<C> {
         Ok(())
     }
 
+    /// The copies of the server's marks, which eviction and flushes do not remove.
+    async fn copies(&mut self, secret: Option<&str>) -> Result<Copies, Trouble> {
+        let users = self.ask(vec![(0, Copies::question())], CALL_MAX).await?.pop();
+        Ok(Copies::of_run(users.unwrap_or(Value::Nil), &self.run_id, secret))
+    }
+
     /// Raises the mark on the server. Fails if a higher one is there.
     async fn raise(&mut self, secret: Option<&str>, term: u64) -> Result<(), Trouble> {
-        let raise = raise_marks("", secret, &[(MOVER_KEY, term)]);
+        let mut copies = self.copies(secret).await?;
+        let requests = copies.raise(MOVER_KEY, term);
+        if !requests.is_empty() {
+            self.ask(requests.into_iter().map(|request| (0, request)).collect(), CALL_MAX).await?;
+            copies = self.copies(secret).await?;
+        }
+        let least = copies.get(MOVER_KEY).unwrap_or(0).max(term);
+        let raise = raise_marks("", secret, &[(MOVER_KEY, least)]);
         let held = self.all_well(vec![raise]).await?.pop().and_then(Value::into_items);
         let held = held.and_then(|items| items.first().and_then(Value::integer));
         match held {

@@ -29,7 +29,7 @@ impl CallError {
 }
 
 /// Returns a reply, or its error as an error.
-fn good(reply: Value) -> CallResult<Value> {
+pub(super) fn good(reply: Value) -> CallResult<Value> {
     match reply {
         Value::Error(text) => Err(CallError::Refused(text)),
         reply => Ok(reply),

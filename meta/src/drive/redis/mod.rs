@@ -3,12 +3,21 @@
 //! [`Servers`](servers::RedisServers) keeps a connection to each server, for calls that can be
 //! repeated. Moves of slots use separate connections ([`Net`]), which also carry values in
 //! pieces and the replication stream.
+//!
+//! The leader leaves traces on servers: [`copies`] of its marks, a few [`settings`], and in some
+//! cases a rewritten [`config_file`], which can override a [`password`]. [`needed`] lists the
+//! commands that servers must have.
 
 mod client;
+pub(super) mod config_file;
+pub(super) mod copies;
 mod dial;
+pub(super) mod needed;
 mod net;
+pub(super) mod password;
 pub(super) mod resp;
 pub(super) mod servers;
+pub(super) mod settings;
 mod sockets;
 mod value;
 

@@ -1,5 +1,7 @@
 //! Version 2 of the Redis protocol (RESP2), for a client of servers.
 
+use codis_conventions::text::without_arguments;
+
 use super::value::{Request, Value};
 
 /// The maximum nesting of a reply, and the maximum number of items and bytes that a reply may
@@ -93,7 +95,7 @@ impl Reader {
         let after = *at + end + 1;
         let value = match kind {
             b'+' => Value::Bytes(line.to_vec()),
-            b'-' => Value::Error(without_arguments(&String::from_utf8_lossy(line))),
+            b'-' => Value::Error(without_arguments(&String::from_utf8_lossy(line)).to_owned()),
             b':' => Value::Integer(number(line)?),
             b'$' => match read_length(line, BYTES_MAX)? {
                 None => Value::Nil,
@@ -138,12 +140,6 @@ fn read_length(line: &[u8], max: u64) -> Result<Option<usize>, Garbled> {
     }
     let length = u64::try_from(number).ok().filter(|length| *length <= max).ok_or(Garbled)?;
     usize::try_from(length).map(Some).map_err(|_| Garbled)
-}
-
-/// An error without the arguments that a server repeats for an unknown command. They may be
-/// passwords, and errors go to logs and to operators.
-fn without_arguments(error: &str) -> String {
-    error.split(", with args beginning with").next().unwrap_or(error).to_owned()
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::client::{CallError, CallResult, Client};
 use super::dial::ServerDialer;
+use super::password::Logins;
 use crate::drive::server::ServerError;
 use crate::node::Standing;
 
@@ -74,9 +75,19 @@ impl RedisServers {
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, "it does not accept the connection");
         let stream = timeout(CALL_MAX, self.dialer.dial(address)).await.map_err(late)??;
         let mut client = Client::new(stream);
-        if !self.password.is_empty() {
-            client.call(&["AUTH", &self.password]).await?;
+        if self.password.is_empty() {
+            return Ok(client);
         }
+        match client.call(&["AUTH", &self.password]).await {
+            Err(CallError::Refused(why)) if why.contains("without any password") => {
+                let logins = Logins::of(client.ask(&Logins::questions()).await?)?;
+                if !logins.enforce(&mut client, (&self.password, self.seal()), address).await? {
+                    return Err(CallError::Refused(why));
+                }
+                client.call(&["AUTH", &self.password]).await?
+            }
+            answer => answer?,
+        };
         Ok(client)
     }
 
@@ -131,7 +142,8 @@ fn advice(words: &str) -> &'static str {
         || says("invalid password")
         || says("without any password")
     {
-        ": product_auth must be the server's requirepass"
+        ": product_auth must be the server's requirepass, which a line `user default` in its \
+         configuration overrides"
     } else if says("max number of clients") {
         ": raise its maxclients, or use fewer shards and proxies"
     } else {

@@ -122,3 +122,45 @@ async fn one_server_under_two_addresses_is_detected() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_lacks_a_needed_command_is_refused_by_its_name() {
+    let meta = Meta::start().await;
+    meta.group(1, &[]).await;
+    let drive = meta.drive("");
+    for name in ["EVAL", "INFO", "MULTI", "EXEC", "WATCH", "DEL", "PSYNC", "RESTORE"] {
+        let renamed = redis_with(&["--rename-command", name, "hidden"]);
+        let forbidden = redis();
+        let rule = format!("ACL SETUSER default -{name}");
+        assert_eq!(forbidden.client().run(&rule).error(), None);
+        for server in [&renamed, &forbidden] {
+            let refusal = refusal(&drive, 1, server).await;
+            assert!(refusal.contains(&format!("forbidden {name},")), "{refusal}");
+            assert_eq!(server.client().run("DBSIZE").integer(), 0, "no command has run");
+        }
+    }
+    let hide = |name| ["--rename-command", name, if name == "SLAVEOF" { "one" } else { "two" }];
+    let neither = redis_with(&[hide("REPLICAOF"), hide("SLAVEOF")].concat());
+    assert!(refusal(&drive, 1, &neither).await.contains("forbidden REPLICAOF,"));
+    assert_eq!(notes_on(&drive, &redis_with(&hide("REPLICAOF"))).await, Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_only_loses_a_guarantee_is_added_with_a_note() {
+    let meta = Meta::start().await;
+    meta.group(1, &[]).await;
+    let drive = meta.drive("");
+    for name in ["CONFIG", "ACL", "WAIT", "BGSAVE", "SCRIPT"] {
+        let notes = notes_on(&drive, &redis_with(&["--rename-command", name, "hidden"])).await;
+        assert!(notes.len() == 1 && notes[0].contains(name), "{notes:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_password_that_a_server_repeats_is_not_in_the_refusal() {
+    let meta = Meta::start().await;
+    meta.group(1, &[]).await;
+    let server = redis_with(&["--rename-command", "AUTH", "hidden"]);
+    let refusal = refusal(&meta.drive("sesame"), 1, &server).await;
+    assert!(refusal.contains("AUTH") && !refusal.contains("sesame"), "{refusal}");
+}

@@ -363,11 +363,13 @@ async fn a_replica_with_a_link_is_not_cut_off_whatever_its_password_is() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_cut_off_for_an_abandoned_failover_follows_again() {
     let (master, replica) = (redis(), redis());
-    let (_meta, _drive) = group(&master, &replica).await;
+    let (meta, drive) = group(&master, &replica).await;
+    drop(drive);
     let servers = RedisServers::new(String::new());
     servers.cut_off(&replica.address()).await.expect("it answers");
     sleep(Duration::from_millis(1500)).await;
     assert!(!is_linked(&replica, &master), "it came back by itself");
+    let _drive = meta.drive("");
     until("the leader lets it follow again", async || is_linked(&replica, &master)).await;
 }
 

@@ -2,7 +2,9 @@
 //! promotions with models of both.
 
 mod check;
+mod config_files;
 mod contents;
+mod copies;
 mod failover;
 mod failover_evidence;
 mod failover_servers;

@@ -47,7 +47,7 @@ async fn a_mark_written_by_a_client_script_is_ignored() {
     ] {
         assert!(client.run(&forged).error().is_none(), "{forged}");
         let seen = servers.look(&address).await.expect("it answers");
-        assert_eq!(seen.marks, Some(Marks { fence: 0, order: 1 }), "{forged}");
+        assert_eq!(seen.marks, Some(Marks { fence: 10, order: 1 }), "{forged}");
         assert_eq!(raise(10).await, 10, "{forged}");
         assert_eq!(client.call(&["GET", FENCE_KEY]).text(), sealed);
     }
@@ -128,8 +128,13 @@ async fn a_broken_cached_connection_is_reopened() {
 async fn a_server_that_accepts_no_more_clients_is_named_with_the_reason() {
     let args = ["--maxclients", "1"].map(str::to_owned).to_vec();
     let server = Redis::start_with(RedisOptions { args, ..RedisOptions::default() });
-    let mut only = server.client();
-    assert_eq!(only.run("PING").text(), "PONG");
+    // The connection that waited for the server's start may still count.
+    let mut only = None;
+    codis_testbed::eventually("it accepts one client", || {
+        let only = only.insert(server.client());
+        let pong = only.try_send(codis_testbed::encode(&["PING"])).and_then(|()| only.try_read());
+        pong.is_ok_and(|pong| pong.error().is_none())
+    });
     let servers = RedisServers::new(String::new());
     let error = servers.look(&server.address()).await.expect_err("it is full").to_string();
     assert!(error.contains("max number of clients reached: raise its maxclients"), "{error}");

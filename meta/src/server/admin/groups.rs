@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_state::limits::GROUP_SERVERS_MAX;
 use codis_state::{State, server_address};
 use pb::command::Change;
 use tonic::{Request, Status};
@@ -73,6 +74,23 @@ pub(super) async fn take_over(
     let address = server_address(&addr).map_err(refused::by_rule)?;
     let taken = serving.servers.take_over(&address, confirm).await;
     taken.map_err(|why| not_fit(serving, format!("{address} cannot be taken over: {why}")))
+}
+
+/// Undoes what Codis has done to servers, or shows why it would not.
+pub(super) async fn release(
+    serving: &Serving,
+    request: Request<api::ReleaseServersRequest>,
+) -> Result<api::Released, Status> {
+    let mut request = request.into_inner();
+    if request.addrs.len() > GROUP_SERVERS_MAX {
+        let limit = format!("at most {GROUP_SERVERS_MAX} servers can be released at a time");
+        return Err(Status::invalid_argument(limit));
+    }
+    for addr in &mut request.addrs {
+        *addr = server_address(addr).map_err(refused::by_rule)?;
+    }
+    let released = serving.servers.release(request).await;
+    released.map_err(|why| not_fit(serving, format!("no server was released: {why}")))
 }
 
 /// The status for a call that fails because of the state of the servers. If this member is no

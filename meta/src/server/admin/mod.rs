@@ -141,6 +141,13 @@ impl api::admin_server::Admin for AdminService {
         streamed_by_leader!(self, request, sync_server, sync::sync)
     }
 
+    async fn release_servers(
+        &self,
+        request: Request<api::ReleaseServersRequest>,
+    ) -> Answer<api::Released> {
+        on_leader!(self, request, release_servers, groups::release)
+    }
+
     async fn take_over(&self, request: Request<api::TakeOverRequest>) -> Answer<api::TakenOver> {
         on_leader!(self, request, take_over, groups::take_over)
     }

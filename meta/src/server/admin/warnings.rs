@@ -9,6 +9,7 @@ use pb::Presence;
 
 use super::view;
 use crate::clock::time_text;
+use crate::drive::{Remark, remarks};
 
 /// How many names a sentence lists at most.
 const SHOWN_MAX: usize = 5;
@@ -113,6 +114,10 @@ fn servers<'a>(status: &'a api::Status, found: &mut Found) -> HashSet<&'a str> {
             warned.insert(server.addr.as_str());
         }
     }
+    let all = groups(status).iter().flat_map(|group| &group.servers);
+    let remarks = all.filter_map(|server| Some(remarks(&server.addr, server.facts.as_ref()?)));
+    let severity = |remark: &Remark| if remark.is_problem { Risk } else { Note };
+    complaints.extend(remarks.flatten().map(|remark| (severity(&remark), remark.sentence)));
     found.extend(shortened(complaints));
     for group in groups(status) {
         let gid = group.gid;

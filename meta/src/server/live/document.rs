@@ -14,8 +14,13 @@ use super::hour;
 use crate::load::{self, Meter, Rates};
 
 /// The fields of a server's INFO that the brief status includes.
-pub(in crate::server) const INFO_FIELDS: [&str; 4] =
-    ["instantaneous_ops_per_sec", "connected_clients", "keyspace_hits", "keyspace_misses"];
+pub(in crate::server) const INFO_FIELDS: [&str; 5] = [
+    "instantaneous_ops_per_sec",
+    "connected_clients",
+    "keyspace_hits",
+    "keyspace_misses",
+    crate::drive::FINDINGS,
+];
 
 /// How many slow requests are shown, of all proxies together.
 const SLOW_MAX: usize = 30;

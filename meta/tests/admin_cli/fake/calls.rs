@@ -120,6 +120,14 @@ impl Admin for Fake {
         Ok(events(vec![first, progress(Copying, 400), progress(Done, 0)]))
     }
 
+    async fn release_servers(
+        &self,
+        request: Request<pb::ReleaseServersRequest>,
+    ) -> Result<Response<pb::Released>, Status> {
+        let done = request.get_ref().confirm;
+        self.read("release_servers", &request, |_| pb::Released { done, servers: Vec::new() })
+    }
+
     async fn take_over(
         &self,
         request: Request<pb::TakeOverRequest>,

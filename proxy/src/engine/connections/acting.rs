@@ -1,6 +1,7 @@
 //! The user that a connection is logged in as, for [`crate::engine::servers::user`].
 
 use crate::resp::read;
+use codis_conventions::text::without_arguments;
 
 /// The user that a connection is logged in as.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -29,8 +30,9 @@ impl Acting {
     pub(in crate::engine) fn take(&mut self, reply: &[u8]) -> bool {
         let Self::Asked { missing, needed, refusal } = self else { return true };
         *missing -= 1;
-        let told =
-            |reply: &[u8]| read::error(reply).map(|e| String::from_utf8_lossy(e).into_owned());
+        let told = |reply: &[u8]| {
+            Some(without_arguments(&String::from_utf8_lossy(read::error(reply)?)).to_owned())
+        };
         let mut error = told(reply);
         if *missing == 1
             && let Some(answers) = read::elements(reply)

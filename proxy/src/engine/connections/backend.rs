@@ -188,6 +188,10 @@ pub(in crate::engine) struct Greeted {
     pub(in crate::engine) fence: u8,
     /// The server is asked for its run id before its fence.
     pub(in crate::engine) run: bool,
+    /// It is asked for its users, after its run id and before its fence.
+    pub(in crate::engine) users: bool,
+    /// What those users say about the fence.
+    pub(in crate::engine) copy: codis_conventions::copies::FenceCopy,
     /// How many replies are missing when the one to HELLO is next; 0 if HELLO was not sent.
     pub(in crate::engine) hello: u8,
     /// The last reply is the one to CLIENT NO-TOUCH.

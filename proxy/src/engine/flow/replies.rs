@@ -7,7 +7,7 @@ use crate::engine::connections::backend::{Role, State};
 use crate::engine::connections::flags::Flags;
 use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
 use crate::engine::connections::session::Stall;
-use crate::engine::servers::handshake::REPLY_BYTES_MAX;
+use crate::engine::servers::handshake::{REPLY_BYTES_MAX, drop_other_users};
 use crate::engine::servers::health::is_read_only_error;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::read;
@@ -250,6 +250,7 @@ impl Engine {
     fn on_own_piece(&mut self, backend: BackendId, piece: &[u8]) {
         let source = &mut self.backends[backend];
         source.partial.extend_from_slice(piece);
+        drop_other_users(source);
         if source.partial.len() > REPLY_BYTES_MAX {
             self.fail_backend(backend, "the reply to one of the proxy's own requests is too long");
         }

@@ -1,5 +1,5 @@
-//! The handshake with a server: AUTH, HELLO, CLIENT INFO, CLIENT SETNAME, GET of the fence and
-//! SELECT, followed by the requests of [`super::user`].
+//! The handshake with a server: AUTH, HELLO, CLIENT INFO, CLIENT SETNAME, ACL USERS, GET of the
+//! fence and SELECT, followed by the requests of [`super::user`].
 //!
 //! The connection's name tells the leader of the metadata group which proxy it belongs to and how
 //! old the proxy's topology was. The fence lets the leader shut out a proxy that it cannot reach.
@@ -9,6 +9,9 @@
 //! For this to work, the fence must be read after the name was set. A connection that was not
 //! killed by its name then reads the fence that was written before the kill. A connection is used
 //! only if the fence is not newer than the topology that its requests were routed by.
+//!
+//! A server may evict or flush the fence's key. So the fence has a copy among the server's users,
+//! see [`codis_conventions::copies`]. Without ACL, the key is all there is.
 //!
 //! The master of a guarded group also reports its run id. It must match the one stored with the
 //! fence, see [`codis_conventions::fence`]. A restarted master may have less data than its
@@ -27,8 +30,10 @@ use crate::resp::request::strict_integer;
 use crate::resp::{Protocol, write};
 use crate::stats::FENCED;
 use codis_conventions::connection;
+use codis_conventions::copies::FenceCopy;
 use codis_conventions::fence::{self, Fence};
-use codis_conventions::reserved::FENCE_KEY;
+use codis_conventions::reserved::{FENCE_KEY, PREFIX};
+use codis_conventions::text::without_arguments;
 use std::sync::Arc;
 
 /// How large an incomplete reply to one of the proxy's own requests may be.
@@ -46,7 +51,12 @@ fn fence_value(reply: &[u8]) -> Option<&str> {
 }
 
 /// Writes the handshake's requests and returns how many replies to expect.
-fn greet(target: &mut Backend, auth: &[u8], name: &[u8], asks_run: bool) -> u8 {
+fn greet(
+    target: &mut Backend,
+    auth: &[u8],
+    name: &[u8],
+    (asks_run, asks_users): (bool, bool),
+) -> u8 {
     let mut count = 0;
     let greeting = &mut target.greeting;
     greeting.clear();
@@ -66,6 +76,10 @@ fn greet(target: &mut Backend, auth: &[u8], name: &[u8], asks_run: bool) -> u8 {
     count += 2;
     if asks_run {
         write::request(greeting, &[b"INFO", b"server"]);
+        count += 1;
+    }
+    if asks_users {
+        write::request(greeting, &[b"ACL", b"USERS"]);
         count += 1;
     }
     // Before SELECT: the fence is in database 0.
@@ -116,14 +130,34 @@ fn run_of(reply: &[u8]) -> &str {
     text.lines().find_map(|line| line.strip_prefix("run_id:")).map_or("", str::trim_end)
 }
 
+/// The copy of the fence in a server's reply to ACL USERS. An error has none.
+fn fence_copy(reply: &[u8], run: &str, password: &str) -> FenceCopy {
+    let lines = reply.split(|byte| *byte == b'\n').filter_map(|line| str::from_utf8(line).ok());
+    let users = lines.filter(|line| line.starts_with(PREFIX)).map(str::trim_end);
+    FenceCopy::of(users, run, &fence::secret_of(password))
+}
+
+/// Shortens an incomplete reply to ACL USERS to the reserved users, if that is what `backend` waits
+/// for. A server may have any number of others.
+pub(in crate::engine) fn drop_other_users(backend: &mut Backend) {
+    let is_next = backend.state == State::Handshake(backend.greeted.fence + 1);
+    if backend.greeted.users && is_next && backend.partial.len() > REPLY_BYTES_MAX {
+        let lines = backend.partial.split_inclusive(|byte| *byte == b'\n');
+        let is_kept = |line: &&[u8]| line.starts_with(PREFIX.as_bytes()) || !line.ends_with(b"\n");
+        // The reply must not seem to be empty.
+        let kept = [&b"*\r\n"[..]].into_iter().chain(lines.filter(is_kept));
+        backend.partial = kept.flatten().copied().collect();
+    }
+}
+
 /// Whether a server's reply to `HELLO 3` means that it does not support RESP3: it is older than
 /// 6.0, or HELLO is renamed.
 fn knows_no_resp3(reply: &[u8]) -> bool {
     reply.starts_with(b"-ERR unknown command") || reply.starts_with(b"-NOPROTO")
 }
 
-/// Whether a server's reply to CLIENT SETNAME means that CLIENT is unknown or not permitted.
-fn lacks_client(reply: &[u8]) -> bool {
+/// Whether a server's reply means that the command is unknown or not permitted.
+fn is_unavailable(reply: &[u8]) -> bool {
     reply.starts_with(b"-ERR unknown command") || reply.starts_with(b"-NOPERM")
 }
 
@@ -145,7 +179,7 @@ fn refusal(reply: &[u8]) -> String {
         true => " (see product_auth)",
         false => "",
     };
-    format!("{REFUSED}{}{hint}", text.trim_end().trim_start_matches('-'))
+    format!("{REFUSED}{}{hint}", without_arguments(text.trim_end().trim_start_matches('-')))
 }
 
 impl Engine {
@@ -164,12 +198,16 @@ impl Engine {
             let mut guarded = groups.iter().filter(|group| group.guarded);
             target.role != Role::Controller && guarded.any(|group| group.master == target.address)
         };
-        let missing = greet(target, auth, name.as_bytes(), asks_run);
+        let asks_users = self.settings.follows_group && target.role != Role::Controller;
+        let missing = greet(target, auth, name.as_bytes(), (asks_run, asks_users));
+        target.greeted_run = Box::default();
         let to_hello = missing - u8::from(!auth.is_empty());
         // The purpose of the connection may change while the replies arrive.
         target.greeted = Greeted {
             fence: fence_place(target),
             run: asks_run,
+            users: asks_users,
+            copy: FenceCopy::default(),
             hello: if target.protocol == Protocol::Resp3 { to_hello } else { 0 },
             no_touch: target.no_touch,
             id: if asks_id(target.role) { 1 + u8::from(target.no_touch) } else { 0 },
@@ -196,17 +234,23 @@ impl Engine {
         if matches!(target.acting, Acting::Asked { .. }) {
             return self.on_server_user(backend, &reply);
         }
+        // The place of the reply before those about the fence.
+        let before = target.greeted.fence + 1 + u8::from(target.greeted.users);
         let passed = if missing == target.greeted.fence {
             match fence_value(&reply) {
                 Some(value) => self.pass_fence(backend, value),
                 None => Err(refusal(&reply)),
             }
-        } else if target.greeted.run && missing == target.greeted.fence + 1 {
+        } else if target.greeted.users && missing == target.greeted.fence + 1 {
+            target.greeted.copy =
+                fence_copy(&reply, &target.greeted_run, &self.settings.product_auth);
+            // Without ACL, the key decides. An error that passes may hide a copy.
+            let is_error = reply.starts_with(b"-BUSY") || reply.starts_with(b"-LOADING");
+            if is_error { Err(refusal(&reply)) } else { Ok(()) }
+        } else if target.greeted.run && missing == before {
             target.greeted_run = run_of(&reply).into();
             if reply.starts_with(b"-LOADING") { Err(refusal(&reply)) } else { Ok(()) }
-        } else if missing == target.greeted.fence + 1 + u8::from(target.greeted.run)
-            && lacks_client(&reply)
-        {
+        } else if missing == before + u8::from(target.greeted.run) && is_unavailable(&reply) {
             // The name is for the metadata group, whose leader kills connections by name.
             match self.settings.follows_group {
                 false => Ok(()),
@@ -218,7 +262,7 @@ impl Engine {
                 )),
             }
         } else if target.greeted.fence > 0
-            && missing == target.greeted.fence + 2 + u8::from(target.greeted.run)
+            && missing == before + 1 + u8::from(target.greeted.run)
             && !ends_connection(&reply)
         {
             // An error that matters is repeated for the next request.
@@ -265,10 +309,9 @@ impl Engine {
         let secret = fence::secret_of(&self.settings.product_auth);
         let of_v1 = || Fence::parse_v1(value).filter(|_| self.routes.topology.is_v1);
         let known = Fence::parse(FENCE_KEY, value, &secret).or_else(of_v1);
-        let Some(Fence { epoch: fence, run, group }) = known else {
-            self.on_fence_passed(&address);
-            return self.pass_run(backend, "");
-        };
+        let Backend { greeted, greeted_run, .. } = &self.backends[backend];
+        let present = greeted_run.clone();
+        let Fence { epoch: fence, run, group } = greeted.copy.with_key(known, &present);
         let own = self.backends[backend].group;
         if self.settings.follows_group && ![0, own].contains(&group) {
             return Err(format!(

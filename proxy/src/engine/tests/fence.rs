@@ -1,6 +1,7 @@
 //! The fence on servers, and the reserved keys.
 
 use super::*;
+use codis_conventions::copies::{ADMITTED, MarkCopy};
 use codis_conventions::fence::{Fence, secret_of};
 use codis_conventions::reserved::FENCE_KEY;
 
@@ -120,7 +121,7 @@ fn a_topology_that_arrives_while_a_fenced_connection_closes_allows_reconnecting_
     let mut rig = Rig::new(following());
     rig.fence = fence(2, "", 0);
     let backend = rig.reopen();
-    rig.engine.on_backend_bytes(backend, format!("+OK\r\n+OK\r\n{}", rig.fence).as_bytes());
+    rig.engine.on_backend_bytes(backend, format!("+OK\r\n+OK\r\n*0\r\n{}", rig.fence).as_bytes());
     rig.engine.on_topology(&one_group(2, "a:1", &[]));
     assert_eq!(rig.engine.backends[backend].state, backend::State::Closing);
     rig.serve();
@@ -138,7 +139,7 @@ fn requests_that_waited_for_a_connection_are_judged_by_the_topology_that_routed_
     let [Effect::Connect { backend, .. }] = effects[..] else { panic!("{effects:?}") };
     rig.engine.on_topology(&one_group(2, "b:1", &["a:1"]));
     rig.engine.on_backend_open(backend);
-    let greeting = format!("+OK\r\n+OK\r\n{}+OK\r\n", fence(2, "", 0));
+    let greeting = format!("+OK\r\n+OK\r\n*0\r\n{}+OK\r\n", fence(2, "", 0));
     rig.engine.on_backend_bytes(backend, greeting.as_bytes());
     assert!(!rig.is_ready(backend));
     rig.serve();
@@ -293,7 +294,73 @@ fn a_plain_fence_and_a_name_without_the_process_belong_to_cluster_version_1() {
         let backend = rig.reopen();
         let greeting = String::from_utf8(rig.sent(backend)).expect("text");
         assert!(greeting.contains(name), "{greeting}");
-        rig.engine.on_backend_bytes(backend, b"+OK\r\n+OK\r\n$1\r\n9\r\n");
+        rig.engine.on_backend_bytes(backend, b"+OK\r\n+OK\r\n*0\r\n$1\r\n9\r\n");
         assert_eq!(rig.is_ready(backend), !is_v1, "the fence is ahead of the topology");
     }
+}
+
+/// A server's reply to ACL USERS, with these copies after `others` other users.
+fn users(others: usize, copies: &[(&str, u64, &str)]) -> String {
+    let copy = |&(name, number, run)| MarkCopy { name, number, run }.user(&secret_of(""));
+    let names = (0..others).map(|n| format!("tenant-{n}")).chain(copies.iter().map(copy));
+    let names: Vec<String> = names.map(|name| format!("${}\r\n{name}\r\n", name.len())).collect();
+    format!("*{}\r\n{}", names.len(), names.concat())
+}
+
+#[test]
+fn the_copies_of_an_evicted_fence_decide_who_may_use_a_master() {
+    let own = u64::from(one_group(1, "a:1", &[]).groups[0].id);
+    for (copies, refusal) in [
+        (&[(FENCE_KEY, 2, "two"), (ADMITTED, own, "two")][..], ""),
+        (&[(FENCE_KEY, 3, "two"), (ADMITTED, own, "two")], "fence is at epoch 3"),
+        (&[(FENCE_KEY, 3, "one"), (ADMITTED, own, "two")], ""),
+        (&[(FENCE_KEY, 2, "one"), (ADMITTED, own, "one")], "was restarted"),
+        (&[(ADMITTED, own + 1, "two")], "leads to a server of group"),
+    ] {
+        let mut rig = Rig::new(following());
+        rig.engine.on_topology(&guarded(2));
+        rig.users = users(1, copies);
+        let backend = rig.reconnect();
+        let why = &rig.engine.backends[backend].last_error;
+        assert!(why.contains(refusal), "{copies:?}: {why}");
+        assert_eq!(rig.is_ready(backend), refusal.is_empty(), "{copies:?}: {why}");
+    }
+}
+
+#[test]
+fn a_server_without_acl_is_judged_by_the_key_of_its_fence() {
+    for reply in ["-ERR unknown command 'ACL'\r\n", "-NOPERM no\r\n"] {
+        for (epoch, is_used) in [(1, true), (2, false)] {
+            let mut rig = Rig::new(following());
+            (rig.users, rig.fence) = (reply.into(), fence(epoch, "", 0));
+            let backend = rig.reconnect();
+            assert_eq!(rig.is_ready(backend), is_used, "{reply}");
+        }
+    }
+}
+
+#[test]
+fn the_copy_of_the_fence_is_found_among_any_number_of_users() {
+    for (epoch, is_used) in [(1, true), (2, false)] {
+        let mut rig = Rig::new(following());
+        let backend = rig.reopen();
+        let users = users(20_000, &[(FENCE_KEY, epoch, "two")]);
+        for piece in format!("+OK\r\n+OK\r\n{users}$-1\r\n").as_bytes().chunks(999) {
+            rig.engine.on_backend_bytes(backend, piece);
+        }
+        let why = &rig.engine.backends[backend].last_error;
+        assert_eq!((rig.is_ready(backend), why.contains("epoch 2")), (is_used, !is_used), "{why}");
+    }
+}
+
+#[test]
+fn a_password_that_a_server_repeats_does_not_reach_clients() {
+    let mut settings = settings();
+    settings.product_auth = "secret".into();
+    let mut rig = Rig::new(settings);
+    let backend = rig.reopen();
+    let echo = b"-ERR unknown command 'AUTH', with args beginning with: 'secret' \r\n";
+    rig.engine.on_backend_bytes(backend, echo);
+    let refusal = rig.refusal();
+    assert!(refusal.contains("'AUTH'") && !refusal.contains("secret"), "{refusal}");
 }

@@ -2,6 +2,7 @@
 
 use super::Session;
 use super::moves::{By, Follow};
+use super::release::Release;
 use crate::cli::{Consent, TakeOver, Wait};
 use crate::{Failure, confirm, output};
 use clap::Subcommand;
@@ -128,6 +129,12 @@ pub(crate) enum GroupCommand {
         #[command(flatten)]
         consent: Consent,
     },
+    /// Remove a group, and undo what Codis did to its servers: they keep their data and their
+    /// replication, and run on without Codis
+    #[command(after_help = "Examples:
+  codis-admin group release --gid 3                    # asks first
+  codis-admin group release --addr 10.0.1.2:6379       # a server that was removed, or was down")]
+    Release(Release),
     /// Move all slots of a group evenly to the others, so that its servers can be removed
     #[command(after_help = "Examples:
   codis-admin group drain --gid 3                      # shows the plan, then asks
@@ -238,6 +245,7 @@ impl Session {
             GroupCommand::TakeOver { addr, consent } => {
                 self.take_over(&addr, consent.confirm).await
             }
+            GroupCommand::Release(release) => self.release(release).await,
             GroupCommand::Drain { gid, by, consent, follow } => {
                 self.rebalance(by, gid, consent, follow).await
             }
@@ -271,7 +279,7 @@ impl Session {
         self.output.line("codis.admin.v1.TakenOver", &taken, done)
     }
 
-    async fn groups(&mut self) -> Result<api::Groups, Failure> {
+    pub(super) async fn groups(&mut self) -> Result<api::Groups, Failure> {
         let request = api::ListGroupsRequest {};
         Ok(self.client.call(request, async |api, q| api.list_groups(q).await).await?)
     }

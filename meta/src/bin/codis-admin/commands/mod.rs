@@ -8,6 +8,7 @@ mod meta;
 mod moves;
 mod placement;
 mod proxy;
+mod release;
 mod sentinel;
 mod slots;
 mod watch;

@@ -27,7 +27,7 @@ pub(crate) use tables::{
     big_keys, groups, hot_keys, members, placement, proxies, sentinels, settings, slots, status,
 };
 pub(crate) use waiting::{MoveBar, Progress};
-pub(crate) use words::{at_stake, changed, event, left, noted};
+pub(crate) use words::{at_stake, changed, event, left, noted, released};
 
 /// Where replies are printed, and in which format.
 pub(crate) struct Output {

@@ -44,6 +44,27 @@ pub(crate) fn left(addr: &str, found: &api::TakenOver) -> String {
     text
 }
 
+/// What was done to each server of a release.
+pub(crate) fn released(released: &api::Released) -> String {
+    let mut text = String::new();
+    for server in &released.servers {
+        let api::ReleasedServer { addr, master_addr, changes, notes, error } = server;
+        let state = match (error.is_empty(), master_addr.is_empty()) {
+            (false, _) => "is not completely released".to_owned(),
+            (true, true) => "is released, and is a master".to_owned(),
+            (true, false) => format!("is released, and follows {master_addr}"),
+        };
+        text.push_str(&format!("{addr} {state}\n"));
+        let nothing =
+            (changes.is_empty() && error.is_empty()).then(|| "nothing was left to undo".to_owned());
+        let lines = changes.iter().cloned().chain(nothing);
+        let lines = lines.chain(notes.iter().map(|note| format!("note: {note}")));
+        let lines = lines.chain((!error.is_empty()).then(|| format!("error: {error}")));
+        lines.for_each(|line| text.push_str(&format!("  {line}\n")));
+    }
+    text
+}
+
 /// One line of `watch`.
 pub(crate) fn event(event: &api::WatchEvent) -> String {
     use api::watch_event::Event;

@@ -164,8 +164,7 @@ impl Candidate {
             |seen: &Seen| !server.run_id.is_empty() && seen.info("run_id") != server.run_id;
         let follows = |seen: &Seen| {
             let has_copied = history.is_some_and(|id| seen.info("master_replid") == id);
-            seen.facts.master_addr.eq_ignore_ascii_case(&group.master.address)
-                && (server.has_followed || has_copied)
+            seen.is_told_to_follow(&group.master.address) && (server.has_followed || has_copied)
         };
         let restarted = server.restarted || seen.is_some_and(is_new_run);
         Candidate {

@@ -1,0 +1,150 @@
+//! Reads the state of a server, and keeps the leader's traces there in order.
+
+use std::collections::BTreeMap;
+
+use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, MOVER_KEY, TICK_KEY, WAIT_KEY};
+use codis_proto::admin::v1::ServerFacts;
+
+use super::condition::{FINDINGS, Finding, REPLIES_MAX, SETTINGS, SUBSCRIBERS_DEFAULT};
+use super::marks::{COPIED, Held, numbers, raise_marks};
+use super::redis::config_file::{DUE, REWRITTEN};
+use super::redis::copies::Copies;
+use super::redis::password::Logins;
+use super::redis::servers::RedisServers;
+use super::redis::settings::{STALE_DATA, SUBSCRIBERS, forget_login};
+use super::redis::{CallError, CallResult, Client, Request, Value, request};
+use super::server::{Marks, Seen, ServerError};
+use super::wire::knows_all;
+use super::{info, kind};
+
+/// How long the status mentions that a configuration file was rewritten, in seconds.
+const REWRITE_SHOWN_S: u64 = 3600;
+
+impl RedisServers {
+    pub(super) async fn look_once(&self, address: &str) -> Result<Seen, ServerError> {
+        self.call(address, "INFO", async |mut connection| {
+            self.look_at(&mut connection, address).await
+        })
+        .await
+    }
+
+    async fn look_at(&self, connection: &mut Client, address: &str) -> CallResult<Seen> {
+        // A server that wants a password answers more than ten arguments with a protocol error,
+        // which would hide the reason. So the tick has a request of its own.
+        let questions = [
+            Copies::question(),
+            request(&["INFO"]),
+            raise_marks("", self.seal(), &COPIED.map(|key| (key, 0))),
+            raise_marks("", self.seal(), &[(TICK_KEY, 0)]),
+            request(&["GET", FENCE_KEY]),
+            request(&["GET", ACKS_KEY]),
+            request(&["EXISTS", MOVER_KEY, WAIT_KEY, TICK_KEY, ACKS_KEY]),
+            request(&["CLIENT", "GETNAME"]),
+            request(&["COMMAND", "INFO", "slotsmgrttagone", "slotsrestore"]),
+            request(&["DUMP", TICK_KEY]),
+        ];
+        let mut replies = connection.ask(&questions).await?;
+        if matches!(replies.get(2), Some(Value::Error(why)) if why.starts_with("MASTERDOWN")) {
+            STALE_DATA.apply(connection, self.seal(), address).await?;
+            replies = connection.ask(&questions).await?;
+        }
+        let replies: [Value; 10] = replies.try_into().map_err(|_| CallError::odd())?;
+        let [users, info, marks, tick, fence, acks, keys_of_moves, name, codis, dump] = replies;
+        if let Value::Error(text) = info {
+            return Err(CallError::Refused(text));
+        }
+        let info = info.into_text();
+        let mut facts = info::parse(&info);
+        let dump = match dump {
+            // From Redis 7.0 on, a server without keys can show its format too.
+            Value::Nil => connection.ask(&[request(&["FUNCTION", "DUMP"])]).await?.pop(),
+            dump => Some(dump),
+        };
+        if let Some(format) = dump.and_then(Value::into_bytes).as_deref().and_then(kind::format_of)
+        {
+            facts.info.insert(kind::FORMAT.to_owned(), format.to_string());
+        }
+        let marks = numbers(marks);
+        let (keys, [tick]) = (marks.unwrap_or_default(), numbers(tick).unwrap_or_default());
+        let mut held = Held::of(Copies::of(users, &info, self.seal()), keys, fence, &self.secret);
+        // Only its keys show what data a replica has received.
+        let [fence, order, _] = if held.copies.is_master { held.numbers() } else { keys };
+        let (let_in, group) = (self.is_v1() || held.admitted().is_some(), held.fence().group);
+        if marks.is_some() {
+            held.copy_keys(connection).await?;
+        }
+        self.add_settings(connection, address, &mut held, &mut facts).await?;
+        let count = |reply: Value| reply.integer().and_then(|count| u64::try_from(count).ok());
+        let lacks_key = |number: u64, key: u64| u64::from(number > 0 && key == 0);
+        Ok(Seen {
+            facts,
+            marks: marks.map(|_| Marks { fence, order }),
+            marks_without_key: lacks_key(fence, keys[0]) + lacks_key(order, keys[1]),
+            tick,
+            acks: count(acks).unwrap_or(0),
+            let_in,
+            group,
+            keys_of_moves: count(keys_of_moves).unwrap_or(0),
+            codis: knows_all(&codis),
+            no_client: if let Value::Error(text) = name { Some(text) } else { None },
+        })
+    }
+
+    /// Adds the settings that matter to `facts`, and the [`FINDINGS`]. An empty value is `""` in
+    /// quotes, and settings that the server does not return are left out. Corrects the settings
+    /// that can be corrected without harm.
+    async fn add_settings(
+        &self,
+        connection: &mut Client,
+        address: &str,
+        held: &mut Held,
+        facts: &mut ServerFacts,
+    ) -> CallResult<()> {
+        let has_reason = |(_, field, reason): &&(&str, &str, &str)| {
+            facts.info.get(*field).is_some_and(|said| reason.is_empty() || said == reason)
+        };
+        let wanted = SETTINGS.iter().filter(has_reason);
+        let mut questions: Vec<Request> =
+            wanted.map(|(name, ..)| request(&["CONFIG", "GET", name])).collect();
+        let count = questions.len();
+        questions.extend(Logins::questions());
+        let mut answers = connection.ask(&questions).await?;
+        let logins = Logins::of(answers.split_off(count))?;
+        let mut values: BTreeMap<String, String> =
+            answers.into_iter().flat_map(Value::into_fields).collect();
+        values
+            .values_mut()
+            .filter(|value| value.is_empty())
+            .for_each(|value| value.push_str("\"\""));
+        if values.get(REPLIES_MAX).is_some_and(|limits| limits.contains(SUBSCRIBERS_DEFAULT)) {
+            SUBSCRIBERS.apply(connection, self.seal(), address).await?;
+        }
+        facts.info.extend(values);
+        if logins.enforce(connection, (&self.password, self.seal()), address).await? {
+            // This connection would hide that new ones are refused.
+            return Err(CallError::Refused("NOAUTH it requires its password now".to_owned()));
+        }
+        let is_admitted = held.admitted().is_some();
+        let copies = &mut held.copies;
+        if logins.has_leaders_login && copies.is_master && is_admitted {
+            // Release 91a07b94 left the login on new masters, and in their files.
+            let rewritten = copies.set(REWRITTEN, copies.get(REWRITTEN).or(Some(0)));
+            copies.write(connection, rewritten).await?;
+            forget_login(connection, &self.password).await?;
+        }
+        let is_recent = |at: u64| at > 0 && copies.uptime_s < at + REWRITE_SHOWN_S;
+        let findings = [
+            (Finding::NoUsers, !copies.are_kept() && !self.is_v1()),
+            (Finding::NoConfig, !logins.has_config()),
+            (Finding::PasswordOverridden, logins.is_overridden()),
+            (Finding::FileOutdated, copies.get(DUE).is_some() && is_admitted),
+            (Finding::FileRewritten, copies.get(REWRITTEN).is_some_and(is_recent)),
+        ];
+        let found = findings.into_iter().filter(|(_, holds)| *holds).map(|(one, _)| one.word());
+        let found = found.collect::<Vec<_>>().join(",");
+        if !found.is_empty() {
+            facts.info.insert(FINDINGS.to_owned(), found);
+        }
+        Ok(())
+    }
+}
