@@ -1,10 +1,8 @@
 //! Runs an observation on each installed release.
 
-use codis_testbed::{Client, Redis, RedisOptions, Value, eventually, split_words};
+use codis_testbed::{Client, Redis, RedisOptions, Value, eventually, release_for, split_words};
 use std::fmt::Debug;
-use std::io::Write;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::LazyLock;
 
 /// The releases, in the order in which tests list their expectations.
@@ -17,32 +15,8 @@ pub(crate) struct Release {
     program: PathBuf,
 }
 
-/// The output of a program, if it succeeds.
-fn output(program: &str, args: &[&str]) -> Option<String> {
-    let output = Command::new(program).args(args).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
-}
-
-fn servers_sh(args: &[&str]) -> Option<String> {
-    output(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/servers.sh"), args)
-}
-
-/// Finds a release among those of `servers.sh`, or else on the `PATH`.
 fn find(name: &str) -> Option<Release> {
-    let (kind, version) = name.split_once('-').expect("a name has a version");
-    let on_path = || {
-        let program = format!("{kind}-server");
-        output(&program, &["--version"])?.contains(&format!(" v={version}.")).then_some(program)
-    };
-    let program = servers_sh(&["path", name]).or_else(on_path);
-    if program.is_none() {
-        // The test harness would hide `eprintln!`.
-        let _ = writeln!(
-            std::io::stderr(),
-            "NOT TESTED: assumptions about {name}; run scripts/servers.sh install"
-        );
-    }
-    program.map(|program| Release { program: program.into() })
+    release_for("assumptions", name).map(|program| Release { program })
 }
 
 /// Asserts that `observe` returns the expected value on Redis 6.2, 7.0, 8.8 and Valkey 9.1.

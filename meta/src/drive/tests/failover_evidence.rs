@@ -3,7 +3,7 @@
 use codis_conventions::reserved::TICK_KEY;
 use codis_proto::link::v1::Silence;
 use codis_proto::meta::v1 as pb;
-use codis_testbed::{Redis, RedisOptions, Value};
+use codis_testbed::{Redis, RedisOptions, Value, release_for};
 use pb::command::Change;
 
 use super::failover_servers::{group, is_replaced, whole, write};
@@ -64,7 +64,7 @@ async fn a_master_that_only_a_proxy_cannot_reach_is_reported() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_replica_gets_the_last_writes_of_a_newer_one_and_becomes_the_master() {
     let start = |name| {
-        let program = Some(installed(name)?);
+        let program = Some(release_for("mixed releases", name)?);
         let args = ["--repl-diskless-sync-delay", "0"].map(str::to_owned).into();
         Some(Redis::start_with(RedisOptions { program, args, ..RedisOptions::default() }))
     };
@@ -87,12 +87,6 @@ async fn an_older_replica_gets_the_last_writes_of_a_newer_one_and_becomes_the_ma
     is_replaced(&meta, (&new, &old), &keys).await;
     master.restart();
     is_replaced(&meta, (&master, &old), &keys).await;
-}
-
-fn installed(name: &str) -> Option<std::path::PathBuf> {
-    let out =
-        std::process::Command::new("../scripts/servers.sh").args(["path", name]).output().ok()?;
-    out.status.success().then(|| String::from_utf8_lossy(&out.stdout).trim().into())
 }
 
 #[tokio::test(flavor = "multi_thread")]
