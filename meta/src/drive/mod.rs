@@ -234,7 +234,8 @@ impl DriveHandle {
         self.running.context.reports.note(proxy, silences);
     }
 
-    /// Counts the keys and bytes of each slot on a master, from at most `keys_max` keys per database.
+    /// Counts the keys and bytes of each slot on a master, from at most `keys_max` keys per
+    /// database.
     ///
     /// # Errors
     /// The server could not be scanned. The message says why.

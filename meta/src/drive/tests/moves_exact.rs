@@ -188,7 +188,8 @@ async fn large_keys_of_an_unknown_release_are_copied_whole() {
     let (from, to) = (redis(), redis());
     let script = "for i = 1, 3000 do redis.call('SADD', 'set', 'member ' .. i)
         redis.call('HSET', 'hash', i, i) redis.call('ZADD', 'zset', i, i)
-        redis.call('RPUSH', 'list', 'element ' .. i) redis.call('APPEND', 'text', 'more ' .. i) end";
+        redis.call('RPUSH', 'list', 'element ' .. i)
+        redis.call('APPEND', 'text', 'more ' .. i) end";
     eval(&from, script);
     let before = contents(&from);
     let meta = Meta::with_group(&[&as_future_release(&from)]).await;
