@@ -4,7 +4,7 @@ use crate::draw::{Memory, Setup};
 use crate::ledger::{Ledger, Write};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::MEMORY_BYTES_MAX;
-use crate::values::{Command, Item, Kind, Seen, Shape};
+use crate::values::{Command, Item, Kind, Seen, Shape, command};
 use codis_testbed::{Client, Value, encode};
 use fastrand::Rng;
 use std::collections::VecDeque;
@@ -49,7 +49,7 @@ impl Session {
         Self { address: address.to_owned(), client: None }
     }
 
-    fn pipeline(&mut self, commands: &[Command]) -> io::Result<Vec<Value>> {
+    pub(crate) fn pipeline(&mut self, commands: &[Command]) -> io::Result<Vec<Value>> {
         let mut client =
             self.client.take().map_or_else(|| Client::try_connect(&self.address), Ok)?;
         client.try_send(
@@ -62,8 +62,7 @@ impl Session {
 
     /// Sends one command. An error reply is an error, too.
     pub(crate) fn call(&mut self, words: &[&str]) -> Result<Value, String> {
-        let command = words.iter().map(|word| word.as_bytes().to_vec()).collect();
-        let reply = self.pipeline(&[command]).map_err(|error| error.to_string())?.remove(0);
+        let reply = self.pipeline(&[command(words)]).map_err(|error| error.to_string())?.remove(0);
         reply.error().map_or(Ok(reply), Err)
     }
 }
@@ -272,7 +271,7 @@ impl Writer {
         if !self.own.is_empty() {
             batch.push((self.own[self.rng.usize(..self.own.len())], self.rng.u8(..4) == 0));
         }
-        let retries = self.failed.len().min(4);
+        let retries = self.failed.len().min(8);
         batch.extend(self.failed.drain(..retries).map(|index| (index, false)));
         self.own.extend(new);
         match self.clients.write(&mut self.session, &batch) {

@@ -7,6 +7,7 @@ use crate::server::{PASSWORD, Server};
 use crate::status::Status;
 use codis_testbed::{Admin, Client, Host, Network, Process, Ran, eventually};
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
@@ -170,41 +171,27 @@ impl Cluster {
             settings += " migration_async_numkeys=64 migration_interval=50ms";
         }
         self.must(&settings)?;
-        let count = self.setup.groups.len() as u64;
-        for gid in 1..=count {
-            self.must(&format!("group create --gid {gid}"))?;
-            for (place, server) in self.servers.iter().filter(|one| one.gid == gid).enumerate() {
-                self.must(&format!("group add --gid {gid} --addr {}", server.address()))?;
-                if place > 0 {
-                    self.must(&format!("group sync --addr {} --confirm", server.address()))?;
-                }
-            }
-            let (first, last) = (1024 * (gid - 1) / count, 1024 * gid / count - 1);
-            self.must(&format!("slots assign --beg {first} --end {last} --gid {gid}"))?;
-        }
-        Ok(())
+        let (admin, count) = (&self.admin, self.setup.groups.len() as u64);
+        std::thread::scope(|scope| {
+            let form = |gid: u64| {
+                let servers = self.servers.iter().filter(|server| server.gid == gid);
+                let servers: Vec<String> = servers.map(Server::address).collect();
+                let slots = 1024 * (gid - 1) / count..1024 * gid / count;
+                scope.spawn(move || form_group(admin, gid, &servers, slots))
+            };
+            let threads: Vec<_> = (1..=count).map(form).collect();
+            threads.into_iter().try_for_each(|thread| thread.join().expect("it does not panic"))
+        })
     }
 
     /// Runs a command of `codis-admin`, and adds it to the history.
     pub(crate) fn run(&self, line: &str) -> Ran {
-        let ran = self.admin.try_run(line);
-        let failure = if ran.code == Some(0) { String::new() } else { last_lines(&ran.err) };
-        say(&format!("codis-admin {line}: exit {} {failure}", ran.code.unwrap_or(-1)));
-        ran
+        run(&self.admin, line)
     }
 
     /// Runs a command that must succeed. On a busy machine, that may take another attempt.
     pub(crate) fn must(&self, line: &str) -> Checked {
-        let mut failure = String::new();
-        for _ in 0..3 {
-            let ran = self.run(line);
-            if ran.code == Some(0) {
-                return Ok(());
-            }
-            failure = ran.err;
-            sleep(Duration::from_secs(1));
-        }
-        Err(Rule::OperationsEnd.broken(format!("`{line}` fails: {}", failure.trim())))
+        must(&self.admin, line)
     }
 
     /// Starts a command of `codis-admin` in the background. Its output replaces the file `log`.
@@ -257,4 +244,35 @@ impl Cluster {
     pub(crate) fn evicted(&self) -> u64 {
         self.servers.iter().map(Server::evicted).sum()
     }
+}
+
+fn form_group(admin: &Admin, gid: u64, servers: &[String], slots: Range<u64>) -> Checked {
+    must(admin, &format!("group create --gid {gid}"))?;
+    for server in servers {
+        must(admin, &format!("group add --gid {gid} --addr {server}"))?;
+    }
+    for replica in &servers[1..] {
+        must(admin, &format!("group sync --addr {replica} --confirm"))?;
+    }
+    must(admin, &format!("slots assign --beg {} --end {} --gid {gid}", slots.start, slots.end - 1))
+}
+
+fn run(admin: &Admin, line: &str) -> Ran {
+    let ran = admin.try_run(line);
+    let failure = if ran.code == Some(0) { String::new() } else { last_lines(&ran.err) };
+    say(format!("codis-admin {line}: exit {} {failure}", ran.code.unwrap_or(-1)).trim_end());
+    ran
+}
+
+fn must(admin: &Admin, line: &str) -> Checked {
+    let mut failure = String::new();
+    for _ in 0..3 {
+        let ran = run(admin, line);
+        if ran.code == Some(0) {
+            return Ok(());
+        }
+        failure = ran.err;
+        sleep(Duration::from_secs(1));
+    }
+    Err(Rule::OperationsEnd.broken(format!("`{line}` fails: {}", failure.trim())))
 }

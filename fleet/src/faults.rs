@@ -133,13 +133,21 @@ impl Strike<'_> {
             return Ok(());
         }
         let (began, master) = (Instant::now(), self.status.master(self.gid));
-        sleep(Duration::from_secs(1));
+        sleep(Duration::from_millis(300));
+        let offset = |address: &String| {
+            let info = self.cluster.server(address).info().ok()?;
+            let is_unchanged = info.text("master_host") == self.cluster.server(master).host.ip();
+            is_unchanged.then(|| (address.clone(), info.number("master_repl_offset")))
+        };
+        let offsets: Vec<_> =
+            self.status.group(self.gid).servers[1..].iter().filter_map(offset).collect();
+        sleep(Duration::from_millis(700));
         loop {
             let status = self.cluster.status()?;
             if status.master(self.gid) != master {
                 say(&format!("{} has replaced {master}", status.master(self.gid)));
                 sleep(Duration::from_millis(self.rng.u64(..800)));
-                return Ok(());
+                return self.check_release(status.master(self.gid), &offsets);
             }
             if began.elapsed() > PATIENCE {
                 let how = format!("{master} stays the master; status says {:?}", status.problems);
@@ -147,6 +155,22 @@ impl Strike<'_> {
             }
             sleep(2 * POLL_INTERVAL);
         }
+    }
+
+    /// A replica cannot follow a newer release, so that must not win without having more writes.
+    /// `offsets` are those of the replicas after the master has failed.
+    fn check_release(&self, successor: &str, offsets: &[(String, u64)]) -> Checked {
+        let chosen = self.cluster.server(successor);
+        // This is one more than its offset at the promotion.
+        let next_offset = chosen.info().map_or(0, |info| info.number("second_repl_offset"));
+        let is_better = |(address, offset): &&(String, u64)| {
+            !self.cluster.server(address).release.reads(chosen.release) && offset + 1 == next_offset
+        };
+        offsets.iter().find(is_better).map_or(Ok(()), |(address, _)| {
+            let how =
+                format!("{address} had all writes of {successor}, and cannot follow its release");
+            Err(Rule::Failover.broken(how))
+        })
     }
 
     /// Which writes are on a server's disk.

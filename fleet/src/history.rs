@@ -1,6 +1,6 @@
 //! The history of one seed: episodes, each followed by healing and a check of all data.
 
-use crate::clients::Clients;
+use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, say};
 use crate::draw::{Episode, Operation, Persistence, Plan};
 use crate::faults::{Damage, Strike, Survives};
@@ -8,9 +8,10 @@ use crate::ledger::{Allowance, Exposure};
 use crate::operations::{self, Groups};
 use crate::operator::{self, Healed};
 use crate::releases::Installed;
-use crate::rules::{Checked, Rule};
+use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::PASSWORD;
-use crate::status::Status;
+use crate::status::{Group, Status};
+use crate::traits::{self, Traits};
 use crate::watchdog::Watchdog;
 use fastrand::Rng;
 use std::fs;
@@ -29,6 +30,8 @@ struct History {
     saved: Instant,
     /// The evictions of all servers before the last check began to read.
     evicted: u64,
+    /// A broken rule that does not end the history, so that it cannot hide a loss.
+    minor: Checked,
     /// The totals for the summary.
     items_checked: u64,
     remedies: u64,
@@ -42,6 +45,8 @@ struct Events {
     handed_over: Option<u64>,
     /// The moment of a backup that was restored.
     restored: Option<Instant>,
+    /// The result of comparing the traits of keys.
+    traits: Option<Checked>,
 }
 
 /// Carries out a plan. Returns a summary, or the first broken rule.
@@ -59,6 +64,7 @@ pub(crate) fn run(
         // A status that hides errors may be why the operator did not help.
         history.watchdog.check().and(result)?;
     }
+    history.minor?;
     check_passwords(&mut history.cluster)?;
     let History { items_checked, remedies, .. } = history;
     Ok(format!("{items_checked} values checked, remedies by the operator: {remedies}"))
@@ -74,9 +80,10 @@ impl History {
         }
         for proxy in &proxies {
             codis_testbed::eventually("a proxy serves", || {
-                crate::clients::Session::to(proxy).call(&["SET", "probe:0", "x"]).is_ok()
+                Session::to(proxy).call(&["SET", "probe:0", "x"]).is_ok()
             });
         }
+        traits::load(&cluster);
         clients.load_stock();
         let healed = operator::heal(&mut cluster, &clients)?;
         if setup.persistence == Persistence::Snapshots {
@@ -94,6 +101,7 @@ impl History {
             healed,
             saved,
             evicted: 0,
+            minor: Ok(()),
             items_checked: 0,
             remedies: 0,
         };
@@ -121,6 +129,7 @@ impl History {
         // A server takes its last evictions with it when it is killed.
         let uncounted = if events.damages.is_empty() { 0 } else { 100 };
         self.check(exposures, uncounted, rng.usize(..2))?;
+        self.minor = self.minor.clone().and(events.traits.unwrap_or(Ok(())));
         self.release_old_copies()
     }
 
@@ -128,6 +137,8 @@ impl History {
     fn play(&mut self, episode: &Episode, rng: &mut Rng) -> Checked<Events> {
         let (cluster, mut status) = (&mut self.cluster, self.healed.status.clone());
         let groups = choose_groups(&status, episode, rng);
+        let moves = episode.operation.is_some_and(Operation::moves_slots);
+        let traits = moves.then(|| Traits::measure(cluster, &self.clients));
         let (mut events, mut running) = (Events::default(), None);
         match episode.operation {
             Some(Operation::RestoreDump) => {
@@ -143,10 +154,13 @@ impl History {
             sleep(delay);
         } else if let Some(running) = running.take() {
             running.finish(cluster)?;
-            status = cluster.status()?;
+            let before = std::mem::replace(&mut status, cluster.status()?);
+            let has_same_master = |group: &Group| group.servers[0] == status.master(group.gid);
+            if let Some(traits) = traits.filter(|_| before.groups.iter().all(has_same_master)) {
+                events.traits = Some(traits.check(cluster));
+            }
         }
         if let Some(fault) = episode.fault {
-            let moves = episode.operation.is_some_and(Operation::moves_slots);
             let gid = if moves && rng.u8(..3) == 0 { groups.source } else { groups.target };
             let is_alone = running.is_none();
             events.damages = Strike { cluster, status: &status, gid, is_alone, rng }.run(fault)?;
@@ -221,7 +235,7 @@ impl History {
         self.cluster.must("config set migration_durability=none")?;
         let began = Instant::now();
         while has_any(&self.cluster.status()?) {
-            if began.elapsed() > crate::rules::PATIENCE {
+            if began.elapsed() > PATIENCE {
                 return Err(Rule::Heals.broken("old copies stay with migration_durability=none"));
             }
             sleep(operator::POLL_INTERVAL);

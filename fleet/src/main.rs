@@ -21,6 +21,7 @@ mod releases;
 mod rules;
 mod server;
 mod status;
+mod traits;
 mod values;
 mod watchdog;
 

@@ -11,6 +11,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(45);
 pub(crate) enum Rule {
     NoLoss,
     WholeValues,
+    Traits,
     HonestExit,
     HonestStatus,
     Failover,
@@ -25,9 +26,10 @@ impl Rule {
         match self {
             Self::NoLoss => "nothing is lost beyond what Redis itself loses",
             Self::WholeValues => "no value is partial or changed",
+            Self::Traits => "a move preserves what a server knows about a key",
             Self::HonestExit => "a command that exits with 0 has done its work, and names losses",
             Self::HonestStatus => "status --check fails while clients get errors",
-            Self::Failover => "a replica that was up to date replaces a dead master",
+            Self::Failover => "the best replica replaces a dead master",
             Self::Heals => "the product heals, or tells the operator what helps",
             Self::OperationsEnd => "an operation without an obstacle succeeds",
             Self::NoStaleProxy => "a proxy that is cut off with a replaced master notices",

@@ -49,7 +49,7 @@ pub(crate) enum Seen {
     Damaged(String),
 }
 
-fn command(words: &[&str]) -> Command {
+pub(crate) fn command(words: &[&str]) -> Command {
     words.iter().map(|word| word.as_bytes().to_vec()).collect()
 }
 
