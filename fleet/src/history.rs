@@ -8,7 +8,7 @@ use crate::ledger::{Allowance, Exposure};
 use crate::operations::{self, Groups};
 use crate::operator::{self, Healed};
 use crate::releases::Installed;
-use crate::rules::{Checked, PATIENCE, Rule};
+use crate::rules::{Broken, Checked, PATIENCE, Rule};
 use crate::server::PASSWORD;
 use crate::status::{Group, Status};
 use crate::traits::{self, Traits};
@@ -30,8 +30,8 @@ struct History {
     saved: Instant,
     /// The evictions of all servers before the last check began to read.
     evicted: u64,
-    /// A broken rule that does not end the history, so that it cannot hide a loss.
-    minor: Checked,
+    /// Broken rules that do not end the history, so that they cannot hide a loss.
+    minor: Vec<Broken>,
     /// The totals for the summary.
     items_checked: u64,
     remedies: u64,
@@ -45,8 +45,6 @@ struct Events {
     handed_over: Option<u64>,
     /// The moment of a backup that was restored.
     restored: Option<Instant>,
-    /// The result of comparing the traits of keys.
-    traits: Option<Checked>,
 }
 
 /// Carries out a plan. Returns a summary, or the first broken rule.
@@ -60,11 +58,12 @@ pub(crate) fn run(
         History::begin(Cluster::start(&plan.setup, installed, programs, folder)?, plan)?;
     for episode in &plan.episodes {
         say(&format!("EPISODE: {episode}"));
-        let result = history.run(episode);
+        let (known, result) = (history.minor.len(), history.run(episode));
+        history.minor[known..].iter().for_each(|broken| say(&broken.to_string()));
         // A status that hides errors may be why the operator did not help.
         history.watchdog.check().and(result)?;
     }
-    history.minor?;
+    history.minor.pop().map_or(Ok(()), Err)?;
     check_passwords(&mut history.cluster)?;
     let History { items_checked, remedies, .. } = history;
     Ok(format!("{items_checked} values checked, remedies by the operator: {remedies}"))
@@ -101,7 +100,7 @@ impl History {
             healed,
             saved,
             evicted: 0,
-            minor: Ok(()),
+            minor: Vec::new(),
             items_checked: 0,
             remedies: 0,
         };
@@ -129,7 +128,6 @@ impl History {
         // A server takes its last evictions with it when it is killed.
         let uncounted = if events.damages.is_empty() { 0 } else { 100 };
         self.check(exposures, uncounted, rng.usize(..2))?;
-        self.minor = self.minor.clone().and(events.traits.unwrap_or(Ok(())));
         self.release_old_copies()
     }
 
@@ -153,11 +151,14 @@ impl History {
         if let Some(delay) = delay {
             sleep(delay);
         } else if let Some(running) = running.take() {
-            running.finish(cluster)?;
+            match running.finish(cluster) {
+                Err(broken) if broken.rule == Rule::HonestExit => self.minor.push(broken),
+                result => result?,
+            }
             let before = std::mem::replace(&mut status, cluster.status()?);
             let has_same_master = |group: &Group| group.servers[0] == status.master(group.gid);
             if let Some(traits) = traits.filter(|_| before.groups.iter().all(has_same_master)) {
-                events.traits = Some(traits.check(cluster));
+                self.minor.extend(traits.check(cluster).err());
             }
         }
         if let Some(fault) = episode.fault {
