@@ -184,12 +184,12 @@ impl History {
     fn exposures(&self, events: &Events, now: &Healed) -> Vec<Exposure> {
         let (before, after) = (&self.healed.status, &now.status);
         let mut damages = events.damages.clone();
-        for gid in after.groups.iter().map(|group| group.gid) {
+        for (place, gid) in after.groups.iter().map(|group| group.gid).enumerate() {
             // Any failover may lose the last writes, also one that a busy machine has caused.
             let is_explained = events.handed_over == Some(gid)
                 || events.damages.iter().any(|damage| damage.gid == gid);
-            let has_failed_over = before.master(gid) != after.master(gid) && !is_explained;
-            if has_failed_over || now.forced.contains(&gid) {
+            let has_changed = self.healed.replication_ids[place] != now.replication_ids[place];
+            if (has_changed && !is_explained) || now.forced.contains(&gid) {
                 damages.push(Damage { gid, survives: Survives::Replicated, until: None });
             }
         }

@@ -21,6 +21,8 @@ pub(crate) struct Healed {
     pub(crate) status: Status,
     /// Every write that was acknowledged before this moment is on all servers of its group.
     pub(crate) at: Instant,
+    /// The replication id of each group's master. Each change of master changes it.
+    pub(crate) replication_ids: Vec<String>,
     /// How often the operator had to act.
     pub(crate) remedies: u64,
     /// The groups whose master the operator has chosen by force.
@@ -46,7 +48,12 @@ pub(crate) fn heal(cluster: &mut Cluster, clients: &Clients) -> Checked<Healed> 
             Ok(())
                 if status.passes || healthy_since.get_or_insert(at).elapsed() > HESITATION / 2 =>
             {
-                return Ok(Healed { status, at, remedies, forced });
+                let id = |group: &Group| {
+                    let info = cluster.server(&group.servers[0]).info();
+                    info.map(|info| info.text("master_replid").to_owned()).unwrap_or_default()
+                };
+                let replication_ids = status.groups.iter().map(id).collect();
+                return Ok(Healed { status, at, replication_ids, remedies, forced });
             }
             Ok(()) => {}
             Err(problem) if began.elapsed() > PATIENCE + HESITATION * remedies.min(5) as u32 => {
