@@ -4,6 +4,7 @@ use crate::draw::{Memory, Setup};
 use crate::ledger::{Ledger, Write};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::MEMORY_BYTES_MAX;
+use crate::status::key_in_part;
 use crate::values::{Command, Item, Kind, Seen, Shape, command};
 use codis_testbed::{Client, Value, encode};
 use fastrand::Rng;
@@ -126,7 +127,7 @@ impl Clients {
     fn add_field(&self) -> usize {
         let mut ledger = self.ledger();
         let number = ledger.entries.len();
-        let key = format!("hash:{}", number % 3);
+        let key = key_in_part("hash", number % 3, 3);
         ledger.add(Item { key, shape: Shape::Field(number), expires: false })
     }
 

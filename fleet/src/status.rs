@@ -96,3 +96,10 @@ impl Status {
 pub(crate) fn slot_of(key: &str) -> usize {
     crc32fast::hash(key.as_bytes()) as usize % 1024
 }
+
+/// A key in the `part`th of `parts` equal ranges of slots. Keys that differ only in their last
+/// digit would not spread over the groups.
+pub(crate) fn key_in_part(prefix: &str, part: usize, parts: usize) -> String {
+    let mut keys = (0..).map(|number| format!("{prefix}:{number}"));
+    keys.find(|key| slot_of(key) * parts / 1024 == part).expect("the numbers do not end")
+}

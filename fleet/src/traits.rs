@@ -4,6 +4,7 @@
 use crate::clients::{Clients, Session};
 use crate::cluster::Cluster;
 use crate::rules::{Checked, Rule};
+use crate::status::key_in_part;
 use crate::values::{Kind, Shape, command};
 use codis_testbed::Value;
 
@@ -25,7 +26,7 @@ enum Trait {
 pub(crate) struct Traits(Vec<(String, Trait, i64)>);
 
 fn keys() -> impl Iterator<Item = String> {
-    (0..KEYS).map(|number| format!("used:{number}"))
+    (0..KEYS).map(|part| key_in_part("used", part, KEYS))
 }
 
 /// Writes the keys that stay idle from now on.

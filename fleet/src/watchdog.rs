@@ -3,7 +3,7 @@
 use crate::clients::Session;
 use crate::cluster::say;
 use crate::rules::{Broken, Checked, Rule};
-use crate::status::{Status, slot_of};
+use crate::status::{Status, key_in_part};
 use codis_testbed::Admin;
 use std::sync::{Arc, OnceLock};
 use std::thread::{sleep, spawn};
@@ -26,8 +26,7 @@ impl Watchdog {
     pub(crate) fn start(admin: &Admin, proxies: &[String]) -> Self {
         let watchdog = Self::default();
         for (proxy, range) in proxies.iter().flat_map(|one| (0..KEYS).map(move |n| (one, n))) {
-            let mut keys = (0..).map(|number| format!("watched:{number}"));
-            let key = keys.find(|key| slot_of(key) * KEYS / 1024 == range).expect("keys abound");
+            let key = key_in_part("watched", range, KEYS);
             let (watchdog, admin, proxy) = (watchdog.clone(), admin.clone(), proxy.clone());
             spawn(move || watchdog.0.set(watch(&admin, &proxy, &key)));
         }
