@@ -82,7 +82,7 @@ impl Strike<'_> {
                 let proxy = self.address(Victim::Proxy);
                 self.set_cut(&[&proxy], Some(&master), true);
                 // Around the time after which a proxy gives up a connection, or much longer.
-                let ms = if self.rng.u8(..4) == 0 { 14_000 } else { self.rng.u64(3000..5000) };
+                let ms = if self.rng.u8(..4) == 0 { 20_000 } else { self.rng.u64(3000..5000) };
                 sleep(Duration::from_millis(ms));
                 self.set_cut(&[&proxy], Some(&master), false);
                 // TCP may still deliver what the proxy has given up.
