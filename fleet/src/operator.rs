@@ -165,7 +165,7 @@ fn is_serving(cluster: &Cluster, status: &Status, group: &Group) -> bool {
 
 fn has_much_more(cluster: &Cluster, one: &str, other: &str) -> bool {
     let keys = |address| cluster.server(address).info().map(|info| info.keys());
-    matches!((keys(one), keys(other)), (Ok(one), Ok(other)) if one > 2 * other + 20)
+    matches!((keys(one), keys(other)), (Ok(one), Ok(other)) if one > 2 * other + 4)
 }
 
 /// Syncs or promotes a server if `status` asks for a decision. Returns whether it did.
@@ -173,11 +173,14 @@ fn repair(cluster: &Cluster, status: &Status, group: &Group, forced: &mut Vec<u6
     let (gid, master) = (group.gid, &group.servers[0]);
     let fuller = group.servers.iter().find(|one| has_much_more(cluster, one, master));
     let is_asked = |address: &String| status.reports(&[address, "promote"]);
+    // No read can show this for a group without slots.
+    let is_stuck =
+        || status.reports(&[master, "serves no clients"]) || !is_serving(cluster, status, group);
     let chosen = match fuller {
         Some(fuller) => {
             status.reports(&[fuller]).then_some(fuller).or(is_asked(master).then_some(fuller))
         }
-        None => (is_asked(master) && !is_serving(cluster, status, group)).then_some(master),
+        None => (is_asked(master) && is_stuck()).then_some(master),
     };
     if let Some(address) = chosen {
         cluster.run(&format!("group promote --gid {gid} --addr {address} --force"));

@@ -167,7 +167,10 @@ impl Item {
         if !matches!(seen, Seen::Version(_)) {
             return seen;
         }
-        let is_pending = |reply: &Value| matches!(reply, Value::Array(summary) if summary[0] == Value::Integer(PENDING as i64));
+        let is_pending = |reply: &Value| match reply {
+            Value::Array(summary) => summary[0] == Value::Integer(PENDING as i64),
+            _ => false,
+        };
         match replies {
             [Value::Integer(ttl), ..] if (*ttl > 0) != self.expires => {
                 Seen::Damaged(format!("its TTL is {ttl}"))
