@@ -299,7 +299,14 @@ impl Plan {
         match bug {
             // Another proxy must still use the old rules.
             Bug::RulesEarly => (self.placed, self.proxies) = (true, 2),
-            Bug::HistoryFaked | Bug::EvictionHidden => {
+            // A key must be created between the target's snapshot and the handover.
+            Bug::HistoryFaked if !self.codis => {
+                (self.trouble, self.copy, self.deletes) = (Trouble::Losses, false, true);
+                (self.persists, self.durability, self.operations) = (true, "replica", 8);
+                (self.chaos_us, self.think_us, self.requests) = (600_000, 40_000, 24);
+                self.rest_ms = 0;
+            }
+            Bug::EvictionHidden => {
                 (self.trouble, self.copy) = (Trouble::Losses, false);
                 (self.evicts, self.big, self.operations) = (true, true, 8);
             }
