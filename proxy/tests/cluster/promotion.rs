@@ -87,7 +87,8 @@ fn a_dead_master_without_slots_is_replaced_and_its_group_takes_slots_again() {
     let log = bed.group.members[0].process().printed();
     assert_eq!(log.matches("replaces its master").count(), 1, "{log}");
     // Otherwise the move waits for the dead server to come back as a replica.
-    bed.admin.run(&format!("group del --gid 2 --addr {} --confirm", bed.servers[1][0].address()));
+    let remove = format!("group del --gid 2 --addr {} --confirm", bed.servers[1][0].address());
+    eventually("the failover has ended", || bed.admin.try_run(&remove).code == Some(0));
     bed.admin.run("slots migrate --beg 512 --end 1023 --gid 2 --wait");
     assert_eq!(client.call(&["GET", &key]), Value::bulk("kept"));
     assert_eq!(replica.client().call(&["GET", &key]), Value::bulk("kept"));
