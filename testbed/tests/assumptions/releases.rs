@@ -119,5 +119,7 @@ pub(crate) fn exhaust_memory(client: &mut Client) {
 
 #[test]
 fn every_release_of_the_script_has_its_expectations() {
-    assert_eq!(servers_sh(&["names"]), Some(NAMES.join("\n")));
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/servers.sh");
+    let names = std::process::Command::new(script).arg("names").output().expect("it runs");
+    assert_eq!(String::from_utf8_lossy(&names.stdout).trim(), NAMES.join("\n"));
 }

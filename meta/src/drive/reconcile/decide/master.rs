@@ -187,8 +187,9 @@ fn restarted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
         Restart::Wait(why) => {
             let rest = format!(
                 " was restarted, and serves no clients yet: a replica may have more data ({why}). \
-                 Start it, or make a server the master by `codis-admin group promote --gid {id} \
-                 --addr A --force`; or remove it from the group to continue without it"
+                 Start it if it is down. Or continue with a replica's data by `codis-admin group \
+                 promote --gid {id} --addr A --force`, or with the master's by removing that replica \
+                 with `group del`"
             );
             return Ok(vec![Action::Remember(Note::Waits), report(inputs, &rest)]);
         }
