@@ -183,7 +183,15 @@ fn repair(cluster: &Cluster, status: &Status, group: &Group, forced: &mut Vec<u6
         None => (is_asked(master) && is_stuck()).then_some(master),
     };
     if let Some(address) = chosen {
-        cluster.run(&format!("group promote --gid {gid} --addr {address} --force"));
+        if address == master {
+            // Without its replicas, a restarted master is admitted.
+            for replica in &group.servers[1..] {
+                cluster.run(&format!("group del --gid {gid} --addr {replica} --confirm"));
+                cluster.run(&format!("group add --gid {gid} --addr {replica}"));
+            }
+        } else {
+            cluster.run(&format!("group promote --gid {gid} --addr {address} --force"));
+        }
         forced.push(gid);
         return true;
     }
