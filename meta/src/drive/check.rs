@@ -147,6 +147,22 @@ async fn further<M: Member, S: Servers>(
         return Err(format!("{why}. Upgrade it first"));
     }
     refuse_fewer_databases(context, addr, databases, master).await?;
+    let is_newer = of.as_ref().is_some_and(|of| !kind::can_follow(&of.facts, &seen.facts));
+    let newer = is_newer.then(|| {
+        format!(
+            "{addr} runs a newer release than {master}, which could not follow it after a \
+             failover: upgrade the other servers of the group soon"
+        )
+    });
+    Ok(role_notes(addr, seen, (master, of.as_ref()))?.into_iter().chain(newer).collect())
+}
+
+/// What is to be done to make a further server a replica of `master`, whose answer is `of`.
+fn role_notes(
+    addr: &str,
+    seen: &Seen,
+    (master, of): (&str, Option<&Seen>),
+) -> Result<Vec<String>, String> {
     if seen.is_master() {
         let keys = seen.keys_of_clients();
         return Ok(vec![format!(
@@ -154,7 +170,7 @@ async fn further<M: Member, S: Servers>(
              {addr}` makes it a replica of {master}, which replaces its data"
         )]);
     }
-    let linked = of.as_ref().is_some_and(|of| seen.is_linked_to(of));
+    let linked = of.is_some_and(|of| seen.is_linked_to(of));
     if linked {
         return Ok(Vec::new());
     }

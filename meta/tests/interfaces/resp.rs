@@ -104,7 +104,8 @@ fn info(text: &str, found: &mut List) {
         let per_item = ["cmdstat_", "errorstat_", "latency_percentiles_usec_"];
         let field = per_item.into_iter().find(|start| field.starts_with(start)).unwrap_or(field);
         let name = format!("resp INFO {section} {field}");
-        found.add(&name, kind(value));
+        // The hash of a commit may consist of digits alone.
+        found.add(&name, if field == "codis_commit" { "text" } else { kind(value) });
         if !value.contains([' ', '/']) {
             fields(&name, value, ',', found);
         }

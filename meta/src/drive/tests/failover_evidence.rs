@@ -75,8 +75,12 @@ async fn an_older_replica_gets_the_last_writes_of_a_newer_one_and_becomes_the_ma
     };
     replicate(&old, &master);
     replicate(&new, &master);
-    let meta = Meta::with_group(&[&master.address(), &new.address(), &old.address()]).await;
-    let _drive = meta.drive("");
+    let meta = Meta::with_group(&[&master.address(), &old.address()]).await;
+    let drive = meta.drive("");
+    let fit = drive.check_new_server(1, &new.address()).await.expect("it can follow");
+    assert!(fit.notes.iter().any(|note| note.contains("runs a newer release")), "{fit:?}");
+    let added = pb::ServerAdd { group: 1, address: new.address(), ..Default::default() };
+    meta.ok(Change::ServerAdd(added)).await;
     whole(&meta, &old).await;
     whole(&meta, &new).await;
     // The older replica cannot connect again before the master is gone.

@@ -15,7 +15,7 @@ pub(crate) enum Extra {
     /// It was restarted from a snapshot that its successor has overtaken.
     Older { keys: u64 },
     /// The same, but an operator has probably put that snapshot there. It is older than the last
-    /// one that the server wrote, or has more than twice the keys of its successor.
+    /// one that the server wrote, or has a tenth more keys than its successor.
     Restored { keys: u64, successor: u64 },
     /// It was restarted with data that does not come from its group, as far as can be told.
     Foreign { keys: u64 },
@@ -30,7 +30,7 @@ pub(super) fn extra(
     saved_tick: u64,
 ) -> Option<Extra> {
     let (keys, successor) = (seen.keys_of_clients(), master.keys_of_clients());
-    let is_restored = keys > 2 * successor || (1..saved_tick).contains(&seen.tick);
+    let is_restored = keys > successor + successor / 10 || (1..saved_tick).contains(&seen.tick);
     match lead(seen, master) {
         Some(bytes) if bytes > 0 => Some(Extra::Writes(bytes)),
         // The process that was the master has nothing but the common history.
@@ -107,8 +107,8 @@ mod tests {
             (seen(0, "master_replid:other"), None, false),
             (seen(0, cache), Some(Extra::Unknown), false),
             (seen(0, "master_replid:other db0:keys=5"), Some(Extra::Foreign { keys: 5 }), true),
-            (seen(20, "master_replid:other db0:keys=20"), older(20), false),
-            (seen(20, "master_replid:other db0:keys=21"), restored(21), true),
+            (seen(20, "master_replid:other db0:keys=11"), older(11), false),
+            (seen(20, "master_replid:other db0:keys=12"), restored(12), true),
             (seen(19, "master_replid:other db0:keys=10"), restored(10), true),
         ] {
             let found = extra(&old, &successor, &deposed, 20);
