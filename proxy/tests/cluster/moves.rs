@@ -390,3 +390,20 @@ fn sort_finds_the_keys_of_its_patterns_on_all_servers_while_slots_move() {
         });
     }
 }
+
+#[test]
+fn a_repeated_drain_waits_for_the_slots_that_are_still_moving() {
+    let bed = Bed::start(1);
+    bed.admin.run("config set migration_disabled=true");
+    bed.admin.run("group drain --gid 1 --confirm");
+    std::thread::scope(|scope| {
+        let repeated = scope.spawn(|| {
+            bed.admin.run("group drain --gid 1 --confirm --wait");
+            count_moved(&bed, 2)
+        });
+        // The command may start later. It then has nothing to wait for.
+        std::thread::sleep(Duration::from_secs(1));
+        bed.admin.run("config set migration_disabled=false");
+        assert_eq!(repeated.join().expect("it succeeds"), 512);
+    });
+}

@@ -51,9 +51,7 @@ impl Sentinels {
 #[test]
 fn sentinels_do_not_bring_back_a_master_that_could_not_follow_its_successor() {
     let bed = Bed::start(1);
-    let args = ["--rename-command", "REPLICAOF", "NOT1", "--rename-command", "SLAVEOF", "NOT2"];
-    let args = args.map(str::to_owned).to_vec();
-    let old = Redis::start_with(RedisOptions { args, ..RedisOptions::default() });
+    let old = Redis::start_with(RedisOptions::default());
     let new = Redis::start_with(RedisOptions::default());
     let port = old.port().to_string();
     assert_eq!(new.client().call(&["REPLICAOF", "127.0.0.1", &port]), Value::ok());
@@ -62,6 +60,7 @@ fn sentinels_do_not_bring_back_a_master_that_could_not_follow_its_successor() {
     for server in [&old, &new] {
         bed.admin.run(&format!("group add --gid 3 --addr {}", server.address()));
     }
+    assert_eq!(old.client().run("ACL SETUSER default -replicaof -slaveof"), Value::ok());
     let sentinels = Sentinels::start();
     sentinels.watch(&bed);
     bed.admin.run(&format!("group promote --gid 3 --addr {}", new.address()));

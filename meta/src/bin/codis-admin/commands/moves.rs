@@ -222,11 +222,21 @@ impl Session {
                 .answer("codis.admin.v1.RebalancePlan", &plan, || output::plan(&plan, by))?;
         }
         refuse_without_room(&no_room)?;
+        // The plan counts slots that are already moving for their targets.
+        let mut awaited = BTreeMap::new();
+        if follow.wait {
+            let moving = self.moves().await?.moves.into_iter();
+            let moving = moving.filter(|one| [0, one.from].contains(&drain_gid));
+            awaited.extend(moving.filter_map(|one| Some((one.slot, one.action?.target))));
+        }
+        if plan.moves.is_empty() && !awaited.is_empty() {
+            return self.follow(awaited).await;
+        }
         if plan.moves.is_empty() || (!self.output.is_for_people() && !is_run) {
             return Ok(());
         }
         let slots = count(plan.moves.len(), "slot");
-        let awaited = plan.moves.iter().map(|one| (one.slot, one.to)).collect();
+        awaited.extend(plan.moves.iter().map(|one| (one.slot, one.to)));
         let request = api::MigrateSlotsRequest { moves: plan.moves, ..Default::default() };
         match confirm::answer(&format!("this moves {slots}"), consent.confirm)? {
             Answer::Yes => {}
