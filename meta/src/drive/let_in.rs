@@ -304,7 +304,7 @@ impl Masters for RedisServers {
             .call(master, "ACL GETUSER", async |mut connection| has_user(&mut connection).await);
         if known.await? != Some(true) {
             return Ok(Some(format!(
-                "{master} does not support users, which need Redis 6.0 or newer"
+                "{master} does not support users, which need Redis 6.0 or newer and the command ACL"
             )));
         }
         let password = self.replica_password();

@@ -84,8 +84,8 @@ impl Owner {
             return format!("Copy the keys that you need from {}. {delete}", holder.address);
         }
         format!(
-            "To serve the old copies, take the slots offline and assign them to group {}. \
-             {delete}. The slots are {}",
+            "To serve the old copies, take the slots offline and assign them to group {}; some are \
+             gone if their deletion had begun. {delete}. The slots are {}",
             holder.group,
             codis_state::ranges(self.slots.clone())
         )

@@ -143,13 +143,9 @@ async fn pass<M: Member, S: Masters>(
 
 fn log_restart(group: &Group, memory: &Memory, note: &Note) {
     if let Note::Admitted(seen) = note
-        && !["", seen.info("run_id")].contains(&memory.master.run_id.as_str())
+        && let Some(sentence) = decide::master::describe_restart(group, &memory.master, seen)
     {
-        let (address, id) = (&group.master.address, group.id);
-        tracing::warn!(
-            "the master {address} of group {id} was restarted and has all the data of its \
-             replicas: it stays the master"
-        );
+        tracing::warn!("{sentence}");
     }
 }
 

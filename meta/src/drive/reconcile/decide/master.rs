@@ -7,11 +7,12 @@ use codis_proto::admin::v1::ServerFacts;
 use super::candidate::{Candidate, Data, candidates};
 use super::choice::{Election, Successor};
 use super::judge::{Looks, Verdict, judge};
+use super::lineage::Age;
 use super::{Inputs, replicas};
 use crate::drive::reconcile::act::Action;
 use crate::drive::reconcile::gate::{self, Admission, Restart};
-use crate::drive::reconcile::group::Authority;
-use crate::drive::reconcile::memory::{Note, elapsed};
+use crate::drive::reconcile::group::{Authority, Group};
+use crate::drive::reconcile::memory::{Master, Note, elapsed};
 use crate::drive::reconcile::observe::{Decided, Health, Votes};
 use crate::drive::server::Seen;
 use crate::drive::troubles::About;
@@ -210,6 +211,29 @@ fn restarted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
         return Ok(vec![Action::Remember(Note::Outdated(tick)), report(inputs, &rest)]);
     }
     Ok(vec![Action::Remember(Note::Outdated(tick)), replace(inputs, successor, less)])
+}
+
+/// What a master that is admitted has lost. `None` unless it was restarted since it was `known`.
+pub(crate) fn describe_restart(group: &Group, known: &Master, seen: &Seen) -> Option<String> {
+    if ["", seen.info("run_id")].contains(&known.run_id.as_str()) {
+        return None;
+    }
+    let lost = match known.last.age_of(seen) {
+        _ if seen.tick == 0 && !seen.has_lost_tick() => {
+            "all of the group's data is lost".to_owned()
+        }
+        Age::Current => "the writes of its last second may be lost".to_owned(),
+        Age::Unknown | Age::Undated => "the age of its data is unknown".to_owned(),
+        Age::Second | Age::Recent | Age::Old => {
+            let seconds = known.last.tick - seen.tick;
+            format!("the writes of its last {seconds} s or more are lost")
+        }
+    };
+    let (address, id) = (&group.master.address, group.id);
+    Some(format!(
+        "the master {address} of group {id} was restarted, and stays the master because no \
+         replica has more data: {lost}"
+    ))
 }
 
 /// Why the master's address leads to a server of another group, if it does: the name or the address

@@ -8,9 +8,11 @@ use codis_state::VERSION;
 use super::candidate::{Candidate, Data, Link, Past, Run, Syncing, Tenure};
 use super::choice::{Election, Successor};
 use super::lineage::Last;
+use super::master::describe_restart;
 use crate::drive::info::parse;
 use crate::drive::reconcile::gate::{Restart, restart};
 use crate::drive::reconcile::group::Group;
+use crate::drive::reconcile::memory::Memory;
 use crate::drive::server::{Marks, Seen};
 
 pub(crate) fn seen(tick: u64, info: &str) -> Seen {
@@ -332,4 +334,21 @@ fn a_replaced_master_counts_only_if_the_data_of_its_successor_is_gone() {
     assert_eq!([6, 5].map(|order| beside(&away(old.clone()), order)), ["a", "wait"]);
     // A leader has written its order on the master, which had just lost its data.
     assert_eq!(fate(&with_order(6, master(0, "")), &[old], (0, 9), 0), "old");
+}
+
+#[test]
+fn the_log_says_what_an_admitted_master_has_lost() {
+    let mut known = Memory::new(tokio::time::Instant::now()).master;
+    (known.run_id, known.last) = ("before".to_owned(), Last::at(100));
+    let said = |seen: Seen| describe_restart(&Group::default(), &known, &seen).unwrap_or_default();
+    for (tick, info, words) in [
+        (0, "", "all of the group's data is lost"),
+        (0, "db0:keys=9", "age of its data is unknown"),
+        (60, "", "last 40 s or more are lost"),
+        (100, "", "last second may be lost"),
+    ] {
+        let said = said(master(tick, &format!("run_id:after {info}")));
+        assert!(said.contains(words), "{said}");
+    }
+    assert_eq!(said(master(0, "run_id:before")), "", "it was only flushed");
 }
