@@ -34,6 +34,8 @@ struct Known {
     /// A leader has found that it names no master, and nobody has rewritten it since.
     was_plain: bool,
     follows: bool,
+    /// It has run the command FAILOVER, which makes it follow without a change of its file.
+    has_failed_over: bool,
     login: Login,
 }
 
@@ -50,18 +52,22 @@ impl Known {
         match (self.is_due, self.was_plain) {
             (true, _) => true,
             // Somebody else made it follow, and may have edited the file too.
-            (false, true) => self.follows && self.login == Login::Default,
+            (false, true) => self.follows && self.login == Login::Default && !self.has_failed_over,
             (false, false) => self.follows || self.login == Login::Leaders,
         }
     }
 }
 
+/// How often the server has run each command.
+async fn command_stats(connection: &mut Client) -> CallResult<String> {
+    Ok(connection.call(&["INFO", "commandstats"]).await?.into_text())
+}
+
 /// How often CONFIG REWRITE has run. `None` before Redis 7.0, which does not count subcommands.
-async fn rewrites(connection: &mut Client) -> CallResult<Option<u64>> {
-    let stats = connection.call(&["INFO", "commandstats"]).await?.into_text();
+fn rewrites(stats: &str) -> Option<u64> {
     let calls = stats.lines().find_map(|line| line.strip_prefix("cmdstat_config|rewrite:calls="));
     let calls = calls.and_then(|calls| calls.split(',').next()?.parse().ok());
-    Ok(stats.contains("cmdstat_acl|users:").then_some(calls.unwrap_or(0)))
+    stats.contains("cmdstat_acl|users:").then_some(calls.unwrap_or(0))
 }
 
 /// Must be called before the server's role or login is changed. Returns whether its file is to be
@@ -78,11 +84,13 @@ pub(in crate::drive) async fn prepare(
         Some(LOGIN_USER) => Login::Leaders,
         Some(_) => Login::Own,
     };
-    let rewrites = rewrites(connection).await?.unwrap_or(0);
+    let stats = command_stats(connection).await?;
+    let rewrites = rewrites(&stats).unwrap_or(0);
     let known = Known {
         is_due: copies.get(DUE).is_some(),
         was_plain: copies.get(NO_MASTER) == Some(rewrites),
         follows: !copies.is_master,
+        has_failed_over: stats.contains("cmdstat_failover:"),
         login,
     };
     let is_due = known.may_name_master();
@@ -106,7 +114,7 @@ pub(in crate::drive) async fn rewrite(
     if !copies.has_file {
         return Ok(None);
     }
-    let rewrites = rewrites(connection).await?.map_or(0, |before| before + 1);
+    let rewrites = rewrites(&command_stats(connection).await?).map_or(0, |before| before + 1);
     let (remove, restore) = copies.set_aside();
     let (undo, redo) = settings::set_aside(connection, &copies).await?;
     // A restarted master must not have the user that replicas follow as.
@@ -150,8 +158,15 @@ mod tests {
             ("a master that a sentinel made follow", false, true, true, Login::Default, true),
             ("a leader died before the rewrite", true, false, false, Login::Default, true),
         ] {
-            let known = Known { is_due, was_plain, follows, login };
+            let known = Known { is_due, was_plain, follows, has_failed_over: false, login };
             assert_eq!(known.may_name_master(), wanted, "{what}");
         }
+    }
+
+    #[test]
+    fn the_failover_command_of_redis_changes_no_file() {
+        let (is_due, was_plain, follows, login) = (false, true, true, Login::Default);
+        let known = Known { is_due, was_plain, follows, has_failed_over: true, login };
+        assert!(!known.may_name_master());
     }
 }

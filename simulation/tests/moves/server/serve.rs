@@ -260,6 +260,8 @@ impl World {
                 let parts = [now_ms / 1_000, now_ms % 1_000 * 1_000];
                 Reply::Array(parts.map(|part| Reply::bulk(part.to_string())).to_vec())
             }
+            // Like servers before Redis 6.0, the model keeps no copies of marks in ACL users.
+            b"ACL" => Reply::Error("ERR unknown command 'ACL'".into()),
             b"CONFIG" if args[1].eq_ignore_ascii_case(b"SET") => Reply::ok(),
             b"CONFIG" if args[2] == b"save" => {
                 let points = if self.plan.persists { "3600 1" } else { "" };
