@@ -260,10 +260,14 @@ impl Masters for RedisServers {
 
     async fn cut_off(&self, replica: &str) -> Result<(), ServerError> {
         self.call(replica, "the commands that cut it off", async |mut connection| {
-            let takes_login =
-                matches!(master_user(&mut connection).await?.as_deref(), Some("" | USER));
-            if !takes_login {
+            let user = master_user(&mut connection).await?;
+            if !matches!(user.as_deref(), Some("" | USER)) {
                 return reconnect(&mut connection, Some(NO_PORT)).await;
+            }
+            if user.as_deref() == Some("") {
+                // Otherwise the new login would look as if it came from the server's file.
+                let mut copies = Copies::read(&mut connection, self.seal()).await?;
+                config_file::prepare(&mut connection, &mut copies).await?;
             }
             // The master refuses this password. The user name stays, so that `protect` leaves the
             // replica alone.

@@ -112,6 +112,10 @@ impl Memory {
         let master = &group.master.address;
         if self.master.address != *master {
             self.master = Master::new(master, now);
+            // A server that is the master for a while loses its protection.
+            for server in self.servers.values_mut() {
+                *server = Server { saved_tick: server.saved_tick, ..Server::default() };
+            }
         }
         self.servers.retain(|address, _| address == master || group.replica(address).is_some());
     }

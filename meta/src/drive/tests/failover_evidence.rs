@@ -116,3 +116,15 @@ async fn a_snapshot_that_is_older_than_the_masters_last_one_is_kept() {
     .await;
     assert_eq!(master.client().run("GET key:0").text(), "value");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_was_the_master_for_a_while_is_protected_again() {
+    let (first, second) = (redis(), redis());
+    let (meta, _drive) = group(&first, &second).await;
+    for (old, new) in [(&first, &second), (&second, &first)] {
+        let port = new.port().to_string();
+        assert_eq!(old.client().call(&["FAILOVER", "TO", "127.0.0.1", &port]), Value::ok());
+        is_replaced(&meta, (old, new), &[]).await;
+        whole(&meta, old).await;
+    }
+}

@@ -58,6 +58,10 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
         actions.extend(match (&server.deposed, polled) {
             _ if backs_off => Vec::new(),
             (Some(deposed), _) if deposed.kept && !is_linked => Vec::new(),
+            // Someone else has made it follow, with the ordinary login.
+            (Some(deposed), Some(polled)) if is_linked => {
+                [protect(inputs, server, polled), take_back(inputs, server, deposed)?].concat()
+            }
             (Some(deposed), _) => take_back(inputs, server, deposed)?,
             (None, None) => Vec::new(),
             (None, Some(_)) if may_be_promoted => Vec::new(),
