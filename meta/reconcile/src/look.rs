@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, MOVER_KEY, TICK_KEY, WAIT_KEY};
+use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, RESERVED_KEYS, TICK_KEY};
 use codis_proto::admin::v1::ServerFacts;
 
 use super::condition::{FINDINGS, Finding, REPLIES_MAX, SETTINGS, SUBSCRIBERS_DEFAULT};
-use super::marks::{COPIED, Held, numbers, raise_marks};
+use super::marks::{COPIED, Held, V1_KEYS, numbers, raise_marks};
 use super::redis::config_file::{DUE, REWRITTEN};
 use super::redis::copies::Copies;
 use super::redis::password::Logins;
@@ -30,7 +30,7 @@ impl RedisServers {
 
     async fn look_at(&self, connection: &mut Client, address: &str) -> CallResult<Seen> {
         // A server that wants a password answers more than ten arguments with a protocol error,
-        // which would hide the reason. So the tick has a request of its own.
+        // which would hide the reason. So some questions are two requests.
         let questions = [
             Copies::question(),
             request(&["INFO"]),
@@ -38,7 +38,8 @@ impl RedisServers {
             raise_marks("", self.seal(), &[(TICK_KEY, 0)]),
             request(&["GET", FENCE_KEY]),
             request(&["GET", ACKS_KEY]),
-            request(&["EXISTS", MOVER_KEY, WAIT_KEY, TICK_KEY, ACKS_KEY]),
+            request(&[&["EXISTS"], &RESERVED_KEYS[..]].concat()),
+            request(&[&["EXISTS"], &V1_KEYS[..]].concat()),
             request(&["CLIENT", "GETNAME"]),
             request(&["COMMAND", "INFO", "slotsmgrttagone", "slotsrestore"]),
             request(&["DUMP", TICK_KEY]),
@@ -48,8 +49,8 @@ impl RedisServers {
             STALE_DATA.apply(connection, self.seal(), address).await?;
             replies = connection.ask(&questions).await?;
         }
-        let replies: [Value; 10] = replies.try_into().map_err(|_| CallError::odd())?;
-        let [users, info, marks, tick, fence, acks, keys_of_moves, name, codis, dump] = replies;
+        let replies: [Value; 11] = replies.try_into().map_err(|_| CallError::odd())?;
+        let [users, info, marks, tick, fence, acks, reserved, of_v1, name, codis, dump] = replies;
         if let Value::Error(text) = info {
             return Err(CallError::Refused(text));
         }
@@ -75,16 +76,14 @@ impl RedisServers {
         }
         self.add_settings(connection, address, &mut held, &mut facts).await?;
         let count = |reply: Value| reply.integer().and_then(|count| u64::try_from(count).ok());
-        let lacks_key = |number: u64, key: u64| u64::from(number > 0 && key == 0);
         Ok(Seen {
             facts,
             marks: marks.map(|_| Marks { fence, order }),
-            marks_without_key: lacks_key(fence, keys[0]) + lacks_key(order, keys[1]),
             tick,
             acks: count(acks).unwrap_or(0),
             let_in,
             group,
-            keys_of_moves: count(keys_of_moves).unwrap_or(0),
+            reserved_keys: count(reserved).unwrap_or(0) + count(of_v1).unwrap_or(0),
             codis: knows_all(&codis),
             no_client: if let Value::Error(text) = name { Some(text) } else { None },
         })

@@ -193,6 +193,9 @@ pub(super) async fn raise<const N: usize>(
     numbers(held).ok_or_else(CallError::odd)
 }
 
+/// The keys in which the moves of cluster version 1 keep their state. Old snapshots have them.
+pub(super) const V1_KEYS: [&str; 2] = ["__codis_clean__", "__codis_copies__"];
+
 /// Removes what the moves of cluster version 1 keep on a master: its marks for MIGRATE, and
 /// unfinished copies of large keys.
 pub(super) const FORGET_V1: &str = "\

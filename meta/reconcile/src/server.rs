@@ -34,10 +34,8 @@ pub struct Seen {
     pub let_in: bool,
     /// The group that its data belongs to; 0 if it is unknown.
     pub group: u32,
-    /// The number of reserved keys that it holds for moves, including the tick and `acks`.
-    pub keys_of_moves: u64,
-    /// How many of `marks` it holds only as copies, because their keys were evicted or flushed.
-    pub marks_without_key: u64,
+    /// How many reserved keys of any cluster version its first database has, whatever their values.
+    pub reserved_keys: u64,
     /// It has the commands with which Codis's own servers move keys.
     pub codis: bool,
     /// The error with which it answers CLIENT, if any: the command is renamed or forbidden.
@@ -154,9 +152,7 @@ impl Seen {
 
     /// The number of client keys, in all databases. This includes copies of big keys in progress.
     pub(super) fn keys_of_clients(&self) -> u64 {
-        let Marks { fence, order } = self.marks.unwrap_or_default();
-        let own = u64::from(fence > 0) + u64::from(order > 0) + self.keys_of_moves;
-        self.facts.keys.saturating_sub(own.saturating_sub(self.marks_without_key))
+        self.facts.keys.saturating_sub(self.reserved_keys)
     }
 }
 

@@ -134,11 +134,12 @@ impl Server {
         ];
         let info = info.map(|(name, value)| (name.to_owned(), value)).into();
         let Reserved { marks, tick, acks, keys, .. } = self.history.reserved();
+        let reserved_keys = u64::from(marks.fence > 0) + u64::from(marks.order > 0);
         let facts = ServerFacts {
             unix_ms: YEAR_2027_MS + self.began.map_or(0, |at| at.elapsed().as_millis() as u64),
             used_memory_bytes: 1,
             max_memory_bytes: self.evicts.into(),
-            keys: keys + u64::from(marks.fence > 0) + u64::from(marks.order > 0),
+            keys: keys + reserved_keys,
             role: role.to_owned(),
             master_addr: self.follows.clone().unwrap_or_default(),
             master_link_up: self.linked,
@@ -147,7 +148,7 @@ impl Server {
             ..ServerFacts::default()
         };
         let (marks, let_in) = (Some(marks), self.is_let_in());
-        Seen { facts, marks, tick, acks, let_in, ..Seen::default() }
+        Seen { facts, marks, tick, acks, let_in, reserved_keys, ..Seen::default() }
     }
 }
 

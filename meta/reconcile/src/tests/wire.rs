@@ -1,9 +1,10 @@
 //! Single commands on real servers.
 
-use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, TICK_KEY};
+use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, RESERVED_KEYS, TICK_KEY};
 use codis_testbed::{Redis, RedisOptions};
 
 use super::fixture::{is_linked, is_master, number_at, redis, replicate};
+use crate::marks::V1_KEYS;
 use crate::redis::servers::RedisServers;
 use crate::server::{Guard, Marks, Masters, ServerError, Servers};
 
@@ -23,6 +24,21 @@ async fn marks_never_decrease() {
     let seen = servers.look(&address).await.expect("it answers");
     assert_eq!(seen.marks, Some(Marks { fence: 10, order: 100 }));
     assert_eq!(seen.keys_of_clients(), 0);
+}
+
+#[tokio::test]
+async fn reserved_keys_of_an_earlier_cluster_version_are_not_keys_of_clients() {
+    let server = redis();
+    let mut client = server.client();
+    // Version 1 has no seals, so these values count as no marks.
+    for key in RESERVED_KEYS.iter().chain(&V1_KEYS) {
+        client.call(&["SET", key, "7"]);
+    }
+    let servers = RedisServers::new(String::new());
+    let seen = servers.look(&server.address()).await.expect("it answers");
+    assert_eq!((seen.marks, seen.keys_of_clients()), (Some(Marks::default()), 0));
+    client.run("SET __codis_of_a_client 1");
+    assert_eq!(servers.look(&server.address()).await.expect("it answers").keys_of_clients(), 1);
 }
 
 #[tokio::test]
