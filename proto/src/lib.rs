@@ -3,9 +3,9 @@
 //!
 //! Maps are `BTreeMap`s, so that equal messages have the same encoding.
 
-mod compat;
+mod deprecated;
 
-pub use compat::*;
+pub use deprecated::*;
 
 /// Every .proto file as an encoded `FileDescriptorSet`, for server reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");

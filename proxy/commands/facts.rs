@@ -44,7 +44,7 @@ impl Fact {
 /// The server's version.
 pub(crate) fn version<S: Read + Write>(client: &mut Client<S>) -> io::Result<String> {
     let info = client.ask(&["INFO", "server"])?;
-    let line = info.text().lines().find_map(|line| line.strip_prefix("redis_version:"));
+    let line = codis_conventions::info::field(info.text(), "redis_version");
     line.map(str::to_owned).ok_or_else(|| io::Error::other("INFO names no redis_version"))
 }
 

@@ -49,7 +49,7 @@ fn write(command: &Path, version: &str, names: &str, facts: Vec<facts::Fact>) ->
 /// that it is compatible with.
 fn name(client: &mut server::Client<TcpStream>) -> io::Result<String> {
     let info = client.ask(&["INFO", "server"])?;
-    let valkey = info.text().lines().find_map(|line| line.strip_prefix("valkey_version:"));
+    let valkey = codis_conventions::info::field(info.text(), "valkey_version");
     match valkey {
         Some(version) => Ok(format!("Valkey {version}")),
         None => Ok(format!("Redis {}", facts::version(client)?)),

@@ -2,10 +2,11 @@
 //!
 //! This only reads flags and files. `main` opens the log, sets limits and starts shards.
 
+use crate::compat::flags::Retired;
 use crate::config::{Loaded, ProxyConfig, Secret};
 use clap::Parser;
 use codis_service::address::plain;
-use codis_service::flags::{self, CliError, STYLES, secret};
+use codis_service::flags::{CliError, STYLES, secret};
 use codis_service::logging::Level;
 use std::path::PathBuf;
 
@@ -111,28 +112,6 @@ pub struct Cli {
     retired: Retired,
 }
 
-/// Flags of Codis that do nothing here. They are accepted with a warning, so that existing scripts
-/// work.
-#[derive(Debug, Clone, clap::Args)]
-struct Retired {
-    #[arg(long, hide = true)]
-    max_ncpu: Option<String>,
-    #[arg(long, hide = true)]
-    dashboard: Option<String>,
-    #[arg(long, hide = true)]
-    zookeeper: Option<String>,
-    #[arg(long, hide = true, value_parser = secret)]
-    zookeeper_auth: Option<Secret>,
-    #[arg(long, hide = true)]
-    etcd: Option<String>,
-    #[arg(long, hide = true, value_parser = secret)]
-    etcd_auth: Option<Secret>,
-    #[arg(long, hide = true)]
-    filesystem: Option<String>,
-    #[arg(long, hide = true)]
-    slots: Option<String>,
-}
-
 impl Cli {
     /// The settings from the file and the flags. Flags override the file. The warnings are those of
     /// the file, and those for flags that do nothing.
@@ -175,29 +154,6 @@ impl Cli {
         loaded.warnings.extend(self.retired.warnings());
         loaded.warnings.extend(loaded.config.users.warnings());
         Ok(loaded)
-    }
-}
-
-impl Retired {
-    /// One sentence for each of these flags that was given.
-    fn warnings(&self) -> Vec<String> {
-        const COORDINATOR: &str =
-            "the metadata group assigns the slots; name its members with --meta=HOST:PORT[,...]";
-        let flags = [
-            (
-                "--max-ncpu",
-                self.max_ncpu.is_some(),
-                "the number of shards is fixed at start; see --ncpu",
-            ),
-            ("--dashboard", self.dashboard.is_some(), COORDINATOR),
-            ("--zookeeper", self.zookeeper.is_some(), COORDINATOR),
-            ("--zookeeper-auth", self.zookeeper_auth.is_some(), COORDINATOR),
-            ("--etcd", self.etcd.is_some(), COORDINATOR),
-            ("--etcd-auth", self.etcd_auth.is_some(), COORDINATOR),
-            ("--filesystem", self.filesystem.is_some(), COORDINATOR),
-            ("--slots", self.slots.is_some(), "give the slots with --fillslots=FILE"),
-        ];
-        flags::warnings(&flags)
     }
 }
 

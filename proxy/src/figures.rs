@@ -1,6 +1,7 @@
 //! Figures that only the servers know and the proxy's INFO shows: sums over all masters.
 //! The proxy's own metrics are in [`crate::stats`].
 
+use codis_conventions::info::{fields, index, part};
 use std::collections::BTreeMap;
 
 /// Fields of the servers' INFO that are added up.
@@ -44,9 +45,7 @@ impl Keys {
 
     /// Parses `keys=5,expires=2,avg_ttl=1000`, the format of INFO.
     fn parse(text: &str) -> Self {
-        let fields = text.split(',').filter_map(|field| field.split_once('='));
-        let fields: BTreeMap<&str, &str> = fields.collect();
-        let number = |name| fields.get(name).and_then(|value| value.parse().ok()).unwrap_or(0);
+        let number = |name| part(text, name).and_then(|value| value.parse().ok()).unwrap_or(0);
         let expires: u64 = number("expires");
         Self {
             keys: number("keys"),
@@ -59,14 +58,14 @@ impl Keys {
 impl Figures {
     /// Adds the INFO reply of one master.
     pub fn add(&mut self, info: &str) {
-        for (name, value) in info.lines().filter_map(|line| line.split_once(':')) {
+        for (name, value) in fields(info) {
             if let Some(place) = SUMS.iter().position(|known| *known == name) {
                 self.sums[place] += value.parse().unwrap_or(0);
             } else if name == "maxmemory_policy" {
                 if self.maxmemory_policy.is_empty() || self.maxmemory_policy == "noeviction" {
                     value.clone_into(&mut self.maxmemory_policy);
                 }
-            } else if let Some(number) = name.strip_prefix("db").and_then(|n| n.parse().ok()) {
+            } else if let Some(number) = index(name, "db") {
                 let more = Keys::parse(value);
                 let sum = self.databases.entry(number).or_default();
                 sum.keys += more.keys;

@@ -2,11 +2,13 @@
 //!
 //! `docs/internals/architecture.md` is the map. Read the code in this order: [`engine`], [`shard`],
 //! [`net`], [`control`]. Settings are declared in [`config`], metrics in [`stats`], commands in
-//! [`command`], and the reasons to close a session in [`clients`].
+//! [`command`], and the reasons to close a session in [`clients`]. [`compat`] has what exists only
+//! for Codis 3.2.
 
 pub mod cli;
 pub mod clients;
 pub mod command;
+pub mod compat;
 pub mod config;
 pub mod control;
 pub mod descriptors;

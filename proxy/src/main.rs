@@ -4,6 +4,7 @@
 use codis_conventions::connection::bearer;
 use codis_member::config::MetaConfig;
 use codis_proxy::cli::Cli;
+use codis_proxy::compat::fillslots;
 use codis_proxy::config::{self, Listen, ProxyConfig};
 use codis_proxy::control::{self, Control, Facts, ShardMailbox, Signals, Source};
 use codis_proxy::engine::Settings;
@@ -13,7 +14,7 @@ use codis_proxy::net::{self, Driver};
 use codis_proxy::shard::{self, Acceptor, Listeners, ShardConfig, ShardSender};
 use codis_proxy::successor::{Handover, Inheritance};
 use codis_proxy::tls::Tls;
-use codis_proxy::topology::{Topology, parse_fillslots};
+use codis_proxy::topology::Topology;
 use codis_proxy::{descriptors, follow};
 use codis_service::cores::{allowed_cores, bind_thread, resolve_ncpu};
 use codis_service::logging::Logging;
@@ -321,7 +322,7 @@ fn topology(
     let Some(path) = fillslots else {
         if let Some(json) = inherited {
             let json = json.map_err(|error| format!("cannot read the inherited slots: {error}"))?;
-            return parse_fillslots(&json).map_err(|error| format!("inherited slots: {error}"));
+            return fillslots::parse(&json).map_err(|error| format!("inherited slots: {error}"));
         }
         tracing::warn!(
             "every slot is offline until a Codis dashboard assigns slots: see --meta and \
@@ -331,5 +332,5 @@ fn topology(
     };
     let json = codis_service::text_file::read(path)
         .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    parse_fillslots(&json).map_err(|error| format!("{}: {error}", path.display()))
+    fillslots::parse(&json).map_err(|error| format!("{}: {error}", path.display()))
 }

@@ -3,10 +3,8 @@
 //! A topology is immutable and numbered. The metadata group or a `--fillslots` file provides a new
 //! one, and every shard gets the same [`Topology`] by message. A shard never sees half of a change.
 
-mod fillslots;
 mod from_group;
 
-pub use fillslots::{FillslotsError, parse as parse_fillslots, to_json as slots_to_json};
 pub use from_group::{NotATopology, from_group};
 
 use codis_state::placement::Placement;

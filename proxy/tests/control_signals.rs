@@ -10,10 +10,11 @@ use codis_proxy::logging::Level;
 use codis_proxy::messages::{ControlMessage, ShardMessage};
 use codis_proxy::successor::Handover;
 use codis_proxy::topology::Topology;
+use parking_lot::Mutex;
 use rustix::process::{Signal, getpid, kill_process};
 use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// A shard that forwards the messages that it gets.
@@ -30,7 +31,7 @@ struct Reopened(Mutex<Sender<()>>);
 
 impl Log for Reopened {
     fn reopen(&self) {
-        let _ = self.0.lock().expect("no panic").send(());
+        let _ = self.0.lock().send(());
     }
 
     fn set_level(&self, _: Level) {}

@@ -5,6 +5,7 @@
 //!
 //! - [`rdb`] reads snapshots, which are RDB files.
 //! - [`stream`] reads the commands that follow, with their offsets.
+//! - [`writes`] says which keys those commands write.
 //! - [`link`] is a replica's connection to its master, which carries both.
 //! - [`payload`] converts a value from a snapshot to the argument of `RESTORE`.
 //! - [`rewrite`] converts values for servers that do not support their encoding.
@@ -16,7 +17,9 @@ pub mod rdb;
 pub mod rewrite;
 pub mod stream;
 pub mod value;
+pub mod writes;
 
 pub use link::{Link, LinkError, LinkEvent, Login, Start, Temporary};
 pub use rdb::{Event, Key, Kind, RdbError, RdbReader};
 pub use stream::{Command, CommandStream, StreamError};
+pub use writes::Writes;

@@ -1,7 +1,7 @@
 //! The format of `DUMP` and `RESTORE`: the type's byte, the value as in an RDB file, a version, and
 //! a checksum.
 
-use crate::rdb::{Flavour, Kind, parts, text};
+use crate::rdb::{Flavour, Kind, VALKEY_VERSION_MIN, parts, text};
 use crc_fast::{CrcAlgorithm, Digest};
 
 /// Two bytes for the version, and eight for the checksum.
@@ -74,14 +74,19 @@ pub fn text(kind: Kind, value: &[u8], into: &mut Vec<u8>) -> bool {
         && matches!(text::text(value, into), Ok(Some(length)) if length == value.len())
 }
 
+/// The RDB version in a payload from `DUMP` or `FUNCTION DUMP`.
+#[must_use]
+pub fn version(payload: &[u8]) -> Option<u16> {
+    Some(u16::from_le_bytes(*payload.last_chunk::<FOOTER_BYTES>()?.first_chunk()?))
+}
+
 /// Splits a payload from `DUMP` into type and value. `None` if it is too short to be a payload.
 #[must_use]
 pub fn open(payload: &[u8]) -> Option<(Kind, &[u8])> {
-    let (body, footer) = payload.split_last_chunk::<FOOTER_BYTES>()?;
+    let (body, _) = payload.split_last_chunk::<FOOTER_BYTES>()?;
     let (&code, value) = body.split_first()?;
-    // Valkey uses versions from 80 on, so that no server confuses its types with those of Redis.
-    let version = u16::from_le_bytes([footer[0], footer[1]]);
-    let flavour = if version >= 80 { Flavour::Valkey } else { Flavour::Redis };
+    let flavour =
+        if version(payload)? >= VALKEY_VERSION_MIN { Flavour::Valkey } else { Flavour::Redis };
     Some((Kind { code, flavour }, value))
 }
 

@@ -132,6 +132,12 @@ pub fn list(text: &str) -> Result<Vec<String>, String> {
     text.split(is_separator).filter(|one| !one.trim().is_empty()).map(plain).collect()
 }
 
+/// `host:port`, with brackets around an IPv6 host.
+#[must_use]
+pub fn join(host: &str, port: impl std::fmt::Display) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
 /// Splits `text` into host and port.
 ///
 /// The host may be empty (`:19000`, which Go programs read as "every address"), a name, an IPv4

@@ -8,10 +8,11 @@ use crate::status::key_in_part;
 use crate::values::{Command, Item, Kind, Seen, Shape, command};
 use codis_testbed::{Client, Value, encode};
 use fastrand::Rng;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
@@ -100,7 +101,7 @@ impl Clients {
     }
 
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().expect("no panic under the lock")
+        self.ledger.lock()
     }
 
     /// Asks the writers to pause. See [`Clients::are_idle`].

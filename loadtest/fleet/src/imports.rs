@@ -9,7 +9,7 @@ use crate::server::Server;
 use crate::values::Command;
 use codis_testbed::{Process, Value, eventually};
 use fastrand::Rng;
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -74,7 +74,7 @@ pub(crate) fn run(cluster: &mut Cluster, import: Import) -> Checked<String> {
     let line = format!("import --from {} --state {}", master.address(), state.display());
     let mut process = cluster.spawn(&line, &log);
     let (current, enough) = (Mutex::new(master.address()), AtomicBool::new(false));
-    let address = || current.lock().expect("no panic under the lock").clone();
+    let address = || current.lock().clone();
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for round in (100..).take_while(|_| !enough.load(SeqCst)) {
@@ -93,7 +93,7 @@ pub(crate) fn run(cluster: &mut Cluster, import: Import) -> Checked<String> {
             fault,
             ImportFault::SourceDies | ImportFault::SourceHandsOver | ImportFault::SourceSplits
         ) {
-            *current.lock().expect("no panic under the lock") = replica.address();
+            *current.lock() = replica.address();
         }
         sleep(STALL);
         enough.store(true, SeqCst);

@@ -28,11 +28,11 @@ mod watchdog;
 
 use clap::Parser;
 use codis_testbed::{Sandbox, beside};
+use parking_lot::Mutex;
 use releases::Installed;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -125,12 +125,12 @@ fn run_all(options: &Options, installed: &Installed) -> bool {
         for seed in offsets.take_while(|&offset| offset < options.seeds) {
             let seed = options.seed.wrapping_add(seed);
             if let Err(result) = run_apart(options, seed) {
-                failures.lock().expect("no panic under the lock").push((seed, result));
+                failures.lock().push((seed, result));
             }
         }
     };
     std::thread::scope(|scope| (0..options.jobs).for_each(|_| drop(scope.spawn(work))));
-    let mut failures = failures.into_inner().expect("no panic under the lock");
+    let mut failures = failures.into_inner();
     failures.sort();
     let (failed, seconds) = (failures.len(), began.elapsed().as_secs());
     println!("fleet: {failed} of {} seeds failed, in {seconds} s", options.seeds);

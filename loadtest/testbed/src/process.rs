@@ -1,13 +1,14 @@
 //! Child processes that never outlive the process that started them.
 
 use crate::PATIENCE;
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::LazyLock;
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 /// A running program. It is killed if this value is dropped, and if this process dies for any
@@ -291,7 +292,7 @@ fn spawn_from_lasting_thread(command: Command) -> io::Result<Child> {
         Mutex::new(jobs)
     });
     let (answer, result) = channel();
-    let spawner = SPAWNER.lock().expect("nothing panics while it holds the lock");
+    let spawner = SPAWNER.lock();
     spawner.send((command, answer)).expect("the spawner never ends");
     drop(spawner);
     result.recv().expect("the spawner always answers")

@@ -1,9 +1,10 @@
 //! A TCP relay that simulates network faults.
 
+use parking_lot::Mutex;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ impl Relay {
     /// # Panics
     /// A thread of the relay has panicked.
     pub fn set_upstream(&self, upstream: &str) {
-        upstream.clone_into(&mut self.shared.upstream.lock().expect("no panic under this lock"));
+        upstream.clone_into(&mut self.shared.upstream.lock());
     }
 
     /// Limits how many bytes are forwarded at a time; 0 for no limit.
@@ -110,8 +111,7 @@ impl Drop for Relay {
 
 impl Shared {
     fn cut_all(&self) {
-        let connections =
-            std::mem::take(&mut *self.connections.lock().expect("no panic under this lock"));
+        let connections = std::mem::take(&mut *self.connections.lock());
         for stream in connections {
             // An error means that it is already closed.
             let _ = stream.shutdown(Shutdown::Both);
@@ -142,7 +142,7 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
         if shared.refuse.load(SeqCst) {
             continue;
         }
-        let upstream = shared.upstream.lock().expect("no panic under this lock").clone();
+        let upstream = shared.upstream.lock().clone();
         let Ok(server) = TcpStream::connect(upstream) else {
             continue;
         };
@@ -155,7 +155,7 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
         else {
             continue;
         };
-        shared.connections.lock().expect("no panic under this lock").extend([a, b]);
+        shared.connections.lock().extend([a, b]);
         let (up, down) = (Arc::clone(shared), Arc::clone(shared));
         thread::spawn(move || pump(client, server, &up, false));
         thread::spawn(move || pump(d, c, &down, true));

@@ -1,7 +1,7 @@
 //! Runs simulations by the thousand on a few threads. Each run is determined by a seed.
 
+use parking_lot::Mutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const THREADS: usize = 2;
@@ -69,13 +69,13 @@ impl Seeds {
                     }
                     Err(why) => {
                         next.store(count, Ordering::Relaxed);
-                        failures.lock().expect("no panic under the lock").push((seed, why));
+                        failures.lock().push((seed, why));
                     }
                 }
             }
         };
         std::thread::scope(|scope| (0..THREADS).for_each(|_| drop(scope.spawn(work))));
-        let failures = failures.into_inner().expect("no panic under the lock");
+        let failures = failures.into_inner();
         if let Some((seed, why)) = failures.into_iter().min() {
             panic!(
                 "seed {seed}: {why}\nrun it alone: CODIS_SIM_SEED={seed} cargo test {} {test} -- \

@@ -3,14 +3,14 @@
 //! `cli` defines the command line. `commands` runs the commands: each makes its calls through
 //! `codis_member::client` and passes the reply to `output`, which prints a table for people or JSON
 //! for scripts. `top` is the live view in the terminal. `confirm` asks before changes that cannot
-//! be undone. `legacy` recognizes the flags of Codis's own codis-admin. Exit codes: 0 success, 1
+//! be undone. `compat` recognizes the flags of Codis's own codis-admin. Exit codes: 0 success, 1
 //! failure, 2 invalid command line.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
 
 mod cli;
 mod commands;
+mod compat;
 mod confirm;
-mod legacy;
 mod output;
 mod top;
 
@@ -35,7 +35,7 @@ const NOT_UNDERSTOOD: u8 = 2;
 
 fn main() -> ExitCode {
     codis_service::panics::watch("codis-admin");
-    if let Some(advice) = legacy::advice(std::env::args_os().skip(1)) {
+    if let Some(advice) = compat::advice(std::env::args_os().skip(1)) {
         eprintln!("codis-admin: {advice}");
         return ExitCode::from(NOT_UNDERSTOOD);
     }

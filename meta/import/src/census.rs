@@ -4,8 +4,8 @@
 use crate::ImportError;
 use crate::compare::Depth;
 use crate::lane::Lane;
-use crate::wire::{field, keyspace, part};
 use codis_client::Value;
+use codis_conventions::info::{field, fields, keyspace, part};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,7 +85,7 @@ impl Census {
     fn add(&mut self, info: &str) -> Option<()> {
         // Of a restart, a proxy knows only that it has lost its connections.
         let backends =
-            info.lines().filter_map(|line| Some(line.strip_prefix("backend")?.split_once(':')?.1));
+            fields(info).filter_map(|(name, it)| name.starts_with("backend").then_some(it));
         for master in backends.filter(|backend| part(backend, "role") == Some("master")) {
             // Its sums lack a master that is down.
             part(master, "down").filter(|down| *down == "0")?;

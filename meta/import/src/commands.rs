@@ -1,17 +1,17 @@
 //! Determines which keys a command of a replication stream changes, and how.
 //!
 //! The source itself reports the positions of keys (`COMMAND`), so the commands of its modules are
-//! supported too. This file lists only the commands that must not be passed on unchanged.
+//! supported too. [`Writes`] identifies the commands that must not be passed on unchanged.
 
 use crate::batch::Expected;
 use crate::wire::is_any;
 use codis_client::Value;
-use codis_replication::Command;
+use codis_replication::{Command, Writes};
 use std::collections::HashMap;
 
 /// The positions of a command's keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Places {
+struct KeyRange {
     first: i64,
     last: i64,
     step: i64,
@@ -21,7 +21,7 @@ struct Places {
 
 /// The commands of a server, by name.
 #[derive(Debug, Default)]
-pub(crate) struct Commands(HashMap<Vec<u8>, Places>);
+pub(crate) struct Commands(HashMap<Vec<u8>, KeyRange>);
 
 /// How to handle a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl Commands {
         let is_movable =
             flags.into_iter().filter_map(Value::into_bytes).any(|flag| flag == b"movablekeys");
         if let Some(name) = name {
-            self.0.insert(name.to_ascii_lowercase(), Places { first, last, step, is_movable });
+            self.0.insert(name.to_ascii_lowercase(), KeyRange { first, last, step, is_movable });
         }
     }
 
@@ -79,56 +79,34 @@ impl Commands {
         let name = command.name().to_ascii_lowercase();
         let arg = |i: usize| if i < command.len() { command.arg(i) } else { b"" };
         let number = |i: usize| std::str::from_utf8(arg(i)).ok().and_then(|text| text.parse().ok());
-        match &name[..] {
-            // No client uses the target during the import, so transactions are not needed there.
-            b"ping" | b"replconf" | b"multi" | b"exec" | b"publish" | b"spublish" => {
-                return Meaning::Nothing;
-            }
-            b"select" => return number(1).map_or(Meaning::Unknown, Meaning::Select),
-            b"flushall" | b"flushdb" | b"swapdb" => return Meaning::Database,
-            b"restore-asking" | b"trimslots" => return Meaning::Migration,
+        match (&name[..], Writes::of(&name)) {
+            (b"select", _) => number(1).map_or(Meaning::Unknown, Meaning::Select),
+            (b"restore-asking" | b"trimslots", _) => Meaning::Migration,
             // The target may have libraries from elsewhere.
-            b"function" if arg(1).eq_ignore_ascii_case(b"flush") => return Meaning::Nothing,
-            b"script" | b"function" => return Meaning::FanOut,
-            b"move" => {
-                let key = || arg(1).to_vec();
-                return number(2).map_or(Meaning::Unknown, |to| {
-                    Meaning::Changed(vec![(database, key()), (to, key())])
+            (_, Writes::Functions) if arg(1).eq_ignore_ascii_case(b"flush") => Meaning::Nothing,
+            (b"script", _) | (_, Writes::Functions) => Meaning::FanOut,
+            // This includes MULTI and EXEC, because no client uses the target during the import.
+            (_, Writes::Nothing) => Meaning::Nothing,
+            (_, Writes::Databases) => Meaning::Database,
+            // Their other keys may be in any slot or database.
+            (_, writes @ (Writes::Moved | Writes::Copied | Writes::Stored | Writes::Result(1))) => {
+                let mut keys = Vec::new();
+                writes.visit(command.len(), arg, |key, to| {
+                    keys.push(to.map_or(Some(database), number).map(|to| (to, arg(key).to_vec())));
                 });
-            }
-            b"copy" => {
-                let to = (3..command.len()).find(|i| arg(*i).eq_ignore_ascii_case(b"db"));
-                let to = to.and_then(|i| number(i + 1)).unwrap_or(database);
-                return Meaning::Changed(vec![(to, arg(2).to_vec())]);
-            }
-            b"sort" | b"georadius" | b"georadiusbymember" => {
-                let is_store = |i: &usize| {
-                    [&b"store"[..], b"storedist"]
-                        .iter()
-                        .any(|word| arg(*i).eq_ignore_ascii_case(word))
-                };
-                let store = (2..command.len()).rfind(is_store);
-                let key = store.map(|i| (database, arg(i + 1).to_vec()));
-                return key.map_or(Meaning::Nothing, |key| Meaning::Changed(vec![key]));
-            }
-            // Their sources may be in any slot, and only the result is written.
-            b"zunionstore" | b"zinterstore" | b"zdiffstore" | b"sunionstore" | b"sinterstore"
-            | b"sdiffstore" | b"zrangestore" | b"geosearchstore" | b"pfmerge" => {
-                return Meaning::Changed(vec![(database, arg(1).to_vec())]);
+                match keys.into_iter().collect::<Option<Vec<_>>>() {
+                    Some(keys) if keys.is_empty() => Meaning::Nothing,
+                    keys => keys.map_or(Meaning::Unknown, Meaning::Changed),
+                }
             }
             // Servers before 5.0 replicate scripts, which may have another effect on the target.
-            b"eval" | b"evalsha" | b"fcall" => {
+            (_, Writes::Script) => {
                 let count = number(2).and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
                 let keys = (3..command.len()).take(count).map(|i| (database, arg(i).to_vec()));
-                return if count == 0 {
-                    Meaning::Unknown
-                } else {
-                    Meaning::Changed(keys.collect())
-                };
+                if count == 0 { Meaning::Unknown } else { Meaning::Changed(keys.collect()) }
             }
-            _ => {}
+            _ => self.keys(command.args()),
         }
-        self.keys(command.args())
     }
 
     /// The keys of a command: [`Meaning::Keys`], [`Meaning::Ask`] or [`Meaning::Unknown`].
@@ -150,7 +128,7 @@ impl Commands {
     }
 }
 
-impl Places {
+impl KeyRange {
     fn of(self, len: usize) -> Meaning {
         let len = len as i64;
         let last = if self.last < 0 { len + self.last } else { self.last }.min(len - 1);
@@ -270,6 +248,7 @@ mod tests {
         assert_eq!(read("COPY a b DB 2 REPLACE"), changed(&[(2, "b")]));
         assert_eq!(read("COPY a b"), changed(&[(5, "b")]));
         assert_eq!(read("SORT k BY w_* STORE d"), changed(&[(5, "d")]));
+        assert_eq!(read("SORT k STORE store"), changed(&[(5, "store")]));
         assert_eq!(read("GEORADIUS k 1 2 3 km STOREDIST d"), changed(&[(5, "d")]));
         assert_eq!(read("EVALSHA abc 2 a b c"), changed(&[(5, "a"), (5, "b")]));
         assert_eq!(read("ZUNIONSTORE d 2 a b"), changed(&[(5, "d")]));

@@ -5,15 +5,15 @@
 //! far behind the target is.
 
 use crate::lane::{PATIENCE, PAUSE};
-use crate::lock;
 use crate::server::Server;
 use crate::source::Source;
 use crate::spool::Spool;
 use crate::wire::dial;
 use codis_client::Stream;
 use codis_replication::link::{ACKNOWLEDGEMENT, Link, LinkError, LinkEvent, Start};
+use parking_lot::Mutex;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, WriteHalf, split};
 use tokio::sync::watch::Receiver;
@@ -86,7 +86,7 @@ impl Feed {
     /// Records the position in the stream, if it is known. Must be called after the link has been
     /// read.
     pub(crate) fn note(&self) {
-        let mut place = lock(&self.place);
+        let mut place = self.place.lock();
         if place.is_none() {
             // The snapshot also goes through the spool, but is not part of the stream's offset. So
             // this can be below zero, and wraps.
@@ -204,7 +204,7 @@ impl Reader {
         };
         let received = link.received();
         if let Some(received) = received {
-            *lock(&self.place) = Some(received.wrapping_sub(self.read));
+            *self.place.lock() = Some(received.wrapping_sub(self.read));
         }
         if received.is_some() || is_damaged {
             // The feed's own link reports the damage.
@@ -215,7 +215,7 @@ impl Reader {
     /// Continues after the last byte received, at the source or its successor. `None` if neither
     /// can do that, or if the offset is not known yet.
     async fn resume(&mut self, changes: &mut Receiver<Server>) -> Option<Box<dyn Stream>> {
-        let offset = (*lock(&self.place))?.wrapping_add(self.read);
+        let offset = (*self.place.lock())?.wrapping_add(self.read);
         let give_up = Instant::now() + PATIENCE;
         while Instant::now() < give_up {
             let server = changes.borrow_and_update().clone();
@@ -263,7 +263,7 @@ mod tests {
         let opened = Feed::open(&through, start, &std::env::temp_dir()).await;
         let (mut feed, _) = opened.expect("it accepts replicas");
         for _ in 0..100 {
-            if lock(&feed.place).is_some() {
+            if feed.place.lock().is_some() {
                 break;
             }
             sleep(PAUSE).await;

@@ -69,11 +69,12 @@ use lane::Lane;
 use live::{Ended, Live};
 use origin::Origin;
 use own::OwnKeys;
+use parking_lot::Mutex;
 use rights::Side;
 use state::{Named, Position, Skipped, State};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -170,10 +171,6 @@ struct Shared {
     state: Mutex<State>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Shared {
     fn new(
         settings: &Settings,
@@ -197,7 +194,7 @@ impl Shared {
     }
 
     fn skip(&self, database: u64, key: &[u8]) {
-        let is_new = lock(&self.skipped).add(database, key);
+        let is_new = self.skipped.lock().add(database, key);
         self.progress.skipped.fetch_add(is_new.into(), Relaxed);
     }
 
@@ -206,11 +203,11 @@ impl Shared {
     }
 
     fn is_skipped(&self, database: u64, key: &[u8]) -> bool {
-        lock(&self.skipped).has(database, key)
+        self.skipped.lock().has(database, key)
     }
 
     fn note(&self, source: &Server, position: Position) {
-        lock(&self.state).positions.insert(source.name(), position);
+        self.state.lock().positions.insert(source.name(), position);
     }
 }
 
@@ -297,7 +294,7 @@ pub async fn import(
         let verdict =
             if is_judged { Ok(()) } else { reconcile::sources(&shared, ended_sources).await };
         // Continuing would not repair a difference, so a new import may replace this one.
-        lock(&shared.state).is_complete =
+        shared.state.lock().is_complete =
             matches!(verdict, Ok(()) | Err(ImportError::Differs { .. }));
         save_state(&shared, settings)?;
         verdict?;
@@ -307,10 +304,10 @@ pub async fn import(
 
 fn save_state(shared: &Shared, settings: &Settings) -> Result<(), ImportError> {
     // In this order, because all keys that were skipped before a position must be known there.
-    let mut state = lock(&shared.state).clone();
+    let mut state = shared.state.lock().clone();
     // Read later than the positions, so that no problem before them is missing.
     let seen = shared.progress.seen();
     (state.troubles, state.not_copied) = (seen.troubles, seen.not_copied);
-    lock(&shared.skipped).save(&settings.state)?;
+    shared.skipped.lock().save(&settings.state)?;
     state.write(&settings.state)
 }

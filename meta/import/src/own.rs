@@ -4,8 +4,9 @@
 //! INCR or RPUSH would build on the target's value. So the import lists them first, as hashes.
 
 use crate::lane::Lane;
-use crate::wire::{keyspace, scanned};
+use crate::wire::scanned;
 use crate::{ImportError, Settings};
+use codis_conventions::info::keyspace;
 use crc_fast::{CrcAlgorithm, Digest};
 use std::io::ErrorKind;
 use std::path::PathBuf;

@@ -1,9 +1,8 @@
 //! The progress of an import, for display.
 
-use crate::lock;
 use crate::verify::Compared;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// How many problems are listed. The others are only counted.
@@ -95,7 +94,7 @@ impl Progress {
     /// The overall progress.
     #[must_use]
     pub fn seen(&self) -> Seen {
-        let (troubles, not_copied) = lock(&self.troubles).clone();
+        let (troubles, not_copied) = self.troubles.lock().clone();
         Seen {
             keys: self.keys.load(Relaxed),
             bytes: self.bytes.load(Relaxed),
@@ -103,24 +102,24 @@ impl Progress {
             skipped: self.skipped.load(Relaxed),
             troubles,
             not_copied,
-            refused: lock(&self.refused).values().next().cloned(),
+            refused: self.refused.lock().values().next().cloned(),
             compared: self.compared.keys.load(Relaxed),
-            notes: lock(&self.notes).clone(),
-            sources: lock(&self.sources).clone(),
+            notes: self.notes.lock().clone(),
+            sources: self.sources.lock().clone(),
         }
     }
 
     pub(crate) fn note(&self, what: String) {
-        lock(&self.notes).push(printable(&what));
+        self.notes.lock().push(printable(&what));
     }
 
     pub(crate) fn has_troubles(&self) -> bool {
-        lock(&self.troubles).0 > 0
+        self.troubles.lock().0 > 0
     }
 
     pub(crate) fn trouble(&self, what: String) {
         let what = printable(&what);
-        let mut troubles = lock(&self.troubles);
+        let mut troubles = self.troubles.lock();
         troubles.0 += 1;
         // A repeated problem, such as a command that clients send often, is listed once.
         if troubles.1.len() < NAMED_MAX && !troubles.1.contains(&what) {
@@ -130,11 +129,11 @@ impl Progress {
 
     /// Begins with the problems of the import that is continued.
     pub(crate) fn recall(&self, troubles: u64, not_copied: Vec<String>) {
-        *lock(&self.troubles) = (troubles, not_copied);
+        *self.troubles.lock() = (troubles, not_copied);
     }
 
     pub(crate) fn set_refused(&self, source: usize, why: Option<String>) {
-        let mut refused = lock(&self.refused);
+        let mut refused = self.refused.lock();
         match why {
             Some(why) => refused.insert(source, why),
             None => refused.remove(&source),
@@ -142,12 +141,12 @@ impl Progress {
     }
 
     pub(crate) fn add_source(&self, source: &str) -> usize {
-        let mut sources = lock(&self.sources);
+        let mut sources = self.sources.lock();
         sources.push(SourceProgress { source: printable(source), ..Default::default() });
         sources.len() - 1
     }
 
     pub(crate) fn source(&self, number: usize, change: impl FnOnce(&mut SourceProgress)) {
-        change(&mut lock(&self.sources)[number]);
+        change(&mut self.sources.lock()[number]);
     }
 }

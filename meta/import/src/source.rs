@@ -1,11 +1,12 @@
 //! Where a source is. After a failover, that is the address of the server that continues its
 //! replication history.
 
-use crate::lock;
 use crate::server::Server;
-use crate::wire::{self, field, part};
+use crate::wire;
+use codis_conventions::info::{field, part, replicas};
+use codis_service::address;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -29,23 +30,15 @@ struct Known {
     peers: BTreeSet<String>,
 }
 
-/// `host:port`, with brackets around an IPv6 host.
-pub(crate) fn address(host: &str, port: &str) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
 /// The master of a replica, from its INFO.
 pub(crate) fn master_in(info: &str) -> Option<String> {
-    Some(address(field(info, "master_host")?, field(info, "master_port")?))
+    Some(address::join(field(info, "master_host")?, field(info, "master_port")?))
 }
 
 /// The servers that a server is linked to. Imports announce no port.
 fn peers_in(info: &str) -> impl Iterator<Item = String> {
-    let replica = |line: &str| {
-        let (_, about) = line.strip_prefix("slave")?.split_once(':')?;
-        Some(address(part(about, "ip")?, part(about, "port").filter(|port| *port != "0")?))
-    };
-    info.lines().filter_map(replica).chain(master_in(info))
+    let address = |replica| Some(address::join(part(replica, "ip")?, part(replica, "port")?));
+    replicas(info).filter_map(address).chain(master_in(info))
 }
 
 /// The replication ids under which a server continues a link.
@@ -73,16 +66,16 @@ impl Source {
     }
 
     pub(crate) fn history(&self) -> String {
-        lock(&self.known).history.clone()
+        self.known.lock().history.clone()
     }
 
     pub(crate) fn set_history(&self, id: &str) {
-        id.clone_into(&mut lock(&self.known).history);
+        id.clone_into(&mut self.known.lock().history);
     }
 
     /// Learns from the source's `INFO replication`.
     pub(crate) fn note(&self, info: &str) {
-        lock(&self.known).peers.extend(peers_in(info));
+        self.known.lock().peers.extend(peers_in(info));
     }
 
     /// Whether the server with this INFO has the data that the link has followed. Servers before
@@ -106,7 +99,7 @@ impl Source {
     /// A peer that is a master in the source's history, and not among the peers in `info`. Returns
     /// its address and INFO; of several, those of the one that is furthest.
     pub(crate) async fn successor(&self, info: &str) -> Option<(String, String)> {
-        let mut peers = lock(&self.known).peers.clone();
+        let mut peers = self.known.lock().peers.clone();
         peers_in(info).chain([self.server().address]).for_each(|peer| _ = peers.remove(&peer));
         let mut asked = JoinSet::new();
         for peer in peers {

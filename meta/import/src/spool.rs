@@ -4,13 +4,13 @@
 //! A master buffers little for a replica that reads slowly (`client-output-buffer-limit`), and then
 //! closes the link. So the link is always read, however slow the target is.
 
+use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// How much is buffered in memory before the file is used.
@@ -59,10 +59,6 @@ impl Spool {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Appends data. It only waits if the disk is full too.
     pub(crate) async fn push(&self, mut bytes: Vec<u8>) {
         loop {
@@ -75,7 +71,7 @@ impl Spool {
     }
 
     fn try_push(&self, bytes: Vec<u8>) -> Option<Vec<u8>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.is_full = false;
         let in_file = state.write_at > state.read_at;
         if !in_file && (state.memory_bytes < self.memory_bytes_max || state.memory.is_empty()) {
@@ -96,7 +92,7 @@ impl Spool {
     /// The reason why the link has ended, with what may have led to it: a source closes the
     /// connection if nobody reads its data.
     pub(crate) fn explained(&self, why: String) -> String {
-        match self.lock().refused.take() {
+        match self.state.lock().refused.take() {
             Some(refused) => format!("{why}, after its data could not wait in {refused}"),
             None => why,
         }
@@ -104,14 +100,14 @@ impl Spool {
 
     /// Ends the queue. `why` is the reason why no more data will come.
     pub(crate) fn close(&self, why: String) {
-        self.lock().closed = Some(why);
+        self.state.lock().closed = Some(why);
         self.data.notify_one();
     }
 
     /// Returns the next data, or at the end the reason why it ended.
     pub(crate) async fn pop(&self) -> Result<Vec<u8>, String> {
         loop {
-            let taken = self.lock().take();
+            let taken = self.state.lock().take();
             match taken {
                 Ok(Some(bytes)) => {
                     self.room.notify_one();
@@ -120,7 +116,7 @@ impl Spool {
                 Ok(None) => {}
                 Err(error) => return Err(format!("cannot read the buffered data: {error}")),
             }
-            if let Some(why) = self.lock().closed_and_empty() {
+            if let Some(why) = self.state.lock().closed_and_empty() {
                 return Err(why);
             }
             self.data.notified().await;
@@ -129,7 +125,7 @@ impl Spool {
 
     /// How many bytes are waiting, and why the disk accepts no more of them, if so.
     pub(crate) fn waiting(&self) -> (u64, Option<String>) {
-        let state = self.lock();
+        let state = self.state.lock();
         let refused = state.refused.clone().filter(|_| state.is_full);
         (state.memory_bytes as u64 + state.write_at - state.read_at, refused)
     }

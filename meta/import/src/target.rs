@@ -3,9 +3,10 @@
 
 use crate::origin::Origin;
 use crate::server::Server;
-use crate::wire::{self, field};
+use crate::wire;
 use codis_client::Value;
 use codis_conventions::connection;
+use codis_conventions::info::{client_field, field};
 use std::io;
 
 /// The product that an import writes to, as its sources know it.
@@ -71,14 +72,13 @@ impl Target {
         }
         let mut imports = Vec::new();
         for client in clients.lines() {
-            let field = |name: &str| client.split(' ').find_map(|field| field.strip_prefix(name));
-            let name = field("name=").unwrap_or_default();
+            let name = client_field(client, "name").unwrap_or_default();
             let proxy = connection::parse(name).map(|proxy| format!("{:016x}", proxy.process));
             if proxy.is_some_and(|process| self.run_id.starts_with(&process)) {
                 return Err("it is a server of the product that this import writes to".to_owned());
             }
             if overlap(name, own) {
-                imports.push(field("addr=").unwrap_or_default());
+                imports.push(client_field(client, "addr").unwrap_or_default());
             }
         }
         match imports[..] {

@@ -6,8 +6,9 @@
 use crate::compare::{Depth, Differences, Different, EXTRA, Wanted, compare, exist};
 use crate::lane::Lane;
 use crate::origin::Origin;
-use crate::wire::{keyspace, scanned};
+use crate::wire::scanned;
 use crate::{ImportError, Scope, Server};
+use codis_conventions::info::keyspace;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

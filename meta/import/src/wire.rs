@@ -82,24 +82,6 @@ pub(crate) fn good(reply: Value) -> io::Result<Value> {
     codis_client::good(reply).map_err(io::Error::other)
 }
 
-/// A field of INFO.
-pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
-    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
-}
-
-/// A part of a field of INFO such as `ip=10.0.0.1,port=6379`.
-pub(crate) fn part<'a>(field: &'a str, name: &str) -> Option<&'a str> {
-    field.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('=')).map(str::trim)
-}
-
-/// The databases that INFO lists, each with its counts.
-pub(crate) fn keyspace(info: &str) -> impl Iterator<Item = (u64, &str)> {
-    info.lines().filter_map(|line| {
-        let (number, counts) = line.strip_prefix("db")?.split_once(':')?;
-        Some((number.parse().ok()?, counts))
-    })
-}
-
 /// The cursor and the items in a reply to SCAN or a relative. The cursor is `None` at the end.
 pub(crate) fn scanned(reply: Value) -> (Option<Vec<u8>>, Vec<Vec<u8>>) {
     let mut parts = reply.into_list().into_iter();

@@ -3,10 +3,11 @@
 //!
 //! This module only parses. The program itself sets up logging and threads, and starts the member.
 
+use crate::compat::flags::Retired;
 use crate::config::{self, Configuration, Loaded, MetaConfig, Secret};
 use clap::Parser;
 use codis_service::address::plain;
-use codis_service::flags::{self, CliError, STYLES, secret};
+use codis_service::flags::{CliError, STYLES, secret};
 use codis_service::logging::Level;
 use std::path::PathBuf;
 
@@ -82,24 +83,6 @@ pub struct Cli {
     retired: Retired,
 }
 
-/// Flags of Codis's dashboard that have no meaning here. They are accepted with a warning, so that
-/// existing scripts still work.
-#[derive(Debug, Clone, clap::Args)]
-struct Retired {
-    #[arg(long, hide = true)]
-    zookeeper: Option<String>,
-    #[arg(long, hide = true, value_parser = secret)]
-    zookeeper_auth: Option<Secret>,
-    #[arg(long, hide = true)]
-    etcd: Option<String>,
-    #[arg(long, hide = true, value_parser = secret)]
-    etcd_auth: Option<Secret>,
-    #[arg(long, hide = true)]
-    filesystem: Option<String>,
-    #[arg(long, hide = true)]
-    remove_lock: bool,
-}
-
 impl Cli {
     /// The settings from the file and the flags together; flags override the file. The warnings
     /// come from the file and from flags without meaning.
@@ -128,23 +111,6 @@ impl Cli {
         }
         loaded.warnings.extend(self.retired.warnings());
         Ok(loaded)
-    }
-}
-
-impl Retired {
-    /// One sentence for each flag that was given.
-    fn warnings(&self) -> Vec<String> {
-        const COORDINATOR: &str = "ZooKeeper, etcd and the file system are no longer needed: the \
-                                   group's members keep the topology themselves, in data_dir";
-        const LOCK: &str = "members leave no lock behind when they die";
-        flags::warnings(&[
-            ("--zookeeper", self.zookeeper.is_some(), COORDINATOR),
-            ("--zookeeper-auth", self.zookeeper_auth.is_some(), COORDINATOR),
-            ("--etcd", self.etcd.is_some(), COORDINATOR),
-            ("--etcd-auth", self.etcd_auth.is_some(), COORDINATOR),
-            ("--filesystem", self.filesystem.is_some(), COORDINATOR),
-            ("--remove-lock", self.remove_lock, LOCK),
-        ])
     }
 }
 

@@ -5,6 +5,7 @@
 //! either in the connection list, or has seen the fence. Only then does the state record that the
 //! group is fenced, and only if the group still has the same master.
 
+use codis_service::backoff::Backoff;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -157,7 +158,7 @@ pub(super) async fn shut_out_of<S: Servers>(
 /// Shuts proxies that were removed by force out of every master, and retries until that has
 /// succeeded. No barrier waits for it.
 pub(super) async fn run<M: Member, S: Servers>(context: &Context<M, S>) {
-    let mut pause = PAUSE_MIN;
+    let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
         let applied = context.member.applied();
         let removed = context.member.read_stale(Removed::of).await.unwrap_or_default();
@@ -167,23 +168,16 @@ pub(super) async fn run<M: Member, S: Servers>(context: &Context<M, S>) {
             continue;
         }
         let tokens = removed.tokens.join(", ");
-        let failure = match removed.shut_out(context).await {
-            Ok(()) => None,
-            Err(FenceError::Lost(_)) => Some(PAUSE_MIN),
+        match removed.shut_out(context).await {
+            Ok(()) => backoff.reset(),
+            Err(FenceError::Lost(_)) => sleep(PAUSE_MIN).await,
             Err(FenceError::Failed(why)) => {
                 let sentence = format!(
                     "proxies removed by force are not shut out yet ({tokens}): {why}. Retrying. A \
                      master that is gone for good must be replaced, or removed from its group"
                 );
                 context.troubles.set(About::Fence, Some(sentence));
-                Some(pause)
-            }
-        };
-        match failure {
-            None => pause = PAUSE_MIN,
-            Some(length) => {
-                sleep(length).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                sleep(backoff.failed()).await;
             }
         }
     }

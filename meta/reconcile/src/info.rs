@@ -1,5 +1,7 @@
 //! Parses what a server reports in INFO.
 
+use codis_conventions::info::{fields, index, part};
+use codis_service::address;
 use std::collections::BTreeMap;
 
 use codis_proto::admin::v1::ServerFacts;
@@ -9,10 +11,8 @@ use codis_raft::node::unix_ms;
 
 /// Parses the text of INFO. Missing fields stay empty, because older servers report less.
 pub(super) fn parse(text: &str) -> ServerFacts {
-    let fields = text.lines().filter(|line| !line.starts_with('#'));
-    let fields = fields.filter_map(|line| line.trim_end().split_once(':'));
     let info: BTreeMap<String, String> =
-        fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        fields(text).map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let text = |name: &str| info.get(name).map_or("", String::as_str);
     let number = |name: &str| text(name).parse::<u64>().unwrap_or(0);
     let role = text("role").to_owned();
@@ -23,7 +23,7 @@ pub(super) fn parse(text: &str) -> ServerFacts {
         error: String::new(),
         version: kind::version(&info).to_owned(),
         master_addr: if follows {
-            address(text("master_host"), text("master_port"))
+            address::join(text("master_host"), text("master_port"))
         } else {
             String::new()
         },
@@ -43,18 +43,9 @@ pub(super) fn parse(text: &str) -> ServerFacts {
     }
 }
 
-/// `host:port` in the notation of this product.
-fn address(host: &str, port: &str) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
 /// Each database with its number of keys, from lines such as `db0:keys=2,expires=0,avg_ttl=0`.
 pub(super) fn databases(info: &BTreeMap<String, String>) -> impl Iterator<Item = (u32, u64)> {
-    info.iter().filter_map(|(name, value)| {
-        let database = name.strip_prefix("db")?.parse().ok()?;
-        let keys = value.split(',').find_map(|part| part.strip_prefix("keys=")?.parse().ok())?;
-        Some((database, keys))
-    })
+    info.iter().filter_map(|(name, it)| Some((index(name, "db")?, part(it, "keys")?.parse().ok()?)))
 }
 
 #[cfg(test)]

@@ -4,31 +4,19 @@
 //! A replica that needs a full sync drops its data, and then reads the snapshot that its master
 //! writes. An older release may not know the snapshot's format. The replica is then left empty, and
 //! requests another snapshot every few seconds. So releases are compared before a server is told to
-//! follow. A release that is newer than the tables here shows its format in the values that DUMP
+//! follow. A release that is newer than the table shows its format in the values that DUMP
 //! or FUNCTION DUMP returns. A server always reads what an older release of its kind writes.
 //!
 //! The proxy does not tell kinds apart. It needs only their commands, which
-//! `proxy/commands/classes.rs` lists. A kind with its own encodings of values also
-//! needs a `Flavour` in `common/replication/src/rdb/kind.rs`.
+//! `proxy/commands/classes.rs` lists. The table of their releases and RDB versions is
+//! in `common/replication/src/rdb/kind.rs`.
 
+use codis_replication::rdb::{Release, SHARED_VERSION_MAX, VALKEY_VERSION_MIN, Vendor};
 use std::collections::BTreeMap;
 
 use codis_proto::admin::v1::ServerFacts;
 
 use super::server::Seen;
-
-/// A kind of server with its own version numbers.
-#[derive(Debug, PartialEq, Eq)]
-struct Kind {
-    name: &'static str,
-    /// The field of INFO that has its version.
-    version_field: &'static str,
-    /// The first release that writes each version of the RDB format.
-    formats: &'static [(Release, u32)],
-}
-
-/// Forks also report a Redis version, for old clients. So Redis comes last.
-const KINDS: [&Kind; 2] = [&VALKEY, &REDIS];
 
 /// The oldest supported release of Redis.
 const VERSION_MIN: (u32, u32) = (5, 0);
@@ -36,57 +24,21 @@ const VERSION_MIN: (u32, u32) = (5, 0);
 /// The oldest supported release of Codis's own servers, on which the scripts that move keys work.
 const VERSION_CODIS_MIN: (u32, u32) = (3, 2);
 
-/// The formats are `RDB_VERSION` in `src/rdb.h` of each release.
-const REDIS: Kind = Kind {
-    name: "Redis",
-    version_field: "redis_version",
-    formats: &[
-        ((2, 6), 6),
-        ((3, 2), 7),
-        ((4, 0), 8),
-        ((5, 0), 9),
-        ((7, 0), 10),
-        ((7, 2), 11),
-        ((7, 4), 12),
-        ((8, 6), 13),
-    ],
-};
-
-/// Valkey started as Redis 7.2. The formats between its two are Redis's own,
-/// and Valkey does not read them.
-const VALKEY: Kind = Kind {
-    name: "Valkey",
-    version_field: "valkey_version",
-    formats: &[((7, 2), VALKEY_FIRST), ((9, 0), 80)],
-};
-
-/// The last version that Valkey shares with Redis.
-const VALKEY_FIRST: u32 = 11;
-
 /// From this release on, Valkey writes the shared version for older replicas and for Redis.
 const VALKEY_ADAPTS: Release = (9, 1);
 
 /// The name under which the format of a server's DUMP is kept among its facts.
 pub(super) const FORMAT: &str = "dump_rdb_version";
 
-/// The RDB version in a value that DUMP has returned. It is followed by a checksum of 8 bytes.
-pub(super) fn format_of(dump: &[u8]) -> Option<u16> {
-    let end = dump.len().checked_sub(8)?;
-    Some(u16::from_le_bytes(*dump[..end].last_chunk()?))
-}
-
-/// The first two numbers of a version: major and minor.
-type Release = (u32, u32);
-
 /// The release in a version such as `7.2.4`.
-fn release(version: &str) -> Option<Release> {
+pub(super) fn release(version: &str) -> Option<Release> {
     let mut numbers = version.split('.').map(|number| number.parse().ok());
     Some((numbers.next()??, numbers.next().flatten().unwrap_or(0)))
 }
 
 /// The fields of INFO in which servers report versions.
-pub(super) fn version_fields() -> [&'static str; KINDS.len()] {
-    KINDS.map(|kind| kind.version_field)
+pub(super) fn version_fields() -> [&'static str; Vendor::ALL.len()] {
+    Vendor::ALL.map(|kind| kind.release_field)
 }
 
 /// A server's own version, from the fields of its INFO; empty if it reports none.
@@ -147,35 +99,35 @@ pub(super) fn note_of_age(addr: &str, seen: &Seen) -> Option<String> {
 /// The program that a server runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Program {
-    kind: &'static Kind,
+    kind: &'static Vendor,
     release: Release,
     /// The RDB version of the values that DUMP returns; 0 if it is unknown.
-    dumps: u32,
+    dumps: u16,
 }
 
 impl Program {
     /// `None` if the server does not report it.
     fn of(facts: &ServerFacts) -> Option<Program> {
         let dumps = facts.info.get(FORMAT).and_then(|format| format.parse().ok()).unwrap_or(0);
-        KINDS.into_iter().find_map(|kind| {
-            Some(Program { kind, release: release(facts.info.get(kind.version_field)?)?, dumps })
+        Vendor::ALL.into_iter().find_map(|kind| {
+            Some(Program { kind, release: release(facts.info.get(kind.release_field)?)?, dumps })
         })
     }
 
     /// The RDB version that it writes, which is also the newest one that it reads.
-    fn format(self) -> u32 {
-        let known = self.kind.formats.iter().rev().find(|(first, _)| *first <= self.release);
+    fn format(self) -> u16 {
+        let known = self.kind.versions.iter().rev().find(|(first, _)| *first <= self.release);
         known.map_or(0, |(_, format)| *format).max(self.dumps)
     }
 
-    fn writes_for(self, replica: Program) -> u32 {
-        let adapts = *self.kind == VALKEY && self.release >= VALKEY_ADAPTS;
-        if adapts && replica.format() < self.format() { VALKEY_FIRST } else { self.format() }
+    fn writes_for(self, replica: Program) -> u16 {
+        let adapts = *self.kind == Vendor::VALKEY && self.release >= VALKEY_ADAPTS;
+        if adapts && replica.format() < self.format() { SHARED_VERSION_MAX } else { self.format() }
     }
 
-    fn reads(self, format: u32) -> bool {
-        let of_redis = format > VALKEY_FIRST && format < VALKEY.formats[1].1;
-        format <= self.format() && !(*self.kind == VALKEY && of_redis)
+    fn reads(self, format: u16) -> bool {
+        let of_redis = format > SHARED_VERSION_MAX && format < VALKEY_VERSION_MIN;
+        format <= self.format() && !(*self.kind == Vendor::VALKEY && of_redis)
     }
 
     fn name(self) -> String {
@@ -255,7 +207,7 @@ mod tests {
     fn a_release_newer_than_the_tables_is_recognized_by_its_dumps() {
         let newer = |dumps: u16| {
             let value = [&b"\0\x017"[..], &dumps.to_le_bytes(), &[0; 8]].concat();
-            let format = format_of(&value).expect("it is long enough");
+            let format = codis_replication::payload::version(&value).expect("it is long enough");
             parse(&format!("redis_version:99.0.0\r\n{FORMAT}:{format}\r\n"))
         };
         let why =
@@ -264,7 +216,7 @@ mod tests {
         assert!(why(facts("8.6.0"), 14).is_some());
         assert_eq!(why(newer(14), 14), None);
         assert_eq!(why(facts("99.0.1"), 14), None, "an empty server has nothing to dump");
-        assert_eq!(format_of(b"short"), None);
+        assert_eq!(codis_replication::payload::version(b"short"), None);
     }
 
     #[test]

@@ -49,11 +49,12 @@ mod wire;
 mod work;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
 use codis_state::placement::Placement;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -109,11 +110,11 @@ impl<M: Member, S: Servers> Context<M, S> {
     }
 
     fn facts(&self) -> Arc<BTreeMap<String, ServerFacts>> {
-        Arc::clone(&self.facts.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.facts.lock())
     }
 
     fn publish(&self, facts: BTreeMap<String, ServerFacts>) {
-        *self.facts.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(facts);
+        *self.facts.lock() = Arc::new(facts);
     }
 }
 
@@ -275,7 +276,7 @@ impl DriveHandle {
     #[must_use]
     pub fn sentinels(&self) -> Arc<BTreeMap<String, api::Sentinel>> {
         let sentinels = &self.running.context.sentinels;
-        Arc::clone(&sentinels.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&sentinels.lock())
     }
 
     /// Asks a sentinel now about itself and the masters of the product.

@@ -61,7 +61,10 @@ impl RedisServers {
             Value::Nil => connection.ask(&[request(&["FUNCTION", "DUMP"])]).await?.pop(),
             dump => Some(dump),
         };
-        if let Some(format) = dump.and_then(Value::into_bytes).as_deref().and_then(kind::format_of)
+        if let Some(format) = dump
+            .and_then(Value::into_bytes)
+            .as_deref()
+            .and_then(codis_replication::payload::version)
         {
             facts.info.insert(kind::FORMAT.to_owned(), format.to_string());
         }

@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::admin::v1 as api;
@@ -295,7 +295,7 @@ async fn round<M: Member>(
 }
 
 fn show<M>(context: &Context<M, RedisServers>, sentinels: BTreeMap<String, api::Sentinel>) {
-    *context.sentinels.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(sentinels);
+    *context.sentinels.lock() = Arc::new(sentinels);
 }
 
 type Answer = Result<BTreeMap<String, Watched>, String>;

@@ -2,6 +2,7 @@
 //!
 //! [`Servers`] hides the sockets, so that tests can use a model of servers that freeze and die.
 
+use codis_conventions::info::part;
 use std::collections::BTreeSet;
 use std::future::Future;
 
@@ -107,10 +108,9 @@ impl Seen {
     /// Whether it follows a server with the master's port, and the master lists a replica with its
     /// port. Servers before Redis 4.0 report no more than that.
     fn is_listed_by(&self, master: &Seen) -> bool {
-        let own = format!("port={}", self.info("tcp_port"));
+        let own = Some(self.info("tcp_port"));
         let is_it = |(name, value): (&String, &String)| {
-            let mut parts = value.split(',');
-            name.starts_with("slave") && parts.any(|part| part == own) && value.contains("online")
+            name.starts_with("slave") && part(value, "port") == own && value.contains("online")
         };
         let follows = self.info("master_port");
         !follows.is_empty()

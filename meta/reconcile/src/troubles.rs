@@ -1,9 +1,9 @@
 //! Problems for operators to read.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long news are shown.
@@ -41,7 +41,7 @@ impl Troubles {
     /// Sets the problem of `about`; `None` if there is none. A new problem is logged, but not one
     /// of which only the numbers have changed.
     pub(super) fn set(&self, about: About, sentence: Option<String>) {
-        let mut sentences = self.sentences.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sentences = self.sentences.lock();
         match sentence {
             None => {
                 if let (Some(was), About::Server(address) | About::Condition(address)) =
@@ -62,19 +62,19 @@ impl Troubles {
     /// Logs an event of a group, and keeps it for [`NEWS_FOR`].
     pub(super) fn announce(&self, group: u32, sentence: String) {
         tracing::warn!("{sentence}");
-        let mut news = self.news.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut news = self.news.lock();
         news.insert(group, (Instant::now(), sentence));
     }
 
     pub(super) fn news(&self) -> Vec<String> {
-        let mut news = self.news.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut news = self.news.lock();
         news.retain(|_, (at, _)| at.elapsed() < NEWS_FOR);
         news.values().map(|(_, sentence)| sentence.clone()).collect()
     }
 
     /// Removes the servers that are not `known`.
     pub(super) fn retain_servers(&self, known: impl Fn(&str) -> bool) {
-        let mut sentences = self.sentences.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sentences = self.sentences.lock();
         sentences.retain(|about, _| match about {
             About::Server(address)
             | About::Condition(address)
@@ -86,17 +86,17 @@ impl Troubles {
 
     /// Removes the sentinels that are not `known`.
     pub(super) fn retain_sentinels(&self, known: impl Fn(&str) -> bool) {
-        let mut sentences = self.sentences.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sentences = self.sentences.lock();
         sentences.retain(|about, _| !matches!(about, About::Sentinel(address) if !known(address)));
     }
 
     pub(super) fn clear(&self) {
-        self.sentences.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.sentences.lock().clear();
     }
 
     /// All problems.
     pub(super) fn all(&self) -> Vec<String> {
-        let sentences = self.sentences.lock().unwrap_or_else(PoisonError::into_inner);
+        let sentences = self.sentences.lock();
         sentences.values().cloned().collect()
     }
 }

@@ -3,6 +3,7 @@
 //! Calls that can be repeated use the kept connection to the server. The commands that make a
 //! server follow use one of their own, because WATCH is bound to its connection.
 
+use codis_conventions::info::client_field;
 use std::collections::BTreeMap;
 
 use codis_conventions::connection;
@@ -11,7 +12,7 @@ use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, MOVER_KEY, ORDER_KEY, TIC
 use tokio::time::Instant;
 
 use super::marks::{self, COPIED, Held, TAKE_OVER, raise_marks, write_marks};
-use super::moves::{client_field, older_mover};
+use super::moves::older_mover;
 use super::redis::config_file;
 use super::redis::copies::Copies;
 use super::redis::needed;

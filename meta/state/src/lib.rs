@@ -18,7 +18,6 @@ mod address;
 mod apply;
 pub mod barrier;
 pub mod changes;
-mod compat;
 pub mod delta;
 mod groups;
 mod hours;
@@ -26,6 +25,7 @@ pub mod identity;
 pub mod invariants;
 pub mod limits;
 mod members;
+mod old_versions;
 pub mod placement;
 pub mod placement_rules;
 mod product;
@@ -44,8 +44,8 @@ pub mod topology;
 pub mod version;
 
 pub use address::{member_address, server_address};
-pub use compat::UndoneMove;
-pub use compat::v1::move_rules_of;
+pub use old_versions::UndoneMove;
+pub use old_versions::v1::move_rules_of;
 pub use refusal::{RULES, Refusal, Rule, rules_table};
 pub use snapshot::SnapshotError;
 pub use text::{check_name, ranges, reason};
@@ -71,7 +71,8 @@ pub struct State {
     topology: pb::Topology,
     /// Requests whose retries return the first outcome instead of running again.
     retries: Retries,
-    /// Under cluster version 1: the same log as a member of version 2 reads it. See [`compat`].
+    /// Under cluster version 1: the same log as a member of version 2 reads it. See
+    /// [`old_versions`].
     as_v2: Option<Box<State>>,
     undone: Vec<UndoneMove>,
 }

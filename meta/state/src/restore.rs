@@ -15,7 +15,7 @@
 //!   Changes that were at a barrier go back to their start.
 
 use super::refusal::Refusal;
-use super::{actions, compat, invariants, promotion, version};
+use super::{actions, invariants, old_versions, promotion, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::slot_action::{Pending, Phase};
@@ -42,7 +42,7 @@ pub(super) fn restore(
     })?;
     let backup = read_backup(data, backup)?;
     let mut restored = match data.version {
-        version::V1 => compat::v1::merged(data, &backup),
+        version::V1 => old_versions::v1::merged(data, &backup),
         _ => merged(data, &backup, now),
     };
     // A valid backup results in a valid state, but the counters of a forged one may be out of
@@ -90,7 +90,7 @@ fn read_backup(data: &pb::State, backup: &pb::State) -> Result<pb::State, Refusa
     })?;
     let mut backup = backup.clone();
     if data.version > version::V2 {
-        backup = compat::from_stored(backup);
+        backup = old_versions::from_stored(backup);
     } else if backup.version != 0 {
         // These releases take every backup for one of their own.
         backup.version = data.version;

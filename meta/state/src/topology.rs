@@ -5,7 +5,7 @@ use pb::slot_action::Phase;
 use std::collections::BTreeSet;
 
 use super::settings::{self, Setting};
-use super::{compat, placement_rules, promotion};
+use super::{old_versions, placement_rules, promotion};
 
 /// The topology of `data`, at its epoch.
 #[must_use]
@@ -21,7 +21,7 @@ pub fn of(data: &pb::State) -> pb::Topology {
         epoch: data.epoch,
         groups: data.groups.values().filter_map(|one| group(data, one)).collect(),
         slots: data.slots.iter().map(|one| slot(one, &promoting, parked)).collect(),
-        moves: compat::v1::move_rules(data),
+        moves: old_versions::v1::move_rules(data),
         removals: data.removals,
         placement: data.placement.as_ref().map(|all| all.rules.clone()).unwrap_or_default(),
     }

@@ -15,7 +15,7 @@ use pb::command::Change;
 use prost::Message;
 
 use crate::refusal::Refusal;
-use crate::{State, compat};
+use crate::{State, old_versions};
 
 /// The rules of the release `cae2d55`.
 pub const V1: u32 = 1;
@@ -94,7 +94,7 @@ pub(crate) fn make(
         return raise(data, version).map(|()| 0);
     }
     data.version = version;
-    let made = compat::make(data, change, command.time_unix_ms);
+    let made = old_versions::make(data, change, command.time_unix_ms);
     if made.is_err() {
         data.version = before;
     }
@@ -103,7 +103,7 @@ pub(crate) fn make(
 
 fn raise(data: &mut pb::State, version: u32) -> Result<(), Refusal> {
     if data.version == V1 && version > V1 {
-        compat::v1::refuse_barriers(data)?;
+        old_versions::v1::refuse_barriers(data)?;
     }
     convert(data, version);
     Ok(())
@@ -112,7 +112,7 @@ fn raise(data: &mut pb::State, version: u32) -> Result<(), Refusal> {
 /// Adapts a state to the rules of a higher version.
 pub(crate) fn convert(data: &mut pb::State, version: u32) {
     if data.version == V1 && version > V1 {
-        compat::v1::convert(data);
+        old_versions::v1::convert(data);
     }
     data.version = version;
 }
@@ -127,7 +127,7 @@ impl State {
     /// Whether the rules allow a higher version at this moment.
     #[must_use]
     pub fn may_raise(&self) -> bool {
-        self.data.version > V1 || compat::v1::refuse_barriers(&self.data).is_ok()
+        self.data.version > V1 || old_versions::v1::refuse_barriers(&self.data).is_ok()
     }
 
     /// Makes a command of this release readable for every member of the group.
@@ -144,7 +144,7 @@ impl State {
         // A member that has not received the state yet does not know the version.
         let is_v1 = self.data.version == V1 && !self.data.product.is_empty();
         match &mut command.change {
-            Some(change) if is_v1 => compat::v1::write(change),
+            Some(change) if is_v1 => old_versions::v1::write(change),
             _ => Ok(()),
         }
     }

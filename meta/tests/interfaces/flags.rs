@@ -15,7 +15,7 @@ const ALIASES: [&str; 5] = [
 ];
 
 /// Has the flags of Codis's own codis-admin, which the help does not show either.
-const LEGACY: &str = include_str!("../../admin/src/legacy.rs");
+const LEGACY: &str = include_str!("../../admin/src/compat/mod.rs");
 
 pub(crate) fn observe(programs: &Programs, found: &mut List) {
     for program in ["codis-proxy", "codis-meta", "codis-admin", "codis-loadtest"] {

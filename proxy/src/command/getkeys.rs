@@ -16,7 +16,9 @@ pub(super) fn key_uses(id: CommandId, request: &Request<'_>) -> Vec<KeyUse> {
     let mut uses = Vec::new();
     for spec in id.command().specs {
         match positions(spec, request) {
-            Ok(Some(_)) if spec.flags.any(KeyFlags::INCOMPLETE) => return lenient(id, request),
+            Ok(Some(_)) if spec.flags.intersects(KeyFlags::INCOMPLETE) => {
+                return lenient(id, request);
+            }
             Ok(Some(found)) => uses.extend(found.into_iter().map(|at| (at, spec.flags))),
             Ok(None) => {}
             Err(_) => return lenient(id, request),
@@ -33,14 +35,14 @@ pub(super) fn key_uses(id: CommandId, request: &Request<'_>) -> Vec<KeyUse> {
 #[must_use]
 pub fn key_accesses(id: CommandId, request: &Request<'_>) -> Vec<KeyUse> {
     // SPUBLISH and SSUBSCRIBE have channels that are routed like keys.
-    if id.command().specs.iter().all(|spec| spec.flags.any(KeyFlags::NOT_KEY)) {
+    if id.command().specs.iter().all(|spec| spec.flags.intersects(KeyFlags::NOT_KEY)) {
         return Vec::new();
     }
     let mut uses = key_uses(id, request);
     let mut routed = Vec::new();
     // An invalid request does not touch any key.
     if super::keys(id, request, &mut routed).is_ok() {
-        let all = KeyFlags::of(&[KeyFlags::ACCESS, KeyFlags::UPDATE]);
+        let all = KeyFlags::ACCESS | KeyFlags::UPDATE;
         let mut known: Vec<u32> = uses.iter().map(|(key, _)| *key).collect();
         known.sort_unstable();
         let missed = routed.into_iter().filter(|key| known.binary_search(key).is_err());
@@ -110,7 +112,7 @@ fn lenient_streams(request: &Request<'_>) -> Vec<KeyUse> {
             let first = i as u32 + 1;
             let count = request.len() as u32 - first;
             let keys = if count.is_multiple_of(2) { count / 2 } else { 0 };
-            return (first..first + keys).map(|at| (at, KeyFlags::of(&[]))).collect();
+            return (first..first + keys).map(|at| (at, KeyFlags::empty())).collect();
         }
         i += match () {
             () if is(b"block") || is(b"count") => 2,
@@ -140,7 +142,7 @@ fn lenient_numkeys(id: CommandId, request: &Request<'_>) -> Vec<KeyUse> {
         return Vec::new();
     }
     let destination = (specs.len() == 2).then_some(1);
-    (first..first + number as u32).chain(destination).map(|at| (at, KeyFlags::of(&[]))).collect()
+    (first..first + number as u32).chain(destination).map(|at| (at, KeyFlags::empty())).collect()
 }
 
 /// The integer at the start of a text, or 0 if there is none.

@@ -53,9 +53,7 @@ impl Description {
         let entry = read::elements(reply)?.next()?;
         let fields: Vec<&[u8]> = read::elements(entry)?.collect();
         let [_, arity, flags, first, last, step, rest @ ..] = &fields[..] else { return None };
-        let named = words(flags);
-        let known = Flags::NAMES.iter().filter(|(_, name)| named.contains(&name.as_bytes()));
-        let flags = Flags::of(&known.map(|(flag, _)| *flag).collect::<Vec<Flags>>());
+        let flags: Flags = named(flags);
         let specs = match rest.get(2).and_then(|specs| read::elements(specs)) {
             Some(specs) => specs.map(spec).collect(),
             // Servers before 7.0 do not report specs.
@@ -146,24 +144,26 @@ impl Keys {
         let finds_all = |spec: &KeySpec| {
             spec.begin != Begin::Unknown
                 && spec.find != Find::Unknown
-                && !spec.flags.any(KeyFlags::INCOMPLETE)
+                && !spec.flags.intersects(KeyFlags::INCOMPLETE)
         };
         let ranges_alone = specs
             .iter()
             .all(|spec| matches!((spec.begin, spec.find), (Begin::Index(_), Find::Range { .. })));
-        if flags.any(Flags::of(&[Flags::BLOCKING, Flags::PUBSUB])) {
+        if flags.intersects(Flags::BLOCKING | Flags::PUBSUB) {
             Self::Refused("it may block the connection that clients share")
-        } else if flags.any(Flags::of(&[Flags::NOSCRIPT])) && !flags.any(Flags::MODULE) {
+        } else if flags.intersects(Flags::NOSCRIPT) && !flags.intersects(Flags::MODULE) {
             // EVAL and WATCH under other names, for example.
             Self::Refused("it may run scripts, or change the connection that clients share")
-        } else if !specs.iter().all(finds_all) || (flags.any(Flags::MOVABLEKEYS) && ranges_alone) {
+        } else if !specs.iter().all(finds_all)
+            || (flags.intersects(Flags::MOVABLEKEYS) && ranges_alone)
+        {
             // A module may also find keys by its own function, in addition to those it declares.
             Self::Refused("the server does not report where all its keys are")
         } else if !specs.is_empty() {
             Self::At(specs)
-        } else if flags.any(Flags::MODULE)
-            && flags.any(Flags::READONLY)
-            && !flags.any(Flags::of(&[Flags::ADMIN, Flags::NOSCRIPT]))
+        } else if flags.intersects(Flags::MODULE)
+            && flags.intersects(Flags::READONLY)
+            && !flags.intersects(Flags::ADMIN | Flags::NOSCRIPT)
         {
             Self::OneGroup
         } else {
@@ -210,11 +210,15 @@ fn spec(reply: &[u8]) -> KeySpec {
     read_spec(reply).unwrap_or(unreadable())
 }
 
+/// The known flags in a list of names.
+fn named<F: bitflags::Flags>(list: &[u8]) -> F {
+    let flag = |name: &[u8]| F::from_name(&String::from_utf8_lossy(name).to_ascii_uppercase());
+    words(list).into_iter().filter_map(flag).fold(F::empty(), F::union)
+}
+
 /// Parses a key specification from the reply to `COMMAND INFO`.
 fn read_spec(reply: &[u8]) -> Option<KeySpec> {
-    let named = words(field(reply, b"flags")?);
-    let known = KeyFlags::NAMES.iter().filter(|(_, name)| named.contains(&name.as_bytes()));
-    let flags: Vec<KeyFlags> = known.map(|(flag, _)| *flag).collect();
+    let flags: KeyFlags = named(field(reply, b"flags")?);
     let half = |name: &[u8]| {
         let half = field(reply, name)?;
         Some((read::word(field(half, b"type")?)?, field(half, b"spec")?))
@@ -242,7 +246,7 @@ fn read_spec(reply: &[u8]) -> Option<KeySpec> {
         },
         _ => return None,
     };
-    let flags = if flags.is_empty() { ANY_USE } else { KeyFlags::of(&flags) };
+    let flags = if flags.is_empty() { ANY_USE } else { flags };
     Some(KeySpec { begin, find, flags })
 }
 
@@ -310,7 +314,10 @@ mod tests {
         let number = Err("ERR value is not an integer or out of range".to_owned());
         assert_eq!(reach(MSETEX, "MSETEX two a 1 b 2"), number);
         let id = learn(b"msetex", MSETEX.as_bytes()).expect("known");
-        assert!(id.command().flags.any(Flags::WRITE) && !id.command().flags.any(Flags::READONLY));
+        assert!(
+            id.command().flags.intersects(Flags::WRITE)
+                && !id.command().flags.intersects(Flags::READONLY)
+        );
         assert!(is_in_category(id, "string") && !is_in_category(id, "read"));
         assert_eq!(find(b"MSetEx"), Some(id));
         assert_eq!(learn(b"msetex", MSETEX.as_bytes()), Some(id), "it is known already");

@@ -354,125 +354,107 @@ pub enum FanOut {
     Debug,
 }
 
-/// Declares flag constants and their names in Redis.
-macro_rules! flags {
-    (
-        $(#[$doc:meta])*
-        $type:ident($bits:ty) { $($(#[$flag_doc:meta])* $flag:ident = $text:literal,)* }
-    ) => {
-        $(#[$doc])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub struct $type($bits);
-
-        flags!(@consts $type($bits), 0, $($(#[$flag_doc])* $flag,)*);
-
+/// Adds the constant functions that tables need to a set of flags.
+macro_rules! const_flags {
+    ($($type:ident),*) => {$(
         impl $type {
-            /// Every flag with its name, in Redis's order.
-            pub const NAMES: &'static [($type, &'static str)] = &[$((Self::$flag, $text)),*];
-
             /// All of the given flags together.
             #[must_use]
             pub const fn of(flags: &[Self]) -> Self {
-                let mut bits = 0;
-                let mut i = 0;
-                while i < flags.len() {
-                    bits |= flags[i].0;
-                    i += 1;
+                match flags {
+                    [] => Self::empty(),
+                    [first, rest @ ..] => first.union(Self::of(rest)),
                 }
-                Self(bits)
             }
 
-            /// Whether any of the given flags is set.
+            /// The same as `intersects`.
             #[inline]
             #[must_use]
             pub const fn any(self, flags: Self) -> bool {
-                self.0 & flags.0 != 0
+                self.intersects(flags)
             }
         }
-    };
-    (@consts $type:ident($bits:ty), $n:expr, $(#[$doc:meta])* $flag:ident, $($rest:tt)*) => {
-        impl $type {
-            $(#[$doc])*
-            pub const $flag: Self = Self(1 << ($n));
-        }
-        flags!(@consts $type($bits), $n + 1, $($rest)*);
-    };
-    (@consts $type:ident($bits:ty), $n:expr,) => {};
+    )*};
 }
+const_flags!(Flags, KeyFlags);
 
-flags! {
+bitflags::bitflags! {
     /// The properties that Redis reports for a command (the flags of `COMMAND INFO`).
-    Flags(u32) {
+    /// Each has Redis's name, in upper case.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub struct Flags: u32 {
         /// May change data.
-        WRITE = "write",
+        const WRITE = 1 << 0;
         /// Only reads data.
-        READONLY = "readonly",
+        const READONLY = 1 << 1;
         /// Refused when the server is out of memory.
-        DENYOOM = "denyoom",
+        const DENYOOM = 1 << 2;
         /// Comes from a module.
-        MODULE = "module",
+        const MODULE = 1 << 3;
         /// Administers the server.
-        ADMIN = "admin",
+        const ADMIN = 1 << 4;
         /// Belongs to publish and subscribe.
-        PUBSUB = "pubsub",
+        const PUBSUB = 1 << 5;
         /// Not allowed in scripts.
-        NOSCRIPT = "noscript",
+        const NOSCRIPT = 1 << 6;
         /// May block the client.
-        BLOCKING = "blocking",
+        const BLOCKING = 1 << 7;
         /// Allowed while the server loads its data.
-        LOADING = "loading",
+        const LOADING = 1 << 8;
         /// Allowed on a replica with stale data.
-        STALE = "stale",
+        const STALE = 1 << 9;
         /// Not shown by MONITOR.
-        SKIP_MONITOR = "skip_monitor",
+        const SKIP_MONITOR = 1 << 10;
         /// Not in the slow log.
-        SKIP_SLOWLOG = "skip_slowlog",
+        const SKIP_SLOWLOG = 1 << 11;
         /// Allowed on a slot that is being imported (Redis Cluster).
-        ASKING = "asking",
+        const ASKING = 1 << 12;
         /// Takes constant or logarithmic time.
-        FAST = "fast",
+        const FAST = 1 << 13;
         /// Allowed before AUTH.
-        NO_AUTH = "no_auth",
+        const NO_AUTH = 1 << 14;
         /// May be replicated although it is not a write.
-        MAY_REPLICATE = "may_replicate",
+        const MAY_REPLICATE = 1 << 15;
         /// Allowed while a script keeps the server busy.
-        ALLOW_BUSY = "allow_busy",
+        const ALLOW_BUSY = 1 << 16;
         /// Its keys may be absent.
-        NO_MANDATORY_KEYS = "no_mandatory_keys",
+        const NO_MANDATORY_KEYS = 1 << 17;
         /// Not allowed while the server loads its data asynchronously.
-        NO_ASYNC_LOADING = "no_async_loading",
+        const NO_ASYNC_LOADING = 1 << 18;
         /// Not allowed in a transaction.
-        NO_MULTI = "no_multi",
+        const NO_MULTI = 1 << 19;
         /// Its keys are not at fixed positions.
-        MOVABLEKEYS = "movablekeys",
+        const MOVABLEKEYS = 1 << 20;
     }
 }
 
-flags! {
+bitflags::bitflags! {
     /// What a command does with the keys of one [`KeySpec`].
-    KeyFlags(u16) {
+    /// Each has Redis's name, in upper case.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub struct KeyFlags: u16 {
         /// Reads the value.
-        RO = "RO",
+        const RO = 1 << 0;
         /// Changes a part of the value.
-        RW = "RW",
+        const RW = 1 << 1;
         /// Overwrites the value.
-        OW = "OW",
+        const OW = 1 << 2;
         /// Removes the key.
-        RM = "RM",
+        const RM = 1 << 3;
         /// Gives the value's content to the client.
-        ACCESS = "access",
+        const ACCESS = 1 << 4;
         /// Changes existing data.
-        UPDATE = "update",
+        const UPDATE = 1 << 5;
         /// Adds data.
-        INSERT = "insert",
+        const INSERT = 1 << 6;
         /// Deletes data.
-        DELETE = "delete",
+        const DELETE = 1 << 7;
         /// Is routed like a key but is not one (a shard channel).
-        NOT_KEY = "not_key",
+        const NOT_KEY = 1 << 8;
         /// Does not always find all the keys.
-        INCOMPLETE = "incomplete",
+        const INCOMPLETE = 1 << 9;
         /// The effect depends on the arguments.
-        VARIABLE_FLAGS = "variable_flags",
+        const VARIABLE_FLAGS = 1 << 10;
     }
 }
 
@@ -534,13 +516,13 @@ pub enum Find {
 #[inline]
 #[must_use]
 pub fn is_read_only(id: CommandId) -> bool {
-    id.command().flags.any(Flags::READONLY)
+    id.command().flags.intersects(Flags::READONLY)
 }
 
 /// Whether the command may change data, either directly or through commands that it runs.
 #[inline]
 #[must_use]
 pub fn may_write(id: CommandId) -> bool {
-    id.command().flags.any(Flags::WRITE)
+    id.command().flags.intersects(Flags::WRITE)
         || matches!(id, ids::EXEC | ids::EVAL | ids::EVALSHA | ids::FCALL)
 }

@@ -148,7 +148,7 @@ mod tests {
     fn blocking_and_admin_commands_do_not_use_shared_connections() {
         for command in &COMMANDS {
             let forwarded = matches!(command.route, Route::Key | Route::Keys | Route::Split(_));
-            let harmful = Flags::of(&[Flags::BLOCKING, Flags::ADMIN, Flags::PUBSUB]);
+            let harmful = Flags::BLOCKING | Flags::ADMIN | Flags::PUBSUB;
             assert!(!forwarded || !command.flags.any(harmful), "{}", command.name);
         }
     }

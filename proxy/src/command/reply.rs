@@ -197,14 +197,14 @@ fn get_keys(request: &Request<'_>, with_flags: bool, protocol: Protocol, out: &m
         Err(_) => return error(out, "ERR Invalid command specified"),
     };
     let command = id.command();
-    if command.specs.iter().all(|spec| spec.flags.any(KeyFlags::NOT_KEY)) {
+    if command.specs.iter().all(|spec| spec.flags.intersects(KeyFlags::NOT_KEY)) {
         return error(out, "ERR The command has no key arguments");
     }
     if !arity_fits(id, inner.len()) {
         return error(out, "ERR Invalid number of arguments specified for command");
     }
     let uses = key_uses(id, &inner);
-    if uses.is_empty() && !command.flags.any(Flags::NO_MANDATORY_KEYS) {
+    if uses.is_empty() && !command.flags.intersects(Flags::NO_MANDATORY_KEYS) {
         return error(out, "ERR Invalid arguments specified for command");
     }
     array(out, uses.len());
@@ -214,9 +214,12 @@ fn get_keys(request: &Request<'_>, with_flags: bool, protocol: Protocol, out: &m
         }
         bulk(out, inner.arg(at as usize));
         if with_flags {
-            let names = KeyFlags::NAMES.iter().filter(|(flag, _)| flags.any(*flag));
-            set(out, protocol, names.clone().count());
-            names.for_each(|(_, name)| out.extend_from_slice(format!("+{name}\r\n").as_bytes()));
+            set(out, protocol, flags.iter().count());
+            for (name, _) in flags.iter_names() {
+                // Redis writes only RO, RW, OW and RM in upper case.
+                let name = if name.len() == 2 { name.into() } else { name.to_ascii_lowercase() };
+                out.extend_from_slice(format!("+{name}\r\n").as_bytes());
+            }
         }
     }
 }

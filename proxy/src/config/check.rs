@@ -1,7 +1,7 @@
 //! Finds invalid texts and combinations. The table has the limits of single numbers.
 
+use super::JodisName;
 use super::ProxyConfig;
-use super::jodis::JodisName;
 use super::listen::{Listen, ProtoType};
 use crate::address::{check_tcp, host_port};
 use crate::command::REDIS_VERSION;

@@ -14,7 +14,6 @@ mod check;
 mod embedded;
 mod file;
 mod io;
-mod jodis;
 mod listen;
 mod memory;
 mod rewrite;
@@ -25,6 +24,7 @@ mod switch;
 mod tests;
 mod transactions;
 
+pub use crate::compat::jodis::JodisName;
 pub use codis_service::config::{
     ByteSize, Change, ConfigError, Key, MemoryLimit, Period, Problem, Secret, SlowThreshold,
     UnitError, Written,
@@ -32,7 +32,6 @@ pub use codis_service::config::{
 pub use embedded::Embedded;
 pub use file::{Loaded, default_toml, load, parse};
 pub use io::Io;
-pub use jodis::JodisName;
 pub use listen::{Listen, ProtoType};
 pub use rewrite::RewriteError;
 pub use set::{FILE_ONLY, SetError};

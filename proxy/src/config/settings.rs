@@ -4,9 +4,9 @@
 //! all generated from this list. So the comments are plain text for operators. `check` has the
 //! rules that the type and the limits cannot express.
 
+use super::JodisName;
 use super::embedded::Embedded;
 use super::io::Io;
-use super::jodis::JodisName;
 use super::listen::ProtoType;
 use super::switch::Switch;
 use super::transactions::Transactions;

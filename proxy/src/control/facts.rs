@@ -3,11 +3,12 @@
 use crate::config::ProxyConfig;
 use codis_conventions::identity::{TOKEN_BYTES, TOKEN_DIGITS};
 use codis_service::address::host_port;
+use parking_lot::Mutex;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use time::OffsetDateTime;
 use time::format_description::FormatItem;
 use time::macros::format_description;
@@ -34,12 +35,12 @@ impl SharedToken {
     #[must_use]
     pub fn get(&self) -> String {
         // No panic can leave the data under this lock half changed.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     /// Replaces the token.
     pub fn set(&self, token: &str) {
-        token.clone_into(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        token.clone_into(&mut self.0.lock());
     }
 
     /// A new random token.
@@ -216,13 +217,13 @@ pub struct Model<'a> {
 
 impl Model<'_> {
     /// The time when the process started, as Codis writes it.
-    pub(super) fn start_time(&self) -> &str {
+    pub(crate) fn start_time(&self) -> &str {
         &self.start_time
     }
 }
 
 /// Formats a time as Codis does.
-pub(super) fn time_text(at: OffsetDateTime) -> String {
+pub(crate) fn time_text(at: OffsetDateTime) -> String {
     const FORMAT: &[FormatItem<'_>] = format_description!(
         "[year]-[month]-[day] [hour]:[minute]:[second].[subsecond digits:9] +0000 UTC"
     );
@@ -251,7 +252,7 @@ fn random_hex(bytes: usize) -> String {
 }
 
 /// `bytes` in lower-case hexadecimal.
-pub(super) fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(digit).collect()
 }
 

@@ -2,10 +2,9 @@
 //!
 //! It does everything that is not part of handling a single request. It runs the commands that need
 //! every shard (`INFO`, `CLIENT LIST`, `CONFIG`, `SLOWLOG`; [`questions`]), serves the admin pages
-//! ([`http`]), sends stats to other systems ([`report`]) and resolves host names ([`resolve`]). It
-//! follows the metadata group ([`link`]) or the sentinels of a Codis dashboard ([`sentinels`]),
-//! registers the proxy for clients ([`jodis`]), and reloads settings ([`reload`]). On a signal it
-//! stops or replaces the process ([`life`]).
+//! ([`http`]) and resolves host names ([`resolve`]). It follows the metadata group ([`link`]),
+//! reloads settings ([`reload`]), and starts the tasks of [`crate::compat`]. On a signal it stops
+//! or replaces the process ([`life`]).
 //!
 //! The safety of the group depends on the link, its acknowledgements, and the epochs that shards
 //! report. This work has the thread to itself. Pages, clients' questions and reports can be many
@@ -18,29 +17,25 @@
 //! the sockets of clients or servers, the ring, or the engine.
 
 mod aside;
-mod compat;
-mod facts;
-mod fillslots;
-mod http;
-mod jodis;
+pub(crate) mod deprecated;
+pub(crate) mod facts;
+pub(crate) mod http;
 mod life;
-mod link;
+pub(crate) mod link;
 mod monitors;
 mod questions;
 mod rate;
 mod reload;
 mod replaced;
-mod report;
 mod resolve;
 mod restart;
-mod sentinels;
 mod shards;
-mod state;
+pub(crate) mod state;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
-mod totals;
+pub(crate) mod totals;
 
 pub use facts::{CODIS_VERSION, Facts, Model, REDIS_COMPATIBLE_VERSION, SharedToken};
 pub use life::notify_service_manager;
@@ -49,6 +44,7 @@ pub use reload::Source;
 pub use shards::{ShardGone, ShardMailbox};
 
 use crate::clients::shard_of;
+use crate::compat::{jodis, report, sentinels};
 use crate::config::ProxyConfig;
 use crate::ids::{BackendId, SessionId};
 use crate::logging::{Level, LogControl};

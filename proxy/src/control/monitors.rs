@@ -3,8 +3,9 @@
 
 use super::shards::{Answers, Shards};
 use crate::messages::{MonitorLines, ShardMessage};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The clients in MONITOR mode, with their shards.
 #[derive(Debug, Default)]
@@ -21,7 +22,7 @@ impl Monitors {
         shard: usize,
         max: usize,
     ) -> Result<impl Future<Output = Answers<()>> + use<>, String> {
-        let mut clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.0.lock();
         if clients.len() >= max {
             return Err(format!(
                 "no more than {max} clients may monitor this proxy at a time: see \
@@ -34,7 +35,7 @@ impl Monitors {
 
     /// Removes a client. It may be one that was refused.
     pub(super) fn end(&self, shards: &Shards, client: u64) {
-        let mut clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.0.lock();
         if clients.remove(&client).is_some() {
             drop(announce(shards, &clients));
         }
@@ -42,7 +43,7 @@ impl Monitors {
 
     /// Passes a shard's lines on to the monitors on other shards.
     pub(super) fn spread(&self, shards: &Shards, from: usize, lines: MonitorLines) {
-        let clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let clients = self.0.lock();
         let lines = Arc::new(lines);
         let others: BTreeSet<usize> = clients.values().copied().filter(|to| *to != from).collect();
         for shard in others {

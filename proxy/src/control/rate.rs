@@ -31,15 +31,15 @@ pub(super) struct Sample {
 
 /// How much the counters increased per second.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(super) struct Rates {
+pub(crate) struct Rates {
     /// Requests per second.
-    pub(super) ops: f64,
+    pub(crate) ops: f64,
     /// Bytes from clients per second.
-    pub(super) bytes_in: f64,
+    pub(crate) bytes_in: f64,
     /// Bytes to clients per second.
-    pub(super) bytes_out: f64,
+    pub(crate) bytes_out: f64,
     /// CPU time per second: 1.0 is one fully used core.
-    pub(super) cpu: f64,
+    pub(crate) cpu: f64,
 }
 
 /// The newest samples, oldest first.

@@ -5,12 +5,13 @@
 //! command line, so changes by CONFIG SET are lost unless CONFIG REWRITE has saved them. Other
 //! changed settings are reported as needing a restart.
 
-use super::state::{State, lock};
+use super::state::State;
 use crate::config::{Loaded, ProxyConfig};
 use crate::tls;
 use codis_service::tls::{TlsError, Written, written};
+use parking_lot::Mutex;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tracing::{error, info, warn};
 
@@ -44,12 +45,12 @@ impl Source {
 
     /// Only changes of the file after this call are noticed.
     pub(super) fn note_settings(&self) {
-        *lock(&self.settings) = self.written();
+        *self.settings.lock() = self.written();
     }
 
     /// Whether the file has changed since it was last read.
     pub(super) fn has_changed(&self) -> bool {
-        self.written() != *lock(&self.settings)
+        self.written() != *self.settings.lock()
     }
 
     /// Call this before the certificates and keys in `config` are first read: any later change of

@@ -1,12 +1,12 @@
 //! Resolves host names for the shards, which must not wait for a name server themselves.
 
 use super::LOOKUPS_AT_A_TIME;
-use super::state::lock;
 use crate::config::ProtoType;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
@@ -64,7 +64,7 @@ impl Lookups {
 
     /// Starts a lookup of `address`, unless one is running.
     fn begin(self: &Arc<Self>, address: &str) -> watch::Receiver<Found> {
-        let mut running = lock(&self.running);
+        let mut running = self.running.lock();
         if let Some(found) = running.get(address) {
             return found.clone();
         }
@@ -73,7 +73,7 @@ impl Lookups {
         let (lookups, address) = (Arc::clone(self), address.to_owned());
         tokio::spawn(async move {
             let result = lookups.run(&address).await;
-            lock(&lookups.running).remove(&address);
+            lookups.running.lock().remove(&address);
             sender.send_replace(Some(result));
         });
         found
@@ -144,7 +144,7 @@ mod tests {
         let lookups = Arc::new(Lookups::by(move |_| {
             count.fetch_add(1, Ordering::Relaxed);
             // Returns when `end` is dropped.
-            let _ = lock(&ended).recv();
+            let _ = ended.lock().recv();
             Ok(vec![address("10.0.0.1:6379")])
         }));
         for _ in 0..2 {

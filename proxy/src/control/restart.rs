@@ -9,8 +9,8 @@ use super::SharedToken;
 use super::http::Server;
 use super::link::{Registration, Relocation};
 use super::state::State;
+use crate::compat::fillslots;
 use crate::successor::{Handover, Successor};
-use crate::topology::slots_to_json;
 use codis_service::address::host_port;
 use std::io;
 use std::net::{IpAddr, TcpListener};
@@ -35,7 +35,7 @@ pub(super) fn begin(
     let mut handover = handover;
     handover.token = state.facts.token.get();
     if state.link().is_none() {
-        let slots = serde_json::to_vec(&slots_to_json(&state.topology())).unwrap_or_default();
+        let slots = serde_json::to_vec(&fillslots::to_json(&state.topology())).unwrap_or_default();
         if let Err(error) = handover.leave_slots(&slots) {
             warn!("the new process starts without slots: {error}");
         }
@@ -75,7 +75,7 @@ fn move_pages(
     let port = listener.local_addr()?.port();
     serve_pages(state, pages, listener, aside)?;
     let host = host_port(&state.facts.admin_addr).map_or("127.0.0.1", |(host, _)| host);
-    Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+    Ok(codis_service::address::join(host, port))
 }
 
 /// Takes back the proxy's token and admin address after a failed attempt.

@@ -39,7 +39,7 @@ pub struct ShardGone;
 
 /// Why a shard's answer is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Missing {
+pub(crate) enum Missing {
     /// The shard took longer than [`PATIENCE`].
     #[error(
         "shard {0} did not answer within {limit} ms; it may be stuck, see its CPU time",

@@ -6,10 +6,10 @@ use super::link;
 use super::monitors::Monitors;
 use super::rate::{Rate, Rates, Sample, WINDOW_MIN};
 use super::reload::Source;
-use super::sentinels::Sentinels;
 use super::shards::{Missing, Shards};
 use super::totals::Totals;
 use super::{Log, Signal};
+use crate::compat::sentinels::Sentinels;
 use crate::config::ProxyConfig;
 use crate::figures::Figures;
 use crate::messages::ShardMessage;
@@ -20,8 +20,9 @@ use crate::topology::{SlotState, Topology};
 use codis_service::process::Process;
 use codis_service::rounds::Rounds;
 use codis_service::tls::TlsError;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -31,17 +32,17 @@ use tokio::time::Instant;
 const SAMPLED_AFTER_QUESTION: Duration = Duration::from_secs(60);
 
 /// Shared by all tasks of the control thread.
-pub(super) struct State {
+pub(crate) struct State {
     /// The mailboxes of the shards.
     pub(super) shards: Shards,
     /// The identity of this process.
-    pub(super) facts: Facts,
+    pub(crate) facts: Facts,
     /// The log file and its level.
-    pub(super) log: Box<dyn Log>,
+    pub(crate) log: Box<dyn Log>,
     /// The clients that run MONITOR.
     pub(super) monitors: Monitors,
     /// The sentinels that a Codis dashboard has named.
-    pub(super) sentinels: Sentinels,
+    pub(crate) sentinels: Sentinels,
     /// Where the settings are loaded from.
     pub(super) source: Source,
     /// The masters that may have been replaced, found once for simultaneous callers.
@@ -72,23 +73,23 @@ struct Sampler {
 }
 
 /// Everything that INFO and the admin pages show, at one point in time.
-pub(super) struct Snapshot {
+pub(crate) struct Snapshot {
     /// The counters of each shard that answered.
-    pub(super) shards: Vec<ShardStats>,
+    pub(crate) shards: Vec<ShardStats>,
     /// The shards that did not answer.
-    pub(super) missing: Vec<Missing>,
+    pub(crate) missing: Vec<Missing>,
     /// The sums over the shards that answered.
-    pub(super) totals: Totals,
+    pub(crate) totals: Totals,
     /// The rates at which the counters increase.
-    pub(super) rates: Rates,
+    pub(crate) rates: Rates,
     /// The process, as the kernel sees it.
-    pub(super) process: Process,
+    pub(crate) process: Process,
     /// The current settings.
-    pub(super) config: Arc<ProxyConfig>,
+    pub(crate) config: Arc<ProxyConfig>,
     /// The current topology.
-    pub(super) topology: Arc<Topology>,
+    pub(crate) topology: Arc<Topology>,
     /// The state of the link to the metadata group; `None` if the proxy follows none.
-    pub(super) link: Option<link::Status>,
+    pub(crate) link: Option<link::Status>,
 }
 
 impl State {
@@ -131,17 +132,17 @@ impl State {
     }
 
     /// The state of the link to the metadata group; `None` if the proxy follows none.
-    pub(super) fn link(&self) -> Option<link::Status> {
+    pub(crate) fn link(&self) -> Option<link::Status> {
         self.link.as_ref().map(|link| link.borrow().clone())
     }
 
     /// The current settings.
-    pub(super) fn config(&self) -> Arc<ProxyConfig> {
+    pub(crate) fn config(&self) -> Arc<ProxyConfig> {
         Arc::clone(&self.config.borrow())
     }
 
     /// The current topology.
-    pub(super) fn topology(&self) -> Arc<Topology> {
+    pub(crate) fn topology(&self) -> Arc<Topology> {
         Arc::clone(&self.topology.borrow())
     }
 
@@ -155,7 +156,7 @@ impl State {
         &self,
         change: impl FnOnce(&mut ProxyConfig) -> Result<T, E>,
     ) -> Result<T, E> {
-        let _changing = lock(&self.changing);
+        let _changing = self.changing.lock();
         let mut config = ProxyConfig::clone(&self.config());
         let answer = change(&mut config)?;
         if config.uses_tls() {
@@ -171,7 +172,7 @@ impl State {
     }
 
     /// Installs `topology` here and on every shard.
-    pub(super) fn install_topology(&self, topology: impl Into<Arc<Topology>>) {
+    pub(crate) fn install_topology(&self, topology: impl Into<Arc<Topology>>) {
         let topology = topology.into();
         self.shards.tell_all(|| ShardMessage::Topology(Arc::clone(&topology)));
         self.topology.send_replace(topology);
@@ -180,18 +181,18 @@ impl State {
     /// Updates the figures that only the servers know.
     pub(super) async fn look_at_servers(&self) {
         if let Some(figures) = self.shards.figures().await {
-            *lock(&self.figures) = figures;
+            *self.figures.lock() = figures;
         }
     }
 
     /// The latest figures from the servers.
     pub(super) fn figures(&self) -> Figures {
-        lock(&self.figures).clone()
+        self.figures.lock().clone()
     }
 
     /// Whether the proxy serves. A proxy without a metadata group and without slots waits for a
     /// Codis dashboard, which then sends the slots.
-    pub(super) fn is_online(&self) -> bool {
+    pub(crate) fn is_online(&self) -> bool {
         let slots = &self.topology().slots;
         let has_slots = || slots.iter().any(|slot| slot.state != SlotState::Offline);
         let has_begun = self.started.load(Ordering::Relaxed) || self.link.is_some() || has_slots();
@@ -199,17 +200,17 @@ impl State {
     }
 
     /// Records that a Codis dashboard has told the proxy to start.
-    pub(super) fn set_started(&self) {
+    pub(crate) fn set_started(&self) {
         self.started.store(true, Ordering::Relaxed);
     }
 
     /// Whether the proxy has been told to stop.
-    pub(super) fn is_draining(&self) -> bool {
+    pub(crate) fn is_draining(&self) -> bool {
         *self.draining.borrow()
     }
 
     /// Whether the proxy has been told to stop. The receiver also reports when that changes.
-    pub(super) fn draining(&self) -> watch::Receiver<bool> {
+    pub(crate) fn draining(&self) -> watch::Receiver<bool> {
         self.draining.subscribe()
     }
 
@@ -231,7 +232,7 @@ impl State {
     }
 
     /// The token of the process that has replaced this one, if any.
-    pub(super) fn successor(&self) -> Option<String> {
+    pub(crate) fn successor(&self) -> Option<String> {
         match &*self.successor.borrow() {
             Some(Ok(successor)) => Some(successor.token.clone()),
             _ => None,
@@ -244,20 +245,20 @@ impl State {
     }
 
     /// Stops the proxy, as SIGTERM does.
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         // An error means that the proxy has already ended.
         let _ = self.signals.send(Signal::End);
     }
 
     /// Sets the counters of every shard to zero.
-    pub(super) fn reset_stats(&self) {
+    pub(crate) fn reset_stats(&self) {
         self.shards.tell_all(|| ShardMessage::StatsReset);
-        lock(&self.rate).reset(Instant::now(), Process::read().cpu());
+        self.rate.lock().reset(Instant::now(), Process::read().cpu());
     }
 
     /// All counters now, and rates from now on (see [`super::rate`]). Simultaneous callers share
     /// one snapshot.
-    pub(super) async fn snapshot(self: &Arc<Self>) -> Arc<Snapshot> {
+    pub(crate) async fn snapshot(self: &Arc<Self>) -> Arc<Snapshot> {
         let snapshot = self.snapshots.ask(async { Arc::new(self.sample().await) }).await;
         self.sample_for_a_while();
         snapshot
@@ -277,7 +278,7 @@ impl State {
         };
         // If a shard is missing, the sums are too low, and would make the next rate too high.
         let complete = answers.missing.is_empty();
-        let rates = if complete { lock(&self.rate).sample(sample) } else { Rates::default() };
+        let rates = if complete { self.rate.lock().sample(sample) } else { Rates::default() };
         Snapshot {
             shards: answers.given.into_iter().map(|(_, stats)| stats).collect(),
             missing: answers.missing,
@@ -293,7 +294,7 @@ impl State {
     /// Takes a sample every second. Stops after some time without a request for the rates, or when
     /// no client request arrived between two samples, so that an idle proxy stays idle.
     fn sample_for_a_while(self: &Arc<Self>) {
-        let mut sampler = lock(&self.sampler);
+        let mut sampler = self.sampler.lock();
         sampler.until = Instant::now() + SAMPLED_AFTER_QUESTION;
         if std::mem::replace(&mut sampler.runs, true) {
             return;
@@ -305,7 +306,7 @@ impl State {
             loop {
                 tokio::time::sleep(WINDOW_MIN).await;
                 let now = state.sample().await.totals.ops();
-                let mut sampler = lock(&state.sampler);
+                let mut sampler = state.sampler.lock();
                 if before == Some(now) || Instant::now() >= sampler.until {
                     sampler.runs = false;
                     return;
@@ -314,10 +315,4 @@ impl State {
             }
         });
     }
-}
-
-/// Locks a mutex for a short time without waiting for anything else. The data under these locks is
-/// always consistent, so a panic while one is held is harmless.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

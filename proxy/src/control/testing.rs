@@ -16,14 +16,15 @@ use crate::stats::{
 };
 use crate::successor::Handover;
 use crate::topology::{Address, Topology};
+use parking_lot::Mutex;
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use tokio::sync::mpsc;
 
 /// How a fake shard treats messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Manner {
+pub(crate) enum Manner {
     Answers,
     /// Accepts messages and never answers.
     Silent,
@@ -33,7 +34,7 @@ pub(super) enum Manner {
 
 /// A message that a fake shard has received, without the channels in it.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Seen {
+pub(crate) enum Seen {
     Answer {
         session: SessionId,
         sequence: u32,
@@ -67,7 +68,7 @@ pub(super) enum Seen {
 }
 
 /// A shard's mailbox, and the shard behind it.
-pub(super) struct FakeShard {
+pub(crate) struct FakeShard {
     number: usize,
     manner: Manner,
     clients: Arc<Mutex<Vec<ClientInfo>>>,
@@ -78,7 +79,7 @@ pub(super) struct FakeShard {
     /// Messages that it does not answer. They are kept so that their channels stay open.
     unanswered: Mutex<Vec<ShardMessage>>,
     /// How many times it was asked for its counters.
-    pub(super) stats_asked: Arc<AtomicUsize>,
+    pub(crate) stats_asked: Arc<AtomicUsize>,
 }
 
 impl ShardMailbox for FakeShard {
@@ -90,7 +91,7 @@ impl ShardMailbox for FakeShard {
                 Ok(())
             }
             Manner::Silent => {
-                self.unanswered.lock().expect("no panic").push(message);
+                self.unanswered.lock().push(message);
                 Ok(())
             }
         }
@@ -121,17 +122,17 @@ impl FakeShard {
                 return;
             }
             ShardMessage::Clients(answer) => {
-                let _ = answer.send(self.clients.lock().expect("no panic").clone());
+                let _ = answer.send(self.clients.lock().clone());
                 return;
             }
             ShardMessage::WeighClients(answer) => {
-                let weights = self.weights.lock().expect("no panic");
+                let weights = self.weights.lock();
                 let largest = weights.iter().max().copied().unwrap_or(0);
                 let _ = answer.send(ClientsWeight { total: weights.iter().sum(), largest });
                 return;
             }
             ShardMessage::EvictClient { bytes_min } => {
-                let mut weights = self.weights.lock().expect("no panic");
+                let mut weights = self.weights.lock();
                 weights.sort_unstable();
                 Seen::Evict(weights.pop_if(|largest| *largest >= bytes_min))
             }
@@ -185,7 +186,7 @@ impl FakeShard {
     }
 
     fn kill(&self, filter: &KillFilter) -> u64 {
-        let mut clients = self.clients.lock().expect("no panic");
+        let mut clients = self.clients.lock();
         let before = clients.len();
         clients.retain(|client| !filter.matches(client));
         (before - clients.len()) as u64
@@ -193,7 +194,7 @@ impl FakeShard {
 }
 
 /// The counters of fake shard `shard`.
-pub(super) fn stats(shard: usize) -> ShardStats {
+pub(crate) fn stats(shard: usize) -> ShardStats {
     let mut latency = Histogram::default();
     for _ in 0..100 {
         latency.record(100);
@@ -296,9 +297,9 @@ fn clients(shard: usize) -> Vec<ClientInfo> {
 
 /// A log that only records calls.
 #[derive(Debug, Default)]
-pub(super) struct FakeLog {
-    pub(super) reopened: AtomicUsize,
-    pub(super) level: Mutex<Option<Level>>,
+pub(crate) struct FakeLog {
+    pub(crate) reopened: AtomicUsize,
+    pub(crate) level: Mutex<Option<Level>>,
 }
 
 impl Log for Arc<FakeLog> {
@@ -307,7 +308,7 @@ impl Log for Arc<FakeLog> {
     }
 
     fn set_level(&self, level: Level) {
-        *self.level.lock().expect("no panic") = Some(level);
+        *self.level.lock() = Some(level);
     }
 
     fn lost_lines(&self) -> u64 {
@@ -316,21 +317,21 @@ impl Log for Arc<FakeLog> {
 }
 
 /// A control plane with fake shards.
-pub(super) struct Fixture {
-    pub(super) control: Control,
+pub(crate) struct Fixture {
+    pub(crate) control: Control,
     /// Sends messages to the control plane as the shards do.
-    pub(super) shards: mpsc::UnboundedSender<ControlMessage>,
+    pub(crate) shards: mpsc::UnboundedSender<ControlMessage>,
     /// The messages that the shards received: shard and message.
-    pub(super) seen: mpsc::UnboundedReceiver<(usize, Seen)>,
-    pub(super) admin: SocketAddr,
-    pub(super) log: Arc<FakeLog>,
+    pub(crate) seen: mpsc::UnboundedReceiver<(usize, Seen)>,
+    pub(crate) admin: SocketAddr,
+    pub(crate) log: Arc<FakeLog>,
     /// How many times shard 0 was asked for its counters.
-    pub(super) stats_asked: Arc<AtomicUsize>,
-    pub(super) token: String,
+    pub(crate) stats_asked: Arc<AtomicUsize>,
+    pub(crate) token: String,
 }
 
 /// Makes one fake shard per manner. `set` changes the settings.
-pub(super) fn fixture_with(manners: &[Manner], set: impl FnOnce(&mut ProxyConfig)) -> Fixture {
+pub(crate) fn fixture_with(manners: &[Manner], set: impl FnOnce(&mut ProxyConfig)) -> Fixture {
     let (sender, inbox) = mpsc::unbounded_channel();
     let (seen_sender, seen) = mpsc::unbounded_channel();
     let stats_asked = Arc::new(AtomicUsize::new(0));
@@ -370,7 +371,7 @@ pub(super) fn fixture_with(manners: &[Manner], set: impl FnOnce(&mut ProxyConfig
 }
 
 /// Makes one fake shard per manner.
-pub(super) fn fixture(manners: &[Manner]) -> Fixture {
+pub(crate) fn fixture(manners: &[Manner]) -> Fixture {
     fixture_with(manners, |_| {})
 }
 
@@ -378,12 +379,12 @@ pub(super) fn fixture(manners: &[Manner]) -> Fixture {
 fn topology() -> Topology {
     let json = r#"[{"id":0,"backend_addr":"127.0.0.1:6380","backend_addr_group_id":1},
                    {"id":1,"backend_addr":"127.0.0.1:6380","backend_addr_group_id":1}]"#;
-    crate::topology::parse_fillslots(json).expect("a list of slots")
+    crate::compat::fillslots::parse(json).expect("a list of slots")
 }
 
 impl Fixture {
     /// Only the state, for tests that do not need the loop.
-    pub(super) fn state(self) -> (Arc<State>, mpsc::UnboundedReceiver<(usize, Seen)>) {
+    pub(crate) fn state(self) -> (Arc<State>, mpsc::UnboundedReceiver<(usize, Seen)>) {
         let Control { shards, config, topology, log, facts, source, .. } = self.control;
         let (signals, _) = mpsc::unbounded_channel();
         let shards = Shards::new(shards);
@@ -391,7 +392,7 @@ impl Fixture {
     }
 
     /// Starts the loop in a task.
-    pub(super) fn start(self) -> Running {
+    pub(crate) fn start(self) -> Running {
         let (signals, receiver) = mpsc::unbounded_channel();
         let aside = tokio::runtime::Handle::current();
         let exit = tokio::spawn(super::serve(self.control, signals.clone(), receiver, aside));
@@ -409,25 +410,25 @@ impl Fixture {
 }
 
 /// A running control plane.
-pub(super) struct Running {
-    pub(super) exit: tokio::task::JoinHandle<super::Exit>,
+pub(crate) struct Running {
+    pub(crate) exit: tokio::task::JoinHandle<super::Exit>,
     pub(super) signals: mpsc::UnboundedSender<Signal>,
-    pub(super) shards: mpsc::UnboundedSender<ControlMessage>,
-    pub(super) seen: mpsc::UnboundedReceiver<(usize, Seen)>,
-    pub(super) admin: SocketAddr,
-    pub(super) log: Arc<FakeLog>,
-    pub(super) stats_asked: Arc<AtomicUsize>,
-    pub(super) token: String,
+    pub(crate) shards: mpsc::UnboundedSender<ControlMessage>,
+    pub(crate) seen: mpsc::UnboundedReceiver<(usize, Seen)>,
+    pub(crate) admin: SocketAddr,
+    pub(crate) log: Arc<FakeLog>,
+    pub(crate) stats_asked: Arc<AtomicUsize>,
+    pub(crate) token: String,
 }
 
 impl Running {
     /// The next message that a shard received.
-    pub(super) async fn next(&mut self) -> (usize, Seen) {
+    pub(crate) async fn next(&mut self) -> (usize, Seen) {
         self.seen.recv().await.expect("the shards are there")
     }
 
     /// Sends a message as a shard.
-    pub(super) fn say(&self, message: ControlMessage) {
+    pub(crate) fn say(&self, message: ControlMessage) {
         self.shards.send(message).expect("the control plane runs");
     }
 
@@ -436,7 +437,7 @@ impl Running {
     }
 
     /// The value that authenticates a caller of the API.
-    pub(super) fn xauth(&self) -> String {
-        super::http::pages::xauth(&["codis-demo", "pw-of-the-product", &self.token])
+    pub(crate) fn xauth(&self) -> String {
+        crate::compat::api::xauth(&["codis-demo", "pw-of-the-product", &self.token])
     }
 }

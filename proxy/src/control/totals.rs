@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 
 /// Sums over all shards.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Totals {
+pub(crate) struct Totals {
     /// By command, in alphabetical order.
-    pub(super) commands: BTreeMap<&'static str, CommandStats>,
+    pub(crate) commands: BTreeMap<&'static str, CommandStats>,
     /// By server, in the order of group, role and address.
-    pub(super) servers: BTreeMap<ServerKey, ServerTotals>,
+    pub(crate) servers: BTreeMap<ServerKey, ServerTotals>,
     /// Everything that is not specific to a command or a server.
-    pub(super) metrics: ShardMetrics,
+    pub(crate) metrics: ShardMetrics,
     pub(super) pubsub: PubsubStats,
     /// Client connections that the proxy has closed, by reason.
     pub(super) sessions_cut: BTreeMap<CutReason, u64>,
@@ -25,33 +25,33 @@ pub(super) struct Totals {
 
 /// One server, as the topology names it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ServerKey {
+pub(crate) struct ServerKey {
     /// The group's number.
-    pub(super) group: u32,
+    pub(crate) group: u32,
     /// Whether it is a replica there.
     pub(super) replica: bool,
     /// Its address.
-    pub(super) address: String,
+    pub(crate) address: String,
 }
 
 impl ServerKey {
     /// The role in the group, in Redis's words.
-    pub(super) fn role(&self) -> &'static str {
+    pub(crate) fn role(&self) -> &'static str {
         if self.replica { "replica" } else { "master" }
     }
 }
 
 /// The connections of all shards and databases to one server.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ServerTotals {
+pub(crate) struct ServerTotals {
     /// Connections in each state, in the order of [`STATES`].
-    pub(super) states: [u64; STATES.len()],
+    pub(crate) states: [u64; STATES.len()],
     /// What they have sent and received.
-    pub(super) metrics: BackendMetrics,
+    pub(crate) metrics: BackendMetrics,
     /// The last error of a connection that is down now, else the last known error.
-    pub(super) last_error: String,
+    pub(crate) last_error: String,
     /// The slowest of the newest PINGs, in microseconds.
-    pub(super) ping_us: u32,
+    pub(crate) ping_us: u32,
     /// For a replica, the greatest age of its data that any shard has seen, in microseconds.
     pub(super) lag_us: Option<u64>,
     /// Whether a shard reads from it.
@@ -59,7 +59,7 @@ pub(super) struct ServerTotals {
 }
 
 /// The states of a connection, with their names.
-pub(super) const STATES: [(BackendState, &str); 4] = [
+pub(crate) const STATES: [(BackendState, &str); 4] = [
     (BackendState::Idle, "idle"),
     (BackendState::Connecting, "connecting"),
     (BackendState::Ready, "ready"),
@@ -121,18 +121,18 @@ impl Totals {
     }
 
     /// The sum of one counter over all commands.
-    pub(super) fn sum(&self, counter: impl Fn(&CommandStats) -> u64) -> u64 {
+    pub(crate) fn sum(&self, counter: impl Fn(&CommandStats) -> u64) -> u64 {
         self.commands.values().map(counter).sum()
     }
 
     /// Requests answered.
-    pub(super) fn ops(&self) -> u64 {
+    pub(crate) fn ops(&self) -> u64 {
         self.sum(|stats| stats.calls)
     }
 }
 
 /// How many requests one shard has answered.
-pub(super) fn shard_ops(shard: &ShardStats) -> u64 {
+pub(crate) fn shard_ops(shard: &ShardStats) -> u64 {
     shard.commands.iter().map(|(_, stats)| stats.calls).sum()
 }
 

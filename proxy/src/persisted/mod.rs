@@ -24,13 +24,13 @@ pub use file::{Damage, PersistedTopology};
 
 use codis_conventions::identity::is_token;
 use codis_service::release::NewerFormat;
+use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 const LOCK: &str = "LOCK";
 const TOKEN: &str = "token";
@@ -138,7 +138,7 @@ impl DataDir {
     pub fn take_back(&self) -> Result<(), PersistedError> {
         lock_file(&self.lock, &self.path)?;
         self.lent.store(false, Ordering::Relaxed);
-        let skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let skipped = self.skipped.lock().take();
         let Some(skipped) = skipped else { return Ok(()) };
         // The other process may have persisted a newer one.
         match self.load() {
@@ -192,7 +192,7 @@ impl DataDir {
     /// The system refuses. The old topology stays in place.
     pub fn save(&self, persisted: PersistedTopology) -> Result<(), PersistedError> {
         if self.lent.load(Ordering::Relaxed) {
-            *self.skipped.lock().unwrap_or_else(PoisonError::into_inner) = Some(persisted);
+            *self.skipped.lock() = Some(persisted);
             return Ok(());
         }
         replace(&self.path, TOPOLOGY, |_| Ok(file::encode(persisted)))

@@ -226,9 +226,8 @@ impl User {
     }
 
     fn may_access(&self, key: &[u8], flags: KeyFlags) -> bool {
-        let reads = flags.any(KeyFlags::ACCESS);
-        let writes =
-            flags.any(KeyFlags::of(&[KeyFlags::INSERT, KeyFlags::DELETE, KeyFlags::UPDATE]));
+        let reads = flags.intersects(KeyFlags::ACCESS);
+        let writes = flags.intersects(KeyFlags::INSERT | KeyFlags::DELETE | KeyFlags::UPDATE);
         let allows = |pattern: &KeyPattern| {
             (!reads || pattern.read)
                 && (!writes || pattern.write)

@@ -4,9 +4,10 @@ use crate::calls::{Member, connect};
 use codis_proto::admin::v1::watch_event::{Change, Current, Event};
 use codis_proto::admin::v1::{Changed, RequestId, WatchRequest};
 use codis_proto::meta::v1::Topology;
+use parking_lot::Mutex;
 use prost::Message as _;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -93,8 +94,8 @@ impl Journal {
         }
     }
 
-    fn pages(&self) -> std::sync::MutexGuard<'_, Pages> {
-        self.0.lock().expect("nothing panics under this lock")
+    fn pages(&self) -> parking_lot::MutexGuard<'_, Pages> {
+        self.0.lock()
     }
 
     fn saw_topology(&self, member: usize, topology: &Topology) {

@@ -1,6 +1,6 @@
 //! Values that several operators read and write in parallel, with their histories.
 
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action, History};
@@ -42,18 +42,18 @@ impl Register {
     }
 
     fn add(&self, operation: Operation) {
-        self.history.lock().expect("nothing panics under this lock").push(operation);
+        self.history.lock().push(operation);
     }
 
     /// The length of the history.
     pub fn len(&self) -> usize {
-        self.history.lock().expect("nothing panics under this lock").len()
+        self.history.lock().len()
     }
 
     /// Whether the history is linearizable: an order of the operations, each between its call and
     /// its reply, explains all results. The initial value is 0.
     pub fn is_linearizable(&self) -> bool {
-        let history = self.history.lock().expect("nothing panics under this lock");
+        let history = self.history.lock();
         let mut events = Vec::with_capacity(2 * history.len());
         for (process, operation) in history.iter().enumerate() {
             events.push((operation.called, process, Action::Call(operation.what)));

@@ -1,13 +1,13 @@
 //! Unpacks a fixture, and starts today's programs on its files.
 
 use codis_testbed::{Admin, Client, Process, Value, beside, eventually};
+use parking_lot::Mutex;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::MetadataExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 use tempfile::TempDir;
 
 /// The port of the server that has the keys that clients must find.
@@ -40,7 +40,7 @@ pub fn connect(address: &str) -> Client {
 pub fn for_each_fixture(test: impl Fn(&Fixture) + Sync) {
     // The tests take turns, because they need the same addresses.
     static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = TURN.lock();
     let wanted = std::env::var("CODIS_FIXTURE").unwrap_or_default();
     let releases = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/fixtures"));
     let mut archives: Vec<PathBuf> = releases.iter().flat_map(|path| entries(path)).collect();
@@ -48,7 +48,7 @@ pub fn for_each_fixture(test: impl Fn(&Fixture) + Sync) {
     assert!(!archives.is_empty(), "no fixture has {wanted:?} in its name");
 
     let (archives, failed) = (Mutex::new(archives), Mutex::new(String::new()));
-    let next = || archives.lock().expect("nothing panics with it").pop();
+    let next = || archives.lock().pop();
     let work = || {
         while let Some(archive) = next() {
             let fixture = Fixture::unpack(&archive);
@@ -56,12 +56,12 @@ pub fn for_each_fixture(test: impl Fn(&Fixture) + Sync) {
                 let why = panic.downcast_ref::<String>().map_or("see above", String::as_str);
                 let log = fs::read_to_string(fixture.path("log")).unwrap_or_default();
                 let text = format!("\n=== {} failed: {why}\n{log}", archive.display());
-                failed.lock().expect("nothing panics with it").push_str(&text);
+                failed.lock().push_str(&text);
             }
         }
     };
     std::thread::scope(|scope| (0..AT_ONCE).for_each(|_| drop(scope.spawn(work))));
-    let failed = failed.into_inner().expect("nothing panics with it");
+    let failed = failed.into_inner();
     assert!(failed.is_empty(), "{failed}");
 }
 

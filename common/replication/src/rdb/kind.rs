@@ -1,4 +1,8 @@
-//! The types of values, and the structure of each.
+//! The types of values and the versions of RDB.
+//!
+//! A new type needs one row in `Kind::facts`. Its keys are then moved and imported whole, between
+//! servers that know the type. `crate::value` reads the elements of some types, and
+//! `crate::rewrite` converts some for older servers; both leave all others alone.
 
 use super::walk::Step::{self, Bytes, Each, EachBehind, Element, Module, Number, Score, Text};
 
@@ -95,39 +99,121 @@ const STREAM_5: &[Step] = stream!(
     [Number, Number, Each(&[Text, Each(&[Text, Number, Number])]), Number, Number]
 );
 
+/// The lowest version of Valkey's own. No server confuses its types with those of Redis.
+pub const VALKEY_VERSION_MIN: u16 = 80;
+
+/// The last version that Valkey shares with Redis.
+pub const SHARED_VERSION_MAX: u16 = 11;
+
+/// The first two numbers of a server's version: major and minor.
+pub type Release = (u32, u32);
+
+/// A line of servers with its own release numbers.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Vendor {
+    /// Its name in messages.
+    pub name: &'static str,
+    /// The field of INFO that has its release.
+    pub release_field: &'static str,
+    /// The first release that writes each version: `RDB_VERSION` in its `src/rdb.h`. A newer
+    /// release needs no row, because it shows its version in what DUMP returns.
+    pub versions: &'static [(Release, u16)],
+    /// The newest release whose values can be rebuilt exactly from their elements. Before you raise
+    /// it, check what that release's `rdbSaveObject` writes.
+    pub newest_checked: Release,
+}
+
+impl Vendor {
+    /// Forks also report a release of Redis, for old clients. So Redis comes last.
+    pub const ALL: [&Self; 2] = [&Self::VALKEY, &Self::REDIS];
+
+    /// Valkey started as Redis 7.2. It does not read the versions between its two.
+    pub const VALKEY: Self = Self {
+        name: "Valkey",
+        release_field: "valkey_version",
+        versions: &[((7, 2), SHARED_VERSION_MAX), ((9, 0), VALKEY_VERSION_MIN)],
+        newest_checked: (9, 1),
+    };
+
+    const REDIS: Self = Self {
+        name: "Redis",
+        release_field: "redis_version",
+        versions: &[
+            ((2, 6), 6),
+            ((3, 2), 7),
+            ((4, 0), 8),
+            ((5, 0), 9),
+            ((7, 0), 10),
+            ((7, 2), 11),
+            ((7, 4), 12),
+            ((8, 6), 13),
+        ],
+        newest_checked: (8, 8),
+    };
+}
+
+/// What is known about a type.
+struct Facts {
+    name: &'static str,
+    version: u16,
+    /// Empty if the value cannot be read by steps.
+    steps: &'static [Step],
+    has_field_times: bool,
+}
+
 impl Kind {
+    /// The table of types: the name, the version of RDB that introduced it, and its structure.
+    fn facts(self) -> Facts {
+        use Flavour::{Redis, Valkey};
+        let plain = |name, version, steps| Facts { name, version, steps, has_field_times: false };
+        let expiring = |name, version, steps| Facts { name, version, steps, has_field_times: true };
+        match (self.code, self.flavour) {
+            // `RESTORE` exists since Redis 2.6, so no version below 6 is needed.
+            (0, _) => plain("string", 6, &[Text]),
+            (1, _) => plain("list", 6, &[Each(&[Text])]),
+            (2, _) => plain("set", 6, &[Each(&[Text])]),
+            (3, _) => plain("zset", 6, &[Each(&[Text, Score])]),
+            (4, _) => plain("hash", 6, &[Each(&[Text, Text])]),
+            (5, _) => plain("zset", 8, &[Each(&[Text, Bytes(8)])]),
+            (6, _) => plain("module", 6, &[]),
+            (7, _) => plain("module", 8, &[Number, Module]),
+            // A zipmap, a ziplist, an intset or a listpack is one string.
+            (9 | 13, _) => plain("hash", 6, &[Text]),
+            (10, _) => plain("list", 6, &[Text]),
+            (11, _) => plain("set", 6, &[Text]),
+            (12, _) => plain("zset", 6, &[Text]),
+            (14, _) => plain("list", 7, &[Each(&[Text])]),
+            (15, _) => plain("stream", 9, STREAM_1),
+            (16, _) => plain("hash", 10, &[Text]),
+            (17, _) => plain("zset", 10, &[Text]),
+            (18, _) => plain("list", 10, &[Each(&[Number, Text])]),
+            (19, _) => plain("stream", 10, STREAM_2),
+            (20, _) => plain("set", 11, &[Text]),
+            (21, _) => plain("stream", 11, STREAM_3),
+            (22, Redis) => expiring("hash", 12, &[Each(&[Number, Text, Text])]),
+            (23, Redis) => expiring("hash", 12, &[Text]),
+            (24, Redis) => expiring("hash", 12, &[TIME, Each(&[Number, Text, Text])]),
+            (25, Redis) => expiring("hash", 12, &[TIME, Text]),
+            (26, Redis) => plain("stream", 13, STREAM_4),
+            (27, Redis) => plain("stream", 14, STREAM_5),
+            (28, Redis) => {
+                plain("array", 14, &[EachBehind { first: &[Each(&[Number])], each: &[Element] }])
+            }
+            _ if self.has_template() => plain("hash", 15, &[]),
+            (33, Redis) => plain("bitmap", 17, &[Number, Text]),
+            (34, Redis) => expiring("set", 17, &[TIME, Text]),
+            (35, Redis) => expiring("set", 17, &[TIME, Each(&[Number, Text])]),
+            (36, Redis) => plain("rate limiter", 17, &[Number]),
+            (_, Redis) => plain("unknown", 17, &[]),
+            (22, Valkey) => expiring("hash", 80, &[Each(&[Text, Text, TIME])]),
+            (23, Valkey) => plain("path hash", 81, &[Each(&[Text, Each(&[Text, Text])])]),
+            (_, Valkey) => plain("unknown", 81, &[]),
+        }
+    }
+
     /// The structure of the value; `None` for an unknown type.
     pub(super) fn steps(self) -> Option<&'static [Step]> {
-        Some(match (self.code, self.flavour) {
-            // A string, or another type encoded in one string: zipmap, ziplist, intset, listpack.
-            (0 | 9..=13 | 16 | 17 | 20, _) => &[Text],
-            (1 | 2 | 14, _) => &[Each(&[Text])],
-            (3, _) => &[Each(&[Text, Score])],
-            (4, _) => &[Each(&[Text, Text])],
-            (5, _) => &[Each(&[Text, Bytes(8)])],
-            (7, _) => &[Number, Module],
-            (15, _) => STREAM_1,
-            (18, _) => &[Each(&[Number, Text])],
-            (19, _) => STREAM_2,
-            (21, _) => STREAM_3,
-            // Hashes whose fields have a time to live.
-            (22, Flavour::Valkey) => &[Each(&[Text, Text, TIME])],
-            (22, Flavour::Redis) => &[Each(&[Number, Text, Text])],
-            (23, Flavour::Redis) => &[Text],
-            (24, Flavour::Redis) => &[TIME, Each(&[Number, Text, Text])],
-            (25, Flavour::Redis) => &[TIME, Text],
-            (26, Flavour::Redis) => STREAM_4,
-            (27, Flavour::Redis) => STREAM_5,
-            (28, Flavour::Redis) => &[EachBehind { first: &[Each(&[Number])], each: &[Element] }],
-            // Roaring bitmaps, sets whose members have a time to live, and rate limiters.
-            (33, Flavour::Redis) => &[Number, Text],
-            (34, Flavour::Redis) => &[TIME, Text],
-            (35, Flavour::Redis) => &[TIME, Each(&[Number, Text])],
-            (36, Flavour::Redis) => &[Number],
-            // Paths, each with its fields.
-            (23, Flavour::Valkey) => &[Each(&[Text, Each(&[Text, Text])])],
-            _ => return None,
-        })
+        Some(self.facts().steps).filter(|steps| !steps.is_empty())
     }
 
     /// Whether it is a hash whose field names stand in a template.
@@ -144,47 +230,19 @@ impl Kind {
     /// Whether elements of the value have a time to live of their own.
     #[must_use]
     pub fn has_field_times(self) -> bool {
-        matches!((self.code, self.flavour), (22, _) | (23..=25 | 34 | 35, Flavour::Redis))
+        self.facts().has_field_times
     }
 
     /// The version of RDB that introduced the type. Payloads for `RESTORE` contain it, because a
     /// server refuses any version above its own, whatever the value is.
     #[must_use]
     pub fn payload_version(self) -> u16 {
-        match (self.code, self.flavour) {
-            // `RESTORE` exists since Redis 2.6, so no lower version is needed.
-            (0..=4 | 6 | 8..=13, _) => 6,
-            (14, _) => 7,
-            (5 | 7, _) => 8,
-            (15, _) => 9,
-            (16..=19, _) => 10,
-            (20 | 21, _) => 11,
-            (22..=25, Flavour::Redis) => 12,
-            (26, Flavour::Redis) => 13,
-            (27 | 28, Flavour::Redis) => 14,
-            (29..=32, Flavour::Redis) => 15,
-            (_, Flavour::Redis) => 17,
-            (22, Flavour::Valkey) => 80,
-            (_, Flavour::Valkey) => 81,
-        }
+        self.facts().version
     }
 
     /// The name of the type, as `TYPE` returns it for the common ones.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match (self.code, self.flavour) {
-            (0, _) => "string",
-            (1 | 10 | 14 | 18, _) => "list",
-            (2 | 11 | 20, _) | (34 | 35, Flavour::Redis) => "set",
-            (3 | 5 | 12 | 17, _) => "zset",
-            (4 | 9 | 13 | 16 | 22, _) | (23..=25 | 29..=32, Flavour::Redis) => "hash",
-            (23, Flavour::Valkey) => "path hash",
-            (33, Flavour::Redis) => "bitmap",
-            (36, Flavour::Redis) => "rate limiter",
-            (15 | 19 | 21, _) | (26 | 27, Flavour::Redis) => "stream",
-            (28, Flavour::Redis) => "array",
-            (6 | 7, _) => "module",
-            _ => "unknown",
-        }
+        self.facts().name
     }
 }

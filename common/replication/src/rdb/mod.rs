@@ -20,7 +20,9 @@ mod walk;
 mod tests;
 
 pub use error::RdbError;
-pub use kind::{Flavour, Kind, ModuleName};
+pub use kind::{
+    Flavour, Kind, ModuleName, Release, SHARED_VERSION_MAX, VALKEY_VERSION_MIN, Vendor,
+};
 
 use crc_fast::{CrcAlgorithm, Digest};
 use parts::{Parts, SHORT};

@@ -1,6 +1,5 @@
 //! Injects faults, and ends them.
 
-use crate::leader::desk::lock;
 use crate::plan::{Bug, Trouble};
 use crate::server::data::Value;
 use crate::server::{Run, Server};
@@ -144,7 +143,7 @@ impl World {
         {
             target.data = older.clone();
         }
-        let epoch = lock(&self.group).state.epoch();
+        let epoch = self.group.lock().state.epoch();
         self.at(self.now + pause, Event::Promote { server, epoch });
     }
 
@@ -157,7 +156,7 @@ impl World {
         };
         self.must_apply(advance(pb::PromoteStep::Prepared));
         let fence = (0, FENCE_KEY.as_bytes().to_vec());
-        let newest = fence_value(lock(&self.group).state.epoch(), &self.plan.settings.product_auth);
+        let newest = fence_value(self.group.lock().state.epoch(), &self.plan.settings.product_auth);
         self.servers[server].data.put(fence, Value::Text(newest.into_bytes()), None);
         self.must_apply(advance(pb::PromoteStep::Finished));
         let finish = pb::GroupPromoteFinish { group, epoch, ..Default::default() };
@@ -199,7 +198,7 @@ impl World {
 
     /// Elects a new leader. The old one may be dead, continue for a while, or be frozen first.
     fn depose(&mut self, pause: u64) {
-        let old = lock(&self.group).leader();
+        let old = self.group.lock().leader();
         self.tell(|| format!("leader {old} is deposed"));
         if self.rng.u8(..16) < FROZEN_LEADERS {
             self.leaders[old].frozen = true;

@@ -1,6 +1,5 @@
 //! The metadata group: the real state machine, with a log that only orders the commands.
 
-use crate::leader::desk::lock;
 use crate::plan::Bug;
 use crate::server::data::Place;
 use crate::world::{Event, World};
@@ -8,9 +7,10 @@ use codis_proto::meta::v1 as pb;
 use codis_proxy::topology::{Topology, from_group};
 use codis_state::placement::Placement;
 use codis_state::{State, VERSION};
+use parking_lot::Mutex;
 use pb::command::Change;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// In this many of 256 cases, a step is executed without its leader ever learning about it.
 pub(crate) const REFUSED_LATE: u8 = 4;
@@ -91,7 +91,7 @@ impl World {
             self.owners()
         });
         let (outcome, before, after) = {
-            let mut group = lock(&self.group);
+            let mut group = self.group.lock();
             let before = group.state.epoch();
             group.applied += 1;
             let command = pb::Command {
@@ -131,7 +131,7 @@ impl World {
 
     /// Sends the newest topology to every proxy.
     fn publish(&mut self) {
-        let topology = lock(&self.group).state.topology().clone();
+        let topology = self.group.lock().state.topology().clone();
         let epoch = topology.epoch;
         match from_group(&topology, "") {
             Ok(topology) => drop(self.topologies.insert(epoch, Arc::new(topology))),
@@ -143,7 +143,7 @@ impl World {
     }
 
     pub(crate) fn send_topology(&mut self, proxy: usize) {
-        let epoch = lock(&self.group).state.epoch();
+        let epoch = self.group.lock().state.epoch();
         // A proxy that is cut off from the group makes its clients wait until it is connected
         // again.
         let slow = self.servers_may_fail() && self.rng.u8(..12) == 0;
@@ -159,12 +159,12 @@ impl World {
 
     /// The change of placement rules that is in progress.
     pub(crate) fn rules_change(&self) -> Option<pb::PlacementChange> {
-        rules(lock(&self.group).state.data()).change
+        rules(self.group.lock().state.data()).change
     }
 
     /// An injected bug: a topology with the coming rules, in place of one that holds requests back.
     pub(crate) fn with_coming_rules(&self, epoch: u64) -> Option<Arc<Topology>> {
-        let mut topology = lock(&self.group).state.topology().clone();
+        let mut topology = self.group.lock().state.topology().clone();
         let placing = |slot: &pb::TopologySlot| slot.kind() == pb::SlotKind::Placing;
         if topology.epoch != epoch || !topology.slots.iter().any(placing) {
             return None;
@@ -178,19 +178,19 @@ impl World {
 
     /// The group that owns a key, according to the newest state.
     pub(crate) fn owner(&self, place: &Place) -> u32 {
-        let group = lock(&self.group);
+        let group = self.group.lock();
         let data = group.state.data();
         data.slots[slot_by(&rules(data).rules, place)].group
     }
 
     /// The slot of a key.
     pub(crate) fn slot_of(&self, place: &Place) -> u32 {
-        slot_by(&rules(lock(&self.group).state.data()).rules, place) as u32
+        slot_by(&rules(self.group.lock().state.data()).rules, place) as u32
     }
 
     /// Whether a key is about to move to a group.
     pub(crate) fn is_pending_target(&self, target: u32, place: &Place) -> bool {
-        let group = lock(&self.group);
+        let group = self.group.lock();
         let data = group.state.data();
         let rules = rules(data);
         let slot = &data.slots[slot_by(&rules.rules, place)];
@@ -203,7 +203,7 @@ impl World {
 
     /// Whether a key is about to change its owner.
     pub(crate) fn is_at_barrier(&self, place: &Place) -> bool {
-        let group = lock(&self.group);
+        let group = self.group.lock();
         let data = group.state.data();
         let rules = rules(data);
         let slot = &data.slots[slot_by(&rules.rules, place)];

@@ -50,8 +50,8 @@ mod walks;
 mod world;
 
 use codis_testbed::{Seeds, caught, for_each};
+use parking_lot::Mutex;
 use plan::Bug;
-use std::sync::Mutex;
 use verdict::{Outcome, run};
 
 const SEEDS: Seeds = Seeds { program: "-p codis-simulation --test moves", all: 10_000 };
@@ -103,12 +103,12 @@ fn every_broken_rule_is_found() {
     };
     let missed = Mutex::new(Vec::new());
     for_each(&Bug::ALL, |bug| match found(bug) {
-        None => missed.lock().expect("no panic under the lock").push(bug),
+        None => missed.lock().push(bug),
         Some((seed, why)) => {
             let why = why.lines().next().unwrap_or_default();
             println!("{bug:?}: seed {seed} shows it: {why}");
         }
     });
-    let missed = missed.into_inner().expect("no panic under the lock");
+    let missed = missed.into_inner();
     assert!(missed.is_empty(), "not found within {BUG_SEEDS} seeds: {missed:?}");
 }

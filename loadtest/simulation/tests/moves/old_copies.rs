@@ -3,7 +3,6 @@
 //!
 //! The histories cannot show this, because they allow every loss that a single server would have.
 
-use crate::leader::desk::lock;
 use crate::server::data::{Data, Place};
 use crate::server::reply::Request;
 use crate::server::{Near, Server};
@@ -59,7 +58,7 @@ impl World {
 
     /// Forgets the old copies whose keys are safe now. Call it before that can change.
     pub(crate) fn note_safe_copies(&mut self) {
-        if settings::text(lock(&self.group).state.data(), Setting::MigrationDurability) == "none" {
+        if settings::text(self.group.lock().state.data(), Setting::MigrationDurability) == "none" {
             return self.old_copies.clear();
         }
         self.old_copies.retain(|(_, place), handover| {

@@ -1,6 +1,5 @@
 //! The operator, who migrates slots back and forth and cancels migrations.
 
-use crate::leader::desk::lock;
 use crate::plan::{Key, Trouble};
 use crate::server::data::Value;
 use crate::world::{Event, World};
@@ -93,7 +92,7 @@ impl World {
             Some(change) => change.rules.clone(),
             None => all.rules.clone(),
         };
-        let known = lock(&self.group).state.data().placement.as_ref().map(rules);
+        let known = self.group.lock().state.data().placement.as_ref().map(rules);
         let mut remove = known.unwrap_or_default();
         remove.retain(|known| {
             let same = |rule: &pb::PlacementRule| {

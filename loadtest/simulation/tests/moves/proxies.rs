@@ -2,7 +2,6 @@
 //!
 //! The driver here is simple. The other simulation, `tests/engine`, has a hostile one.
 
-use crate::leader::desk::lock;
 use crate::plan::Bug;
 use crate::server::{Near, Wire};
 use crate::world::{Event, World};
@@ -76,7 +75,7 @@ impl World {
     /// Starts a process of a proxy, with the state on its disk.
     pub(crate) fn start_proxy(&mut self, proxy: usize) {
         let is_copy = self.is_copy(proxy);
-        let newest = lock(&self.group).state.epoch();
+        let newest = self.group.lock().state.epoch();
         let target = &mut self.proxies[proxy];
         if target.alive || is_copy && self.healed {
             return;

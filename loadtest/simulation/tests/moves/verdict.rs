@@ -1,6 +1,5 @@
 //! Runs a seed from the first connection to the last check.
 
-use crate::leader::desk::lock;
 use crate::plan::{Bug, Plan, Trouble};
 use crate::world::{Event, World};
 use codis_conventions::reserved::RESERVED_KEYS;
@@ -93,7 +92,7 @@ impl World {
             if self.is_over() {
                 break;
             }
-            let leader = &self.leaders[lock(&self.group).leader()];
+            let leader = &self.leaders[self.group.lock().leader()];
             let kept = leader.board.show(Duration::from_micros(self.now)).kept;
             if kept.iter().any(|why| why.contains("may have lost keys")) && self.has_doubt() {
                 self.set("migration_durability", "none");
@@ -104,7 +103,7 @@ impl World {
 
     /// Whether old copies remain whose owner does not report that its data includes the handover.
     fn has_doubt(&self) -> bool {
-        let group = lock(&self.group);
+        let group = self.group.lock();
         let data = group.state.data();
         let of_slots = data.slots.iter().filter_map(|slot| slot.receipt.as_ref());
         of_slots.chain(data.placement.iter().flat_map(|all| &all.receipts)).any(|receipt| {
@@ -119,7 +118,7 @@ impl World {
     /// The slots that are being migrated, with the reasons. Migrations that wait for an operator
     /// are not included.
     pub(crate) fn open_actions(&self) -> Vec<String> {
-        let group = lock(&self.group);
+        let group = self.group.lock();
         let placement = group.state.data().placement.clone().unwrap_or_default();
         if !placement.leftovers_at.is_empty() {
             return vec![format!("past rules have left keys at {:?}", placement.leftovers_at)];
@@ -142,7 +141,7 @@ impl World {
     }
 
     fn moved(&self) -> u64 {
-        let group = lock(&self.group);
+        let group = self.group.lock();
         group.state.data().slots.iter().map(|slot| slot.swept_at.len() as u64).sum()
     }
 

@@ -3,7 +3,7 @@
 use crate::clients::Client;
 use crate::group::{Group, SharedGroup, UNIX_MS_AT_START};
 use crate::history::Histories;
-use crate::leader::desk::{SharedDesk, lock};
+use crate::leader::desk::SharedDesk;
 use crate::leader::{Leader, Lines};
 use crate::old_copies::OldCopies;
 use crate::plan::Plan;
@@ -15,9 +15,10 @@ use crate::server::{Near, Server, Wire};
 use codis_proto::meta::v1::command::Change;
 use codis_proxy::ids::BackendId;
 use codis_proxy::topology::Topology;
+use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// More events than any run needs. A run with this many is in an endless loop.
 const EVENTS_MAX: usize = 2_000_000;
@@ -214,7 +215,7 @@ impl World {
                 break;
             }
             self.now = at;
-            lock(&self.group).tick(at);
+            self.group.lock().tick(at);
             // Servers also expire keys without a request.
             while let Some(&Reverse((due, number, event))) = self.events.peek() {
                 if due > self.now {

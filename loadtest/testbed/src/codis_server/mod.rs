@@ -16,10 +16,11 @@ mod session;
 mod way_out;
 
 use crate::{Client, Redis, RedisOptions, Value, free_port};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 /// The version that it reports.
@@ -58,7 +59,7 @@ struct State {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn cut_ways(&self) {

@@ -1,6 +1,6 @@
 //! The common start of all threads.
 
-use std::sync::{Condvar, Mutex};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// The times at which the phases of a run start.
@@ -16,10 +16,7 @@ pub(crate) struct Phases {
 
 /// Makes the threads wait for each other before the load starts.
 #[derive(Debug, Default)]
-pub struct Start {
-    phases: Mutex<Option<Phases>>,
-    begun: Condvar,
-}
+pub struct Start(OnceLock<Phases>);
 
 impl Start {
     /// Lets all threads start.
@@ -36,20 +33,11 @@ impl Start {
     }
 
     fn set(&self, phases: Phases) -> Phases {
-        let mut place = self.phases.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let phases = *place.get_or_insert(phases);
-        self.begun.notify_all();
-        phases
+        *self.0.get_or_init(|| phases)
     }
 
     /// Waits until the load starts.
     pub(crate) fn wait(&self) -> Phases {
-        let mut place = self.phases.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        loop {
-            if let Some(phases) = *place {
-                return phases;
-            }
-            place = self.begun.wait(place).unwrap_or_else(std::sync::PoisonError::into_inner);
-        }
+        *self.0.wait()
     }
 }

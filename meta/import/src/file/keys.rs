@@ -3,27 +3,13 @@
 use super::records::{Content, Cursor};
 use crate::commands::{Commands, Meaning};
 use crate::lane::Lane;
-use crate::wire::{is, is_any, number};
+use crate::wire::{is_any, number};
 use crate::{ImportError, Shared};
 use codis_client::Value;
+use codis_replication::Writes;
 
 /// Modules whose commands begin with their key.
 const MODULES: [&str; 7] = ["JSON", "BF", "CF", "CMS", "TDIGEST", "TOPK", "TS"];
-
-/// Commands that change only their first key, and read the others.
-const STORES: [&str; 11] = [
-    "SUNIONSTORE",
-    "SINTERSTORE",
-    "SDIFFSTORE",
-    "ZUNIONSTORE",
-    "ZINTERSTORE",
-    "ZDIFFSTORE",
-    "ZRANGESTORE",
-    "GEOSEARCHSTORE",
-    "PFMERGE",
-    "BITOP",
-    "CMS.MERGE",
-];
 
 /// A key of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,18 +59,14 @@ impl Finder {
             Use { key, database: database.filter(is_copied), scratch, is_written }
         };
         let here = Some(place.selected);
-        match *words {
-            [_, key, to] if is(name, "MOVE") => {
-                return Ok(vec![used(key, here, true), used(key, number(to), true)]);
-            }
-            [_, from, key, ref options @ ..] if is(name, "COPY") => {
-                let to = options.windows(2).find(|pair| is(pair[0], "DB"));
-                return Ok(vec![
-                    used(from, here, false),
-                    used(key, to.map_or(here, |to| number(to[1])), true),
-                ]);
-            }
-            _ => {}
+        let writes = Writes::of(name);
+        if matches!(writes, Writes::Moved | Writes::Copied) && words.len() > 2 {
+            let source = (writes == Writes::Copied).then(|| used(words[1], here, false));
+            let (mut keys, arg) = (Vec::from_iter(source), |at: usize| words[at]);
+            writes.visit(words.len(), arg, |key, to| {
+                keys.push(used(arg(key), to.map_or(here, |to| number(arg(to))), true));
+            });
+            return Ok(keys);
         }
         let is_module = |module: &[u8]| {
             is_any(module, &MODULES)
@@ -107,10 +89,10 @@ impl Finder {
             }
             _ => Vec::new(),
         };
-        let stores_last = is(name, "SORT");
-        let is_written = |at: usize| match stores_last {
-            true => at > 0,
-            false => at == 0 || !is_any(name, &STORES),
+        let is_written = |at: usize| match writes {
+            Writes::Stored => at > 0,
+            Writes::Result(_) => at == 0,
+            _ => true,
         };
         Ok(keys.into_iter().enumerate().map(|(at, key)| used(key, here, is_written(at))).collect())
     }

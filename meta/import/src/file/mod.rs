@@ -98,16 +98,10 @@ impl Files {
         &self,
         mut visit: impl AsyncFnMut(Vec<(u64, Vec<u8>, u64)>) -> Result<(), ImportError>,
     ) -> Result<(), ImportError> {
-        let (mut finder, mut records) = (Finder::new(&self.shared).await?, self.records());
+        let mut finder = Finder::new(&self.shared).await?;
         let mut batch = Vec::new();
-        loop {
-            let Some(record) = records.next()? else {
-                if records.more().await? {
-                    continue;
-                }
-                break;
-            };
-            let Record::Command(command, place) = record else { continue };
+        let take = async |record: Record<'_>| {
+            let Record::Command(command, place) = record else { return Ok(()) };
             for words in portable(command.args().collect()) {
                 let keys = finder.keys(&self.shared, &words, place).await?;
                 batch.extend(
@@ -117,7 +111,9 @@ impl Files {
             if batch.len() >= CONFLICT_KEYS {
                 visit(std::mem::take(&mut batch)).await?;
             }
-        }
+            Ok(())
+        };
+        self.records().for_each(take).await?;
         visit(batch).await
     }
 
@@ -149,7 +145,7 @@ impl Files {
 
     async fn write(&self, replay: &mut Replay<'_>, sample: &mut Sample) -> Result<(), ImportError> {
         let (shared, holds) = (&self.shared, self.outline.has_commands);
-        let (mut records, mut snapshot) = (self.records(), None);
+        let mut snapshot = None;
         let mut lane = Lane::new(shared.proxies.clone(), 0);
         let begin = || {
             let mut snapshot = Snapshot::new(shared.clone(), None, Existing::Conflict);
@@ -157,13 +153,7 @@ impl Files {
             snapshot
         };
         let mut finder = if holds { Some(Finder::new(shared).await?) } else { None };
-        loop {
-            let Some(record) = records.next()? else {
-                if records.more().await? {
-                    continue;
-                }
-                break;
-            };
+        let take = async |record: Record<'_>| {
             match record {
                 Record::Snapshot(Event::End) => {
                     if let Some(snapshot) = snapshot.take() {
@@ -202,7 +192,7 @@ impl Files {
                     ));
                 }
                 Record::Command(command, place) => {
-                    let Some(finder) = &mut finder else { continue };
+                    let Some(finder) = &mut finder else { return Ok(()) };
                     for words in portable(command.args().collect()) {
                         let keys = finder.keys(shared, &words, place).await?;
                         if keys.is_empty() && place.database().is_some() {
@@ -216,7 +206,9 @@ impl Files {
                 }
                 Record::Nothing => {}
             }
-        }
+            Ok(())
+        };
+        self.records().for_each(take).await?;
         replay.flush().await
     }
 
@@ -281,15 +273,9 @@ impl Files {
             })
             .await?;
         }
-        let (shared, mut records) = (&self.shared, self.records());
+        let shared = &self.shared;
         let mut comparison = Comparison::new(shared, depth);
-        loop {
-            let Some(record) = records.next()? else {
-                if records.more().await? {
-                    continue;
-                }
-                break;
-            };
+        let take = async |record: Record<'_>| {
             match record {
                 Record::Snapshot(event) => {
                     let is_final = |key: &Key<'_>, database: &u64| {
@@ -304,7 +290,7 @@ impl Files {
                 Record::Command(command, place) => {
                     let Some(database) = place.database().map(|it| shared.scope.database(it))
                     else {
-                        continue;
+                        return Ok(());
                     };
                     // Of a key that a command has twice, the later value counts.
                     for words in portable(command.args().collect()).into_iter().rev() {
@@ -320,7 +306,9 @@ impl Files {
                 }
                 Record::Scratch(..) | Record::Nothing => {}
             }
-        }
+            Ok(())
+        };
+        self.records().for_each(take).await?;
         Ok((comparison.finish().await?, last.len()))
     }
 }

@@ -181,7 +181,7 @@ impl<'a> Records<'a> {
         progress: &'a Progress,
     ) -> Result<Outline, ImportError> {
         let mut records = Self::new(parts, progress, None);
-        while records.next()?.is_some() || records.more().await? {}
+        records.for_each(async |_| Ok(())).await?;
         Ok(records.found)
     }
 
@@ -209,8 +209,22 @@ impl<'a> Records<'a> {
         }
     }
 
+    /// Reads the files to their end.
+    pub(super) async fn for_each(
+        &mut self,
+        mut visit: impl AsyncFnMut(Record<'_>) -> Result<(), ImportError>,
+    ) -> Result<(), ImportError> {
+        loop {
+            if let Some(record) = self.next()? {
+                visit(record).await?;
+            } else if !self.more().await? {
+                return Ok(());
+            }
+        }
+    }
+
     /// The next record. After `None`, call [`Self::more`].
-    pub(super) fn next(&mut self) -> Result<Option<Record<'_>>, ImportError> {
+    fn next(&mut self) -> Result<Option<Record<'_>>, ImportError> {
         let Some(part) = self.parts.first() else { return Ok(None) };
         match self.state {
             State::Snapshot if !self.snapshot.is_at_end() => {
@@ -270,7 +284,7 @@ impl<'a> Records<'a> {
     }
 
     /// Reads on. Returns `false` at the end of the last file.
-    pub(super) async fn more(&mut self) -> Result<bool, ImportError> {
+    async fn more(&mut self) -> Result<bool, ImportError> {
         let Some(part) = self.parts.first() else { return Ok(false) };
         if self.state == State::Snapshot && self.snapshot.is_at_end() {
             self.state = State::Behind;

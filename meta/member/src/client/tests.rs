@@ -1,9 +1,10 @@
 //! Tests of the client against a scripted member.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use codis_proto::admin::v1 as api;
+use parking_lot::Mutex;
 use tonic::{Code, Status};
 
 use super::*;
@@ -20,8 +21,8 @@ impl tonic::server::UnaryService<api::ChangeRequest> for Scripted {
     type Future = std::future::Ready<Result<Response<api::Changed>, Status>>;
 
     fn call(&mut self, request: Request<api::ChangeRequest>) -> Self::Future {
-        self.seen.lock().expect("no panic under it").push(request.into_inner());
-        let next = self.answers.lock().expect("no panic under it").pop_front();
+        self.seen.lock().push(request.into_inner());
+        let next = self.answers.lock().pop_front();
         let changed = |()| Response::new(api::Changed { epoch: 7, ..api::Changed::default() });
         std::future::ready(next.unwrap_or(Ok(())).map(changed))
     }
@@ -49,7 +50,7 @@ async fn serve(member: Scripted) -> String {
 
 fn scripted(answers: impl IntoIterator<Item = Result<(), Status>>) -> Scripted {
     let member = Scripted::default();
-    member.answers.lock().expect("no panic under it").extend(answers);
+    member.answers.lock().extend(answers);
     member
 }
 
@@ -73,7 +74,7 @@ async fn a_call_is_repeated_under_the_same_id_until_a_member_accepts_it() {
     let address = serve(member.clone()).await;
     let changed = create(&mut client(vec![address], Duration::from_secs(60))).await;
     assert_eq!(changed.expect("it was taken").epoch, 7);
-    let seen = member.seen.lock().expect("no panic under it");
+    let seen = member.seen.lock();
     assert_eq!(seen.len(), 3);
     assert!(seen.iter().all(|request| request == &seen[0]));
 }
@@ -84,7 +85,7 @@ async fn two_changes_have_different_ids() {
     let mut client = client(vec![serve(member.clone()).await], Duration::from_secs(60));
     create(&mut client).await.expect("taken");
     create(&mut client).await.expect("taken");
-    let seen = member.seen.lock().expect("no panic under it");
+    let seen = member.seen.lock();
     assert_ne!(
         seen[0].call.as_ref().map(|call| call.id),
         seen[1].call.as_ref().map(|call| call.id)
@@ -99,7 +100,7 @@ async fn a_refusal_ends_the_call_with_the_members_message() {
     let error = error.expect_err("it is refused");
     assert_eq!(error.to_string(), "group 1 exists already");
     assert_eq!(error.code(), "ALREADY_EXISTS");
-    assert_eq!(member.seen.lock().expect("no panic under it").len(), 1);
+    assert_eq!(member.seen.lock().len(), 1);
 }
 
 #[tokio::test]

@@ -2,25 +2,23 @@
 //!
 //! Start with `settings`: the table of keys, and the struct [`MetaConfig`] made from it. `initial`
 //! is the type of the keys that are a new product's first settings. `check` validates values,
-//! `http_compat` says who may use Codis's HTTP interface, and `members` determines which member
-//! this is.
+//! and `members` determines which member this is.
 //!
 //! `codis_service::config` reads the table from a file. Nothing here depends on Raft or gRPC.
 //! Operators read `docs/reference/member-settings.md`.
 
 mod check;
-mod http_compat;
 mod initial;
 mod members;
 mod settings;
 #[cfg(test)]
 mod tests;
 
+pub use crate::compat::HttpCompat;
 pub use check::Ticks;
 pub use codis_service::config::{
     ConfigError, Configuration, Key, Period, Secret, Table, load, parse, to_json,
 };
-pub use http_compat::HttpCompat;
 pub use initial::{Initial, respell};
 pub use settings::{KEYS, MetaConfig};
 

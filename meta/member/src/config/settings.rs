@@ -1,7 +1,7 @@
 //! The table of settings: every key of the file, with its description and default. The struct, its
 //! defaults, `--default-config` and the JSON page all come from this one list.
 
-use super::http_compat::HttpCompat;
+use super::HttpCompat;
 use super::initial::Initial;
 use codis_service::config::{Period, Secret};
 use codis_service::settings;

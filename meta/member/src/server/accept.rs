@@ -9,14 +9,15 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use codis_service::unauthenticated::Unauthenticated;
 use futures_util::stream::unfold;
 use http::Extensions;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -100,7 +101,7 @@ impl House {
         let _ = socket.set_nodelay(true);
         let (ending, ended) = oneshot::channel();
         // Dropping `one_too_many` closes that stranger's connection.
-        let (number, one_too_many) = lock(&self.unauthenticated).come(from.ip(), ending);
+        let (number, one_too_many) = self.unauthenticated.lock().come(from.ip(), ending);
         if one_too_many.is_some() && Instant::now() >= self.crowd_said_again {
             self.crowd_said_again = Instant::now() + CROWD_PAUSE;
             tracing::warn!(
@@ -141,7 +142,7 @@ impl Visit {
     /// Marks the client as authenticated.
     pub(super) fn welcome(&self) {
         if !self.known.swap(true, Ordering::AcqRel) {
-            lock(&self.unauthenticated).forget(self.number);
+            self.unauthenticated.lock().forget(self.number);
         }
     }
 }
@@ -159,15 +160,8 @@ pub(super) fn is_encrypted(known: &Extensions) -> bool {
 
 impl Drop for Visit {
     fn drop(&mut self) {
-        lock(&self.unauthenticated).forget(self.number);
+        self.unauthenticated.lock().forget(self.number);
     }
-}
-
-/// No method of the list panics half-way through a change, so a poisoned lock is safe to use.
-fn lock(
-    unauthenticated: &Mutex<Unauthenticated<Ending>>,
-) -> MutexGuard<'_, Unauthenticated<Ending>> {
-    unauthenticated.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A connection that fails if its client stays a stranger for too long, or has to make room.
@@ -287,7 +281,7 @@ impl Interceptor for Welcome {
 }
 
 /// Marks the client of an authorized HTTP request as authenticated. Returns its address.
-pub(super) fn welcome(known: &Extensions) -> Option<IpAddr> {
+pub(crate) fn welcome(known: &Extensions) -> Option<IpAddr> {
     let visit = visit(known)?;
     visit.welcome();
     Some(visit.from)

@@ -1,11 +1,12 @@
 //! Event counters for the metrics page.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use codis_proto::meta::v1 as pb;
+use parking_lot::Mutex;
 use pb::command::Change;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::task::JoinSet;
@@ -87,7 +88,7 @@ impl Counters {
             self.acks.fetch_add(1, Ordering::Relaxed);
         }
         let now = accepted.command.time_unix_ms;
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.latest.lock();
         let mut next = |group: &u32, step| {
             // Planned promotions have the same steps, but no failover before them.
             if let Some(failover) = latest.get_mut(group).filter(|failover| !failover.is_over()) {
@@ -113,13 +114,13 @@ impl Counters {
 
     /// The steps of each group's latest failover, by group.
     pub(super) fn steps(&self) -> BTreeMap<u32, Steps> {
-        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = self.latest.lock();
         latest.iter().map(|(group, failover)| (*group, failover.steps.clone())).collect()
     }
 
     /// The failovers of the last hour, one sentence each.
     pub(super) fn news(&self) -> Vec<String> {
-        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = self.latest.lock();
         let news = latest.iter().filter(|(_, failover)| failover.heard.elapsed() < NEWS);
         news.map(|(group, failover)| failover.words(*group)).collect()
     }

@@ -1,6 +1,6 @@
 //! The latest list of proxies for [`discovery`](super::discovery), and when it is made again.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::admin::v1::FoundProxies;
@@ -20,7 +20,7 @@ const REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Finder {
     latest: Mutex<Option<Latest>>,
     /// The last term in which this member was asked as the leader, and when it first was.
-    led: std::sync::Mutex<Option<(u64, Instant)>>,
+    led: parking_lot::Mutex<Option<(u64, Instant)>>,
 }
 
 /// The latest list.
@@ -63,8 +63,7 @@ impl Finder {
 
     /// Whether the leader of `term` is so new that proxies may not have reported to it yet.
     pub(super) fn is_new(&self, term: u64, now: Instant) -> bool {
-        // A panic cannot leave the pair inconsistent.
-        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut led = self.led.lock();
         let (_, since) = led.filter(|(known, _)| *known == term).unwrap_or((term, now));
         *led = Some((term, since));
         now.duration_since(since) < REPORTS_TIMEOUT

@@ -25,10 +25,10 @@ const FORWARDED_KEY: &str = "codis-forwarded";
 const DEPOSED_ANSWER_TIME: Duration = Duration::from_secs(2);
 
 /// A client of the leader.
-pub(super) type Leader = AdminClient<InterceptedService<Channel, Token>>;
+pub(crate) type Leader = AdminClient<InterceptedService<Channel, Token>>;
 
 /// Where a call is answered.
-pub(super) enum Route<T> {
+pub(crate) enum Route<T> {
     /// By this member.
     Here(Request<T>),
     /// By the leader.
@@ -39,7 +39,7 @@ pub(super) enum Route<T> {
 ///
 /// # Errors
 /// `UNAVAILABLE`: there is no leader, or it cannot be reached.
-pub(super) fn route<T>(serving: &Serving, mut request: Request<T>) -> Result<Route<T>, Status> {
+pub(crate) fn route<T>(serving: &Serving, mut request: Request<T>) -> Result<Route<T>, Status> {
     let (leader, leads) = {
         let standing = serving.node.standing();
         let standing = standing.borrow();
@@ -72,7 +72,7 @@ fn client(serving: &Serving, leader: u64) -> Result<Leader, Status> {
 ///
 /// A frozen leader keeps its connections open. So the call ends soon after this member has stopped
 /// following that leader, and the caller can try the next one.
-pub(super) async fn reply<T>(
+pub(crate) async fn reply<T>(
     standing: watch::Receiver<Standing>,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<Response<T>, Status> {

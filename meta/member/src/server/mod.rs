@@ -27,27 +27,27 @@
 //! Nothing here decides which changes are allowed. The caller supplies the implementation that
 //! talks to Redis servers ([`Servers`]).
 
-mod accept;
-mod admin;
+pub(crate) mod accept;
+pub(crate) mod admin;
 mod counters;
 mod deadline;
 mod discovery;
 mod finder;
-mod forward;
+pub(crate) mod forward;
 mod health;
-mod http;
+pub(crate) mod http;
 mod link;
 mod link_service;
 mod live;
 mod member_service;
 mod servers;
-mod serving;
+pub(crate) mod serving;
 mod tls;
 mod tries;
 mod upgrade;
 mod votes;
 
-use codis_raft::node::refused;
+pub(crate) use codis_raft::node::refused;
 use std::convert::Infallible;
 use std::time::Duration;
 

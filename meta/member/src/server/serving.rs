@@ -51,11 +51,11 @@ pub struct Parts {
 }
 
 /// A member that has begun, with the state that its port needs.
-pub(super) struct Serving {
-    pub(super) node: Node,
+pub(crate) struct Serving {
+    pub(crate) node: Node,
     pub(super) peers: Peers,
-    pub(super) servers: Arc<dyn Servers>,
-    pub(super) about: About,
+    pub(crate) servers: Arc<dyn Servers>,
+    pub(crate) about: About,
     pub(super) links: Arc<Links>,
     pub(super) counters: Arc<Counters>,
     /// The contents of open web pages.
@@ -116,7 +116,7 @@ impl Services {
     }
 
     /// Makes the member shut down after running calls have finished.
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         self.ending.notify_one();
     }
 
@@ -170,7 +170,7 @@ impl Services {
     ///
     /// # Errors
     /// `UNAVAILABLE`, with what the member waits for.
-    pub(super) fn begun(&self) -> Result<Arc<Serving>, Status> {
+    pub(crate) fn begun(&self) -> Result<Arc<Serving>, Status> {
         match &*self.stage.borrow() {
             Stage::Begun(serving) => Ok(Arc::clone(serving)),
             Stage::Starting(what) => {
@@ -193,7 +193,7 @@ impl Services {
     }
 
     /// Who may use Codis's HTTP interface; never [`HttpCompat::Auto`].
-    pub(super) fn http_compat(&self) -> HttpCompat {
+    pub(crate) fn http_compat(&self) -> HttpCompat {
         match self.http_compat {
             HttpCompat::Auto if self.token.password().is_empty() => HttpCompat::Open,
             HttpCompat::Auto => HttpCompat::Password,
@@ -202,7 +202,7 @@ impl Services {
     }
 
     /// The product's password; empty if there is none.
-    pub(super) fn password(&self) -> &[u8] {
+    pub(crate) fn password(&self) -> &[u8] {
         self.token.password()
     }
 
@@ -212,7 +212,7 @@ impl Services {
     }
 
     /// The token check for gRPC calls.
-    pub(super) fn guard(&self) -> Guard {
+    pub(crate) fn guard(&self) -> Guard {
         self.token.guard()
     }
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::auth::Guard;
@@ -36,8 +36,7 @@ impl Tries {
     /// Checks a password that came from `from`.
     pub(super) fn judge(&self, guard: &Guard, password: &[u8], from: IpAddr) -> PasswordCheck {
         let now = Instant::now();
-        // No operation on the map can panic half-way, so a poisoned lock is safe to use.
-        let mut wrong = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut wrong = self.0.lock();
         wrong.retain(|_, (_, since)| now - *since < TRIES_PERIOD);
         if wrong.get(&from).is_some_and(|(count, _)| *count >= TRIES_MAX) {
             return PasswordCheck::TooMany;

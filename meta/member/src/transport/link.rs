@@ -1,5 +1,6 @@
 //! A member's connection to another one for Raft messages. It is made again whenever it is lost.
 
+use codis_service::backoff::{Backoff, jitter};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -110,13 +111,17 @@ struct Line {
 
 impl Line {
     async fn run(mut self) {
-        let mut failures = 0;
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         loop {
             self.works = false;
             let Ended::Lost(reason) = self.connect_and_send().await else { return };
-            failures = if self.works { 0 } else { failures + 1 };
+            if self.works {
+                backoff.reset();
+            } else {
+                backoff.failed();
+            }
             self.note(Some(reason));
-            sleep(pause(failures)).await;
+            sleep(jitter(backoff.delay(), fastrand::f64())).await;
             // Messages that waited for an unreachable peer are useless later.
             while let Ok(packet) = self.packets.try_recv() {
                 self.taken(&packet);
@@ -212,10 +217,4 @@ fn lost(ended: Result<Response<Delivered>, Status>) -> Ended {
         Err(status) if status.message().is_empty() => reasons(&status),
         Err(status) => status.message().to_owned(),
     })
-}
-
-/// The pause doubles with each failure. Half of it is random, so that members do not retry in step.
-fn pause(failures: u32) -> Duration {
-    let whole = BACKOFF_MAX.min(BACKOFF_MIN * 2u32.pow(failures.min(8)));
-    whole.div_f64(2.0).mul_f64(1.0 + fastrand::f64())
 }

@@ -13,9 +13,10 @@ mod link;
 mod service;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use codis_proto::member::v1::HelloRequest;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tonic::transport::Channel;
@@ -231,18 +232,13 @@ impl Peers {
     }
 
     fn book(&self) -> MutexGuard<'_, Book> {
-        lock(&self.shared.book)
+        self.shared.book.lock()
     }
-}
-
-/// Locks the book. No code that holds this lock can leave the book half-changed.
-fn lock(book: &Mutex<Book>) -> MutexGuard<'_, Book> {
-    book.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Drop for Met {
     fn drop(&mut self) {
-        let mut book = lock(&self.shared.book);
+        let mut book = self.shared.book.lock();
         if book.met.get(&self.id).is_some_and(|(meeting, _)| *meeting == self.meeting) {
             book.met.remove(&self.id);
             book.tidy();

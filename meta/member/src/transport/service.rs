@@ -1,12 +1,13 @@
 //! The receiving side: the service for other members.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use codis_proto::member::v1::member_server::Member;
 use codis_proto::member::v1::{Delivered, HelloReply, HelloRequest, Packet};
 use codis_state::{State, VERSION, version};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -62,8 +63,7 @@ impl MemberService {
     }
 
     fn callers(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
-        // A panic cannot leave the list inconsistent.
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.callers.lock()
     }
 
     /// Serves the started member from now on.

@@ -40,7 +40,7 @@ async fn the_status_warns_of_problems() {
     member.make_group(1, &["a:1"]).await;
     let error = "connection refused".to_owned();
     member.servers.show("a:1", api::ServerFacts { error, ..Default::default() });
-    *member.servers.troubles.lock().expect("sound") = vec!["p cannot be shut out".to_owned()];
+    *member.servers.troubles.lock() = vec!["p cannot be shut out".to_owned()];
     let warnings = status(&member).await.warnings;
     assert!(warnings[0].contains("1024 slots belong to no group"), "{warnings:?}");
     assert!(warnings[1].contains("a:1 of group 1 does not answer"), "{warnings:?}");
@@ -52,8 +52,8 @@ async fn a_new_leader_asks_the_servers_before_it_judges_them() {
     let member = Member::alone().await;
     member.make_group(1, &["a:1", "b:1"]).await;
     let forget = || {
-        let answers = std::mem::take(&mut *member.servers.facts.lock().expect("sound"));
-        *member.servers.answers.lock().expect("sound") = Some(answers);
+        let answers = std::mem::take(&mut *member.servers.facts.lock());
+        *member.servers.answers.lock() = Some(answers);
     };
     forget();
     assert!(!status(&member).await.groups.expect("groups").groups[0].out_of_sync);

@@ -45,7 +45,7 @@ async fn groups_servers_and_slots_are_created_and_removed() {
         addr: addr.into(),
         datacenter: "east".into(),
     };
-    *member.servers.notes.lock().expect("sound") = vec!["it is a bit old".to_owned()];
+    *member.servers.notes.lock() = vec!["it is a bit old".to_owned()];
     let added = admin.add_server(add("Host-A:1")).await.expect("added").into_inner();
     assert_eq!(added.notes, ["it is a bit old"]);
     admin.add_server(add("host-b:1")).await.expect("added");
@@ -156,7 +156,7 @@ async fn a_retry_with_its_request_id_does_not_run_again() {
 async fn a_server_that_is_not_fit_is_not_added() {
     let member = Member::alone().await;
     member.make_group(1, &[]).await;
-    *member.servers.refusal.lock().expect("sound") = Some("it does not answer".to_owned());
+    *member.servers.refusal.lock() = Some("it does not answer".to_owned());
     let add = api::AddServerRequest { gid: 1, addr: "a:1".into(), ..Default::default() };
     let status = member.admin().add_server(add).await.expect_err("refused");
     assert_eq!(status.code(), Code::FailedPrecondition);
@@ -174,7 +174,7 @@ async fn the_first_server_of_a_group_is_given_the_fence() {
         let add = api::AddServerRequest { gid: 1, addr: addr.into(), ..Default::default() };
         member.admin().add_server(add).await.expect("added");
     }
-    assert_eq!(*member.servers.prepared.lock().expect("sound"), ["a:1"]);
+    assert_eq!(*member.servers.prepared.lock(), ["a:1"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -183,12 +183,12 @@ async fn slots_go_to_a_master_only_when_it_holds_the_fence() {
     member.make_group(1, &["a:1"]).await;
     let assign = |slot| api::AssignSlotsRequest { call: None, beg: slot, end: slot, gid: 1 };
     member.admin().assign_slots(assign(0)).await.expect("there is no fence");
-    assert_eq!(*member.servers.prepared.lock().expect("sound"), Vec::<String>::new());
+    assert_eq!(*member.servers.prepared.lock(), Vec::<String>::new());
     let epoch = member.epoch().await;
     member.make(Change::FenceAdvance(pb::FenceAdvance { epoch, ..Default::default() })).await;
     member.admin().assign_slots(assign(1)).await.expect("the master takes the fence");
-    assert_eq!(*member.servers.prepared.lock().expect("sound"), ["a:1"]);
-    *member.servers.refusal.lock().expect("sound") = Some("it does not answer".to_owned());
+    assert_eq!(*member.servers.prepared.lock(), ["a:1"]);
+    *member.servers.refusal.lock() = Some("it does not answer".to_owned());
     let status = member.admin().assign_slots(assign(2)).await.expect_err("refused");
     assert_eq!(status.code(), Code::Unavailable);
     assert!(status.message().contains("a:1 does not hold the fence"), "{}", status.message());

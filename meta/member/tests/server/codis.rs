@@ -435,8 +435,8 @@ async fn info_of_servers_and_sentinels_is_available_at_the_codis_urls() {
         };
         Arc::new(["s:1", "s:2"].map(|addr| (addr.to_owned(), one(addr))).into())
     };
-    member.servers.sentinels_seen.lock().expect("sound").insert("s:1".to_owned(), seen);
-    *member.servers.sentinels.lock().expect("sound") = known("");
+    member.servers.sentinels_seen.lock().insert("s:1".to_owned(), seen);
+    *member.servers.sentinels.lock() = known("");
     assert_eq!(
         json(&get(&member, "/api/topom/sentinels/info/s:1").await),
         json!({"sentinel_masters": "1"})
@@ -454,7 +454,7 @@ async fn info_of_servers_and_sentinels_is_available_at_the_codis_urls() {
     assert_eq!(shown["stats"]["s:1"]["sentinel"], monitored);
     let error = json!({"Cause": "s:2 does not answer", "Stack": null});
     assert_eq!(shown["stats"]["s:2"]["error"], error);
-    *member.servers.sentinels.lock().expect("sound") = known("it watches nothing");
+    *member.servers.sentinels.lock() = known("it watches nothing");
     assert_eq!(sentinels().await["model"]["out_of_sync"], true);
     assert!(cause(&put(&member, "sentinels/resync-all/X").await).contains("it watches nothing"));
 }

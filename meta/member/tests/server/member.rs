@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use codis_member::auth::Token;
@@ -19,6 +19,7 @@ use codis_reconcile::moves::Memory;
 use codis_reconcile::{Fit, KeySample, Lost, SentinelSeen, SlotWeight};
 use codis_state::State;
 use codis_testbed::{PATIENCE, free_port};
+use parking_lot::Mutex;
 use pb::command::Change;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -61,18 +62,18 @@ pub(crate) struct FakeServers {
 #[tonic::async_trait]
 impl Servers for FakeServers {
     async fn check_new_server(&self, _gid: u32, _addr: &str) -> Result<Fit, String> {
-        match self.refusal.lock().expect("no test panics with it").clone() {
+        match self.refusal.lock().clone() {
             Some(why) => Err(why),
             None => {
-                let notes = self.notes.lock().expect("no test panics with it").clone();
+                let notes = self.notes.lock().clone();
                 Ok(Fit { notes, ..Fit::default() })
             }
         }
     }
 
     async fn ask_all(&self) -> Result<(), Lost> {
-        if let Some(answers) = self.answers.lock().expect("no test panics with it").take() {
-            *self.facts.lock().expect("no test panics with it") = answers;
+        if let Some(answers) = self.answers.lock().take() {
+            *self.facts.lock() = answers;
         }
         Ok(())
     }
@@ -82,19 +83,19 @@ impl Servers for FakeServers {
     }
 
     async fn prepare_master(&self, addr: &str) -> Result<(), String> {
-        if let Some(why) = self.refusal.lock().expect("no test panics with it").clone() {
+        if let Some(why) = self.refusal.lock().clone() {
             return Err(why);
         }
-        self.prepared.lock().expect("no test panics with it").push(addr.to_owned());
+        self.prepared.lock().push(addr.to_owned());
         Ok(())
     }
 
     fn facts(&self) -> Arc<BTreeMap<String, api::ServerFacts>> {
-        Arc::clone(&self.facts.lock().expect("no test panics with it"))
+        Arc::clone(&self.facts.lock())
     }
 
     fn moves(&self) -> api::Moves {
-        self.moves.lock().expect("no test panics with it").clone()
+        self.moves.lock().clone()
     }
 
     async fn memory(&self, _addr: &str) -> Result<Memory, String> {
@@ -102,33 +103,33 @@ impl Servers for FakeServers {
     }
 
     async fn weigh(&self, addr: &str, _keys_max: u64) -> Result<Vec<SlotWeight>, String> {
-        let weights = self.weights.lock().expect("no test panics with it");
+        let weights = self.weights.lock();
         weights.get(addr).cloned().ok_or_else(|| format!("{addr} does not answer"))
     }
 
     async fn sample(&self, addr: &str) -> Result<Vec<KeySample>, String> {
-        let samples = self.samples.lock().expect("no test panics with it");
+        let samples = self.samples.lock();
         samples.get(addr).cloned().ok_or_else(|| format!("{addr} does not answer"))
     }
 
     fn sentinels(&self) -> Arc<BTreeMap<String, api::Sentinel>> {
-        Arc::clone(&self.sentinels.lock().expect("no test panics with it"))
+        Arc::clone(&self.sentinels.lock())
     }
 
     async fn look_at_sentinel(&self, addr: &str) -> Result<SentinelSeen, String> {
-        let seen = self.sentinels_seen.lock().expect("no test panics with it");
+        let seen = self.sentinels_seen.lock();
         seen.get(addr).cloned().ok_or_else(|| format!("{addr} does not answer"))
     }
 
     fn troubles(&self) -> Vec<String> {
-        self.troubles.lock().expect("no test panics with it").clone()
+        self.troubles.lock().clone()
     }
 }
 
 impl FakeServers {
     /// Sets the facts that the leader has about a server.
     pub(crate) fn show(&self, address: &str, facts: api::ServerFacts) {
-        let mut shown = self.facts.lock().expect("no test panics with it");
+        let mut shown = self.facts.lock();
         let mut all = (**shown).clone();
         all.insert(address.to_owned(), facts);
         *shown = Arc::new(all);

@@ -106,7 +106,7 @@ async fn the_reason_why_moves_are_blocked_is_reported() {
     let promote = pb::GroupPromoteBegin { group: 1, target: "a:2".into() };
     member.make(Change::GroupPromoteBegin(promote)).await;
     let figures = api::Moves { keys_moved: 9, slots_done: 3, ..Default::default() };
-    *member.servers.moves.lock().expect("sound") = figures;
+    *member.servers.moves.lock() = figures;
     let notes = migrate(&member, range(0, 0, 2)).await.expect("queued").notes;
     assert!(notes[1].starts_with("moves are paused"), "{notes:?}");
     assert!(notes[2].starts_with("the master of group 1 is being changed"), "{notes:?}");
@@ -149,13 +149,13 @@ async fn a_plan_balances_slots_by_weight() {
     };
     let heavy = weigh(&[(0, 10, 900), (1, 10, 300), (2, 10, 300), (3, 10, 1)]);
     let weights = [("a:1".to_owned(), heavy), ("b:1".to_owned(), weigh(&[(6, 1, 300)]))];
-    *member.servers.weights.lock().expect("sound") = weights.into();
+    *member.servers.weights.lock() = weights.into();
     let by_bytes = plan(&member, By::Bytes, 0).await.expect("planned");
     assert_eq!(planned(&by_bytes), [(2, 1, 3), (1, 1, 2)]);
     assert_eq!((by_bytes.shares[0].weight_before, by_bytes.shares[0].weight_after), (1501, 901));
     let by_keys = plan(&member, By::Keys, 0).await.expect("planned");
     assert_eq!(by_keys.moves.len(), 2);
-    member.servers.weights.lock().expect("sound").remove("b:1");
+    member.servers.weights.lock().remove("b:1");
     let status = plan(&member, By::Keys, 0).await.expect_err("b:1 cannot be walked");
     assert_eq!(status.code(), Code::FailedPrecondition);
     assert!(

@@ -189,7 +189,7 @@ async fn the_stats_show_slots_groups_and_proxies_as_codis_did() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_stats_show_how_moves_are_doing_and_that_they_are_paused() {
     let members = Member::group(2).await;
-    *members[0].servers.moves.lock().expect("sound") = moving();
+    *members[0].servers.moves.lock() = moving();
     let values = [("migration_disabled", "true"), ("migration_interval", "5ms")];
     let values = values.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     members[0].make(Change::SettingsSet(pb::SettingsSet { values })).await;
@@ -236,7 +236,7 @@ async fn metrics_have_the_right_counts() {
     filled(&member).await;
     let error = "down".to_owned();
     member.servers.show("b:1", api::ServerFacts { error, ..Default::default() });
-    *member.servers.moves.lock().expect("sound") = moving();
+    *member.servers.moves.lock() = moving();
     let (status, page) = get(&member, "/metrics").await;
     assert_eq!(status, 200);
     for (name, value) in [

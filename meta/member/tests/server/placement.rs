@@ -34,7 +34,7 @@ async fn rules(member: &Member) -> usize {
 fn has(member: &Member, address: &str, keys: &[&str]) {
     let keys: Vec<Vec<u8>> = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
     let sample = KeySample { database: 0, total: keys.len() as u64, keys };
-    member.servers.samples.lock().expect("sound").insert(address.to_owned(), vec![sample]);
+    member.servers.samples.lock().insert(address.to_owned(), vec![sample]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -26,7 +26,7 @@ pub(super) struct Files {
 #[derive(Default)]
 pub(super) struct TestDisk {
     /// How many bytes can be written before it is full; `None` for no limit.
-    pub(super) room: std::sync::Mutex<Option<usize>>,
+    pub(super) room: parking_lot::Mutex<Option<usize>>,
     pub(super) fail_sync: AtomicBool,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct TestDisk {
 impl TestDisk {
     /// How many bytes of a write of `len` bytes fit on the disk.
     fn grant(&self, len: usize) -> usize {
-        match &mut *self.room.lock().expect("no test panics while it holds the room") {
+        match &mut *self.room.lock() {
             None => len,
             Some(room) => {
                 let granted = len.min(*room);

@@ -276,7 +276,7 @@ fn a_full_disk_refuses_the_whole_write_and_accepts_it_once_there_is_room() {
         let (mut store, _) =
             DiskStore::open_with(dir.path(), WHO, Some(&founding()), files.clone()).unwrap();
         append(&mut store, 2, 100).unwrap();
-        *files.disk.room.lock().unwrap() = Some(room);
+        *files.disk.room.lock() = Some(room);
         assert!(
             matches!(append(&mut store, 3, 100), Err(StoreError::Full(_))),
             "room for {room} bytes"
@@ -287,7 +287,7 @@ fn a_full_disk_refuses_the_whole_write_and_accepts_it_once_there_is_room() {
         );
         let (_, loaded) = open(copy_of(dir.path()).path()).unwrap();
         assert_eq!(last(&loaded), 2, "room for {room} bytes");
-        *files.disk.room.lock().unwrap() = None;
+        *files.disk.room.lock() = None;
         append(&mut store, 3, 100).unwrap();
         let (_, loaded) = open(copy_of(dir.path()).path()).unwrap();
         assert_eq!(last(&loaded), 3, "room for {room} bytes");
@@ -370,7 +370,7 @@ fn a_member_on_a_full_disk_acknowledges_nothing_and_continues_when_there_is_room
     let files = Arc::new(Files::default());
     let mut member = member_on(dir.path(), 1, files.clone());
     member.drive();
-    *files.disk.room.lock().unwrap() = Some(20);
+    *files.disk.room.lock() = Some(20);
     member.propose(vec![1]).unwrap();
     assert_eq!(member.drive().answers, []);
     assert!(matches!(member.status().fault, Some(Fault::Full(_))));
@@ -386,7 +386,7 @@ fn a_member_on_a_full_disk_acknowledges_nothing_and_continues_when_there_is_room
         files_at_first,
         "trying again leaves nothing behind"
     );
-    *files.disk.room.lock().unwrap() = None;
+    *files.disk.room.lock() = None;
     for _ in 0..20 {
         member.tick();
     }

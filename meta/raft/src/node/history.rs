@@ -4,9 +4,10 @@
 //! log.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use codis_proto::meta::v1 as pb;
+use parking_lot::Mutex;
 use pb::SlotStep;
 use pb::command::Change;
 use prost::Message as _;
@@ -45,7 +46,7 @@ impl History {
             }
             _ => Arc::clone(accepted),
         };
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         kept.bytes += accepted.command.encoded_len();
         kept.changes.push_back(accepted);
         while kept.changes.len() > CHANGES_MAX || kept.bytes > BYTES_MAX {
@@ -56,14 +57,9 @@ impl History {
 
     /// The changes after `index`, oldest first.
     pub(super) fn after(&self, index: u64) -> Vec<Arc<Accepted>> {
-        let kept = self.lock();
+        let kept = self.kept.lock();
         let first = kept.changes.partition_point(|change| change.index <= index);
         kept.changes.range(first..).cloned().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Kept> {
-        // No operation on it can panic half-way.
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,7 +4,6 @@
 //! leader cannot act on a group that has moved on.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
@@ -245,7 +244,7 @@ async fn fail_over<M: Member, S: Masters>(
 
 async fn step_down<M: Member, S>(context: &Context<M, S>) {
     {
-        let mut last = context.stepped_down.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = context.stepped_down.lock();
         if last.is_some_and(|last| last.elapsed() < STEP_DOWN_EVERY) {
             return;
         }

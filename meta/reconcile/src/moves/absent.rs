@@ -1,7 +1,7 @@
 //! Tracks the targets that do not answer, and since when.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::plan::GroupMaster;
@@ -15,13 +15,9 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
 pub(super) struct Absent(Mutex<BTreeMap<u32, (Duration, Duration)>>);
 
 impl Absent {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, (Duration, Duration)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A group's master has answered.
     pub(super) fn answered(&self, group: u32) {
-        self.lock().remove(&group);
+        self.0.lock().remove(&group);
     }
 
     /// A slot cannot move to a group. Returns how long its master has been silent, if that is why.
@@ -45,7 +41,7 @@ impl Absent {
 
     /// A group's master did not answer at `now`. Returns how long it has been silent.
     fn silence(&self, group: u32, now: Duration) -> Duration {
-        let mut absent = self.lock();
+        let mut absent = self.0.lock();
         let (first, last) = absent.entry(group).or_insert((now, now));
         if now.saturating_sub(*last) > FORGOTTEN_AFTER {
             *first = now;

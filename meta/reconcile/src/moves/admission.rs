@@ -1,16 +1,16 @@
 //! Decides which pending slots are copied now: the oldest actions over all sources, as many as the
 //! settings allow.
 
+use codis_service::backoff::Backoff;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::backoff::Backoffs;
 use super::plan::{Phase, Plan, SlotMove};
 
-/// How long a slot rests after its move failed.
-const REST_MIN: Duration = Duration::from_secs(1);
-const REST_MAX: Duration = Duration::from_secs(30);
+/// How long a slot waits after its move failed.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// See the module documentation.
 #[derive(Debug)]
@@ -29,20 +29,16 @@ struct Inner {
 
 impl Default for Admission {
     fn default() -> Self {
-        let backoffs = Backoffs::new(REST_MIN, REST_MAX);
+        let backoffs = Backoffs::new(BACKOFF);
         let (admitted, known_to_sweeps) = (BTreeSet::new(), BTreeSet::new());
         Self { inner: Mutex::new(Inner { admitted, backoffs, known_to_sweeps }) }
     }
 }
 
 impl Admission {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Admits the next slots of the plan, until the result is dropped.
     pub(super) fn admit(&self, plan: &Plan, now: Duration) -> Admitted<'_> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let queue = &plan.queue;
         inner.backoffs.retain(|order| queue.binary_search(order).is_ok());
         inner.known_to_sweeps.retain(|order| queue.binary_search(order).is_ok());
@@ -70,17 +66,17 @@ impl Admission {
     /// if they have begun again since this leader began to copy, as when a move is tried again.
     pub(super) fn is_news_to_sweeps(&self, one: &SlotMove) -> bool {
         // The state may say `copying` since this leader has lost the reply to that change.
-        self.lock().known_to_sweeps.insert(one.order) || !one.copying
+        self.inner.lock().known_to_sweeps.insert(one.order) || !one.copying
     }
 
     /// Records that a slot could not move.
     pub(super) fn failed(&self, one: &SlotMove, now: Duration) {
-        self.lock().backoffs.failed(one.order, now);
+        self.inner.lock().backoffs.failed(one.order, now);
     }
 
     /// How long until a slot may be retried.
     pub(super) fn next(&self, now: Duration) -> Option<Duration> {
-        self.lock().backoffs.next(now)
+        self.inner.lock().backoffs.next(now)
     }
 }
 
@@ -92,7 +88,7 @@ pub(super) struct Admitted<'a> {
 
 impl Drop for Admitted<'_> {
     fn drop(&mut self) {
-        let mut inner = self.admission.lock();
+        let mut inner = self.admission.inner.lock();
         for one in &self.slots {
             inner.admitted.remove(&one.order);
         }

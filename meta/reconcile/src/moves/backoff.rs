@@ -1,31 +1,30 @@
-//! Pauses that double with each failure.
+//! A backoff for each of several things that can fail.
 
+use codis_service::backoff::Backoff;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// What has failed, and until when it must not be retried.
 #[derive(Debug)]
 pub(super) struct Backoffs<K> {
-    min: Duration,
-    max: Duration,
-    backoffs: BTreeMap<K, (Duration, Duration)>,
+    first: Backoff,
+    backoffs: BTreeMap<K, (Backoff, Duration)>,
 }
 
 impl<K: Ord> Backoffs<K> {
-    pub(super) fn new(min: Duration, max: Duration) -> Self {
-        Self { min, max, backoffs: BTreeMap::new() }
+    pub(super) fn new(first: Backoff) -> Self {
+        Self { first, backoffs: BTreeMap::new() }
     }
 
     /// Records a failure at `now`.
     pub(super) fn failed(&mut self, what: K, now: Duration) {
-        self.failed_up_to(what, now, self.max);
+        self.failed_up_to(what, now, Duration::MAX);
     }
 
-    /// The same, with another limit for the backoff.
+    /// The same, with a lower limit for this delay.
     pub(super) fn failed_up_to(&mut self, what: K, now: Duration, max: Duration) {
-        let (length, until) = self.backoffs.entry(what).or_default();
-        *length = (*length * 2).clamp(self.min, max);
-        *until = now + *length;
+        let (backoff, until) = self.backoffs.entry(what).or_insert((self.first, now));
+        *until = now + backoff.failed_up_to(max);
     }
 
     /// Records a success.
@@ -56,7 +55,7 @@ mod tests {
     #[test]
     fn each_failure_doubles_the_backoff_up_to_the_maximum() {
         let second = Duration::from_secs(1);
-        let mut backoffs = Backoffs::new(second, second * 4);
+        let mut backoffs = Backoffs::new(Backoff::new(second, second * 4));
         let mut now = Duration::ZERO;
         let mut lengths = Vec::new();
         for _ in 0..4 {

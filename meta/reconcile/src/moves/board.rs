@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use codis_proto::admin::v1 as api;
+use parking_lot::Mutex;
 
 use super::verdicts::Verdicts;
 
@@ -60,17 +60,13 @@ pub(super) struct Step {
 }
 
 impl Board {
-    fn lock(&self) -> MutexGuard<'_, Figures> {
-        self.figures.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn with(&self, group: u32, change: impl FnOnce(&mut Source)) {
-        change(self.lock().sources.entry(group).or_default());
+        change(self.figures.lock().sources.entry(group).or_default());
     }
 
     /// Resets all counters.
     pub(crate) fn clear(&self) {
-        *self.lock() = Figures::default();
+        *self.figures.lock() = Figures::default();
     }
 
     /// Slots begin to leave a group whose master is at `address`.
@@ -83,7 +79,7 @@ impl Board {
 
     /// No more slots leave the group.
     pub(super) fn leave(&self, group: u32) {
-        let mut figures = self.lock();
+        let mut figures = self.figures.lock();
         figures.sources.remove(&group);
         figures.evictions.retain(|_, evictions| {
             evictions.sources.remove(&group);
@@ -102,7 +98,7 @@ impl Board {
 
     /// Why a group keeps the old copies of moved keys; `None` if nothing is wrong.
     pub(super) fn keeps(&self, group: u32, why: Option<String>) {
-        let kept = &mut self.lock().kept;
+        let kept = &mut self.figures.lock().kept;
         match why {
             Some(why) if kept.get(&group) == Some(&why) => {}
             Some(why) => {
@@ -115,13 +111,13 @@ impl Board {
 
     /// Changes what is known about old copies.
     pub(super) fn judge(&self, change: impl FnOnce(&mut Verdicts)) {
-        change(&mut self.lock().verdicts);
+        change(&mut self.figures.lock().verdicts);
     }
 
     /// What is known about old copies.
     #[must_use]
     pub fn verdicts(&self) -> Verdicts {
-        self.lock().verdicts.clone()
+        self.figures.lock().verdicts.clone()
     }
 
     /// A target had no room for the keys of `group`.
@@ -132,14 +128,14 @@ impl Board {
 
     /// Forgets the full targets of `group` for which `is_so` is false.
     pub(super) fn still_full(&self, group: u32, is_so: impl Fn(u32) -> bool) {
-        if let Some(source) = self.lock().sources.get_mut(&group) {
+        if let Some(source) = self.figures.lock().sources.get_mut(&group) {
             source.full.retain(|target, _| is_so(*target));
         }
     }
 
     /// A target's count of evicted keys has gone through `counts` since a copy from `group` began.
     pub(super) fn evicted(&self, group: u32, (address, run_id): (&str, &str), counts: Range<u64>) {
-        let mut figures = self.lock();
+        let mut figures = self.figures.lock();
         let first = || Evictions { counts: counts.start..counts.start, sources: BTreeSet::new() };
         let known = figures.evictions.entry(run_id.to_owned()).or_insert_with(first);
         known.sources.insert(group);
@@ -174,7 +170,7 @@ impl Board {
 
     /// Records a piece of a large key. The key itself counts with its last piece.
     pub(super) fn piece(&self, group: u32, now: Duration, step: Step) {
-        let mut figures = self.lock();
+        let mut figures = self.figures.lock();
         figures.keys_moved += step.keys;
         figures.bytes_moved += step.bytes;
         let source = figures.sources.entry(group).or_default();
@@ -189,19 +185,19 @@ impl Board {
     }
 
     pub(super) fn done(&self, slots: usize) {
-        self.lock().slots_done += slots as u64;
+        self.figures.lock().slots_done += slots as u64;
     }
 
     /// Records how long a barrier held clients up.
     pub(super) fn barrier(&self, took: Duration) {
-        let mut figures = self.lock();
+        let mut figures = self.figures.lock();
         figures.slowest_barrier = figures.slowest_barrier.max(took);
     }
 
     /// All counters at `now`.
     #[must_use]
     pub fn show(&self, now: Duration) -> api::Moves {
-        let mut figures = self.lock();
+        let mut figures = self.figures.lock();
         let evicting = figures.sources.values().flat_map(|source| source.evicting.clone());
         let evicting: BTreeSet<String> = evicting.collect();
         api::Moves {

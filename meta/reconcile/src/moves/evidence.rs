@@ -8,11 +8,11 @@
 //! Without evidence the copies stay, and `status` says why. `migration_durability=none` waives it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
 use codis_state::identity;
+use parking_lot::Mutex;
 
 use super::link::{CALL_MAX, Link, field};
 use super::names::shown;
@@ -122,13 +122,9 @@ struct Inquiry {
 pub(super) struct Inquiries(Mutex<BTreeMap<(u32, u32), Inquiry>>);
 
 impl Inquiries {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(u32, u32), Inquiry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The old copies at a group are gone, so that later ones need new evidence.
     pub(super) fn close(&self, holder: u32) {
-        self.lock().retain(|(of, _), _| *of != holder);
+        self.0.lock().retain(|(of, _), _| *of != holder);
     }
 }
 
@@ -279,7 +275,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let pair = (holder.group, place.group);
         let runs = [old.run_id.clone(), new.run_id.clone()];
         let subject = (runs, plan.order_last, owner.slots.clone(), owner.receipts.clone());
-        let known = self.inquiries.lock().get(&pair).filter(|it| it.subject == subject).cloned();
+        let known = self.inquiries.0.lock().get(&pair).filter(|it| it.subject == subject).cloned();
         let inquiry = match known {
             Some(inquiry) => inquiry,
             None => {
@@ -290,7 +286,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                     false => self.find_missing(plan, owner, &mut old, &mut new).await?,
                 };
                 let inquiry = Inquiry { subject, began: self.net.now(), missing };
-                self.inquiries.lock().insert(pair, inquiry.clone());
+                self.inquiries.0.lock().insert(pair, inquiry.clone());
                 inquiry
             }
         };

@@ -6,8 +6,8 @@
 //! have changed.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// See the module documentation.
@@ -30,18 +30,14 @@ struct Gate {
 pub(crate) struct Moment(BTreeMap<u32, u64>);
 
 impl Exclusion {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Gate>> {
-        self.gates.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The current moment. Must be taken before the state is read.
     pub(crate) fn moment(&self) -> Moment {
-        Moment(self.lock().iter().map(|(group, gate)| (*group, gate.times)).collect())
+        Moment(self.gates.lock().iter().map(|(group, gate)| (*group, gate.times)).collect())
     }
 
     /// Enters both groups, unless one of them is shut or has been shut since `moment`.
     pub(crate) fn enter(&self, moment: &Moment, groups: [u32; 2]) -> Option<Inside<'_>> {
-        let mut gates = self.lock();
+        let mut gates = self.gates.lock();
         let open = groups.iter().all(|group| {
             let (shut, times) = gates.get(group).map_or((0, 0), |gate| (gate.shut, gate.times));
             shut == 0 && times == moment.0.get(group).copied().unwrap_or(0)
@@ -57,7 +53,7 @@ impl Exclusion {
 
     /// Shuts a group until the result is dropped.
     pub(crate) fn shut(&self, group: u32) -> Shut<'_> {
-        let mut gates = self.lock();
+        let mut gates = self.gates.lock();
         let gate = gates.entry(group).or_default();
         gate.shut += 1;
         gate.times += 1;
@@ -74,7 +70,7 @@ pub(crate) struct Inside<'a> {
 
 impl Drop for Inside<'_> {
     fn drop(&mut self) {
-        let mut gates = self.exclusion.lock();
+        let mut gates = self.exclusion.gates.lock();
         for group in self.groups {
             gates.entry(group).or_default().inside -= 1;
         }
@@ -95,7 +91,7 @@ impl Shut<'_> {
     pub(crate) async fn emptied(&self) {
         loop {
             let left = self.exclusion.left.notified();
-            let inside = self.exclusion.lock().get(&self.group).map_or(0, |gate| gate.inside);
+            let inside = self.exclusion.gates.lock().get(&self.group).map_or(0, |gate| gate.inside);
             if inside == 0 {
                 return;
             }
@@ -106,7 +102,7 @@ impl Shut<'_> {
 
 impl Drop for Shut<'_> {
     fn drop(&mut self) {
-        self.exclusion.lock().entry(self.group).or_default().shut -= 1;
+        self.exclusion.gates.lock().entry(self.group).or_default().shut -= 1;
     }
 }
 

@@ -3,8 +3,8 @@
 //! A move, or a change of placement rules, can be cancelled while copies of keys are in flight. The
 //! leftovers of such copies may be removed only when no more copies can arrive.
 
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// For a change of placement rules, each source counts as a slot with this number plus its own.
 pub(super) const OF_RULES: u32 = 1 << 16;
@@ -14,25 +14,21 @@ pub(super) const OF_RULES: u32 = 1 << 16;
 pub(super) struct Filling(Mutex<BTreeSet<(u32, u32)>>);
 
 impl Filling {
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<(u32, u32)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Those of the slots that are not being copied to `group`.
     pub(super) fn without(&self, group: u32, slots: &[u32]) -> Vec<u32> {
-        let filling = self.lock();
+        let filling = self.0.lock();
         slots.iter().copied().filter(|slot| !filling.contains(&(*slot, group))).collect()
     }
 
     /// Whether keys are being copied to `group` for a change of placement rules.
     pub(super) fn has_of_rules(&self, group: u32) -> bool {
-        self.lock().range((OF_RULES, 0)..).any(|(_, to)| *to == group)
+        self.0.lock().range((OF_RULES, 0)..).any(|(_, to)| *to == group)
     }
 
     /// Records pairs of a slot and its target. Each stays until it is given up or the result is
     /// dropped.
     pub(super) fn begin(&self, pairs: BTreeSet<(u32, u32)>) -> Filled<'_> {
-        self.lock().extend(&pairs);
+        self.0.lock().extend(&pairs);
         Filled { filling: self, pairs }
     }
 }
@@ -47,7 +43,7 @@ pub(super) struct Filled<'a> {
 impl Filled<'_> {
     /// Keeps only the wanted pairs: no more copies arrive for the others.
     pub(super) fn keep(&mut self, wanted: impl Fn(u32, u32) -> bool) {
-        let mut filling = self.filling.lock();
+        let mut filling = self.filling.0.lock();
         self.pairs.retain(|pair| {
             let kept = wanted(pair.0, pair.1);
             if !kept {

@@ -8,13 +8,15 @@
 //! Commands sent on a lost connection may still run later. So the server must kill that connection
 //! before another one replaces it.
 
+use codis_conventions::info::client_field;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use codis_conventions::fence::{Fence, secret_of};
 use codis_conventions::reserved::{FENCE_KEY, MOVER_KEY};
+use parking_lot::Mutex;
 
 use super::abilities::Abilities;
 use super::trouble::Trouble;
@@ -50,12 +52,6 @@ struct Memory {
     strays: Vec<(String, i64)>,
 }
 
-impl Host {
-    fn lock(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Every server that was reached in this term.
 #[derive(Debug, Default)]
 pub(super) struct Hosts {
@@ -68,7 +64,7 @@ pub(super) struct Hosts {
 
 impl Hosts {
     fn get(&self, address: &str) -> Arc<Host> {
-        let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hosts = self.hosts.lock();
         Arc::clone(hosts.entry(address.to_owned()).or_default())
     }
 }
@@ -105,7 +101,7 @@ impl<C> Link<C> {
     /// Remembers that requests of this connection may still run.
     fn note_stray(&self) {
         if self.id != 0 {
-            self.host.lock().strays.push((self.run_id.clone(), self.id));
+            self.host.memory.lock().strays.push((self.run_id.clone(), self.id));
         }
     }
 }
@@ -295,7 +291,7 @@ impl<C: Connection> Link<C> {
     /// connections. On every connection, kills lost ones.
     async fn tidy(&mut self, term: u64) -> Result<(), Trouble> {
         let (known, strays) = {
-            let memory = self.host.lock();
+            let memory = self.host.memory.lock();
             let known = (memory.run_id == self.run_id).then_some(memory.abilities);
             let run = |stray: &&(String, i64)| stray.0 == self.run_id;
             let strays: Vec<i64> = memory.strays.iter().filter(run).map(|stray| stray.1).collect();
@@ -310,7 +306,7 @@ impl<C: Connection> Link<C> {
         }
         let kills = ids.iter().map(|id| request(&["CLIENT", "KILL", "ID", &id.to_string()]));
         self.all_well(kills.collect()).await?;
-        let mut memory = self.host.lock();
+        let mut memory = self.host.memory.lock();
         memory.run_id.clone_from(&self.run_id);
         memory.abilities = self.abilities;
         memory.strays.retain(|(run, id)| *run == self.run_id && !strays.contains(id));
@@ -541,8 +537,7 @@ fn name_of(request: &Request) -> String {
 
 /// A field of INFO; empty if it is missing.
 pub(super) fn field<'a>(info: &'a str, name: &str) -> &'a str {
-    let is_it = |line: &'a str| line.strip_prefix(name)?.strip_prefix(':');
-    info.lines().find_map(is_it).unwrap_or_default().trim_end()
+    codis_conventions::info::field(info, name).unwrap_or_default()
 }
 
 /// The release version in INFO; equal for servers of the same release.
@@ -556,11 +551,6 @@ pub(crate) fn older_mover(line: &str, term: u64) -> Option<i64> {
     // A number may follow that makes the name unique.
     let of = rest.split(':').next()?.parse::<u64>().ok()?;
     (of < term).then(|| client_field(line, "id")?.parse().ok())?
-}
-
-/// A field of a line of CLIENT LIST.
-pub(crate) fn client_field<'a>(line: &'a str, name: &str) -> Option<&'a str> {
-    line.split(' ').find_map(|field| field.strip_prefix(name)?.strip_prefix('='))
 }
 
 #[cfg(test)]
@@ -587,13 +577,6 @@ mod tests {
         ] {
             assert_eq!(older_mover(&line(name), 5), older.then_some(7), "{name}");
         }
-    }
-
-    #[test]
-    fn a_field_of_info_is_found_by_its_whole_name() {
-        let info = "# Server\r\nmaster_run_id:b\r\nrun_id:a\r\nrole:master\r\n";
-        assert_eq!(field(info, "run_id"), "a");
-        assert_eq!(field(info, "run"), "");
     }
 
     #[tokio::test]

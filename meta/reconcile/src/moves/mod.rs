@@ -21,7 +21,6 @@ mod admission;
 mod backoff;
 mod big;
 mod board;
-mod compat;
 mod copy;
 mod destinations;
 mod evidence;
@@ -49,18 +48,21 @@ mod tests;
 mod touched;
 mod trouble;
 mod usage;
+mod v1;
 mod verdicts;
 mod walk;
 mod weigh;
 
+use codis_service::backoff::Backoff;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use futures_util::lock::Mutex as AsyncMutex;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
 
 use super::member::{Lost, Member};
 use super::server::Servers;
@@ -82,7 +84,7 @@ pub use exclusion::Exclusion;
 #[cfg(test)]
 pub(super) use exclusion::Moment;
 pub(super) use exclusion::Shut;
-pub(super) use link::{client_field, older_mover};
+pub(super) use link::older_mover;
 pub use memory::{Evicts, Memory, Ranks};
 pub use verdicts::Verdicts;
 pub(super) use weigh::{memory, sample, weigh};
@@ -96,6 +98,9 @@ const PLACING: u32 = 0;
 
 /// The pause after the group did not answer.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause after a failed sweep.
+const SWEEP_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(10));
 
 /// The longest time between two checks whether a target has saved the moved keys.
 const PENDING_MAX: Duration = Duration::from_millis(250);
@@ -116,7 +121,8 @@ pub struct Mover<'a, M, S, N> {
     hosts: Hosts,
     admission: Admission,
     absent: Absent,
-    retries: Retries,
+    /// Groups that are left alone for a while, because a sweep failed there.
+    retries: Mutex<Backoffs<u32>>,
     throttle: Throttle,
     saves: Saves,
     inquiries: Inquiries,
@@ -127,43 +133,6 @@ pub struct Mover<'a, M, S, N> {
     /// in a large product, a plan for each task would take longer than the changes that they
     /// follow.
     plans: AsyncMutex<(u64, Arc<Plans>)>,
-}
-
-/// Groups that are left alone for a while, because a sweep failed there.
-struct Retries(Mutex<Backoffs<u32>>);
-
-impl Default for Retries {
-    fn default() -> Self {
-        Self(Mutex::new(Backoffs::new(Duration::from_millis(50), Duration::from_secs(10))))
-    }
-}
-
-impl Retries {
-    fn with<T>(&self, what: impl FnOnce(&mut Backoffs<u32>) -> T) -> T {
-        what(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    fn is_waiting(&self, group: u32, now: Duration) -> bool {
-        self.with(|backoffs| backoffs.is_waiting(&group, now))
-    }
-
-    fn reset(&self, group: u32) {
-        self.with(|backoffs| backoffs.reset(&group));
-    }
-
-    fn failed(&self, group: u32, now: Duration) {
-        self.with(|backoffs| backoffs.failed(group, now));
-    }
-
-    /// Nothing has failed, but evidence is on its way, and operators may be waiting for it.
-    fn pending(&self, group: u32, now: Duration) {
-        self.with(|backoffs| backoffs.failed_up_to(group, now, PENDING_MAX));
-    }
-
-    /// How long until a group may be retried.
-    fn next(&self, now: Duration) -> Option<Duration> {
-        self.with(|backoffs| backoffs.next(now))
-    }
 }
 
 impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
@@ -190,7 +159,7 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
             hosts: Hosts::default(),
             admission: Admission::default(),
             absent: Absent::default(),
-            retries: Retries::default(),
+            retries: Mutex::new(Backoffs::new(SWEEP_BACKOFF)),
             throttle: Throttle::default(),
             saves: Saves::default(),
             inquiries: Inquiries::default(),
@@ -201,13 +170,13 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
 
     /// Records the run in which a target was cleared for copies from a source.
     fn note_cleared(&self, pair: (u32, u32), run_id: &str) {
-        let mut cleared = self.cleared.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cleared = self.cleared.lock();
         cleared.insert(pair, run_id.to_owned());
     }
 
     /// Fails if a target was restarted after it was cleared: it may have loaded old keys again.
     fn ensure_cleared(&self, pair: (u32, u32), run_id: &str) -> Result<(), Trouble> {
-        let cleared = self.cleared.lock().unwrap_or_else(PoisonError::into_inner);
+        let cleared = self.cleared.lock();
         match cleared.get(&pair) {
             Some(run) if run != run_id => Err(Trouble::Stale),
             _ => Ok(()),

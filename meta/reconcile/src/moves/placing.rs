@@ -6,6 +6,7 @@
 //! are made, and the rules take effect. The groups' own tasks remove what is left behind
 //! ([`super::sweep`]).
 
+use codis_service::backoff::Backoff;
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -33,8 +34,7 @@ use crate::redis::Net;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The pause before a retry.
-const REST_MIN: Duration = Duration::from_millis(500);
-const REST_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 
 /// The pause before a retry after the state has changed.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -71,7 +71,7 @@ fn barrier_of(state: &pb::State, epoch: u64) -> Option<Barrier> {
 impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     /// Puts the pending rules into force.
     pub(super) async fn place(&self) -> Result<(), Lost> {
-        let mut backoffs = Backoffs::new(REST_MIN, REST_MAX);
+        let mut backoffs = Backoffs::new(BACKOFF);
         loop {
             let (applied, moment) = (self.member.applied(), self.exclusion.moment());
             let Some(placing) = self.member.read_linearizable(Placing::of).await? else {
@@ -138,7 +138,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 copies.push(copying);
             }
         }
-        let mut rest = REST_MIN;
+        let mut backoff = BACKOFF;
         loop {
             self.catch_up(&mut copies).await?;
             match self.enforce(placing, &mut copies).await {
@@ -148,10 +148,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 }
                 ended => return ended,
             }
-            let kept = join_all(copies.iter_mut().map(|copying| copying.keep_up(rest)));
-            let (kept, ()) = join(kept, self.net.sleep(rest)).await;
+            let delay = backoff.failed();
+            let kept = join_all(copies.iter_mut().map(|copying| copying.keep_up(delay)));
+            let (kept, ()) = join(kept, self.net.sleep(delay)).await;
             worst(kept)?;
-            rest = (rest * 2).min(REST_MAX);
         }
     }
 

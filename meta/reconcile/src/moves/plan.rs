@@ -391,7 +391,7 @@ fn all_moves(state: &pb::State) -> Vec<SlotMove> {
             phase: match action.phase.as_ref()? {
                 slot_action::Phase::Pending(_) | slot_action::Phase::Copying(_) => Phase::Pending,
                 slot_action::Phase::Preparing(barrier) => Phase::Preparing(barrier.epoch),
-                // See `compat`.
+                // See `v1`.
                 slot_action::Phase::Migrating(_) => return None,
             },
             copying: !matches!(action.phase, Some(slot_action::Phase::Pending(_))),

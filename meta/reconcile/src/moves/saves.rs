@@ -1,10 +1,10 @@
 //! Finds out whether a server has its data on disk, and asks it for a snapshot if it has not.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 
 use super::link::{self, CALL_MAX, Link, field};
 use super::plan;
@@ -33,7 +33,7 @@ struct Save {
 
 impl Saves {
     fn with<T>(&self, run_id: &str, what: impl FnOnce(&mut Save) -> T) -> T {
-        let mut saves = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut saves = self.0.lock();
         what(saves.entry(run_id.to_owned()).or_default())
     }
 }

@@ -1,5 +1,6 @@
 //! Waits until copies are stored as safely as required before the slots are handed over.
 
+use codis_conventions::info::{part, replicas};
 use std::time::Duration;
 
 use codis_conventions::reserved::{ACKS_KEY, COUNT_ACKS, WAIT_KEY};
@@ -146,12 +147,8 @@ pub(super) async fn online_replicas<C: Connection>(link: &mut Link<C>) -> Result
     Ok(followers(&link.info(&["replication"]).await?))
 }
 
-/// Processes that copy keys follow the server too, but report no port.
 fn followers(info: &str) -> usize {
-    let is_one = |line: &&str| {
-        line.starts_with("slave") && line.contains("state=online") && !line.contains("port=0,")
-    };
-    info.lines().filter(is_one).count()
+    replicas(info).filter(|replica| part(replica, "state") == Some("online")).count()
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Drives the slots that leave one group, and cleans up after those that have left.
 
+use codis_service::backoff::Backoff;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -20,8 +21,7 @@ use crate::redis::Net;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The pause before clients are held up for the same slots again.
-const REST_MIN: Duration = Duration::from_millis(500);
-const REST_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 
 /// The pause before a retry after the state has changed.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -105,7 +105,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         self.board.doing(plan.source.group, "copying");
         let mut copying =
             Copying::begin(self, (plan, moment), Destinations::of_slots(plan, &ready)).await?;
-        let (mut rest, mut full) = (REST_MIN, BTreeMap::new());
+        let (mut backoff, mut full) = (BACKOFF, BTreeMap::new());
         loop {
             copying.catch_up().await?;
             for (target, why) in copying.take_blocked() {
@@ -121,8 +121,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 break;
             }
             // Clients are served meanwhile, so retries must not be too frequent.
-            copying.keep_up(rest).await?;
-            rest = (rest * 2).min(REST_MAX);
+            copying.keep_up(backoff.failed()).await?;
         }
         let handed: BTreeSet<u32> = copying.slots().into_values().collect();
         self.board.still_full(plan.source.group, |target| !handed.contains(&target));
@@ -193,7 +192,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             self.board.doing(plan.source.group, doing);
         }
         let now = self.net.now();
-        let next = [self.admission.next(now), self.retries.next(now)].into_iter().flatten().min();
+        let next =
+            [self.admission.next(now), self.retries.lock().next(now)].into_iter().flatten().min();
         let next = next.unwrap_or(LOOK_EVERY).min(LOOK_EVERY);
         self.member.applied_beyond(applied, next).await;
     }

@@ -34,7 +34,7 @@ use crate::redis::{Connection, Net, Request, Value};
 const SCAN_COUNT: usize = 64;
 
 /// The shortest possible rest. Shorter ones add up.
-const REST_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// How often a sweep checks that the owners of the keys are still running.
 const RECHECK_EVERY: Duration = Duration::from_millis(250);
@@ -138,19 +138,21 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             Some(_) => self.filling.has_of_rules(group),
             None => slots.is_empty(),
         };
-        if waits || plan.source.held || self.retries.is_waiting(group, self.net.now()) {
+        if waits || plan.source.held || self.retries.lock().is_waiting(&group, self.net.now()) {
             return Ok(false);
         }
         match self.sweep_what_is_safe(plan, slots, moments, begun).await {
-            Ok(Swept::Some) => self.retries.reset(group),
-            Ok(Swept::NotYet) => self.retries.pending(group, self.net.now()),
-            Ok(Swept::Blocked) => self.retries.failed(group, self.net.now()),
+            Ok(Swept::Some) => self.retries.lock().reset(&group),
+            Ok(Swept::NotYet) => {
+                self.retries.lock().failed_up_to(group, self.net.now(), super::PENDING_MAX)
+            }
+            Ok(Swept::Blocked) => self.retries.lock().failed(group, self.net.now()),
             Err(Trouble::Lost(lost)) => return Err(lost),
             Err(trouble) => {
                 if trouble != Trouble::Stale {
                     tracing::info!("cannot remove leftover keys yet: {trouble}");
                 }
-                self.retries.failed(group, self.net.now());
+                self.retries.lock().failed(group, self.net.now());
             }
         }
         Ok(true)
@@ -296,7 +298,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 sweep.removals.extend(evidence.removal(Page { database, keys }));
             }
             rest += self.net.now().saturating_sub(began).max(rules.scan_pause());
-            if rest >= REST_MIN {
+            if rest >= PAUSE_MIN {
                 self.net.sleep(std::mem::take(&mut rest)).await;
             }
             // The plan of the sweep may be old: moves may have been paused then.

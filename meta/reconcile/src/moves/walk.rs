@@ -3,6 +3,7 @@
 use super::link::{CALL_MAX, Link};
 use super::trouble::Trouble;
 use crate::redis::{Connection, Request, Value, request};
+use codis_conventions::info::{keyspace, part};
 use codis_conventions::reserved::is_reserved;
 
 /// How many buckets one SCAN visits. It takes about 0.25 ms, during which the server cannot serve
@@ -144,21 +145,18 @@ impl Walk {
 
 /// The databases that have keys, by ascending number, with their key counts.
 pub(super) fn databases(info: &str) -> Vec<(u32, u64)> {
-    counts(info, "keys=")
+    counts(info, "keys")
 }
 
 /// The number of keys with a time to live in all databases.
 pub(super) fn expiring_keys(info: &str) -> u64 {
-    counts(info, "expires=").into_iter().map(|(_, keys)| keys).sum()
+    counts(info, "expires").into_iter().map(|(_, keys)| keys).sum()
 }
 
 fn counts(info: &str, name: &str) -> Vec<(u32, u64)> {
-    let one = |line: &str| {
-        let (number, facts) = line.strip_prefix("db")?.split_once(':')?;
-        let keys = facts.split(',').find_map(|fact| fact.strip_prefix(name))?;
-        Some((number.parse().ok()?, keys.parse().ok()?))
-    };
-    let mut found: Vec<(u32, u64)> = info.lines().filter_map(one).collect();
+    let one =
+        |(number, counts)| Some((u32::try_from(number).ok()?, part(counts, name)?.parse().ok()?));
+    let mut found: Vec<(u32, u64)> = keyspace(info).filter_map(one).collect();
     found.sort_unstable();
     found
 }

@@ -15,6 +15,7 @@
 use super::copies::Copies;
 use super::settings::{self, LOGIN_USER, setting};
 use super::{CallError, CallResult, Client, Request, Value, request};
+use codis_conventions::info::{field, part};
 
 /// The file names no master. The number is how often it had been rewritten when that was found:
 /// whoever rewrites a replica's file adds its master.
@@ -65,8 +66,8 @@ async fn command_stats(connection: &mut Client) -> CallResult<String> {
 
 /// How often CONFIG REWRITE has run. `None` before Redis 7.0, which does not count subcommands.
 fn rewrites(stats: &str) -> Option<u64> {
-    let calls = stats.lines().find_map(|line| line.strip_prefix("cmdstat_config|rewrite:calls="));
-    let calls = calls.and_then(|calls| calls.split(',').next()?.parse().ok());
+    let calls =
+        field(stats, "cmdstat_config|rewrite").and_then(|it| part(it, "calls")?.parse().ok());
     stats.contains("cmdstat_acl|users:").then_some(calls.unwrap_or(0))
 }
 

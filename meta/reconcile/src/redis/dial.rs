@@ -1,10 +1,11 @@
 //! Connections to Redis servers, with TLS if the configuration says so.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use codis_client::Stream;
 use codis_service::tls::{Dialing, ServerTls, TlsError, TlsKeys, Written, written};
+use parking_lot::Mutex;
 
 /// Makes connections to servers. Clones share their certificates.
 #[derive(Debug, Clone, Default)]
@@ -47,7 +48,7 @@ impl TlsSettings {
 
 impl Encrypting {
     fn newest(&self) -> Dialing {
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newest = self.newest.lock();
         let now = self.settings.written();
         if newest.0 != now {
             newest.0 = now;

@@ -6,11 +6,12 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use codis_conventions::fence::secret_of;
 use codis_state::version::V1;
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
 use tokio::time::timeout;
 
@@ -93,7 +94,7 @@ impl RedisServers {
 
     /// Returns the kept connection to a server, or makes a new one.
     pub(crate) async fn kept(&self, address: &str) -> CallResult<Kept> {
-        let known = self.lock().get(address).cloned();
+        let known = self.connections.lock().get(address).cloned();
         if let Some(known) = known {
             let client = known.lock_owned().await;
             if client.is_usable() {
@@ -101,22 +102,18 @@ impl RedisServers {
             }
         }
         let client = Arc::new(AsyncMutex::new(self.connect(address).await?));
-        self.lock().insert(address.to_owned(), Arc::clone(&client));
+        self.connections.lock().insert(address.to_owned(), Arc::clone(&client));
         Ok(client.lock_owned().await)
     }
 
     /// Whether there is a kept connection to a server.
     pub(crate) fn has_kept(&self, address: &str) -> bool {
-        self.lock().contains_key(address)
+        self.connections.lock().contains_key(address)
     }
 
     /// Makes the next call use a new connection.
     pub(crate) fn forget(&self, address: &str) {
-        self.lock().remove(address);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Arc<AsyncMutex<Client>>>> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+        self.connections.lock().remove(address);
     }
 
     /// Makes a call on the kept connection.

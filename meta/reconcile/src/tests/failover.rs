@@ -2,15 +2,16 @@
 //! one master must be left, and every other server must follow it, without an operator. No
 //! acknowledged write may be lost that a replica had.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
 use codis_testbed::{Seeds, caught};
+use parking_lot::Mutex;
 use pb::command::Change;
 use tokio::time::{Instant, sleep};
 
-use super::model::{Broken, Shared, World, lock};
+use super::model::{Broken, Shared, World};
 use super::model_faults::{
     End, PACE_SHORT, Plan, SERVERS, STORM_SHORT, TROUBLES, Trouble, change_leader, is_whole, rest,
     run,
@@ -45,16 +46,16 @@ fn loses_some(seeds: u64, plan: Plan) -> bool {
 /// new master's ticks when it was chosen and when it is followed.
 async fn freeze_master(seed: u64) -> (Duration, [u64; 2]) {
     let world: Shared = Arc::new(Mutex::new(World::new(seed, &SERVERS)));
-    lock(&world).calm = true;
+    world.lock().calm = true;
     found(&world, &SERVERS, "2s");
     let tasks = start_world(&world);
     let mut leaders = Vec::new();
     change_leader(&world, &mut leaders);
-    while !is_whole(&lock(&world)) {
+    while !is_whole(&world.lock()) {
         sleep(Duration::from_millis(1)).await;
     }
-    lock(&world).freeze(SERVERS[0], true);
-    while lock(&world).group().servers[0].address == SERVERS[0] {
+    world.lock().freeze(SERVERS[0], true);
+    while world.lock().group().servers[0].address == SERVERS[0] {
         sleep(Duration::from_millis(1)).await;
     }
     let named = Instant::now();
@@ -62,11 +63,11 @@ async fn freeze_master(seed: u64) -> (Duration, [u64; 2]) {
         let master = &world.servers[&world.group().servers[0].address];
         world.servers.values().any(|server| server.is_linked_to(master))
     };
-    while !is_followed(&lock(&world)) {
+    while !is_followed(&world.lock()) {
         sleep(Duration::from_millis(1)).await;
     }
     let ticks = {
-        let world = lock(&world);
+        let world = world.lock();
         let servers = &world.group().servers;
         let chosen = servers.iter().find_map(|server| Some(server.deposed.as_ref()?.tick));
         let now = world.servers[&servers[0].address].history.reserved().tick;
@@ -143,32 +144,32 @@ fn full_caches_lose_no_confirmed_write_and_seldom_need_an_operator() {
 async fn fail_over_mixed(seed: u64, changes_leader: bool) -> bool {
     let world: Shared = Arc::new(Mutex::new(World::new(seed, &SERVERS)));
     {
-        let mut world = lock(&world);
+        let mut world = world.lock();
         (world.calm, world.waits_for_replica, world.pace) = (true, true, PACE_SHORT);
         world.servers.get_mut(SERVERS[2]).expect("it is there").is_newer = true;
     }
     found(&world, &SERVERS, "2s");
     let values = [("write_acks".to_owned(), (seed % 2).to_string())].into();
-    lock(&world).apply(Change::SettingsSet(pb::SettingsSet { values }), 0);
+    world.lock().apply(Change::SettingsSet(pb::SettingsSet { values }), 0);
     let tasks = start_world(&world);
     let mut leaders = Vec::new();
     change_leader(&world, &mut leaders);
     rest(&world, seed, Plan::new(3, Trouble::Fault)).await;
-    lock(&world).freeze(SERVERS[1], true);
+    world.lock().freeze(SERVERS[1], true);
     sleep(Duration::from_secs(3)).await;
-    lock(&world).kill(SERVERS[0]);
-    lock(&world).freeze(SERVERS[1], false);
-    while lock(&world).group().promotion.is_none() {
+    world.lock().kill(SERVERS[0]);
+    world.lock().freeze(SERVERS[1], false);
+    while world.lock().group().promotion.is_none() {
         sleep(Duration::from_millis(1)).await;
     }
     if changes_leader {
-        let pause = lock(&world).random.u64(0..400);
+        let pause = world.lock().random.u64(0..400);
         sleep(Duration::from_millis(pause)).await;
         change_leader(&world, &mut leaders);
     }
     rest(&world, seed, Plan::new(3, Trouble::Fault)).await;
     tasks.into_iter().chain(leaders).for_each(|task| task.abort());
-    let world = lock(&world);
+    let world = world.lock();
     let master = &world.servers[&world.group().servers[0].address];
     assert_eq!(master.lacks(world.acknowledged.iter().copied()), [0; 0], "seed {seed}");
     !master.is_newer

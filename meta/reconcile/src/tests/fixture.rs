@@ -1,8 +1,8 @@
 //! A member alone in its group, and proxies that follow it.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use codis_conventions::connection;
 use codis_proto::meta::v1 as pb;
 use codis_state::State;
 use codis_testbed::{Client, Redis, RedisOptions, Value};
+use parking_lot::Mutex;
 use pb::command::Change;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
@@ -244,7 +245,7 @@ impl Writer {
     }
 
     pub(super) fn count(&self) -> usize {
-        self.acknowledged.lock().expect("the writer does not panic").len()
+        self.acknowledged.lock().len()
     }
 
     /// Stops it. Returns the keys whose writes were acknowledged.
@@ -252,7 +253,7 @@ impl Writer {
         self.stop.store(true, Ordering::Relaxed);
         let thread = self.thread.take().expect("it is ended once");
         thread.join().expect("the writer does not panic");
-        std::mem::take(&mut self.acknowledged.lock().expect("the writer does not panic"))
+        std::mem::take(&mut self.acknowledged.lock())
     }
 }
 
@@ -289,7 +290,7 @@ impl WriterThread {
             number += 1;
             let key = format!("{}:{number}", self.token);
             if client.call(&["SET", &key, "v"]) == Value::ok() {
-                self.acknowledged.lock().expect("no holder panics").push(key);
+                self.acknowledged.lock().push(key);
             }
         }
     }

@@ -8,12 +8,13 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use codis_conventions::connection;
 use codis_proto::meta::v1 as pb;
 use codis_state::{State, VERSION};
+use parking_lot::Mutex;
 use pb::RefusalCode;
 use pb::command::Change;
 use pb::outcome::Result as Answer;
@@ -100,10 +101,6 @@ pub(super) fn say(what: impl FnOnce() -> String) {
 }
 
 pub(super) type Shared = Arc<Mutex<World>>;
-
-pub(super) fn lock(world: &Shared) -> MutexGuard<'_, World> {
-    world.lock().expect("no holder panics")
-}
 
 impl World {
     pub(super) fn new(seed: u64, servers: &[&str]) -> World {
@@ -292,20 +289,20 @@ impl World {
 }
 
 pub(super) async fn pause(world: &Shared) {
-    let delay = lock(world).delay();
+    let delay = world.lock().delay();
     sleep(delay).await;
 }
 
 /// Waits until changes can be committed.
 pub(super) async fn majority(world: &Shared) {
-    while lock(world).has_no_majority {
+    while world.lock().has_no_majority {
         sleep(Duration::from_millis(3)).await;
     }
 }
 
 /// Waits until the server is not frozen.
 pub(super) async fn thawed(world: &Shared, address: &str) {
-    while lock(world).servers[address].frozen {
+    while world.lock().servers[address].frozen {
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -323,7 +320,7 @@ impl ModelServers {
         address: &str,
         run: impl FnOnce(&mut Server, &mut u64) -> Result<T, ServerError> + Send + 'static,
     ) -> Result<T, ServerError> {
-        let process = lock(&self.world).servers[address].run;
+        let process = self.world.lock().servers[address].run;
         self.send_to_run(address, process, run).await
     }
 
@@ -335,13 +332,13 @@ impl ModelServers {
         run: impl FnOnce(&mut Server, &mut u64) -> Result<T, ServerError> + Send + 'static,
     ) -> Result<T, ServerError> {
         let (world, to) = (Arc::clone(&self.world), address.to_owned());
-        let is_cut_off = lock(&world).cut_off.as_ref() == Some(&(self.leader, to.clone()));
+        let is_cut_off = world.lock().cut_off.as_ref() == Some(&(self.leader, to.clone()));
         let (answer, answered) = oneshot::channel();
         tokio::spawn(async move {
             pause(&world).await;
             thawed(&world, &to).await;
             let result = {
-                let mut world = lock(&world);
+                let mut world = world.lock();
                 let mut number = world.number();
                 let server = world.servers.get_mut(&to).expect("servers stay");
                 match server.dead || server.hidden || is_cut_off || server.run != process {
@@ -366,7 +363,7 @@ fn read_only(address: &str) -> ServerError {
 
 impl Servers for ModelServers {
     async fn look(&self, address: &str) -> Result<Seen, ServerError> {
-        let broken = lock(&self.world).broken;
+        let broken = self.world.lock().broken;
         let seen = self.send(address, move |server, _| {
             let mut seen = server.seen();
             if broken == Broken::Comparison {
@@ -413,7 +410,7 @@ impl Servers for ModelServers {
         guard: Guard,
     ) -> Result<(), ServerError> {
         let (to, master) = (address.to_owned(), master.map(str::to_owned));
-        let obeys = lock(&self.world).broken == Broken::Orders;
+        let obeys = self.world.lock().broken == Broken::Orders;
         let refuse = move |held: u64| {
             let (Guard::Exactly(order) | Guard::AtMost(order)) = guard;
             let outranked = ServerError::Outranked { address: to.clone(), held, order };
@@ -437,7 +434,7 @@ impl Servers for ModelServers {
             Ok(())
         };
         // Some commands arrive when their sender has given up, and has perhaps been replaced.
-        let late = if obeys { lock(&self.world).random.u64(0..40) } else { u64::MAX };
+        let late = if obeys { self.world.lock().random.u64(0..40) } else { u64::MAX };
         if late < 20 {
             let late_servers = Self { world: Arc::clone(&self.world), leader: self.leader };
             let to = address.to_owned();
@@ -469,7 +466,7 @@ impl Servers for ModelServers {
         processes: &Processes,
         epoch: u64,
     ) -> Result<usize, ServerError> {
-        let (processes, spared) = (processes.clone(), lock(&self.world).broken == Broken::Copies);
+        let (processes, spared) = (processes.clone(), self.world.lock().broken == Broken::Copies);
         self.send(address, move |server, _| {
             let before = server.connections.len();
             server.connections.retain(|(process, at, number)| {
@@ -499,7 +496,7 @@ impl Servers for ModelServers {
 
 impl Masters for ModelServers {
     async fn pulse(&self, address: &str, raise: Option<(&str, u64)>) -> Pulse {
-        if lock(&self.world).servers[address].dead {
+        if self.world.lock().servers[address].dead {
             return Pulse::Refused("a model".into());
         }
         let raise = raise.map(|(run, tick)| (run.to_owned(), tick));
@@ -518,7 +515,7 @@ impl Masters for ModelServers {
     }
 
     async fn accepts(&self, address: &str) -> bool {
-        !lock(&self.world).servers[address].dead
+        !self.world.lock().servers[address].dead
     }
 
     /// These models have no slots, so no key has moved away.
@@ -550,7 +547,7 @@ impl Masters for ModelServers {
     }
 
     async fn cut_off(&self, replica: &str) -> Result<(), ServerError> {
-        let cuts = lock(&self.world).broken != Broken::CutOff;
+        let cuts = self.world.lock().broken != Broken::CutOff;
         self.send(replica, move |server, _| {
             if cuts {
                 (server.cut_off, server.linked) = (true, false);
@@ -562,7 +559,7 @@ impl Masters for ModelServers {
     }
 
     async fn is_cut_off(&self, replica: &str) -> Result<Option<bool>, ServerError> {
-        let cuts = lock(&self.world).broken != Broken::CutOff;
+        let cuts = self.world.lock().broken != Broken::CutOff;
         self.send(replica, move |server, _| Ok(cuts.then_some(server.cut_off))).await
     }
 
@@ -589,7 +586,7 @@ impl Member for ModelMember {
     ) -> Result<T, Lost> {
         pause(&self.world).await;
         let seen = {
-            let world = lock(&self.world);
+            let world = self.world.lock();
             let leads = world.leader == self.id && !world.has_no_majority;
             if leads { Ok(look(&world.seen_state())) } else { Err(Lost) }
         };
@@ -602,7 +599,7 @@ impl Member for ModelMember {
         &self,
         look: impl FnOnce(&pb::State) -> T + Send + 'static,
     ) -> Result<T, Lost> {
-        Ok(look(&lock(&self.world).seen_state()))
+        Ok(look(&self.world.lock().seen_state()))
     }
 
     async fn step(
@@ -611,19 +608,19 @@ impl Member for ModelMember {
         expect_epoch: u64,
     ) -> Result<Result<pb::Outcome, RefusalCode>, Lost> {
         pause(&self.world).await;
-        if lock(&self.world).has_no_majority {
+        if self.world.lock().has_no_majority {
             // The step is in the log, and may be committed when there is a majority again.
-            let (world, commits) = (Arc::clone(&self.world), lock(&self.world).random.bool());
+            let (world, commits) = (Arc::clone(&self.world), self.world.lock().random.bool());
             tokio::spawn(async move {
                 majority(&world).await;
                 if commits {
-                    lock(&world).apply(change, expect_epoch);
+                    world.lock().apply(change, expect_epoch);
                 }
             });
             sleep(STEP_MAX).await;
             return Err(Lost);
         }
-        let outcome = lock(&self.world).apply(change, expect_epoch);
+        let outcome = self.world.lock().apply(change, expect_epoch);
         pause(&self.world).await;
         match &outcome.result {
             Some(Answer::Refused(refused)) => Ok(Err(refused.code())),
@@ -632,21 +629,21 @@ impl Member for ModelMember {
     }
 
     async fn step_down(&self) {
-        let mut world = lock(&self.world);
+        let mut world = self.world.lock();
         world.resigned += usize::from(world.leader == self.id);
     }
 
     fn applied(&self) -> u64 {
-        lock(&self.world).applied
+        self.world.lock().applied
     }
 
     async fn applied_beyond(&self, index: u64, patience: Duration) {
         let until = Instant::now() + patience;
-        let changed = Arc::clone(&lock(&self.world).changed);
+        let changed = Arc::clone(&self.world.lock().changed);
         loop {
             // Made before the check, so that no change is missed.
             let next = changed.notified();
-            if lock(&self.world).applied > index || timeout_at(until, next).await.is_err() {
+            if self.world.lock().applied > index || timeout_at(until, next).await.is_err() {
                 return;
             }
         }

@@ -1,15 +1,16 @@
 //! Simulated histories of a group: the faults that strike it, and what is left afterwards.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::link::v1::Silence;
 use codis_proto::meta::v1 as pb;
+use parking_lot::Mutex;
 use pb::command::Change;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::model::{Broken, ModelMember, ModelServers, Shared, World, lock};
+use super::model::{Broken, ModelMember, ModelServers, Shared, World};
 use super::model_server::Kept;
 use super::simulation::{PROXIES, at_rest, found, start_world};
 use crate::{Context, Sockets, work};
@@ -101,7 +102,7 @@ pub(super) struct End {
 /// knowing.
 pub(super) fn change_leader(world: &Shared, leaders: &mut Vec<JoinHandle<()>>) {
     let id = {
-        let mut world = lock(world);
+        let mut world = world.lock();
         world.leader += 1;
         if world.random.bool() {
             leaders.drain(..).for_each(|leader| leader.abort());
@@ -121,7 +122,7 @@ pub(super) fn change_leader(world: &Shared, leaders: &mut Vec<JoinHandle<()>>) {
 async fn tell(world: &Shared, context: &Context<ModelMember, ModelServers>) {
     loop {
         let silences: Vec<Silence> = {
-            let world = lock(world);
+            let world = world.lock();
             let silence =
                 |address: &String, ms| Silence { address: address.clone(), ms, busy: false };
             let silent = world.servers.iter().filter_map(|(address, server)| {
@@ -140,7 +141,7 @@ async fn tell(world: &Shared, context: &Context<ModelMember, ModelServers>) {
 
 /// Injects a fault into a server, mostly the master.
 fn harm(world: &Shared) {
-    let mut world = lock(world);
+    let mut world = world.lock();
     let place = usize::from(world.random.u32(0..4) == 0);
     let has_others = world.group().servers.len() > 2;
     let address = world.group().servers[place].address.clone();
@@ -162,26 +163,26 @@ fn harm(world: &Shared) {
 
 /// Causes a trouble, and returns when it is over. Its effects may last.
 async fn strike(world: &Shared, trouble: Trouble, leaders: &mut Vec<JoinHandle<()>>) {
-    let master = lock(world).group().servers[0].address.clone();
-    let random_ms = |max| Duration::from_millis(lock(world).random.u64(0..max));
+    let master = world.lock().group().servers[0].address.clone();
+    let random_ms = |max| Duration::from_millis(world.lock().random.u64(0..max));
     match trouble {
         Trouble::Fault | Trouble::FaultBesideLateReplica => harm(world),
         Trouble::FaultWithoutMajority => {
             harm(world);
             sleep(random_ms(3000)).await;
-            lock(world).has_no_majority = true;
+            world.lock().has_no_majority = true;
             sleep(random_ms(6000)).await;
-            lock(world).has_no_majority = false;
+            world.lock().has_no_majority = false;
             change_leader(world, leaders);
         }
         Trouble::SecondFault => {
-            lock(world).kill(&master);
+            world.lock().kill(&master);
             let end = Instant::now() + Duration::from_secs(4);
-            while lock(world).group().promotion.is_none() && Instant::now() < end {
+            while world.lock().group().promotion.is_none() && Instant::now() < end {
                 sleep(Duration::from_millis(1)).await;
             }
             sleep(random_ms(30)).await;
-            let mut world = lock(world);
+            let mut world = world.lock();
             let others = world.servers.keys().filter(|address| **address != master);
             let others: Vec<String> = others.cloned().collect();
             let other = &others[world.random.usize(0..others.len())];
@@ -191,22 +192,22 @@ async fn strike(world: &Shared, trouble: Trouble, leaders: &mut Vec<JoinHandle<(
             }
         }
         Trouble::SuccessorRestarts => {
-            lock(world).freeze(&master, true);
+            world.lock().freeze(&master, true);
             let end = Instant::now() + Duration::from_secs(8);
-            let replaced = || lock(world).group().servers[0].address != master;
+            let replaced = || world.lock().group().servers[0].address != master;
             while !replaced() && Instant::now() < end {
                 sleep(Duration::from_millis(5)).await;
             }
             sleep(random_ms(2000)).await;
-            lock(world).freeze(&master, false);
+            world.lock().freeze(&master, false);
             sleep(random_ms(1000)).await;
-            let mut world = lock(world);
+            let mut world = world.lock();
             let successor = world.group().servers[0].address.clone();
             world.restart(&successor, Kept::Nothing);
         }
         Trouble::PowerCut => {
             let others: Vec<String> = {
-                let mut world = lock(world);
+                let mut world = world.lock();
                 let others = world.servers.keys().filter(|address| **address != master);
                 let others: Vec<String> = others.cloned().collect();
                 others.iter().for_each(|address| world.kill(address));
@@ -216,38 +217,38 @@ async fn strike(world: &Shared, trouble: Trouble, leaders: &mut Vec<JoinHandle<(
             change_leader(world, leaders);
             for address in others {
                 sleep(random_ms(20_000)).await;
-                lock(world).restart(&address, Kept::All);
+                world.lock().restart(&address, Kept::All);
             }
         }
         Trouble::Flapping => {
             for _ in 0..5 {
-                lock(world).freeze(&master, true);
+                world.lock().freeze(&master, true);
                 sleep(Duration::from_secs(1)).await;
-                lock(world).freeze(&master, false);
+                world.lock().freeze(&master, false);
                 sleep(Duration::from_secs(1)).await;
             }
         }
         Trouble::LeaderCutOff => {
             let resigned = {
-                let mut world = lock(world);
+                let mut world = world.lock();
                 world.cut_off = Some((world.leader, master));
                 world.resigned
             };
             for _ in 0..100 {
                 sleep(Duration::from_millis(100)).await;
-                if lock(world).resigned > resigned {
+                if world.lock().resigned > resigned {
                     change_leader(world, leaders);
                     break;
                 }
             }
-            lock(world).cut_off = None;
+            world.lock().cut_off = None;
         }
     }
 }
 
 /// Restarts dead servers after a while, as a service manager does.
 fn revive(world: &Shared) {
-    let mut world = lock(world);
+    let mut world = world.lock();
     let addresses: Vec<String> = world.servers.keys().cloned().collect();
     for address in &addresses {
         let server = &world.servers[address];
@@ -280,9 +281,9 @@ pub(super) fn is_whole(world: &World) -> bool {
 /// age: from before the first tick, or from a proxy whose topology is as old.
 pub(super) async fn rest(world: &Shared, seed: u64, plan: Plan) -> bool {
     let began = Instant::now();
-    while !is_whole(&lock(world)) {
+    while !is_whole(&world.lock()) {
         if began.elapsed() >= REST_BROKEN {
-            let world = lock(world);
+            let world = world.lock();
             let is_undated = world.servers.values().any(|server| server.seen().has_lost_tick());
             if plan.broken != Broken::Nothing || plan.evicts || is_undated {
                 return false;
@@ -301,7 +302,7 @@ async fn simulate(seed: u64, plan: Plan) -> End {
     let servers = &SERVERS[..plan.servers];
     let world: Shared = Arc::new(Mutex::new(World::new(seed, servers)));
     {
-        let mut world = lock(&world);
+        let mut world = world.lock();
         world.waits_for_replica = true;
         world.broken = broken;
         world.servers.values_mut().for_each(|server| server.evicts = plan.evicts);
@@ -315,7 +316,7 @@ async fn simulate(seed: u64, plan: Plan) -> End {
     found(&world, servers, plan.failover_after);
     if servers.len() > 2 {
         let values = [("write_acks".to_owned(), "1".to_owned())].into();
-        lock(&world).apply(Change::SettingsSet(pb::SettingsSet { values }), 0);
+        world.lock().apply(Change::SettingsSet(pb::SettingsSet { values }), 0);
     }
     let tasks = start_world(&world);
     let mut leaders = Vec::new();
@@ -323,21 +324,21 @@ async fn simulate(seed: u64, plan: Plan) -> End {
     let end = Instant::now() + plan.storm;
     while Instant::now() < end {
         // One trouble at a time: two dead servers of two have no data.
-        if is_whole(&lock(&world)) {
-            let pause = lock(&world).random.u64(0..3000);
+        if is_whole(&world.lock()) {
+            let pause = world.lock().random.u64(0..3000);
             sleep(Duration::from_millis(pause)).await;
             strike(&world, trouble, &mut leaders).await;
         }
-        if lock(&world).random.u32(0..40) == 0 {
+        if world.lock().random.u32(0..40) == 0 {
             change_leader(&world, &mut leaders);
         }
         revive(&world);
         sleep(Duration::from_millis(100)).await;
     }
-    lock(&world).calm = true;
+    world.lock().calm = true;
     change_leader(&world, &mut leaders);
     let waits = !rest(&world, seed, plan).await;
-    let world = lock(&world);
+    let world = world.lock();
     let master = &world.servers[&world.group().servers[0].address];
     let mut lost = master.lacks(world.acknowledged.iter().copied());
     if waits && broken == Broken::Nothing && !master.is_let_in() {

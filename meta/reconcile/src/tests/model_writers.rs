@@ -7,7 +7,7 @@ use codis_proto::meta::v1 as pb;
 use pb::command::Change;
 use tokio::time::{Instant, sleep};
 
-use super::model::{Broken, COPIES_FROM, ModelMember, Shared, lock, majority, pause, say, thawed};
+use super::model::{Broken, COPIES_FROM, ModelMember, Shared, majority, pause, say, thawed};
 use super::model_history::Write;
 use super::model_server::Server;
 use crate::member::Member;
@@ -21,7 +21,7 @@ const COPY_MS_MAX: u64 = 8_000;
 pub(super) async fn run_proxy(world: Shared, token: &'static str, process: u64) {
     let mut topology = pb::Topology::default();
     loop {
-        let newest = lock(&world).state.topology().clone();
+        let newest = world.lock().state.topology().clone();
         pause(&world).await;
         if newest.epoch > topology.epoch {
             topology = newest;
@@ -30,13 +30,13 @@ pub(super) async fn run_proxy(world: Shared, token: &'static str, process: u64) 
             let world = Arc::clone(&world);
             tokio::spawn(async move {
                 majority(&world).await;
-                lock(&world).apply(Change::ProxyAck(change), 0);
+                world.lock().apply(Change::ProxyAck(change), 0);
             });
         }
         if !topology.slots[0].locked {
             write(&world, process, topology.epoch, &topology.groups[0]).await;
         }
-        let pace = lock(&world).pace;
+        let pace = world.lock().pace;
         sleep(pace).await;
     }
 }
@@ -47,7 +47,7 @@ pub(super) async fn run_proxy(world: Shared, token: &'static str, process: u64) 
 pub(super) async fn run_copies(world: Shared) {
     loop {
         let (topology, process, life) = {
-            let mut world = lock(&world);
+            let mut world = world.lock();
             let process = COPIES_FROM + world.number();
             (world.state.topology().clone(), process, world.random.u64(..COPY_MS_MAX))
         };
@@ -56,7 +56,7 @@ pub(super) async fn run_copies(world: Shared) {
             if !topology.slots[0].locked {
                 write(&world, process, topology.epoch, &topology.groups[0]).await;
             }
-            let pace = lock(&world).pace;
+            let pace = world.lock().pace;
             sleep(pace).await;
         }
     }
@@ -67,7 +67,7 @@ async fn write(world: &Shared, process: u64, epoch: u64, group: &pb::TopologyGro
     let master = &group.master;
     thawed(world, master).await;
     let (write, fence, run, waits) = {
-        let mut world = lock(world);
+        let mut world = world.lock();
         let number = world.number();
         let server = world.servers.get_mut(master).expect("servers stay");
         if server.dead || group.guarded && !server.is_let_in() {
@@ -82,7 +82,7 @@ async fn write(world: &Shared, process: u64, epoch: u64, group: &pb::TopologyGro
     let mut confirmed = None;
     if epoch >= fence {
         thawed(world, master).await;
-        let mut world = lock(world);
+        let mut world = world.lock();
         let server = world.servers.get_mut(master).expect("servers stay");
         let alive = server.connections.iter().any(|(_, _, number)| *number == write);
         if alive && server.follows.is_none() && !server.dead {
@@ -98,9 +98,9 @@ async fn write(world: &Shared, process: u64, epoch: u64, group: &pb::TopologyGro
         && (!waits || reaches_replica(world, master, run, last).await)
     {
         say(|| format!("ack {write} {master}"));
-        lock(world).acknowledged.push(write);
+        world.lock().acknowledged.push(write);
     }
-    let mut world = lock(world);
+    let mut world = world.lock();
     let server = world.servers.get_mut(master).expect("servers stay");
     server.connections.retain(|(_, _, number)| *number != write);
 }
@@ -108,11 +108,11 @@ async fn write(world: &Shared, process: u64, epoch: u64, group: &pb::TopologyGro
 /// Waits until a replica of the master has a write, as WAIT does. `last` is the number that was
 /// incremented after it: its place and id. Returns whether a replica received it in time.
 async fn reaches_replica(world: &Shared, master: &str, run: u64, last: (usize, u64)) -> bool {
-    let pace = lock(world).pace.max(Duration::from_millis(5));
+    let pace = world.lock().pace.max(Duration::from_millis(5));
     let end = Instant::now() + Duration::from_millis(500);
     while Instant::now() < end {
         sleep(pace).await;
-        let world = lock(world);
+        let world = world.lock();
         let of = &world.servers[master];
         if of.run != run || of.dead || of.frozen || of.follows.is_some() {
             return false;
@@ -145,7 +145,7 @@ async fn move_some(member: &ModelMember, exclusion: &Exclusion, moment: &Moment,
     let (world, term) = (&member.world, member.id);
     thawed(world, master).await;
     let number = {
-        let mut world = lock(world);
+        let mut world = world.lock();
         let number = world.number();
         let server = world.servers.get_mut(master).expect("servers stay");
         server.movers.push((term, number));
@@ -158,7 +158,7 @@ async fn move_some(member: &ModelMember, exclusion: &Exclusion, moment: &Moment,
         let Some(_inside) = exclusion.enter(moment, [1, 1]) else { return };
         pause(world).await;
         thawed(world, master).await;
-        let mut world = lock(world);
+        let mut world = world.lock();
         let write = world.number();
         let server = world.servers.get_mut(master).expect("servers stay");
         if server.follows.is_some() || !server.movers.contains(&(term, number)) {

@@ -2,16 +2,17 @@
 //! No acknowledged write may ever be lost. Once the faults stop, every server must be where the
 //! state wants it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
 use codis_testbed::{Seeds, caught};
+use parking_lot::Mutex;
 use pb::command::Change;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::model::{Broken, ModelMember, ModelServers, Shared, World, lock};
+use super::model::{Broken, ModelMember, ModelServers, Shared, World};
 use super::model_writers::{run_copies, run_mover, run_proxy};
 use crate::{Context, Sockets, work};
 
@@ -26,7 +27,7 @@ const REST_MAX: Duration = Duration::from_secs(300);
 
 /// Creates the product with one group of these servers, master first, which has all slots.
 pub(super) fn found(world: &Shared, servers: &[&str], failover_after: &str) {
-    let mut world = lock(world);
+    let mut world = world.lock();
     let mut ok = |change: Change| {
         let outcome = world.apply(change, 0);
         assert!(matches!(outcome.result, Some(pb::outcome::Result::Accepted(_))), "{outcome:?}");
@@ -65,7 +66,7 @@ pub(super) fn found(world: &Shared, servers: &[&str], failover_after: &str) {
 /// Starts a new leader. The previous one may run for a while without knowing.
 fn change_leader(world: &Shared, leaders: &mut Vec<JoinHandle<()>>) {
     let id = {
-        let mut world = lock(world);
+        let mut world = world.lock();
         world.leader += 1;
         if world.random.bool() {
             leaders.drain(..).for_each(|leader| leader.abort());
@@ -83,7 +84,7 @@ fn change_leader(world: &Shared, leaders: &mut Vec<JoinHandle<()>>) {
 /// Acts as operators do: promotes a server, syncs those that do not follow, and sometimes does
 /// something that they should not.
 fn operate(world: &Shared) {
-    let mut world = lock(world);
+    let mut world = world.lock();
     let group = world.group().clone();
     let place = world.random.usize(1..group.servers.len());
     let address = group.servers[place].address.clone();
@@ -101,7 +102,7 @@ fn operate(world: &Shared) {
 
 /// Freezes a server, or resumes it.
 fn freeze_or_thaw(world: &Shared) {
-    let mut world = lock(world);
+    let mut world = world.lock();
     let place = world.random.usize(0..SERVERS.len());
     let freeze = world.random.u32(0..4) == 0;
     world.servers.get_mut(SERVERS[place]).expect("it is there").frozen = freeze;
@@ -111,7 +112,7 @@ async fn storm(world: &Shared, leaders: &mut Vec<JoinHandle<()>>) {
     let end = Instant::now() + STORM;
     while Instant::now() < end {
         let (chance, length) = {
-            let mut world = lock(world);
+            let mut world = world.lock();
             (world.random.u32(0..10), world.random.u64(0..400))
         };
         match chance {
@@ -141,10 +142,10 @@ pub(super) fn at_rest(world: &World) -> bool {
 /// Waits until the group is at rest, and syncs servers that do not follow, as an operator would.
 async fn calm_down(world: &Shared, seed: u64) {
     let end = Instant::now() + REST_MAX;
-    while !at_rest(&lock(world)) {
-        assert!(Instant::now() < end, "seed {seed}: no rest: {:?}", lock(world).group());
+    while !at_rest(&world.lock()) {
+        assert!(Instant::now() < end, "seed {seed}: no rest: {:?}", world.lock().group());
         let strays: Vec<String> = {
-            let world = lock(world);
+            let world = world.lock();
             let master = &world.group().servers[0].address;
             let master = &world.servers[master];
             let stray = |address: &&String| {
@@ -156,7 +157,7 @@ async fn calm_down(world: &Shared, seed: u64) {
         };
         for address in strays {
             let change = Change::GroupSyncBegin(pb::GroupSyncBegin { address });
-            lock(world).apply(change, 0);
+            world.lock().apply(change, 0);
         }
         sleep(Duration::from_secs(1)).await;
     }
@@ -171,7 +172,7 @@ pub(super) fn start_world(world: &Shared) -> Vec<JoinHandle<()>> {
     tasks.push(tokio::spawn(async move {
         loop {
             let pace = {
-                let mut world = lock(&replicating);
+                let mut world = replicating.lock();
                 world.replicate();
                 world.pace
             };
@@ -185,7 +186,7 @@ pub(super) fn start_world(world: &Shared) -> Vec<JoinHandle<()>> {
 /// were lost.
 async fn simulate(seed: u64, broken: Broken) -> (usize, Vec<u64>) {
     let world: Shared = Arc::new(Mutex::new(World::new(seed, &SERVERS)));
-    lock(&world).broken = broken;
+    world.lock().broken = broken;
     // Only operators change masters: without them, a replica may lack the last writes.
     found(&world, &SERVERS, "1h");
     let tasks = start_world(&world);
@@ -193,13 +194,13 @@ async fn simulate(seed: u64, broken: Broken) -> (usize, Vec<u64>) {
     change_leader(&world, &mut leaders);
     storm(&world, &mut leaders).await;
     {
-        let mut world = lock(&world);
+        let mut world = world.lock();
         world.calm = true;
         world.servers.values_mut().for_each(|server| server.frozen = false);
     }
     change_leader(&world, &mut leaders);
     calm_down(&world, seed).await;
-    let world = lock(&world);
+    let world = world.lock();
     let master = &world.servers[&world.group().servers[0].address];
     let lost = master.lacks(world.acknowledged.iter().copied());
     assert!(!world.acknowledged.is_empty(), "seed {seed}: nothing was written");
@@ -245,7 +246,7 @@ fn servers_that_obey_former_leaders_lose_writes_or_follow_the_wrong_master() {
 #[tokio::test(start_paused = true)]
 async fn a_promotion_succeeds_whatever_the_clocks_of_members_say() {
     let world: Shared = Arc::new(Mutex::new(World::new(1, &SERVERS)));
-    lock(&world).calm = true;
+    world.lock().calm = true;
     found(&world, &SERVERS, "1h");
     let tasks = start_world(&world);
     let mut leaders = Vec::new();
@@ -253,11 +254,11 @@ async fn a_promotion_succeeds_whatever_the_clocks_of_members_say() {
     for target in [SERVERS[1], SERVERS[2], SERVERS[0]] {
         calm_down(&world, 1).await;
         let begin = pb::GroupPromoteBegin { group: 1, target: target.to_owned() };
-        lock(&world).apply(Change::GroupPromoteBegin(begin), 0);
-        while lock(&world).group().promotion.is_some() {
+        world.lock().apply(Change::GroupPromoteBegin(begin), 0);
+        while world.lock().group().promotion.is_some() {
             sleep(Duration::from_millis(1)).await;
         }
-        let world = lock(&world);
+        let world = world.lock();
         assert_eq!(world.group().promotion_failure, "");
         assert_eq!(world.group().servers[0].address, target);
     }

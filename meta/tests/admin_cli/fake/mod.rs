@@ -4,9 +4,10 @@
 mod calls;
 mod held;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use codis_proto::admin::v1 as pb;
+use parking_lot::{Mutex, MutexGuard};
 use pb::admin_server::AdminServer;
 use tokio::runtime::Runtime;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -42,7 +43,7 @@ pub(crate) struct Served {
 
 impl Fake {
     pub(crate) fn held(&self) -> MutexGuard<'_, Held> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn calls(&self, name: &str) -> usize {

@@ -50,7 +50,7 @@ pub(super) async fn healthz(extract::State(state): extract::State<Arc<State>>) -
 }
 
 /// Whether clients should connect to this proxy.
-pub(in crate::control) async fn is_healthy(state: &Arc<State>) -> bool {
+pub(crate) async fn is_healthy(state: &Arc<State>) -> bool {
     health(state, &state.sample().await).await.reasons.is_empty()
 }
 

@@ -1,6 +1,6 @@
 //! The admin pages: a small HTTP/1.1 server at `admin_addr`.
 //!
-//! [`pages`] has Codis's JSON pages and API calls. [`health`] is the check for load balancers.
+//! [`api`] has Codis's JSON pages and API calls. [`health`] is the check for load balancers.
 //! [`metrics`] is the page for Prometheus, written by [`exposition`]. Pages only read. Calls that
 //! change something need an `xauth`, which only callers who know the product's password can
 //! compute.
@@ -11,18 +11,18 @@
 
 mod health;
 mod metrics;
-pub(super) mod pages;
 #[cfg(test)]
 mod tests;
 
-pub(super) use health::is_healthy;
+pub(crate) use health::is_healthy;
 
 use super::state::State;
+use crate::compat::api;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::{get, put};
+use axum::routing::get;
 use codis_service::pages::Pages;
 use codis_service::unauthenticated::Unauthenticated;
 use hyper::server::conn::http1;
@@ -51,11 +51,11 @@ const CONNECTIONS_BY_ADDRESS_MAX: usize = 128;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a client may take to send the body of a request.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The longest body of a request. All slots with several replicas and long names fit many times
 /// over.
-const BODY_BYTES_MAX: usize = 2 << 20;
+pub(crate) const BODY_BYTES_MAX: usize = 2 << 20;
 
 /// The longest header of a request.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -107,29 +107,13 @@ const SHARED: [&str; 7] = [
     "/api/proxy/model",
 ];
 
-/// The routes. Codis's paths keep their methods.
+/// The routes.
 fn router(state: Arc<State>) -> Router {
     Router::new()
         .route("/", get(|| async { Redirect::temporary("/proxy") }))
         .route("/healthz", get(health::healthz))
         .route("/metrics", get(metrics::metrics))
-        .route("/proxy", get(pages::overview))
-        .route("/proxy/model", get(pages::model))
-        .route("/proxy/stats", get(pages::stats))
-        .route("/proxy/slots", get(pages::slots))
-        .route("/api/proxy/model", get(pages::model))
-        .route("/api/proxy/xping/{xauth}", get(pages::xping))
-        .route("/api/proxy/stats/{xauth}", get(pages::stats_with_xauth))
-        .route("/api/proxy/stats/{xauth}/{flags}", get(pages::stats_with_flags))
-        .route("/api/proxy/slots/{xauth}", get(pages::slots_with_xauth))
-        .route("/api/proxy/start/{xauth}", put(pages::start))
-        .route("/api/proxy/stats/reset/{xauth}", put(pages::reset_stats))
-        .route("/api/proxy/shutdown/{xauth}", put(pages::shutdown))
-        .route("/api/proxy/loglevel/{xauth}/{level}", put(pages::log_level))
-        .route("/api/proxy/fillslots/{xauth}", put(pages::fill_slots))
-        .route("/api/proxy/sentinels/{xauth}", put(pages::set_sentinels))
-        .route("/api/proxy/sentinels/{xauth}/rewatch", put(pages::rewatch_sentinels))
-        .route("/api/proxy/forcegc/{xauth}", put(pages::force_gc))
+        .merge(api::routes())
         .fallback(async || hint(StatusCode::NOT_FOUND, "there is no such page"))
         .method_not_allowed_fallback(async || {
             hint(StatusCode::METHOD_NOT_ALLOWED, "the page does not support this method")
@@ -144,7 +128,7 @@ fn hint(status: StatusCode, error: &str) -> Response {
 }
 
 /// A JSON page, formatted for people.
-fn json(status: StatusCode, page: &impl Serialize) -> Response {
+pub(crate) fn json(status: StatusCode, page: &impl Serialize) -> Response {
     match serde_json::to_vec_pretty(page) {
         Ok(mut body) => {
             body.push(b'\n');

@@ -200,7 +200,7 @@ async fn calls_need_the_xauth_of_the_product_and_the_proxy() {
         assert!(error["Stack"].is_null());
     }
     assert!(running.seen.try_recv().is_err(), "no shard was told anything");
-    assert!(running.log.level.lock().expect("no panic").is_none());
+    assert!(running.log.level.lock().is_none());
 }
 
 #[tokio::test]
@@ -320,7 +320,7 @@ async fn the_level_of_the_log_is_set() {
     let running = two_shards().start();
     let xauth = running.xauth();
     assert_eq!(put(&running, &format!("/api/proxy/loglevel/{xauth}/DEBUG"), "").await.json(), "OK");
-    assert_eq!(*running.log.level.lock().expect("no panic"), Some(Level::Debug));
+    assert_eq!(*running.log.level.lock(), Some(Level::Debug));
     assert_eq!(put(&running, &format!("/api/proxy/loglevel/{xauth}/loud"), "").await.status, 800);
 }
 

@@ -4,7 +4,7 @@
 //! older topology. Every shard must therefore have applied the epoch, with no request by an older
 //! one in flight. The topology must also be on disk, because a restarted proxy may start with it.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// The progress of each shard and of the disk, and the epoch that all of them have reached.
@@ -56,7 +56,7 @@ impl Acks {
 
     fn note(&self, change: impl FnOnce(&mut Progress)) {
         // No panic can leave the data under this lock half changed.
-        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut progress = self.progress.lock();
         change(&mut progress);
         let epoch = progress.epoch();
         self.epoch.send_if_modified(|known| std::mem::replace(known, epoch) != epoch);

@@ -1,5 +1,6 @@
 //! Chooses the member to try next, and the pause before that. Pure, except for random pauses.
 
+use codis_service::backoff::{Backoff, jitter};
 use fastrand::Rng;
 use std::time::Duration;
 
@@ -21,16 +22,16 @@ pub(super) struct Addresses {
     leader: Option<String>,
     /// The last attempt went to an address that a member had named.
     redirected: bool,
-    /// Failed attempts in a row, not counting redirections.
-    failures: u32,
+    /// Redirections do not count as failures.
+    backoff: Backoff,
     rng: Rng,
 }
 
 impl Addresses {
     /// Tries `listed` in order, starting with the first.
     pub(super) fn new(listed: Vec<String>, rng: Rng) -> Self {
-        let leader = None;
-        Self { listed, learned: Vec::new(), next: 0, leader, redirected: false, failures: 0, rng }
+        let (leader, backoff) = (None, Backoff::new(PAUSE_MIN, PAUSE_MAX));
+        Self { listed, learned: Vec::new(), next: 0, leader, redirected: false, backoff, rng }
     }
 
     /// How many addresses are tried in turn.
@@ -60,15 +61,13 @@ impl Addresses {
         if follow {
             return Duration::ZERO;
         }
-        let longest = PAUSE_MIN.saturating_mul(1 << self.failures.min(10)).min(PAUSE_MAX);
-        self.failures = self.failures.saturating_add(1);
         // Random, so that a thousand proxies do not reconnect at the same moment.
-        longest.mul_f64(0.5 + 0.5 * self.rng.f64())
+        jitter(self.backoff.failed(), self.rng.f64())
     }
 
     /// Records that the last attempt reached the leader, which lists `members` as the group.
     pub(super) fn reached(&mut self, members: &[String]) {
-        self.failures = 0;
+        self.backoff.reset();
         self.redirected = false;
         let new = members.iter().filter(|member| !self.listed.contains(member));
         self.learned = new.cloned().collect();

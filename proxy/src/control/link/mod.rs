@@ -87,7 +87,7 @@ pub struct Kept {
 
 /// The state of the link, as INFO and the admin pages show it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Status {
+pub(crate) struct Status {
     /// Whether the stream to the group is open.
     pub(super) connected: bool,
     /// The leader that the stream is connected to; the last one while disconnected.

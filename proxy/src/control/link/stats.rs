@@ -2,7 +2,7 @@
 
 use super::Shared;
 use crate::clients::SlowEntry;
-use crate::control::http::pages::Stats;
+use crate::compat::api::Stats;
 use crate::control::state::State;
 use crate::control::totals::{Totals, shard_ops};
 use crate::stats::{Histogram, MasterSilence, ShardStats};

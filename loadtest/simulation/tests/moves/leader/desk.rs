@@ -3,11 +3,12 @@
 
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::moves::{NetError, Value};
+use parking_lot::Mutex;
 use pb::command::Change;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -70,11 +71,6 @@ pub(crate) struct Desk {
 /// The orders, shared by the leaders and the world.
 pub(crate) type SharedDesk = Arc<Mutex<Desk>>;
 
-/// Locks shared state. No code panics while it holds the lock, unless the run has failed.
-pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().expect("a panic has ended the run")
-}
-
 impl Desk {
     /// Completes an order.
     pub(crate) fn answer(&mut self, id: u64, answer: Answer) {
@@ -87,7 +83,7 @@ impl Desk {
 
 /// Adds an order of a leader.
 pub(crate) fn order(desk: &SharedDesk, leader: usize, order: Order) -> Waiting {
-    let mut open = lock(desk);
+    let mut open = desk.lock();
     open.last += 1;
     let id = open.last;
     open.orders.push((id, leader, order));
@@ -106,7 +102,7 @@ impl Future for Waiting {
     type Output = Answer;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
-        let mut desk = lock(&self.desk);
+        let mut desk = self.desk.lock();
         match desk.answers.remove(&self.id) {
             Some(answer) => Poll::Ready(answer),
             None => {
@@ -119,7 +115,7 @@ impl Future for Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        let mut desk = lock(&self.desk);
+        let mut desk = self.desk.lock();
         desk.answers.remove(&self.id);
         desk.wakers.remove(&self.id);
     }

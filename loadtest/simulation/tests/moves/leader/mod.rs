@@ -13,7 +13,7 @@ use crate::server::reply::Reply;
 use crate::server::{Near, Wire};
 use crate::world::{Event, World};
 use codis_reconcile::moves::{Board, Exclusion, Mover, NetError, Value};
-use desk::{Answer, Order, lock};
+use desk::{Answer, Order};
 use seat::Seat;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -76,7 +76,7 @@ impl World {
     pub(crate) fn elect(&mut self) {
         let leader = self.leaders.len();
         let term = {
-            let mut group = lock(&self.group);
+            let mut group = self.group.lock();
             group.elect(leader);
             group.term()
         };
@@ -131,7 +131,7 @@ impl World {
     }
 
     fn take_orders(&mut self) {
-        let orders = std::mem::take(&mut lock(&self.desk).orders);
+        let orders = std::mem::take(&mut self.desk.lock().orders);
         for (id, leader, order) in orders {
             self.take_order(id, leader, order);
         }
@@ -211,7 +211,7 @@ impl World {
 
     /// Answers an order, and wakes its leader.
     fn reply_to(&mut self, id: u64, answer: Answer) {
-        lock(&self.desk).answer(id, answer);
+        self.desk.lock().answer(id, answer);
         for leader in 0..self.leaders.len() {
             if self.leaders[leader].woken.0.load(Ordering::Relaxed) {
                 self.at(self.now, Event::LeaderTurn(leader));
@@ -225,14 +225,14 @@ impl World {
     }
 
     pub(crate) fn look_at_group(&mut self, leader: usize, id: u64) {
-        let leads = lock(&self.group).leads(leader);
+        let leads = self.group.lock().leads(leader);
         self.reply_to(id, if leads { Answer::Done } else { Answer::Lost });
     }
 
     /// Delivers a step to the log, or loses it. The same applies to its reply.
     pub(crate) fn step(&mut self, leader: usize, id: u64) {
         let Some((change, expect_epoch)) = self.steps.remove(&id) else { return };
-        if !lock(&self.group).leads(leader) {
+        if !self.group.lock().leads(leader) {
             return self.reply_to(id, Answer::Lost);
         }
         let outcome = self.apply(change, expect_epoch);
@@ -243,7 +243,7 @@ impl World {
     /// Wakes the leaders that wait for the log.
     pub(crate) fn notify_applied(&mut self) {
         let told: Vec<u64> = {
-            let group = lock(&self.group);
+            let group = self.group.lock();
             let is_due = |(leader, index): &(usize, u64)| group.applied_at(*leader) > *index;
             self.beyond.iter().filter(|(_, one)| is_due(one)).map(|(id, _)| *id).collect()
         };

@@ -1,6 +1,6 @@
 //! The interfaces that the migrator uses: the group, the servers and the clock.
 
-use super::desk::{Answer, Order, SharedDesk, Waiting, lock, order};
+use super::desk::{Answer, Order, SharedDesk, Waiting, order};
 use crate::faults::fence_value;
 use crate::group::SharedGroup;
 use crate::plan::Bug;
@@ -46,7 +46,7 @@ impl Member for Seat {
         look: impl FnOnce(&pb::State) -> T + Send + 'static,
     ) -> Result<T, Lost> {
         match self.order(Order::Look).await {
-            Answer::Done => Ok(look(lock(&self.group).seen_by(self.leader).data())),
+            Answer::Done => Ok(look(self.group.lock().seen_by(self.leader).data())),
             _ => Err(Lost),
         }
     }
@@ -55,7 +55,7 @@ impl Member for Seat {
         &self,
         look: impl FnOnce(&pb::State) -> T + Send + 'static,
     ) -> Result<T, Lost> {
-        Ok(look(lock(&self.group).seen_by(self.leader).data()))
+        Ok(look(self.group.lock().seen_by(self.leader).data()))
     }
 
     async fn step(
@@ -73,7 +73,7 @@ impl Member for Seat {
     }
 
     fn applied(&self) -> u64 {
-        lock(&self.group).applied_at(self.leader)
+        self.group.lock().applied_at(self.leader)
     }
 
     async fn applied_beyond(&self, index: u64, patience: Duration) {
@@ -97,7 +97,7 @@ impl Net for Seat {
     }
 
     fn now(&self) -> Duration {
-        Duration::from_micros(lock(&self.group).now_us)
+        Duration::from_micros(self.group.lock().now_us)
     }
 }
 

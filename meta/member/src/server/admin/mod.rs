@@ -6,13 +6,13 @@
 //!
 //! The other calls are in files named after their subject, and `plain` has the change that each of
 //! them makes. Reads are linearizable. Calls that need information that only the leader has, such
-//! as the state of servers, proxies and members, are passed on to it. `compat` has the
+//! as the state of servers, proxies and members, are passed on to it. `deprecated` has the
 //! calls that `Change` has superseded.
 
 mod backup;
 mod change;
-mod compat;
 mod cross_slot;
+mod deprecated;
 mod groups;
 mod history;
 mod members;
@@ -25,15 +25,15 @@ mod plain;
 mod plan;
 mod promote;
 mod proxies;
-pub(super) mod rebalance;
+pub(crate) mod rebalance;
 mod room;
 mod sentinels;
 mod settings;
 mod slots;
-pub(super) mod status;
-pub(super) mod sync;
+pub(crate) mod status;
+pub(crate) mod sync;
 mod view;
-pub(super) mod waiting;
+pub(crate) mod waiting;
 mod warnings;
 mod watch;
 
@@ -51,12 +51,12 @@ type Answer<T> = Result<Response<T>, Status>;
 type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send + 'static>>;
 
 /// The operators' service.
-pub(super) struct AdminService {
+pub(crate) struct AdminService {
     services: Services,
 }
 
 impl AdminService {
-    pub(super) fn new(services: Services) -> Self {
+    pub(crate) fn new(services: Services) -> Self {
         Self { services }
     }
 }
@@ -324,41 +324,41 @@ impl api::admin_server::Admin for AdminService {
         &self,
         request: Request<api::CreateGroupRequest>,
     ) -> Answer<api::Changed> {
-        here!(self, request, compat::change)
+        here!(self, request, deprecated::change)
     }
 
     async fn remove_group(
         &self,
         request: Request<api::RemoveGroupRequest>,
     ) -> Answer<api::Changed> {
-        here!(self, request, compat::change)
+        here!(self, request, deprecated::change)
     }
 
     async fn remove_server(
         &self,
         request: Request<api::RemoveServerRequest>,
     ) -> Answer<api::Changed> {
-        here!(self, request, compat::change)
+        here!(self, request, deprecated::change)
     }
 
     async fn set_replica_reads(
         &self,
         request: Request<api::SetReplicaReadsRequest>,
     ) -> Answer<api::Changed> {
-        here!(self, request, compat::change)
+        here!(self, request, deprecated::change)
     }
 
     async fn offline_slots(
         &self,
         request: Request<api::OfflineSlotsRequest>,
     ) -> Answer<api::Changed> {
-        here!(self, request, compat::change)
+        here!(self, request, deprecated::change)
     }
 
     async fn cancel_slots(
         &self,
         request: Request<api::CancelSlotsRequest>,
     ) -> Answer<api::Changed> {
-        here!(self, request, compat::change)
+        here!(self, request, deprecated::change)
     }
 }

@@ -63,9 +63,7 @@ pub(super) async fn plan(
 
 /// Plans moves after which all groups have the same number of slots, including the offline ones.
 /// Moves from group 0 are offline slots to be assigned.
-pub(in crate::server) async fn plan_all(
-    serving: &Serving,
-) -> Result<Vec<api::PlannedMove>, Status> {
+pub(crate) async fn plan_all(serving: &Serving) -> Result<Vec<api::PlannedMove>, Status> {
     let look = serving.node.read(|state| look(state.data(), 0)).await?.map_err(refused::by_rule)?;
     let groups: BTreeSet<u32> = look.masters.keys().copied().collect();
     Ok(even_all(&groups, &look.slots))

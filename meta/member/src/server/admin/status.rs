@@ -11,7 +11,7 @@ use super::{groups, members, view, warnings};
 use crate::server::live::INFO_FIELDS;
 use crate::server::serving::Serving;
 
-pub(in crate::server) async fn get(
+pub(crate) async fn get(
     serving: &Serving,
     request: Request<api::GetStatusRequest>,
 ) -> Result<api::Status, Status> {

@@ -85,7 +85,7 @@ pub(super) async fn sync(
 }
 
 /// Cancels a sync that is still waiting for its turn.
-pub(in crate::server) async fn cancel(serving: &Serving, address: &str) -> Result<(), Status> {
+pub(crate) async fn cancel(serving: &Serving, address: &str) -> Result<(), Status> {
     let address = codis_state::server_address(address).map_err(refused::by_rule)?;
     let key = address.clone();
     let look = move |state: &codis_state::State| Some(find(state.data(), &key)?.sync);

@@ -16,7 +16,7 @@ use codis_raft::node::{Event, Gone, Node};
 /// Acknowledgements are ordinary changes of the state, so this works on any member. The events
 /// alone show most of the progress, and the state is read only when more may have changed. That
 /// keeps many concurrent waits cheap while a thousand proxies acknowledge.
-pub(in crate::server) async fn for_proxies(
+pub(crate) async fn for_proxies(
     node: &Node,
     epoch: u64,
     until: Instant,

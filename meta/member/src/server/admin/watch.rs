@@ -80,7 +80,7 @@ async fn send_current(node: &Node, out: &mpsc::Sender<Item>) -> Option<u64> {
     let current: Result<Current, Gone> = node
         .read_stale_at(|state, index| Current {
             index,
-            topology: Some(super::compat::topology(state)),
+            topology: Some(super::deprecated::topology(state)),
         })
         .await;
     let current = current.ok()?;

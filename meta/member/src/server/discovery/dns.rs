@@ -17,12 +17,13 @@
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::admin::v1::{FoundProxies, FoundProxy};
 use codis_service::address::host_port;
 use codis_service::unauthenticated::Unauthenticated;
+use parking_lot::{Mutex, MutexGuard};
 use simple_dns::rdata::{A, AAAA, NS, RData, SOA, SRV};
 use simple_dns::{
     CLASS, Name, OPCODE, Packet, PacketFlag, QCLASS, QTYPE, RCODE, ResourceRecord, TYPE,
@@ -433,8 +434,7 @@ impl Dns {
     }
 
     fn hosts(&self) -> MutexGuard<'_, Hosts> {
-        // A panic cannot leave the map inconsistent.
-        self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.hosts.lock()
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) fn is_allowed(services: &Services, request: &Request) -> bool {
 }
 
 /// Whether these headers carry the password, or a session that was opened with it.
-pub(super) fn knows(services: &Services, headers: &HeaderMap, known: &Extensions) -> bool {
+pub(crate) fn knows(services: &Services, headers: &HeaderMap, known: &Extensions) -> bool {
     let guard = services.guard();
     match headers.get(header::AUTHORIZATION).map(|value| password(value.as_bytes())) {
         Some(Some(password)) => {

@@ -1,23 +1,14 @@
-//! The HTTP pages: for operators, for health probes, for Prometheus, and Codis's JSON of the whole
-//! product.
+//! The HTTP pages: for operators, for health probes, for Prometheus, and the routes of
+//! [`crate::compat`].
 //!
 //! - `page`: the web page. `access` protects it with the product's password. The other pages are
 //!   open, as with Codis.
-//! - `topom`: Codis's routes. `shapes`, `mapped` and `sentinels` build their replies, and `changes`
-//!   handles the routes that change something. `compat` decides who may use those.
 //! - `metrics`: the page for Prometheus. `move_metrics` adds the moves of slots.
 
-mod access;
-mod changes;
-mod compat;
-mod mapped;
+pub(crate) mod access;
 mod metrics;
 mod move_metrics;
 mod page;
-mod sentinels;
-mod settled;
-mod shapes;
-mod topom;
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -61,7 +52,7 @@ pub(super) fn router(services: Services) -> Router {
         .route("/healthz", get(healthz))
         .route("/metrics", get(metrics::page))
         .route("/discovery", get(discovery::page))
-        .merge(topom::routes(&services))
+        .merge(crate::compat::routes(&services))
         .fallback(no_such_page)
         .layer(from_fn_with_state(Pages::new(&SHARED), Pages::answer))
         // Added after the layer above: open web pages are long-lived requests, and must not use up
@@ -93,7 +84,7 @@ async fn healthz(State(services): State<Services>) -> (StatusCode, String) {
 }
 
 /// The reply for an unknown path. gRPC clients get it as a gRPC status.
-async fn no_such_page(request: Request) -> Response {
+pub(crate) async fn no_such_page(request: Request) -> Response {
     let kind = request.headers().get(header::CONTENT_TYPE);
     if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
         let message = format!("there is no method {}", request.uri().path());

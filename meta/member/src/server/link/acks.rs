@@ -2,10 +2,11 @@
 //! with the newest of each proxy.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
+use parking_lot::Mutex;
 use pb::command::Change;
 use pb::proxy_ack::Acked;
 use tokio::sync::Notify;
@@ -29,7 +30,7 @@ pub(super) struct Acks {
 impl Acks {
     /// Adds an acknowledgement.
     pub(super) fn note(&self, token: &str, process: u64, epoch: u64) {
-        let mut gathered = self.lock();
+        let mut gathered = self.gathered.lock();
         let known = gathered.entry(token.to_owned()).or_default();
         // The process that sends now is the later one. No clock is needed.
         let before = if known.process == process { known.epoch } else { 0 };
@@ -40,7 +41,7 @@ impl Acks {
 
     /// Removes as many acknowledgements as fit into one proposal.
     fn take(&self) -> BTreeMap<String, Acked> {
-        let mut gathered = self.lock();
+        let mut gathered = self.gathered.lock();
         let rest = gathered.keys().nth(PROPOSAL_ACKS_MAX).cloned();
         let rest = rest.map(|first| gathered.split_off(&first)).unwrap_or_default();
         if !rest.is_empty() {
@@ -51,7 +52,7 @@ impl Acks {
 
     /// Puts back acknowledgements whose proposal failed.
     fn put_back(&self, acks: BTreeMap<String, Acked>) {
-        let mut gathered = self.lock();
+        let mut gathered = self.gathered.lock();
         for (token, acked) in acks {
             let newest = gathered.entry(token).or_insert(acked);
             if newest.process == acked.process {
@@ -59,11 +60,6 @@ impl Acks {
             }
         }
         self.news.notify_one();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Acked>> {
-        // A panic cannot leave the map inconsistent.
-        self.gathered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,12 +1,13 @@
 //! The encoded topology. It is encoded once for all streams.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use codis_proto::link::v1::{MemberMessage, member_message::Body};
 use codis_proto::meta::v1 as pb;
 use codis_state::delta;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::watch;
 
@@ -51,7 +52,7 @@ impl Feed {
         if newest.slots.is_empty() {
             return;
         }
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.newest.slots.is_empty() || newest.epoch < inner.newest.epoch {
             inner.changes.clear();
         } else if newest.epoch == inner.newest.epoch {
@@ -72,7 +73,7 @@ impl Feed {
     /// The next message for a stream that was last sent the epoch `at`, and the epoch after it.
     /// `None` if the stream is up to date.
     pub(super) fn after(&self, at: Option<u64>) -> Option<(u64, MemberMessage)> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let newest = inner.newest.epoch;
         if inner.newest.slots.is_empty() || at == Some(newest) {
             return None;
@@ -83,11 +84,6 @@ impl Feed {
             None => (newest, Body::Topology(inner.whole())),
         };
         Some((epoch, MemberMessage { body: Some(body) }))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        // A panic cannot leave the data inconsistent, because encoding comes before any change.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,12 +1,12 @@
 //! The open streams of proxies to this member.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use codis_proto::TOKEN_TAKEN_KEY;
 use codis_proto::link::v1::order::What;
 use codis_proto::link::v1::{CrossSlot, Done, Stats};
 use codis_state::placement::merged;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
@@ -59,7 +59,7 @@ pub(super) struct Waiting<'a> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.registry.lock().orders.remove(&self.number);
+        self.registry.inner.lock().orders.remove(&self.number);
     }
 }
 
@@ -80,7 +80,7 @@ pub(super) struct Arriving<'a> {
 
 impl Drop for Arriving<'_> {
     fn drop(&mut self) {
-        let mut inner = self.registry.lock();
+        let mut inner = self.registry.inner.lock();
         if let Some(count) = inner.arriving.get_mut(&self.token) {
             *count -= 1;
             if *count == 0 {
@@ -93,7 +93,7 @@ impl Drop for Arriving<'_> {
 impl Registry {
     /// Records that a proxy is registering, so that it does not count as a proxy without a stream.
     pub(super) fn arrive(&self, token: &str) -> Arriving<'_> {
-        *self.lock().arriving.entry(token.to_owned()).or_default() += 1;
+        *self.inner.lock().arriving.entry(token.to_owned()).or_default() += 1;
         Arriving { registry: self, token: token.to_owned() }
     }
 
@@ -101,7 +101,7 @@ impl Registry {
     pub(super) fn enter(&self, token: &str, process: u64, protocol: u32) -> RegistryEntry {
         let (end, ended) = oneshot::channel();
         let (sender, orders) = mpsc::channel(1);
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.serial_last += 1;
         let serial = inner.serial_last;
         let entry = Entry { serial, process, protocol, end, orders: sender };
@@ -114,17 +114,22 @@ impl Registry {
 
     /// The version of the link protocol of each proxy with a stream, by token.
     pub(super) fn protocols(&self) -> BTreeMap<String, u32> {
-        self.lock().streams.iter().map(|(token, entry)| (token.clone(), entry.protocol)).collect()
+        self.inner
+            .lock()
+            .streams
+            .iter()
+            .map(|(token, entry)| (token.clone(), entry.protocol))
+            .collect()
     }
 
     /// Whether a stream is the proxy's newest.
     pub(super) fn is_newest(&self, token: &str, serial: u64) -> bool {
-        self.lock().streams.get(token).is_some_and(|entry| entry.serial == serial)
+        self.inner.lock().streams.get(token).is_some_and(|entry| entry.serial == serial)
     }
 
     /// Removes a stream. Returns whether it was still the proxy's newest one.
     pub(super) fn leave(&self, token: &str, serial: u64) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let own = inner.streams.get(token).is_some_and(|entry| entry.serial == serial);
         if own {
             inner.streams.remove(token);
@@ -134,7 +139,7 @@ impl Registry {
 
     /// Ends the stream of a process, if it is open.
     pub(super) fn end(&self, token: &str, process: u64, status: Status) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.streams.get(token).is_some_and(|entry| entry.process == process)
             && let Some(entry) = inner.streams.remove(token)
         {
@@ -145,12 +150,12 @@ impl Registry {
     /// The process of a proxy, and where to put orders for it. `None` if the proxy has no stream to
     /// this member.
     pub(super) fn orders(&self, token: &str) -> Option<(u64, mpsc::Sender<Order>)> {
-        self.lock().streams.get(token).map(|entry| (entry.process, entry.orders.clone()))
+        self.inner.lock().streams.get(token).map(|entry| (entry.process, entry.orders.clone()))
     }
 
     /// Whether a process has a stream, under any token.
     pub(super) fn has_process(&self, process: u64) -> bool {
-        self.lock().streams.values().any(|entry| entry.process == process)
+        self.inner.lock().streams.values().any(|entry| entry.process == process)
     }
 
     /// Starts to wait for the outcome of a new order.
@@ -158,31 +163,31 @@ impl Registry {
         let (sender, done) = oneshot::channel();
         // Random, so that it differs from the numbers of an earlier leader's orders.
         let number = fastrand::u64(1..);
-        self.lock().orders.insert(number, sender);
+        self.inner.lock().orders.insert(number, sender);
         Waiting { registry: self, number, done }
     }
 
     /// Passes on the outcome of an order. The caller may have stopped waiting.
     pub(super) fn done(&self, done: Done) {
-        let waiting = self.lock().orders.remove(&done.number);
+        let waiting = self.inner.lock().orders.remove(&done.number);
         let _ = waiting.map(|waiting| waiting.send(done));
     }
 
     /// Stores a proxy's counters.
     pub(super) fn count_up(&self, token: &str, stats: Stats) {
-        self.lock().stats.insert(token.to_owned(), (unix_ms(), stats));
+        self.inner.lock().stats.insert(token.to_owned(), (unix_ms(), stats));
     }
 
     /// See [`Links::seen`](super::Links::seen).
     pub(super) fn seen(&self, token: &str) -> (bool, u64, Option<Stats>) {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let (unix_ms, stats) = inner.stats.get(token).cloned().unzip();
         (inner.streams.contains_key(token), unix_ms.unwrap_or(0), stats)
     }
 
     /// See [`Links::seen_briefly`](super::Links::seen_briefly).
     pub(super) fn seen_briefly(&self, token: &str) -> (bool, u64, Option<Stats>) {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let brief = |(unix_ms, stats): &(u64, Stats)| {
             let stats = Stats {
                 page: Vec::new(),
@@ -206,34 +211,29 @@ impl Registry {
     /// The requests that need keys in several slots on one server, as reported by all proxies, by
     /// kind.
     pub(super) fn cross_slots(&self) -> Vec<CrossSlot> {
-        merged(self.lock().stats.values().flat_map(|(_, stats)| &stats.cross_slots))
+        merged(self.inner.lock().stats.values().flat_map(|(_, stats)| &stats.cross_slots))
     }
 
     /// The number of open streams.
     pub(super) fn count(&self) -> usize {
-        self.lock().streams.len()
+        self.inner.lock().streams.len()
     }
 
     /// The process of each open stream, by token.
     pub(super) fn processes(&self) -> BTreeMap<String, u64> {
         let entry = |(token, entry): (&String, &Entry)| (token.clone(), entry.process);
-        self.lock().streams.iter().map(entry).collect()
+        self.inner.lock().streams.iter().map(entry).collect()
     }
 
     /// Whether the proxy has a stream, or is about to.
     pub(super) fn expects(&self, token: &str) -> bool {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         inner.streams.contains_key(token) || inner.arriving.contains_key(token)
     }
 
     /// Deletes the counters of all proxies that are not `known`.
     pub(super) fn keep_stats(&self, known: impl Fn(&str) -> bool) {
-        self.lock().stats.retain(|token, _| known(token));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        // A panic cannot leave the data inconsistent.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().stats.retain(|token, _| known(token));
     }
 }
 

@@ -4,11 +4,12 @@
 //! copy the samples, so that the next leader has them too.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::admin::v1::ServerFacts;
 use codis_service::latency::percentile_us;
+use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::leader;
@@ -62,11 +63,11 @@ pub(super) fn sample<'a>(
 impl Hour {
     /// The samples taken after a point in time.
     pub(super) fn after(&self, unix_s: u64) -> Samples {
-        self.lock().range(unix_s + 1..).map(|(at, sample)| (*at, *sample)).collect()
+        self.samples.lock().range(unix_s + 1..).map(|(at, sample)| (*at, *sample)).collect()
     }
 
     fn add(&self, samples: Samples) {
-        let mut kept = self.lock();
+        let mut kept = self.samples.lock();
         kept.extend(samples);
         let oldest = (unix_ms() / 1000).saturating_sub(KEPT.as_secs());
         *kept = kept.split_off(&oldest);
@@ -95,7 +96,7 @@ impl Hour {
     }
 
     async fn ask_leader(&self, sources: &Sources) {
-        let last = self.lock().last_key_value().map_or(0, |(at, _)| *at);
+        let last = self.samples.lock().last_key_value().map_or(0, |(at, _)| *at);
         let answer = leader::ask(&sources.node, &sources.peers, leader::HOUR_PATH, last).await;
         // Without a leader, there are no samples to miss. A leader with an older release may not
         // support this request.
@@ -104,11 +105,6 @@ impl Hour {
         {
             self.add(samples);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Samples> {
-        // No operation on the map can panic half-way, so a poisoned lock is safe to use.
-        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

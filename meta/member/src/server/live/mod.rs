@@ -18,7 +18,7 @@ mod leader;
 mod patch;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::Bytes;
@@ -61,7 +61,7 @@ pub(super) struct Live {
     /// Locked by the page that waits for the next update, or computes it.
     latest: Mutex<Latest>,
     /// The latest frame, and when it is too old for a newly opened page.
-    current: std::sync::Mutex<(Arc<Frame>, Instant)>,
+    current: parking_lot::Mutex<(Arc<Frame>, Instant)>,
 }
 
 /// The latest update, and what is needed to compute the next one.
@@ -226,7 +226,7 @@ impl Live {
         let first = Frame::new(fastrand::u64(1..1 << 52), Value::Null, Arc::default());
         let (frame, now) = (Arc::new(first), Instant::now());
         let meter = Meter::default();
-        let current = std::sync::Mutex::new((Arc::clone(&frame), now));
+        let current = parking_lot::Mutex::new((Arc::clone(&frame), now));
         let latest = Latest {
             node: node.clone(),
             peers: peers.clone(),
@@ -270,14 +270,13 @@ impl Live {
         latest.wait().await;
         latest.make(status, &self.hour).await;
         let frame = Arc::clone(&latest.frame);
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) =
-            (Arc::clone(&frame), latest.made + PERIOD_MAX + PERIOD);
+        *self.current.lock() = (Arc::clone(&frame), latest.made + PERIOD_MAX + PERIOD);
         frame
     }
 
     /// The latest frame, if a page that has seen the frame `seen` can show it now.
     fn news(&self, seen: u64) -> Option<Arc<Frame>> {
-        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.lock();
         let (frame, stale) = &*current;
         (frame.number != seen && Instant::now() < *stale).then(|| Arc::clone(frame))
     }

@@ -1,10 +1,10 @@
 //! The proxies' reports on masters: which ones do not answer them, and for how long.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use codis_proto::link::v1::Silence;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Proxies send their counters every second. A proxy that has been silent for this long is no
@@ -45,7 +45,7 @@ impl Reports {
     /// Records a report that a proxy has just sent.
     pub(crate) fn note(&self, token: &str, silences: Vec<Silence>) {
         let report = Report { at: Instant::now(), silences };
-        let mut proxies = self.lock();
+        let mut proxies = self.proxies.lock();
         if proxies.insert(token.to_owned(), report).is_none() {
             proxies.retain(|_, report| report.at.elapsed() < CONNECTED_MAX);
         }
@@ -54,7 +54,7 @@ impl Reports {
     /// The reports on one master.
     pub(crate) fn of(&self, master: &str) -> Votes {
         // When many masters fail together, this runs thousands of times per second.
-        let (proxies, now) = (self.lock(), Instant::now());
+        let (proxies, now) = (self.proxies.lock(), Instant::now());
         let mut votes = Votes::default();
         for report in proxies.values().filter(|report| now - report.at < CONNECTED_MAX) {
             let silence = report.silences.iter().find(|silence| silence.address == master);
@@ -66,10 +66,6 @@ impl Reports {
             }
         }
         votes
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Report>> {
-        self.proxies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,13 +2,11 @@
 //!
 //! A newer release may store something about a value that no piece includes, such as a time to live
 //! for each member of a set. Its keys are not refused: they are copied whole, by DUMP and RESTORE.
-//! Before you add a release here, check what its `rdbSaveObject` writes.
 
-use super::super::link::field;
+use codis_conventions::info::field;
+use codis_replication::rdb::Vendor;
 
-/// The field of INFO with the version, and the newest known release. Forks also report a Redis
-/// version, so Redis comes last.
-const NEWEST: [(&str, (u32, u32)); 2] = [("valkey_version", (9, 1)), ("redis_version", (8, 8))];
+use crate::kind::release;
 
 /// The answers to OBJECT ENCODING.
 const ENCODINGS: [&str; 12] = [
@@ -28,10 +26,9 @@ const ENCODINGS: [&str; 12] = [
 
 /// Whether the release in this INFO is known.
 pub(in super::super) fn is_release(info: &str) -> bool {
-    let own = NEWEST.into_iter().find(|(name, _)| !field(info, name).is_empty());
-    own.is_some_and(|(name, newest)| {
-        let mut numbers = field(info, name).split('.').map(|number| number.parse::<u32>().ok());
-        numbers.next().flatten().zip(numbers.next().flatten()).is_some_and(|it| it <= newest)
+    let own = Vendor::ALL.into_iter().find_map(|it| Some((it, field(info, it.release_field)?)));
+    own.is_some_and(|(vendor, version)| {
+        release(version).is_some_and(|it| it <= vendor.newest_checked)
     })
 }
 

@@ -4,6 +4,7 @@
 //! key. And the copy's mark may be evicted or deleted like any key, so its loss restarts the copy
 //! only if the server's counters do not rule out a flush.
 
+use codis_conventions::info::part;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -49,8 +50,7 @@ impl Counters {
     }
 
     fn read(info: &str) -> Self {
-        let calls =
-            |name| field(info, name).strip_prefix("calls=")?.split(',').next()?.parse::<u64>().ok();
+        let calls = |name| part(field(info, name), "calls")?.parse::<u64>().ok();
         let number = |name| field(info, name).parse().unwrap_or(0);
         Self {
             evicted: number("evicted_keys"),

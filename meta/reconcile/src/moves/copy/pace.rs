@@ -4,7 +4,7 @@
 //! and its clients' WAIT is behind the whole buffer. So after a window of bytes, the copy waits for
 //! the replicas. The window grows while they answer quickly, and shrinks when they do not.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 
 use super::super::link::CALL_MAX;
@@ -94,14 +94,14 @@ pub(in super::super) struct Throttle(Mutex<Duration>);
 impl Throttle {
     /// Counts bytes that were sent. Returns when more may be sent.
     fn charge(&self, now: Duration, bytes: u64, rate: u64) -> Duration {
-        let mut used = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.0.lock();
         let takes = Duration::from_micros(bytes.saturating_mul(1_000_000) / rate);
         *used = (*used).max(now.saturating_sub(BURST)) + takes;
         *used
     }
 
     fn reset(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Duration::ZERO;
+        *self.0.lock() = Duration::ZERO;
     }
 }
 

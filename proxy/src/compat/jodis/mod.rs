@@ -9,12 +9,16 @@
 //! the path is that of Codis 2: `/zk/codis/db_PRODUCT/proxy/TOKEN`.
 
 mod etcd;
+mod name;
 #[cfg_attr(not(feature = "zookeeper"), path = "no_zookeeper.rs")]
 mod zookeeper;
 
-use super::http;
-use super::state::State;
-use crate::config::{JodisName, ProxyConfig};
+pub use name::JodisName;
+
+use crate::config::ProxyConfig;
+use crate::control::http;
+use crate::control::state::State;
+use codis_service::backoff::Backoff;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -93,10 +97,10 @@ impl Held {
 }
 
 /// Whether the proxy is registered. The channel is closed when it never will be again.
-pub(super) type Registered = watch::Receiver<bool>;
+pub(crate) type Registered = watch::Receiver<bool>;
 
 /// Starts to register the proxy on the calling thread's runtime, if `jodis_addr` is set.
-pub(super) fn start(state: &Arc<State>) -> Registered {
+pub(crate) fn start(state: &Arc<State>) -> Registered {
     let (registered, watched) = watch::channel(false);
     if !state.config().jodis_addr.is_empty() {
         let (serves, wanted) = watch::channel(false);
@@ -107,7 +111,7 @@ pub(super) fn start(state: &Arc<State>) -> Registered {
 }
 
 /// Waits a short time until the entry of a stopping proxy is removed.
-pub(super) async fn left(mut registered: Registered) {
+pub(crate) async fn left(mut registered: Registered) {
     // An error means that the proxy does not register, or that removing the entry takes too long.
     let _ = tokio::time::timeout(LEAVE_MAX, registered.wait_for(|registered| !registered)).await;
 }
@@ -131,7 +135,7 @@ async fn keep(
     mut wanted: watch::Receiver<bool>,
     registered: watch::Sender<bool>,
 ) {
-    let mut pause = PAUSE_MIN;
+    let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     while wanted.wait_for(|wanted| *wanted).await.is_ok() {
         let (config, entry) = (state.config(), Entry::of(&state));
         let name = config.jodis_name;
@@ -159,28 +163,28 @@ async fn keep(
                 }
                 registered.send_replace(false);
                 if since.elapsed() > PAUSE_MAX {
-                    pause = PAUSE_MIN;
+                    backoff.reset();
                 }
             }
             Err(error) => {
                 warn!(
-                    "cannot register in {name} at {}; trying again in {pause:?}: {error}",
-                    config.jodis_addr
+                    "cannot register in {name} at {}; trying again in {:?}: {error}",
+                    config.jodis_addr,
+                    backoff.delay()
                 );
             }
         }
         if *wanted.borrow() {
             // Another proxy with the same path may remove the entry again and again.
-            tokio::time::sleep(pause).await;
-            pause = (2 * pause).min(PAUSE_MAX);
+            tokio::time::sleep(backoff.failed()).await;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{Manner, fixture};
     use super::*;
+    use crate::control::testing::{Manner, fixture};
 
     #[tokio::test]
     async fn the_entry_has_the_format_of_codis() {

@@ -19,7 +19,7 @@ pub(super) static RETIRED: &[Metric<ShardMetrics>] = &[
 ];
 
 /// The `config` object of `/proxy`. `jodis_auth` is a secret, so its field is always empty.
-pub(super) fn shown_config(config: &ProxyConfig) -> Value {
+pub(crate) fn shown_config(config: &ProxyConfig) -> Value {
     let mut shown = config.to_json();
     shown["jodis_auth"] = "".into();
     shown

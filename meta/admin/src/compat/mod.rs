@@ -1,4 +1,5 @@
-//! The flags of Codis's own codis-admin, with a hint at the command to use here.
+//! Compatibility with Codis 3.2: recognizes the flags of its codis-admin, and names the command to
+//! use here.
 
 use std::ffi::OsString;
 

@@ -4,20 +4,17 @@
 use std::time::Duration;
 
 use api::admin_server::Admin as _;
-use axum::body::{Body, to_bytes};
-use axum::http::{Method, Request as HttpRequest, StatusCode, header};
+use axum::body::to_bytes;
+use axum::http::{Method, Request as HttpRequest, StatusCode};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use pb::Presence;
 use serde::Deserialize;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Status};
 
 use super::{Calls, Reply, done, note, ok, switch, unknown};
-use crate::server::http::topom::xauth;
+use crate::compat::topom::xauth;
 
 /// How long a proxy may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -141,25 +138,13 @@ impl Calls {
 /// Calls the admin interface of a proxy. Returns the body, or why there is none.
 async fn ask(method: Method, addr: &str, path: &str) -> Result<Vec<u8>, String> {
     let answer = async {
-        let stream = TcpStream::connect(addr).await.map_err(|error| error.to_string())?;
-        let connected = http1::handshake(TokioIo::new(stream)).await;
-        let (mut requests, connection) = connected.map_err(|error| error.to_string())?;
-        let request = HttpRequest::builder().method(method).uri(path).header(header::HOST, addr);
-        let request = request.body(Body::empty()).map_err(|error| error.to_string())?;
-        let answer = async {
-            let answer = requests.send_request(request).await.map_err(|error| error.to_string())?;
-            let (status, body) = (answer.status(), Body::new(answer.into_body()));
-            let body = to_bytes(body, ANSWER_BYTES_MAX).await.map_err(|error| error.to_string())?;
-            match status {
-                StatusCode::OK => Ok(body.to_vec()),
-                status => Err(format!("it answered {status}: {}", String::from_utf8_lossy(&body))),
-            }
-        };
-        tokio::pin!(answer);
-        tokio::select! {
-            answer = &mut answer => answer,
-            // The connection has closed, with or without a reply.
-            _ = connection => answer.await,
+        let request = HttpRequest::builder().method(method).uri(path);
+        let answer = codis_service::http::send(addr, request, Vec::new()).await;
+        let (head, body) = answer.map_err(|error| error.to_string())?.into_parts();
+        let body = to_bytes(body, ANSWER_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        match head.status {
+            StatusCode::OK => Ok(body.to_vec()),
+            status => Err(format!("it answered {status}: {}", String::from_utf8_lossy(&body))),
         }
     };
     let answer = timeout(ANSWER_TIMEOUT, answer).await;

@@ -1,7 +1,6 @@
 //! The kinds of services that a proxy can register in.
 
-use super::Written;
-use codis_service::config::{Setting, take_text};
+use codis_service::config::{Setting, Written, take_text};
 use std::fmt;
 use std::str::FromStr;
 

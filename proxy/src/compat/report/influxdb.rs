@@ -1,8 +1,8 @@
 //! Sends stats in InfluxDB's line protocol, in the format of Codis: measurement `codis_usage`.
 
-use super::super::state::State;
 use super::post::Endpoint;
 use super::{Figure, Number, Stats, figures};
+use crate::control::state::State;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::fmt::Write;

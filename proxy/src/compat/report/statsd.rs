@@ -1,8 +1,8 @@
 //! Sends stats as statsd gauges, named as in Codis: `prefix.product.admin_addr.proxy_addr.figure`.
 //! Dots and colons in addresses become `_`.
 
-use super::super::state::State;
 use super::{Figure, Number, Stats, figures};
+use crate::control::state::State;
 use std::fmt::Write;
 use std::sync::Arc;
 use tokio::net::{UdpSocket, lookup_host};

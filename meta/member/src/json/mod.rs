@@ -2,13 +2,13 @@
 //! .proto files define the format: field names are the same as there, and 64-bit numbers are JSON
 //! numbers, not strings.
 
+mod deprecated;
+
 use std::sync::LazyLock;
 
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage as _, SerializeOptions};
 use serde_json::Value;
-
-use crate::compat;
 
 /// Why a message cannot be converted to JSON.
 #[derive(Debug, thiserror::Error)]
@@ -52,7 +52,7 @@ pub fn of_dynamic(message: &DynamicMessage) -> Result<Value, JsonError> {
         .use_proto_field_name(true)
         .skip_default_fields(false);
     let mut value = message.serialize_with_options(serde_json::value::Serializer, &options)?;
-    compat::add_former_names(&message.descriptor(), &mut value);
+    deprecated::add_former_names(&message.descriptor(), &mut value);
     Ok(value)
 }
 

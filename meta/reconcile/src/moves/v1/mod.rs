@@ -2,12 +2,12 @@
 //!
 //! A slot that is *migrating* has keys on both groups. The leader moves the rest to the target, and
 //! hands the slot over when a whole scan of the source finds none. Proxies of that version move
-//! keys too, those that their clients ask for. [`way`] has the protocol that makes this safe.
+//! keys too, those that their clients ask for. [`migrate`] has the protocol that makes this safe.
 //!
 //! Slots that have not reached that phase have all their keys on the source. They wait until the
 //! cluster version has risen, and then move like any other.
 
-mod way;
+mod migrate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,7 +28,7 @@ use super::walk::{Page, Walk};
 use super::{LOOK_EVERY, Lost, Member, Mover, Servers};
 use crate::marks::FORGET_V1;
 use crate::redis::{Net, request};
-use way::Way;
+use migrate::Way;
 
 /// The pause after a failure. Proxies of version 1 may wait for the next attempt.
 const BACKOFF: Duration = Duration::from_millis(200);

@@ -1,7 +1,7 @@
 //! Merges a list of slots from an operator into the current topology.
 
 use crate::slots::SLOT_COUNT;
-use crate::topology::{Group, GroupIndex, Slot, SlotState, Topology, parse_fillslots};
+use crate::topology::{Group, GroupIndex, Slot, SlotState, Topology};
 use serde::Deserialize;
 
 /// The only field that the merge itself needs: the slot's number.
@@ -15,8 +15,8 @@ struct Named {
 ///
 /// # Errors
 /// A sentence that says what is wrong with `json`.
-pub(super) fn merge(current: &Topology, json: &str) -> Result<Topology, String> {
-    let given = parse_fillslots(json).map_err(|error| error.to_string())?;
+pub(crate) fn merge(current: &Topology, json: &str) -> Result<Topology, String> {
+    let given = super::parse(json).map_err(|error| error.to_string())?;
     let named: Vec<Named> = serde_json::from_str(json).map_err(|error| error.to_string())?;
     let mut source = vec![current; SLOT_COUNT];
     for Named { id } in named {
@@ -46,7 +46,7 @@ pub(super) fn merge(current: &Topology, json: &str) -> Result<Topology, String> 
 /// The index of `group`, which is added if it is missing.
 ///
 /// Slots with the same group number and master share one group. The replicas `given` last apply to
-/// all of them. (An empty list says nothing, see [`parse_fillslots`].) A group with a new master is
+/// all of them. (An empty list says nothing, see [`super::parse`].) A group with a new master is
 /// kept beside the old one until all slots that refer to the old one have been sent too.
 fn group_index(groups: &mut Vec<Group>, group: &Group, given: bool) -> GroupIndex {
     let same = |known: &Group| known.id == group.id && known.master == group.master;

@@ -11,8 +11,9 @@ mod statsd;
 #[cfg(test)]
 mod tests;
 
-use super::http::pages::{Stats, overview_json};
-use super::state::State;
+use super::api::{Stats, overview_json};
+use crate::control::state::State;
+use codis_service::backoff::Backoff;
 use post::Endpoint;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +53,7 @@ fn figures(stats: &Stats) -> [Figure; 8] {
 }
 
 /// Starts the tasks of the configured receivers.
-pub(super) fn start(state: &Arc<State>) {
+pub(crate) fn start(state: &Arc<State>) {
     let config = state.config();
     if let Some(endpoint) = endpoint("metrics_report_server", &config.metrics_report_server) {
         let (state, endpoint) = (Arc::clone(state), Arc::new(endpoint));
@@ -96,27 +97,29 @@ where
 {
     let period = period.max(PERIOD_MIN);
     tokio::spawn(async move {
-        let mut failures: u32 = 0;
+        let (mut backoff, mut is_failing) = (backoff(period), false);
         loop {
-            tokio::time::sleep(pause(period, failures)).await;
+            tokio::time::sleep(backoff.delay()).await;
             let sent = match tokio::time::timeout(SEND_MAX, send()).await {
                 Ok(sent) => sent,
                 Err(_elapsed) => Err(format!("no answer within {SEND_MAX:?}")),
             };
             match sent {
-                Ok(()) if failures > 0 => {
+                Ok(()) if is_failing => {
                     info!("{name} accepts reports again");
-                    failures = 0;
+                    backoff.reset();
+                    is_failing = false;
                 }
                 Ok(()) => {}
                 Err(error) => {
-                    if failures == 0 {
+                    if !is_failing {
                         warn!(
                             "{name} does not accept reports: {error}; retrying without further \
                              warnings"
                         );
                     }
-                    failures = failures.saturating_add(1);
+                    backoff.failed();
+                    is_failing = true;
                 }
             }
         }
@@ -125,7 +128,6 @@ where
 
 /// How long to wait before the next message: the period, doubled for each failure in a row, up to a
 /// limit.
-fn pause(period: Duration, failures: u32) -> Duration {
-    let longer = period.saturating_mul(1 << failures.min(10));
-    longer.min(PAUSE_MAX.max(period))
+fn backoff(period: Duration) -> Backoff {
+    Backoff::new(period, PAUSE_MAX.max(period))
 }

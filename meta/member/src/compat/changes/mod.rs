@@ -26,7 +26,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 use tonic::{Code, Request, Status};
 
-use super::compat;
+use super::access;
 use super::topom::{answered, verify};
 use crate::server::accept;
 use crate::server::admin::AdminService;
@@ -58,13 +58,14 @@ pub(super) async fn answer(
     request: axum::extract::Request,
 ) -> Response {
     let (head, body) = request.into_parts();
-    if let Err(denied) = compat::is_allowed(&services, &head) {
+    if let Err(denied) = access::is_allowed(&services, &head) {
         return denied.into_response();
     }
     let mut call: Vec<&str> = path.trim_end_matches('/').split('/').collect();
     let place = xauth_place(&call);
     if place >= call.len() {
-        return super::no_such_page(axum::extract::Request::from_parts(head, body)).await;
+        return crate::server::http::no_such_page(axum::extract::Request::from_parts(head, body))
+            .await;
     }
     let xauth = call.remove(place);
     let reply = async {
@@ -81,7 +82,11 @@ pub(super) async fn answer(
     };
     match reply.await {
         Err(status) if status.code() == Code::Unimplemented => {
-            super::no_such_page(axum::extract::Request::from_parts(head, Body::empty())).await
+            crate::server::http::no_such_page(axum::extract::Request::from_parts(
+                head,
+                Body::empty(),
+            ))
+            .await
         }
         reply => answered(reply),
     }

@@ -1,8 +1,12 @@
 //! `--fillslots`: converts between Codis's JSON list of slots and a topology.
 
-use super::{Address, Group, GroupIndex, Slot, SlotState, Topology};
+mod merge;
+
+pub(crate) use merge::merge;
+
 use crate::address::{check_server, plain};
 use crate::slots::SLOT_COUNT;
+use crate::topology::{Address, Group, GroupIndex, Slot, SlotState, Topology};
 use codis_conventions::identity::GROUP_ID_MAX;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;

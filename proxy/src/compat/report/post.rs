@@ -1,10 +1,6 @@
-//! A minimal HTTP client for reports: each POST uses its own connection.
+//! Posts reports to a URL.
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-
-/// How much of a reply is read, to find its status.
-const ANSWER_BYTES_MAX: usize = 4 << 10;
+use axum::http::{Request, header};
 
 /// The destination of a report.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,43 +59,24 @@ impl Endpoint {
         let authority = &self.authority;
         let path = format!("{}{below}", self.path);
         let path = if path.is_empty() { "/" } else { &path };
-        let authorization =
-            authorization.map(|value| format!("Authorization: {value}\r\n")).unwrap_or_default();
-        let head = format!(
-            "POST {path} HTTP/1.1\r\nHost: {authority}\r\nUser-Agent: codis-proxy\r\n\
-             Content-Type: {content_type}\r\nContent-Length: {}\r\n{authorization}\
-             Connection: close\r\n\r\n",
-            body.len()
-        );
-        let failed = |error: std::io::Error| format!("{authority}: {error}");
-        let mut stream = TcpStream::connect(authority).await.map_err(failed)?;
-        stream.write_all(head.as_bytes()).await.map_err(failed)?;
-        stream.write_all(body).await.map_err(failed)?;
-        let mut answer = Vec::new();
-        let mut answer_start = (&mut stream).take(ANSWER_BYTES_MAX as u64);
-        // The status line is enough. A receiver may close the connection without sending the rest.
-        while !answer.contains(&b'\n') {
-            if answer_start.read_buf(&mut answer).await.map_err(failed)? == 0 {
-                break;
-            }
+        let mut request = Request::post(path)
+            .header(header::USER_AGENT, "codis-proxy")
+            .header(header::CONTENT_TYPE, content_type)
+            .header(header::CONNECTION, "close");
+        if let Some(value) = authorization {
+            request = request.header(header::AUTHORIZATION, value);
         }
-        check_status(&answer).map_err(|status| format!("{authority}{path} answered {status}"))
+        match codis_service::http::send(authority, request, body.to_vec()).await {
+            Ok(answer) if answer.status().is_success() => Ok(()),
+            Ok(answer) => Err(format!("{authority}{path} answered \"{}\"", answer.status())),
+            Err(error) => Err(format!("{authority}: {error}")),
+        }
     }
-}
-
-/// Checks that `answer` starts with a success status. The error is its first line.
-fn check_status(answer: &[u8]) -> Result<(), String> {
-    let line = answer.split(|&byte| byte == b'\n').next().unwrap_or_default();
-    let line = String::from_utf8_lossy(line).trim_end().to_owned();
-    let status = line.strip_prefix("HTTP/1.").and_then(|rest| rest.get(2..));
-    if status.is_some_and(|status| status.starts_with('2')) {
-        return Ok(());
-    }
-    Err(if line.is_empty() { "nothing".into() } else { format!("\"{line}\"") })
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::tests::{listener, take_post};
     use super::*;
 
     fn endpoint(authority: &str, path: &str) -> Endpoint {
@@ -129,13 +106,19 @@ mod tests {
         }
     }
 
-    #[test]
-    fn only_a_status_of_success_counts() {
-        assert_eq!(check_status(b"HTTP/1.1 204 No Content\r\n"), Ok(()));
-        assert_eq!(check_status(b"HTTP/1.0 200 OK\r\n"), Ok(()));
-        let refused = check_status(b"HTTP/1.1 401 Unauthorized\r\nX: y");
-        assert_eq!(refused, Err("\"HTTP/1.1 401 Unauthorized\"".into()));
-        assert_eq!(check_status(b""), Err("nothing".into()));
+    #[tokio::test]
+    async fn only_a_status_of_success_counts() {
+        let (listener, address) = listener().await;
+        let endpoint = endpoint(&address.to_string(), "/in");
+        let post = || endpoint.post("", "text/plain", None, b"x");
+        let refusal = format!("{address}/in answered \"401 Unauthorized\"");
+        for (status, expected) in
+            [("204 No Content", Ok(())), ("200 OK", Ok(())), ("401 Unauthorized", Err(refusal))]
+        {
+            assert_eq!(tokio::join!(post(), take_post(&listener, status)).0, expected);
+        }
+        let hang_up = async { drop(listener.accept().await) };
+        assert!(tokio::join!(post(), hang_up).0.is_err(), "no answer is no success");
     }
 
     #[test]

@@ -19,13 +19,13 @@ use tonic::Status;
 use super::mapped::MappedSlot;
 use super::sentinels::{self, Sentinels};
 use super::shapes::{Config, Model, Overview, RemoteError, ServerStats, Stats};
-use super::{changes, compat, settled};
+use super::{access, changes, settled};
 use crate::server::serving::{Services, Serving};
 
 /// Codis's HTTP status for errors, which its clients check.
 const STATUS_ERROR: u16 = 800;
 
-pub(super) fn routes(services: &Services) -> Router<Services> {
+pub(crate) fn routes(services: &Services) -> Router<Services> {
     Router::new()
         .route("/topom", get(overview))
         .route("/topom/model", get(model))
@@ -38,8 +38,11 @@ pub(super) fn routes(services: &Services) -> Router<Services> {
         .route("/api/topom/group/info/{addr}", get(server_info))
         .route("/api/topom/sentinels/info/{addr}", get(sentinel_info))
         .route("/api/topom/sentinels/info/{addr}/monitored", get(sentinel_masters))
-        .route("/api/topom/{*path}", put(changes::answer).fallback(super::no_such_page))
-        .route_layer(from_fn_with_state(services.clone(), compat::unless_off))
+        .route(
+            "/api/topom/{*path}",
+            put(changes::answer).fallback(crate::server::http::no_such_page),
+        )
+        .route_layer(from_fn_with_state(services.clone(), access::unless_off))
 }
 
 type Shared = State<Services>;

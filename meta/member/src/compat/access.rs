@@ -14,9 +14,9 @@ use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-use super::access;
 use super::topom::failure;
 use crate::config::HttpCompat;
+use crate::server::http::access;
 use crate::server::serving::Services;
 
 /// Why a request may not make changes.

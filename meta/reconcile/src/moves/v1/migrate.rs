@@ -9,9 +9,10 @@
 //! under the target's address. The script removes that mark after a timeout. The leader writes it
 //! again when it has killed the connections of earlier MIGRATEs on the target.
 
+use codis_conventions::info::client_field;
 use std::time::Duration;
 
-use super::super::link::{CALL_MAX, Link, client_field, field};
+use super::super::link::{CALL_MAX, Link, field};
 use super::super::names::shown;
 use super::super::settle;
 use super::super::trouble::Trouble;

@@ -98,8 +98,9 @@ impl Held {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use parking_lot::Mutex;
     use std::collections::BTreeMap;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
@@ -117,7 +118,7 @@ mod tests {
 
     /// The error code and the body with which ZooKeeper 3.4 answers a request.
     fn answer(nodes: &Nodes, operation: i32, body: &[u8]) -> (i32, Vec<u8>) {
-        let mut nodes = nodes.lock().expect("no panic");
+        let mut nodes = nodes.lock();
         match operation {
             // Create, delete and exists.
             1 if nodes.contains_key(field(body).0) => (-110, Vec::new()),
@@ -165,7 +166,7 @@ mod tests {
         });
         let config = ProxyConfig { jodis_addr, ..ProxyConfig::default() };
         let entry = |json: &str| Entry { path: "/jodis/shop/proxy-1".into(), json: json.into() };
-        let stored = || nodes.lock().expect("no panic").get(&b"/jodis/shop/proxy-1"[..]).cloned();
+        let stored = || nodes.lock().get(&b"/jodis/shop/proxy-1"[..]).cloned();
         let _old = Held::make(&config, &entry("old")).await.expect("created");
         assert_eq!(stored(), Some(b"old".to_vec()));
         let new = Held::make(&config, &entry("new")).await.expect("replaced");

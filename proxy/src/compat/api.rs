@@ -1,17 +1,17 @@
 //! Codis's JSON pages and API calls, with its keys, meanings and status codes.
 
-use super::super::facts::{CODIS_VERSION, Model, hex, time_text};
-use super::super::fillslots;
-use super::super::link;
-use super::super::sentinels;
-use super::super::state::{Snapshot, State};
-use super::super::totals::{STATES, shard_ops};
-use super::{BODY_BYTES_MAX, BODY_TIMEOUT, json};
-use crate::topology::slots_to_json;
+use super::{fillslots, sentinels};
+use crate::control::facts::{CODIS_VERSION, Model, hex, time_text};
+use crate::control::http::{BODY_BYTES_MAX, BODY_TIMEOUT, json};
+use crate::control::link;
+use crate::control::state::{Snapshot, State};
+use crate::control::totals::{STATES, shard_ops};
+use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{self, Path};
 use axum::http::StatusCode;
 use axum::response::Response;
+use axum::routing::{get, put};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -31,6 +31,28 @@ const FLAGS_ALL: u32 = u32::MAX;
 /// Codis's status code for an error. Its clients check for it.
 const STATUS_ERROR: u16 = 800;
 
+/// The routes, with the same methods as in Codis.
+pub(crate) fn routes() -> Router<Arc<State>> {
+    Router::new()
+        .route("/proxy", get(overview))
+        .route("/proxy/model", get(model))
+        .route("/proxy/stats", get(stats))
+        .route("/proxy/slots", get(slots))
+        .route("/api/proxy/model", get(model))
+        .route("/api/proxy/xping/{xauth}", get(xping))
+        .route("/api/proxy/stats/{xauth}", get(stats_with_xauth))
+        .route("/api/proxy/stats/{xauth}/{flags}", get(stats_with_flags))
+        .route("/api/proxy/slots/{xauth}", get(slots_with_xauth))
+        .route("/api/proxy/start/{xauth}", put(start))
+        .route("/api/proxy/stats/reset/{xauth}", put(reset_stats))
+        .route("/api/proxy/shutdown/{xauth}", put(shutdown))
+        .route("/api/proxy/loglevel/{xauth}/{level}", put(log_level))
+        .route("/api/proxy/fillslots/{xauth}", put(fill_slots))
+        .route("/api/proxy/sentinels/{xauth}", put(set_sentinels))
+        .route("/api/proxy/sentinels/{xauth}/rewatch", put(rewatch_sentinels))
+        .route("/api/proxy/forcegc/{xauth}", put(force_gc))
+}
+
 /// `/proxy`
 #[derive(Serialize)]
 struct Overview<'a> {
@@ -46,13 +68,13 @@ struct Overview<'a> {
 
 /// Codis's stats of a proxy. `shards`, `missing` and `servers` are additions of this proxy.
 #[derive(Serialize)]
-pub(in super::super) struct Stats {
-    pub(in super::super) online: bool,
+pub(crate) struct Stats {
+    pub(crate) online: bool,
     closed: bool,
     sentinels: sentinels::Shown,
-    pub(in super::super) ops: Ops,
-    pub(in super::super) sessions: Sessions,
-    pub(in super::super) rusage: Rusage,
+    pub(crate) ops: Ops,
+    pub(crate) sessions: Sessions,
+    pub(crate) rusage: Rusage,
     backend: Backend,
     shards: Vec<Shard>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -60,18 +82,18 @@ pub(in super::super) struct Stats {
 }
 
 #[derive(Serialize)]
-pub(in super::super) struct Ops {
-    pub(in super::super) total: u64,
-    pub(in super::super) fails: u64,
-    pub(in super::super) redis: RedisErrors,
-    pub(in super::super) qps: u64,
+pub(crate) struct Ops {
+    pub(crate) total: u64,
+    pub(crate) fails: u64,
+    pub(crate) redis: RedisErrors,
+    pub(crate) qps: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     cmd: Vec<Command>,
 }
 
 #[derive(Serialize)]
-pub(in super::super) struct RedisErrors {
-    pub(in super::super) errors: u64,
+pub(crate) struct RedisErrors {
+    pub(crate) errors: u64,
 }
 
 #[derive(Serialize)]
@@ -85,16 +107,16 @@ struct Command {
 }
 
 #[derive(Serialize)]
-pub(in super::super) struct Sessions {
-    pub(in super::super) total: u64,
-    pub(in super::super) alive: u64,
+pub(crate) struct Sessions {
+    pub(crate) total: u64,
+    pub(crate) alive: u64,
 }
 
 #[derive(Serialize)]
-pub(in super::super) struct Rusage {
+pub(crate) struct Rusage {
     now: String,
-    pub(in super::super) cpu: f64,
-    pub(in super::super) mem: u64,
+    pub(crate) cpu: f64,
+    pub(crate) mem: u64,
     raw: RawUsage,
 }
 
@@ -146,7 +168,7 @@ struct Shard {
 
 impl Stats {
     /// Builds the stats from `snapshot`, with counters by command if `with_commands`.
-    pub(in super::super) fn of(state: &State, snapshot: &Snapshot, with_commands: bool) -> Self {
+    pub(crate) fn of(state: &State, snapshot: &Snapshot, with_commands: bool) -> Self {
         let totals = &snapshot.totals;
         Self {
             online: state.is_online(),
@@ -240,10 +262,7 @@ fn shards(snapshot: &Snapshot) -> Vec<Shard> {
 }
 
 /// The whole `/proxy` page, which is also sent to `metrics_report_server`.
-pub(in super::super) fn overview_json(
-    state: &State,
-    snapshot: &Snapshot,
-) -> serde_json::Result<Vec<u8>> {
+pub(crate) fn overview_json(state: &State, snapshot: &Snapshot) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(&overview_of(state, snapshot))
 }
 
@@ -251,27 +270,27 @@ fn overview_of<'a>(state: &'a State, snapshot: &'a Snapshot) -> Overview<'a> {
     Overview {
         version: CODIS_VERSION,
         compile: format!("rust, {}-{}", std::env::consts::OS, std::env::consts::ARCH),
-        config: super::super::compat::shown_config(&snapshot.config),
+        config: crate::control::deprecated::shown_config(&snapshot.config),
         model: state.facts.model(&snapshot.config),
         stats: Stats::of(state, snapshot, true),
-        slots: slots_to_json(&snapshot.topology),
+        slots: fillslots::to_json(&snapshot.topology),
         meta: snapshot.link.as_ref(),
     }
 }
 
 /// `GET /proxy`
-pub(super) async fn overview(extract::State(state): Shared) -> Response {
+async fn overview(extract::State(state): Shared) -> Response {
     let snapshot = state.snapshot().await;
     json(StatusCode::OK, &overview_of(&state, &snapshot))
 }
 
 /// `GET /proxy/model`
-pub(super) async fn model(extract::State(state): Shared) -> Response {
+async fn model(extract::State(state): Shared) -> Response {
     json(StatusCode::OK, &state.facts.model(&state.config()))
 }
 
 /// `GET /proxy/stats`
-pub(super) async fn stats(extract::State(state): Shared) -> Response {
+async fn stats(extract::State(state): Shared) -> Response {
     stats_page(&state, FLAGS_ALL).await
 }
 
@@ -281,12 +300,12 @@ async fn stats_page(state: &Arc<State>, flags: u32) -> Response {
 }
 
 /// `GET /proxy/slots`
-pub(super) async fn slots(extract::State(state): Shared) -> Response {
-    json(StatusCode::OK, &slots_to_json(&state.topology()))
+async fn slots(extract::State(state): Shared) -> Response {
+    json(StatusCode::OK, &fillslots::to_json(&state.topology()))
 }
 
 /// `GET /api/proxy/xping/{xauth}`
-pub(super) async fn xping(state: Shared, Path(xauth): Path<String>) -> Response {
+async fn xping(state: Shared, Path(xauth): Path<String>) -> Response {
     match verify(&state, &xauth) {
         Ok(()) => done(),
         Err(refused) => refused,
@@ -294,7 +313,7 @@ pub(super) async fn xping(state: Shared, Path(xauth): Path<String>) -> Response 
 }
 
 /// `GET /api/proxy/stats/{xauth}`: without counters by command, as in Codis.
-pub(super) async fn stats_with_xauth(state: Shared, Path(xauth): Path<String>) -> Response {
+async fn stats_with_xauth(state: Shared, Path(xauth): Path<String>) -> Response {
     match verify(&state, &xauth) {
         Ok(()) => stats_page(&state, 0).await,
         Err(refused) => refused,
@@ -302,10 +321,7 @@ pub(super) async fn stats_with_xauth(state: Shared, Path(xauth): Path<String>) -
 }
 
 /// `GET /api/proxy/stats/{xauth}/{flags}`
-pub(super) async fn stats_with_flags(
-    state: Shared,
-    Path((xauth, flags)): Path<(String, String)>,
-) -> Response {
+async fn stats_with_flags(state: Shared, Path((xauth, flags)): Path<(String, String)>) -> Response {
     if let Err(refused) = verify(&state, &xauth) {
         return refused;
     }
@@ -318,7 +334,7 @@ pub(super) async fn stats_with_flags(
 }
 
 /// `GET /api/proxy/slots/{xauth}`
-pub(super) async fn slots_with_xauth(state: Shared, Path(xauth): Path<String>) -> Response {
+async fn slots_with_xauth(state: Shared, Path(xauth): Path<String>) -> Response {
     match verify(&state, &xauth) {
         Ok(()) => slots(state).await,
         Err(refused) => refused,
@@ -327,7 +343,7 @@ pub(super) async fn slots_with_xauth(state: Shared, Path(xauth): Path<String>) -
 
 /// `PUT /api/proxy/start/{xauth}`: a dashboard sends this after the slots. From then on it does not
 /// send them again by itself.
-pub(super) async fn start(state: Shared, Path(xauth): Path<String>) -> Response {
+async fn start(state: Shared, Path(xauth): Path<String>) -> Response {
     if let Err(refused) = verify(&state, &xauth) {
         return refused;
     }
@@ -336,7 +352,7 @@ pub(super) async fn start(state: Shared, Path(xauth): Path<String>) -> Response 
 }
 
 /// `PUT /api/proxy/stats/reset/{xauth}`
-pub(super) async fn reset_stats(state: Shared, Path(xauth): Path<String>) -> Response {
+async fn reset_stats(state: Shared, Path(xauth): Path<String>) -> Response {
     if let Err(refused) = verify(&state, &xauth) {
         return refused;
     }
@@ -346,7 +362,7 @@ pub(super) async fn reset_stats(state: Shared, Path(xauth): Path<String>) -> Res
 }
 
 /// `PUT /api/proxy/shutdown/{xauth}`: stops the proxy like SIGTERM.
-pub(super) async fn shutdown(state: Shared, Path(xauth): Path<String>) -> Response {
+async fn shutdown(state: Shared, Path(xauth): Path<String>) -> Response {
     if let Err(refused) = verify(&state, &xauth) {
         return refused;
     }
@@ -356,10 +372,7 @@ pub(super) async fn shutdown(state: Shared, Path(xauth): Path<String>) -> Respon
 }
 
 /// `PUT /api/proxy/loglevel/{xauth}/{level}`
-pub(super) async fn log_level(
-    state: Shared,
-    Path((xauth, level)): Path<(String, String)>,
-) -> Response {
+async fn log_level(state: Shared, Path((xauth, level)): Path<(String, String)>) -> Response {
     if let Err(refused) = verify(&state, &xauth) {
         return refused;
     }
@@ -374,7 +387,7 @@ pub(super) async fn log_level(
 }
 
 /// `PUT /api/proxy/fillslots/{xauth}`: the body is a list of slots to change.
-pub(super) async fn fill_slots(state: Shared, Path(xauth): Path<String>, body: Body) -> Response {
+async fn fill_slots(state: Shared, Path(xauth): Path<String>, body: Body) -> Response {
     if let Err(refused) = verify(&state, &xauth) {
         return refused;
     }
@@ -407,7 +420,7 @@ struct SentinelsGiven {
 }
 
 /// `PUT /api/proxy/sentinels/{xauth}`: the body lists the sentinels to ask for the masters.
-pub(super) async fn set_sentinels(
+async fn set_sentinels(
     extract::State(state): Shared,
     Path(xauth): Path<String>,
     body: Body,
@@ -433,10 +446,7 @@ pub(super) async fn set_sentinels(
 }
 
 /// `PUT /api/proxy/sentinels/{xauth}/rewatch`
-pub(super) async fn rewatch_sentinels(
-    extract::State(state): Shared,
-    Path(xauth): Path<String>,
-) -> Response {
+async fn rewatch_sentinels(extract::State(state): Shared, Path(xauth): Path<String>) -> Response {
     if let Err(refused) = verify(&state, &xauth) {
         return refused;
     }
@@ -445,7 +455,7 @@ pub(super) async fn rewatch_sentinels(
 }
 
 /// `PUT /api/proxy/forcegc/{xauth}`: does nothing, because there is no garbage collector.
-pub(super) async fn force_gc(state: Shared, xauth: Path<String>) -> Response {
+async fn force_gc(state: Shared, xauth: Path<String>) -> Response {
     xping(state, xauth).await
 }
 
@@ -486,7 +496,7 @@ fn verify(state: &State, given: &str) -> Result<(), Response> {
 }
 
 /// Codis's proof that a caller knows the product's name and password, and the proxy's token.
-pub(in super::super) fn xauth(segments: &[&str]) -> String {
+pub(crate) fn xauth(segments: &[&str]) -> String {
     let mut hash = Sha256::new();
     hash.update("Codis-XAuth");
     for segment in segments {

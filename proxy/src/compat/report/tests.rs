@@ -1,15 +1,15 @@
 //! Tests reports to receivers on real sockets.
 
-use super::super::testing::{Manner, Running, fixture_with};
-use super::pause;
+use super::backoff;
 use crate::config::ProxyConfig;
+use crate::control::testing::{Manner, Running, fixture_with};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UdpSocket};
 
-async fn listener() -> (TcpListener, SocketAddr) {
+pub(super) async fn listener() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("a bound socket");
     (listener, address)
@@ -20,7 +20,7 @@ fn running(set: impl FnOnce(&mut ProxyConfig)) -> Running {
 }
 
 /// Accepts one POST and replies with `status`. Returns the header and the body.
-async fn take_post(listener: &TcpListener, status: &str) -> (String, String) {
+pub(super) async fn take_post(listener: &TcpListener, status: &str) -> (String, String) {
     let (mut stream, _) = listener.accept().await.expect("a connection");
     let mut got = Vec::new();
     loop {
@@ -94,9 +94,10 @@ async fn nothing_is_sent_without_a_receiver() {
 
 #[test]
 fn a_dead_receiver_is_tried_less_and_less_often_but_never_given_up() {
-    let seconds = |n| Duration::from_secs(n);
-    let pauses: Vec<_> = [0, 1, 2, 3, 4, u32::MAX].map(|n| pause(seconds(1), n)).into();
-    assert_eq!(pauses, [1, 2, 4, 8, 15, 15].map(seconds));
-    assert_eq!(pause(seconds(60), 0), seconds(60));
-    assert_eq!(pause(seconds(60), 5), seconds(60));
+    let pauses = |period| {
+        let mut backoff = backoff(Duration::from_secs(period));
+        [(); 6].map(|()| backoff.failed().as_secs())
+    };
+    assert_eq!(pauses(1), [1, 2, 4, 8, 15, 15]);
+    assert_eq!(pauses(60), [60; 6]);
 }

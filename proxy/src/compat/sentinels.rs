@@ -4,13 +4,14 @@
 //! uses the master that the majority names. With a metadata group, the group watches the sentinels,
 //! and nothing here runs.
 
-use super::state::State;
+use crate::control::state::State;
 use crate::topology::Topology;
 use codis_reconcile::masters_named_by;
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::lookup_host;
 use tokio::task::{AbortHandle, JoinSet};
@@ -21,17 +22,17 @@ const EVERY: Duration = Duration::from_millis(500);
 
 /// The sentinels, and their last answers.
 #[derive(Debug, Default)]
-pub(super) struct Sentinels {
+pub(crate) struct Sentinels {
     shown: Mutex<Shown>,
     following: Mutex<Option<AbortHandle>>,
 }
 
 /// What the admin pages show about the sentinels, with Codis's keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Shown {
+pub(crate) struct Shown {
     /// The sentinels' addresses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) servers: Vec<String>,
+    pub(crate) servers: Vec<String>,
     /// The masters that the majority of sentinels name, by group.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     masters: BTreeMap<u32, String>,
@@ -42,20 +43,20 @@ pub(super) struct Shown {
 
 impl Sentinels {
     /// What the pages show.
-    pub(super) fn shown(&self) -> Shown {
-        lock(&self.shown).clone()
+    pub(crate) fn shown(&self) -> Shown {
+        self.shown.lock().clone()
     }
 
     /// The dashboard has set the masters again.
-    pub(super) fn forget_switch(&self) {
-        lock(&self.shown).switched = false;
+    pub(crate) fn forget_switch(&self) {
+        self.shown.lock().switched = false;
     }
 }
 
 /// Queries `servers` from now on, instead of the previous ones.
-pub(super) fn follow(state: &Arc<State>, servers: Vec<String>) {
+pub(crate) fn follow(state: &Arc<State>, servers: Vec<String>) {
     let sentinels = &state.sentinels;
-    *lock(&sentinels.shown) = Shown { servers: servers.clone(), ..Shown::default() };
+    *sentinels.shown.lock() = Shown { servers: servers.clone(), ..Shown::default() };
     let following = (!servers.is_empty()).then(|| {
         let state = Arc::clone(state);
         tokio::spawn(async move {
@@ -67,7 +68,7 @@ pub(super) fn follow(state: &Arc<State>, servers: Vec<String>) {
         })
         .abort_handle()
     });
-    if let Some(before) = std::mem::replace(&mut *lock(&sentinels.following), following) {
+    if let Some(before) = std::mem::replace(&mut *sentinels.following.lock(), following) {
         before.abort();
     }
 }
@@ -101,7 +102,7 @@ async fn round(state: &Arc<State>, servers: &[String], last: &mut Resolved) {
         topology.epoch += 1;
         state.install_topology(topology);
     }
-    let mut shown = lock(&state.sentinels.shown);
+    let mut shown = state.sentinels.shown.lock();
     shown.switched |= switched;
     shown.masters = masters.iter().map(|(group, master)| (*group, master.to_string())).collect();
 }
@@ -136,11 +137,6 @@ async fn addresses(topology: &Topology, last: &mut Resolved) -> BTreeMap<u32, Ve
         found.entry(group.id).or_insert_with(Vec::new).extend(known);
     }
     found
-}
-
-/// No panic can leave the data under these locks half changed.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,0 +1,22 @@
+//! Compatibility with Codis 3.2: what its tools and scripts expect of a dashboard.
+//!
+//! - `topom`: its HTTP routes. `shapes`, `mapped` and `sentinels` build their replies from the
+//!   status that `settled` provides. `changes` handles the routes that change something.
+//! - `access`: who may use those routes, according to the `setting` `http_compat`.
+//! - `flags`: its flags that have no effect here.
+//!
+//! Its keys of `dashboard.toml` are rows of the one table in [`crate::config`]. There are no rules
+//! here: every change becomes a call of the operators' service.
+
+mod access;
+mod changes;
+pub(crate) mod flags;
+mod mapped;
+mod sentinels;
+mod setting;
+mod settled;
+mod shapes;
+mod topom;
+
+pub use setting::HttpCompat;
+pub(crate) use topom::routes;
