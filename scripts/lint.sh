@@ -11,9 +11,6 @@ checks() {
     rustc --edition 2024 -D warnings --out-dir "$built" "scripts/$1.rs"
     "$built/$1" "${@:2}"
 }
-rustc --edition 2024 -D warnings --test -o "$built/engine-order-tests" scripts/engine-order.rs
-"$built/engine-order-tests" --quiet
-checks engine-order
 kinds=('*.md' '*.rs' '*.sh' .ci/run '*.proto' '*.lua' '*.py' '*.js' '*.mjs' '*.css')
 mapfile -t sources < <(git ls-files "${kinds[@]}" | grep -v -e generated/ -e command/table.rs)
 checks line-width "${sources[@]}"

@@ -291,7 +291,7 @@ mod tests {
             args.push(Span { start, len: word.len() as u32 });
             start += word.len() as u32 + 1;
         }
-        let request = Request { bytes: line.as_bytes(), args: &args };
+        let request = Request::new(line.as_bytes(), &args);
         let name = request.arg(0).to_ascii_lowercase();
         let id = learn(&name, info.as_bytes()).expect("the server knows it");
         if let Some(text) = refusal(id) {

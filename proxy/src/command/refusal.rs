@@ -96,7 +96,7 @@ mod tests {
                 span
             })
             .collect();
-        let request = Request { bytes: request.as_bytes(), args: &spans };
+        let request = Request::new(request.as_bytes(), &spans);
         refusal(resolve(&request).expect("a valid call"))
     }
 

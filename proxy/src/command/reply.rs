@@ -191,7 +191,7 @@ fn help(request: &Request<'_>, protocol: Protocol, out: &mut Vec<u8>) {
 
 /// COMMAND GETKEYS and GETKEYSANDFLAGS. The request to inspect begins at argument 2.
 fn get_keys(request: &Request<'_>, with_flags: bool, protocol: Protocol, out: &mut Vec<u8>) {
-    let inner = Request { bytes: request.bytes, args: &request.args[2..] };
+    let inner = Request::new(request.bytes, &request.args[2..]);
     let id = match resolve(&inner) {
         Ok(id) | Err(LookupError::WrongArity(id)) => id,
         Err(_) => return error(out, "ERR Invalid command specified"),

@@ -8,41 +8,21 @@
 //! - Sessions that wait for a reply that will not come.
 //!
 //! Clients see the same errors as when servers are lost, and stay connected. Then the engine runs
-//! its [audit](super::inspect::audit). If a rule is broken, the engine starts over without sessions
+//! its [audit](crate::engine::inspect::audit). If a rule is broken, the engine starts over without sessions
 //! ([`Engine::restart`]).
 
+use super::inspect::traffic::Traffic;
 use crate::clients::CutReason;
 use crate::engine::Engine;
-use crate::engine::blocking::Blocked;
-use crate::engine::connections::backend::{Backend, Role, State};
-use crate::engine::connections::flags::Flags;
-use crate::engine::connections::in_flight::InFlight;
-use crate::engine::connections::session::{Session, Stall};
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::in_flight::InFlight;
 use crate::engine::effect::Effect;
-use crate::engine::servers::connection::BACKOFF_US_MIN;
+use crate::engine::features::tracking;
 use crate::ids::{BackendId, SessionId};
+use crate::resp::request::Progress;
 use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
-
-/// The error for requests that were in flight.
-const REASON: &str = "internal error in the proxy, see its log";
-
-/// Whether a waiting session can safely be woken without a reason. Its request is then offered
-/// again.
-fn may_wake(session: &Session) -> bool {
-    matches!(
-        session.stall,
-        Stall::Backend
-            | Stall::Parked
-            | Stall::Learning
-            | Stall::Held
-            | Stall::Blocked
-            | Stall::Queuing
-            | Stall::Tracking
-            | Stall::Cache
-    )
-}
 
 impl Engine {
     /// Repairs the engine after a panic. `session` is the client's session if a client's event
@@ -51,119 +31,64 @@ impl Engine {
     /// # Errors
     /// The rule that is still broken. The engine's state cannot be trusted then.
     pub fn recover(&mut self, session: Option<SessionId>) -> Result<bool, String> {
-        self.counters.faults += 1;
-        self.count_dedicated();
-        let cut = self.cuts[CutReason::Fault as usize];
+        self.core.stats.shard.faults += 1;
+        self.core.count_dedicated();
+        let cut = self.core.stats.cuts[CutReason::Fault as usize];
         for session in [session, self.running.take()].into_iter().flatten() {
-            self.cut(session, CutReason::Fault);
+            self.core.cut(session, CutReason::Fault);
         }
-        self.forget_scratch();
+        self.progress = Progress::default();
+        self.core.forget_scratch();
+        self.transactions.forget_guards();
         // A panic during a change of topology leaves the routes half changed, and may lose the list
         // of servers.
-        let topology = Arc::clone(&self.routes.topology);
-        self.install_topology(&topology);
+        let topology = Arc::clone(&self.core.routes.topology);
+        self.core.install_topology(&topology);
+        self.handle_events();
         // Before the connections, whose questions to replicas are then for nobody.
-        self.give_up_lines();
-        let backends: Vec<BackendId> = self.backends.iter().map(|(backend, _)| backend).collect();
-        backends.into_iter().for_each(|backend| self.give_up_connection(backend));
+        self.fans.give_up_lines(&mut self.core);
+        self.handle_events();
+        let backends: Vec<BackendId> =
+            self.core.backends.iter().map(|(backend, _)| backend).collect();
+        for backend in backends {
+            self.core.give_up_connection(backend);
+            self.handle_events();
+        }
         self.cut_forgotten();
-        self.retire_lost_trackers();
-        self.give_up_census();
-        self.forget_traffic();
-        self.cache.clear();
+        tracking::retire_lost_trackers(&mut self.core);
+        self.info_totals.give_up(&mut self.core);
+        self.traffic = Traffic::new(&self.core.settings);
+        self.cache.remove_all(&mut self.core);
         self.learned.give_up_questions();
-        self.on_lookout_lost();
-        self.rebuild_lists();
+        self.blocking.on_lookout_lost(&mut self.core);
+        self.core.rebuild_lists();
         self.finish_turn();
         self.cut_unanswered()?;
         self.finish_turn();
         self.audit()?;
-        Ok(self.cuts[CutReason::Fault as usize] > cut)
-    }
-
-    /// Counts the dedicated connections. The panic may have happened after one was made, and before
-    /// it was counted.
-    fn count_dedicated(&mut self) {
-        let is_counted = |backend: &Backend| {
-            !backend.retired
-                && matches!(backend.role, Role::Dedicated | Role::Tracker | Role::Receiver)
-        };
-        self.leases.connections =
-            self.backends.iter().filter(|(_, backend)| is_counted(backend)).count();
+        Ok(self.core.stats.cuts[CutReason::Fault as usize] > cut)
     }
 
     /// Closes the sessions that wait for a reply that has arrived but was not delivered.
     fn cut_forgotten(&mut self) {
-        let in_flight = self.backends.iter().flat_map(|(_, backend)| backend.owed());
+        let in_flight = self.core.backends.iter().flat_map(|(_, backend)| backend.owed());
         let awaited: BTreeSet<SessionId> = in_flight.filter_map(InFlight::session).collect();
-        let waits = |session: &Session| {
-            let blocked = session.own.as_ref().and_then(|own| own.blocked.as_ref());
-            blocked.is_some_and(Blocked::is_awaited)
-                || self.is_queuing(session)
-                || self.is_borrowing(session)
+        let waits = |id: SessionId| {
+            self.blocking.awaits_reply(id)
+                || self.transactions.is_queuing(id)
+                || self.core.is_borrowing(id)
         };
         let forgotten =
-            self.sessions.iter().filter(|(id, held)| waits(held) && !awaited.contains(id));
+            self.core.sessions.iter().filter(|(id, _)| waits(*id) && !awaited.contains(id));
         let forgotten: Vec<SessionId> = forgotten.map(|(id, _)| id).collect();
-        forgotten.into_iter().for_each(|session| self.cut(session, CutReason::Fault));
-    }
-
-    /// Ends a backend's connection, whatever its state. If there is none, makes sure that it
-    /// reconnects.
-    fn give_up_connection(&mut self, backend: BackendId) {
-        let Some(target) = self.backends.get(backend) else { return };
-        match target.state {
-            State::Idle | State::Down if target.retired => self.close_if_retired(backend),
-            State::Idle => {}
-            State::Down => self.arm(backend, self.now_us + BACKOFF_US_MIN),
-            // The driver may not have been asked yet.
-            State::Closing => self.effects.push(Effect::CloseBackend { backend }),
-            State::Connecting | State::Handshake(_) | State::Ready => {
-                self.fail_backend(backend, REASON);
-            }
-        }
-    }
-
-    /// Clears the scratch memory and the state that is passed between functions during a request.
-    fn forget_scratch(&mut self) {
-        self.progress = Default::default();
-        self.keys = Vec::new();
-        self.plan = Default::default();
-        self.whole = Vec::new();
-        self.large = None;
-        (self.caching, self.runs_queued) = (None, false);
-        self.spare_parts = Default::default();
-        self.monitors.end_pause();
-        self.guards = Default::default();
-    }
-
-    /// Rebuilds the work lists. A session or backend removed from a list may not have been handled.
-    /// An unnecessary entry is harmless.
-    fn rebuild_lists(&mut self) {
-        self.dirty_sessions.clear();
-        self.dirty_backends.clear();
-        let resumable = mem::take(&mut self.resumable);
-        for (id, session) in self.sessions.iter_mut() {
-            session.flags.unset(Flags::DIRTY | Flags::RESUMABLE | Flags::RUNNING);
-            if session.output.unsent() > 0 {
-                session.flags.set(Flags::DIRTY);
-                self.dirty_sessions.push(id);
-            }
-            if session.stall != Stall::None && (may_wake(session) || resumable.contains(&id)) {
-                session.flags.set(Flags::RESUMABLE);
-                self.resumable.push_back(id);
-            }
-        }
-        for (id, backend) in self.backends.iter_mut() {
-            backend.dirty = true;
-            self.dirty_backends.push(id);
-        }
+        forgotten.into_iter().for_each(|session| self.core.cut(session, CutReason::Fault));
     }
 
     /// Closes the sessions whose requests will no longer all be answered.
     fn cut_unanswered(&mut self) -> Result<(), String> {
         let owed = self.answered_later()?;
         let unanswered: Vec<SessionId> = self
+            .core
             .sessions
             .iter()
             .filter(|(id, session)| {
@@ -171,7 +96,7 @@ impl Engine {
             })
             .map(|(id, _)| id)
             .collect();
-        unanswered.into_iter().for_each(|session| self.cut(session, CutReason::Fault));
+        unanswered.into_iter().for_each(|session| self.core.cut(session, CutReason::Fault));
         Ok(())
     }
 
@@ -179,28 +104,20 @@ impl Engine {
     /// are kept. Ids of sessions and backends are not reused, so the driver may still refer to the
     /// old ones. It has to close their sockets.
     pub fn restart(&mut self) {
-        let settings = self.settings.clone();
-        let seed = self.random.u64(..);
-        let mut fresh = Self::new(settings, self.shard, self.unix_us_at_start, seed);
-        fresh.now_us = self.now_us;
-        fresh.is_cut_off = self.is_cut_off;
-        fresh.drain = self.drain.as_ref().map(|drain| drain.emptied());
-        fresh.sessions = self.sessions.emptied();
-        fresh.backends = self.backends.emptied();
-        fresh.commands = mem::take(&mut self.commands);
-        fresh.counters = self.counters;
-        fresh.cuts = self.cuts;
-        fresh.errors = mem::take(&mut self.errors);
-        fresh.counters.restarts += 1;
-        fresh.slowlog = mem::take(&mut self.slowlog);
-        fresh.hub.counters = self.hub.counters;
-        fresh.monitors = self.monitors.elsewhere_alone();
-        fresh.pause = self.pause.as_ref().map(|pause| pause.without_sessions());
-        for (_, session) in self.sessions.iter().filter(|(_, held)| held.flags.has(Flags::MONITOR))
+        let mut fresh = Self {
+            drain: self.drain.as_ref().map(|drain| drain.emptied()),
+            slowlog: mem::take(&mut self.slowlog),
+            pubsub: self.pubsub.emptied(),
+            monitors: self.monitors.elsewhere_alone(),
+            pause: self.pause.without_sessions(),
+            ..Self::around(self.core.restarted())
+        };
+        for (_, session) in
+            self.core.sessions.iter().filter(|(_, held)| held.flags.contains(Flags::MONITOR))
         {
-            fresh.effects.push(Effect::MonitorEnded { client: session.client });
+            fresh.core.effects.push(Effect::MonitorEnded { client: session.client });
         }
-        let topology = Arc::clone(&self.routes.topology);
+        let topology = Arc::clone(&self.core.routes.topology);
         *self = fresh;
         self.on_topology(&topology);
     }

@@ -30,11 +30,14 @@ mod transactions;
 mod waits;
 mod write_acks;
 
-use super::connections::in_flight::{InFlight, Kind};
-use super::connections::lane::Lane;
 use super::*;
 use crate::config::{ProxyConfig, Transactions};
 use crate::drive::Drive;
+use crate::engine::core::connections::backend::{self, Backend};
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::in_flight::{InFlight, Kind};
+use crate::engine::core::connections::lane::Lane;
+use crate::ids::BackendId;
 use crate::resp::request::{Parsed, parse};
 use crate::slots::SLOT_COUNT;
 use crate::topology::{Group, GroupIndex, Slot, SlotState, Topology};
@@ -113,7 +116,7 @@ fn requests(mut bytes: &[u8]) -> Vec<Sent> {
         let Parsed::Complete(len) = parse(bytes, &mut progress, &limits) else {
             panic!("not a request: {}", bytes.escape_ascii());
         };
-        let request = crate::resp::Request { bytes: &bytes[..len], args: &progress.args };
+        let request = crate::resp::Request::new(&bytes[..len], &progress.args);
         let args = (0..request.len()).map(|arg| String::from_utf8_lossy(request.arg(arg)));
         all.push(args.map(|arg| arg.into_owned()).collect());
         bytes = &bytes[len..];
@@ -172,7 +175,7 @@ impl Rig {
         let mut replies = Vec::new();
         let mut progress = Progress::default();
         while let Parsed::Complete(len) =
-            parse(greeting, &mut progress, &self.engine.settings.limits)
+            parse(greeting, &mut progress, &self.engine.core.settings.limits)
         {
             let request = String::from_utf8_lossy(&greeting[..len]).into_owned();
             let reply = if self.unknown.is_some_and(|word| request.contains(word)) {
@@ -218,10 +221,10 @@ impl Rig {
     /// Sends a null reply to every request in flight.
     fn answer(&mut self) {
         let backends: Vec<BackendId> =
-            self.engine.backends.iter().map(|(index, _)| index).collect();
+            self.engine.core.backends.iter().map(|(index, _)| index).collect();
         for backend in backends {
             self.sent(backend);
-            let count = self.engine.backends[backend].in_flight.len();
+            let count = self.engine.core.backends[backend].in_flight.len();
             self.engine.on_backend_bytes(backend, &b"$-1\r\n".repeat(count));
         }
     }
@@ -239,7 +242,7 @@ impl Rig {
 
     fn to(&mut self, now_us: u64) {
         while let Some(at) = self.engine.next_deadline().filter(|at| *at <= now_us) {
-            self.engine.set_now(at.max(self.engine.now_us));
+            self.engine.set_now(at.max(self.engine.core.now_us));
             self.engine.on_tick();
         }
         self.engine.set_now(now_us);
@@ -247,7 +250,7 @@ impl Rig {
 
     /// The only connected backend in RESP2 with this address and database.
     fn backend(&self, address: &str, database: u16) -> BackendId {
-        let mut found = self.engine.backends.iter().filter(|(_, backend)| {
+        let mut found = self.engine.core.backends.iter().filter(|(_, backend)| {
             &*backend.address == address
                 && backend.database == database
                 && !backend.retired
@@ -286,7 +289,7 @@ impl Drive for Servers<'_> {
         let rig = &mut *self.rig;
         rig.engine.on_backend_open(backend);
         // A handshake may continue after it seemed complete.
-        while matches!(rig.engine.backends[backend].state, backend::State::Handshake(_)) {
+        while matches!(rig.engine.core.backends[backend].state, backend::State::Handshake(_)) {
             let greeting = rig.sent(backend);
             if greeting.is_empty() {
                 break;

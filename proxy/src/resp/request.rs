@@ -5,6 +5,7 @@
 //! pieces it arrives in. All error texts are those of Redis 7.
 
 use super::LINE_BYTES_MAX;
+use std::rc::Rc;
 
 /// The position of an argument in its request's bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -22,9 +23,18 @@ pub struct Request<'a> {
     pub bytes: &'a [u8],
     /// The arguments, starting with the command's name; never empty.
     pub args: &'a [Span],
+    /// A buffer with nothing but this request, which can be passed on instead of a copy.
+    pub buffer: Option<&'a Rc<Vec<u8>>>,
 }
 
 impl<'a> Request<'a> {
+    /// The request with these arguments in `bytes`.
+    #[inline]
+    #[must_use]
+    pub fn new(bytes: &'a [u8], args: &'a [Span]) -> Self {
+        Self { bytes, args, buffer: None }
+    }
+
     /// The number of arguments, including the command's name.
     #[inline]
     #[must_use]
@@ -453,7 +463,7 @@ mod tests {
     fn whole(bytes: &[u8]) -> (Parsed, Vec<Vec<u8>>) {
         let mut progress = Progress::default();
         let parsed = parse(bytes, &mut progress, &LIMITS);
-        let request = Request { bytes, args: &progress.args };
+        let request = Request::new(bytes, &progress.args);
         (parsed, (0..request.len()).map(|i| request.arg(i).to_vec()).collect())
     }
 
@@ -470,7 +480,7 @@ mod tests {
         let bytes = b"*4\r\n$4\r\nMSET\r\n$1\r\nk\r\n$11\r\nhello world\r\n$0\r\n\r\n";
         let mut progress = Progress::default();
         assert_eq!(parse(bytes, &mut progress, &LIMITS), Parsed::Complete(bytes.len()));
-        let request = Request { bytes, args: &progress.args };
+        let request = Request::new(bytes, &progress.args);
         assert_eq!(request.raw(1, 1), b"$1\r\nk\r\n");
         assert_eq!(request.raw(1, 2), b"$1\r\nk\r\n$11\r\nhello world\r\n");
         assert_eq!(request.raw(3, 1), b"$0\r\n\r\n");

@@ -18,7 +18,7 @@ fn denied(user: &User, request: &str) -> Option<String> {
             span
         })
         .collect();
-    let request = Request { bytes: request.as_bytes(), args: &spans };
+    let request = Request::new(request.as_bytes(), &spans);
     let id = resolve(&request).expect("a valid call");
     user.check(id, &request).err().map(|denied| denied.dry())
 }

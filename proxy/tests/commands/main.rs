@@ -45,7 +45,7 @@ impl Call {
 
     /// The request as the proxy parses it.
     fn request(&self) -> Request<'_> {
-        Request { bytes: &self.bytes, args: &self.spans }
+        Request::new(&self.bytes, &self.spans)
     }
 
     /// The request in readable form.

@@ -228,7 +228,7 @@ fn is_served(call: &Call) -> bool {
         args.push(Span { start: bytes.len() as u32, len: arg.len() as u32 });
         bytes.extend_from_slice(arg);
     }
-    let request = Request { bytes: &bytes, args: &args };
+    let request = Request::new(&bytes, &args);
     let Ok(id) = command::resolve(&request) else { return true };
     if let Some(sort) = Sort::parse(id, &request) {
         let is_away = |pattern: Pattern<'_>| !pattern.keys.starts_with(b"{");

@@ -58,7 +58,7 @@ impl Conn {
         };
         let (mut requests, mut used, mut progress) = (Vec::new(), 0, Progress::default());
         while let Parsed::Complete(len) = parse(&self.input[used..], &mut progress, &limits) {
-            let request = Request { bytes: &self.input[used..used + len], args: &progress.args };
+            let request = Request::new(&self.input[used..used + len], &progress.args);
             requests.push((0..request.len()).map(|place| request.arg(place).to_vec()).collect());
             used += len;
             progress.clear();

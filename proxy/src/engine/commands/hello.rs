@@ -7,10 +7,13 @@
 use super::local::{NOT_AN_INTEGER, ok};
 use crate::command::CommandId;
 use crate::engine::Engine;
-use crate::engine::connections::answers::Answer;
-use crate::engine::connections::flags::Flags;
-use crate::engine::connections::lane::Lane;
-use crate::engine::connections::session::Flow;
+use crate::engine::commands::acl::become_default;
+use crate::engine::commands::local::name_session;
+use crate::engine::core::Core;
+use crate::engine::core::connections::answers::Answer;
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::lane::Lane;
+use crate::engine::core::connections::session::Flow;
 use crate::ids::SessionId;
 use crate::resp::request::strict_integer;
 use crate::resp::{Protocol, Request, write};
@@ -67,60 +70,55 @@ impl Engine {
     ) -> Flow {
         let hello = match Hello::read(request) {
             Ok(hello) => hello,
-            Err(text) => return self.reject(session, id, &text),
+            Err(text) => return self.core.reject(session, id, &text),
         };
         // The error of a server before Redis 6.0: client libraries know it, and go on in RESP2.
         let resp2_only =
             |_: &str| "ERR unknown command `HELLO`, with args beginning with: `3`, ".to_owned();
         if hello.protocol == Some(Protocol::Resp3)
-            && let Some(flow) = self.need_resp3(session, id, resp2_only)
+            && let Some(flow) = self.core.need_resp3(session, id, resp2_only)
         {
             return flow;
         }
-        let present = self.sessions[session].protocol;
+        let present = self.core.sessions[session].protocol;
         if hello.protocol.is_some_and(|wanted| wanted != present) {
-            if let Some(flow) = self.wait_until_quiet(session) {
+            if let Some(flow) = self.core.wait_until_quiet(session) {
                 return flow;
             }
             // The watching connection replies in the old protocol.
-            self.break_watch(session, |_| false);
+            self.core.sessions[session].break_watch();
         }
         if hello.credentials.is_some()
-            && let Some(flow) = self.wait_to_change_user(session)
+            && let Some(flow) = self.core.wait_to_change_user(session)
         {
             return flow;
         }
         let answer = self.greet(session, &hello);
-        self.answer(session, id, answer)
+        self.core.answer(session, id, answer)
     }
 
     fn greet(&mut self, session: SessionId, hello: &Hello<'_>) -> Answer {
         if let Some((user, password)) = hello.credentials {
-            self.authenticate(session, user, password)?;
+            self.logins.authenticate(&mut self.core, session, user, password)?;
+            self.handle_events();
         }
-        if !self.sessions[session].flags.has(Flags::AUTHENTICATED) {
+        if !self.core.sessions[session].flags.contains(Flags::AUTHENTICATED) {
             return Err(HELLO_UNAUTHENTICATED.into());
         }
         if let Some(name) = hello.name {
-            self.name_session(session, name)?;
+            name_session(&mut self.core, session, name)?;
         }
         if let Some(protocol) = hello.protocol {
-            let present = self.sessions[session].protocol;
-            self.sessions[session].speak(protocol);
-            let redirects = self.tracking(session).is_some_and(|t| t.redirect().is_some());
-            if redirects && protocol != present {
-                self.renew_trackers(session);
-            } else if protocol == Protocol::Resp2 && !redirects {
-                self.close_trackers(session);
-            }
-            self.open_for_bcast(session);
+            let present = self.core.sessions[session].protocol;
+            self.core.sessions[session].speak(protocol);
+            self.trackers.on_protocol(&mut self.core, session, present);
         }
-        let target = &self.sessions[session];
+        let target = &self.core.sessions[session];
         let (protocol, client) = (target.protocol, target.client);
         let mut out = Vec::new();
         write::map(&mut out, protocol, 7);
         for (key, value) in
-            [("server", "redis"), ("version", &self.settings.config.session_redis_version)]
+            [("server", "redis"), ("version", &self.core.settings.config.session_redis_version)]
         {
             write::bulk(&mut out, key.as_bytes());
             write::bulk(&mut out, value.as_bytes());
@@ -138,38 +136,15 @@ impl Engine {
         Ok(out)
     }
 
-    /// Runs `SELECT database`.
-    pub(in crate::engine) fn select(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
-        let Some(database) = strict_integer(request.arg(1)) else {
-            return self.reject(session, id, NOT_AN_INTEGER);
-        };
-        let database = u16::try_from(database).ok().filter(|n| *n < self.settings.databases);
-        let Some(database) = database else {
-            return self.reject(session, id, "ERR DB index is out of range");
-        };
-        if self.sessions[session].database != database
-            && let Some(flow) = self.wait_until_quiet(session)
-        {
-            return flow;
-        }
-        self.sessions[session].select(database);
-        self.answer(session, id, ok())
-    }
-
     /// Runs RESET, which restores the initial state of the session.
     pub(in crate::engine) fn reset(&mut self, session: SessionId, id: CommandId) -> Flow {
-        if self.sessions[session].lane() != Lane::own(0)
-            && let Some(flow) = self.wait_until_quiet(session)
+        if self.core.sessions[session].lane() != Lane::own(0)
+            && let Some(flow) = self.core.wait_until_quiet(session)
         {
             return flow;
         }
-        self.end_own(session);
-        let target = &mut self.sessions[session];
+        self.end_session(session);
+        let target = &mut self.core.sessions[session];
         target.read_from_replicas(None);
         target.select(0);
         target.leave_untouched(false);
@@ -178,9 +153,32 @@ impl Engine {
             identity.name.clear();
         }
         for flag in [Flags::REPLY_OFF, Flags::NO_EVICT] {
-            target.flags.unset(flag);
+            target.flags.remove(flag);
         }
-        self.become_default(session);
-        self.answer(session, id, Ok(b"+RESET\r\n".to_vec()))
+        become_default(&mut self.core, session);
+        self.core.answer(session, id, Ok(b"+RESET\r\n".to_vec()))
     }
+}
+
+/// Runs `SELECT database`.
+pub(super) fn select(
+    core: &mut Core,
+    session: SessionId,
+    id: CommandId,
+    request: &Request<'_>,
+) -> Flow {
+    let Some(database) = strict_integer(request.arg(1)) else {
+        return core.reject(session, id, NOT_AN_INTEGER);
+    };
+    let database = u16::try_from(database).ok().filter(|n| *n < core.settings.databases);
+    let Some(database) = database else {
+        return core.reject(session, id, "ERR DB index is out of range");
+    };
+    if core.sessions[session].database != database
+        && let Some(flow) = core.wait_until_quiet(session)
+    {
+        return flow;
+    }
+    core.sessions[session].select(database);
+    core.answer(session, id, ok())
 }

@@ -10,11 +10,12 @@
 //! clients get that error.
 
 use crate::command::{self, CommandId, ids};
-use crate::engine::Engine;
-use crate::engine::connections::backend::Body;
-use crate::engine::connections::in_flight::InFlight;
-use crate::engine::connections::lane::Lane;
-use crate::engine::connections::session::{Flow, Stall};
+use crate::engine::core::Core;
+use crate::engine::core::connections::backend::Body;
+use crate::engine::core::connections::gather::{Collect, Gather};
+use crate::engine::core::connections::in_flight::InFlight;
+use crate::engine::core::connections::lane::Lane;
+use crate::engine::core::connections::session::{Flow, Stall};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{Request, read, write};
 use crate::stats::CommandStats;
@@ -35,7 +36,7 @@ const FAILED_US: u64 = 100_000;
 
 /// What servers have reported about names that the table does not have.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Learned {
+pub(crate) struct Learned {
     names: AHashMap<Box<[u8]>, u32>,
     known: Vec<Known>,
 }
@@ -58,12 +59,21 @@ enum Known {
 #[derive(Debug)]
 struct Asked {
     name: Box<[u8]>,
-    /// How many masters have not replied.
-    missing: usize,
-    /// The last error in place of a reply.
-    error: Option<Box<str>>,
+    replies: Gather<LastError>,
     /// Sessions that wait for the result.
     waiters: Vec<SessionId>,
+}
+
+/// The last error in place of a reply.
+#[derive(Debug)]
+struct LastError(Option<Box<str>>);
+
+impl Collect<&[u8]> for LastError {
+    fn add(&mut self, _: u16, reply: &[u8]) {
+        if let Some(error) = read::error(reply) {
+            self.0 = Some(String::from_utf8_lossy(error).into());
+        }
+    }
 }
 
 /// What to do with a request whose name the table does not have.
@@ -78,7 +88,7 @@ enum Handling {
 impl Learned {
     /// Marks all results as stale after a server has reconnected. They are requested again when
     /// needed.
-    pub(in crate::engine) fn doubt(&mut self) {
+    pub(crate) fn mark_stale(&mut self) {
         for known in &mut self.known {
             if !matches!(known, Known::Asked(_)) {
                 *known = Known::Stale;
@@ -88,26 +98,26 @@ impl Learned {
 
     /// Stops waiting for replies, because some questions may never have been sent. Waiting sessions
     /// have to ask again.
-    pub(in crate::engine) fn give_up_questions(&mut self) {
+    pub(crate) fn give_up_questions(&mut self) {
         for known in self.known.iter_mut().filter(|known| matches!(known, Known::Asked(_))) {
             *known = Known::Stale;
         }
     }
 
     /// For the engine's audit: how many replies to the question at this index are missing.
-    pub(in crate::engine) fn missing(&self, place: usize) -> usize {
+    pub(crate) fn missing(&self, place: usize) -> usize {
         match self.known.get(place) {
-            Some(Known::Asked(asked)) => asked.missing,
+            Some(Known::Asked(asked)) => asked.replies.missing().into(),
             _ => 0,
         }
     }
 
     /// For the engine's audit: how many names are cached.
-    pub(in crate::engine) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.known.len()
     }
 
-    fn verdict(&mut self, name: &[u8], now_us: u64) -> Handling {
+    fn handling(&mut self, name: &[u8], now_us: u64) -> Handling {
         if let Some(&place) = self.names.get(name) {
             return match &self.known[place as usize] {
                 Known::Asked(_) => Handling::Wait,
@@ -149,67 +159,76 @@ impl Learned {
     }
 
     /// For the engine's audit: whether a session waits for a server's reply.
-    pub(in crate::engine) fn is_waiting(&self, session: SessionId) -> bool {
+    pub(crate) fn is_waiting(&self, session: SessionId) -> bool {
         let asks = |known: &Known| matches!(known, Known::Asked(a) if a.waiters.contains(&session));
         self.known.iter().any(asks)
     }
 }
 
-impl Engine {
+impl Learned {
     /// Returns the command of a request whose name the table does not have, or `None` if no server
     /// knows it. With `Err`, the request waits for the servers' replies, or no server can be asked.
     #[cold]
-    pub(in crate::engine) fn learned(
+    pub(crate) fn resolve_unknown(
         &mut self,
+        core: &mut Core,
         session: SessionId,
         request: &Request<'_>,
     ) -> Result<Option<CommandId>, Flow> {
         let name = request.arg(0).to_ascii_lowercase();
-        match self.learned.verdict(&name, self.now_us) {
+        match self.handling(&name, core.now_us) {
             Handling::Unknown => Ok(None),
             Handling::Known(id) => Ok(Some(id)),
-            Handling::Wait => Err(self.wait_for_facts(session, &name)),
-            Handling::Failed(error) => Err(self.reject(session, ids::COMMAND_INFO, &error)),
-            Handling::Ask(place) => self.ask_masters(session, place, &name).map_or(Ok(None), Err),
+            Handling::Wait => Err(self.wait_for_command_info(core, session, &name)),
+            Handling::Failed(error) => Err(core.reject(session, ids::COMMAND_INFO, &error)),
+            Handling::Ask(place) => {
+                self.ask_masters(core, session, place, &name).map_or(Ok(None), Err)
+            }
         }
     }
 
     /// Asks each available master about the command, and lets the session wait. Returns `None` if
     /// there is no master.
-    fn ask_masters(&mut self, session: SessionId, place: u32, name: &[u8]) -> Option<Flow> {
-        let masters: Vec<u16> = self.routes.masters().collect();
+    fn ask_masters(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        place: u32,
+        name: &[u8],
+    ) -> Option<Flow> {
+        let masters: Vec<u16> = core.routes.masters().collect();
         let lane = Lane::own(0);
         let mut asked: Vec<BackendId> =
-            masters.into_iter().map(|server| self.backend_at(server, lane, 0)).collect();
+            masters.into_iter().map(|server| core.backend_at(server, lane, 0)).collect();
         let first = *asked.first()?;
-        let is_down = |backend: &&BackendId| !self.backends[**backend].takes_requests();
-        let down = asked.iter().find(is_down).map(|backend| self.down_text(*backend).into());
-        asked.retain(|backend| self.backends[*backend].takes_requests());
+        let is_down = |backend: &&BackendId| !core.backends[**backend].takes_requests();
+        let down = asked.iter().find(is_down).map(|backend| core.down_text(*backend).into());
+        asked.retain(|backend| core.backends[*backend].takes_requests());
         if asked.is_empty() {
             // Reject it instead of counting a failure: a transaction cannot continue without this
             // command.
-            let text = self.down_text(first);
-            return Some(self.reject(session, ids::COMMAND_INFO, &text));
+            let text = core.down_text(first);
+            return Some(core.reject(session, ids::COMMAND_INFO, &text));
         }
-        if let Some(full) = asked.iter().find(|backend| self.is_full(**backend)) {
-            return Some(self.wait_for(session, *full));
+        if let Some(full) = asked.iter().find(|backend| core.is_full(**backend)) {
+            return Some(core.wait_for(session, *full));
         }
         let mut bytes = Vec::new();
         write::request(&mut bytes, &[b"COMMAND", b"INFO", name]);
         // If no other server knows the command, the one that is down may.
-        let question =
-            Asked { name: name.into(), missing: asked.len(), error: down, waiters: Vec::new() };
-        self.learned.known[place as usize] = Known::Asked(question);
+        let replies = Gather::new(asked.len(), LastError(down));
+        let question = Asked { name: name.into(), replies, waiters: Vec::new() };
+        self.known[place as usize] = Known::Asked(question);
         for backend in asked {
-            let entry = InFlight::learn(place, self.now_us);
-            self.push(backend, entry, Body::Copy(&bytes));
+            let entry = InFlight::learn(place, core.now_us);
+            core.push(backend, entry, Body::Copy(&bytes));
         }
-        Some(self.wait_for_facts(session, name))
+        Some(self.wait_for_command_info(core, session, name))
     }
 
-    fn wait_for_facts(&mut self, session: SessionId, name: &[u8]) -> Flow {
-        self.sessions[session].stall = Stall::Learning;
-        if let Some(waiters) = self.learned.waiters(name)
+    fn wait_for_command_info(&mut self, core: &mut Core, session: SessionId, name: &[u8]) -> Flow {
+        core.sessions[session].stall = Stall::Learning;
+        if let Some(waiters) = self.waiters(name)
             && !waiters.contains(&session)
         {
             waiters.push(session);
@@ -219,31 +238,28 @@ impl Engine {
 
     /// Handles a server's reply, or the error in its place. The sessions continue as soon as one
     /// server knows the command, or all have replied.
-    pub(in crate::engine) fn on_facts(&mut self, place: u32, reply: &[u8]) {
-        let known = &mut self.learned.known[place as usize];
+    pub(crate) fn on_command_info(&mut self, core: &mut Core, place: u32, reply: &[u8]) {
+        let known = &mut self.known[place as usize];
         // Another server replied first.
         let Known::Asked(asked) = known else { return };
-        asked.missing = asked.missing.saturating_sub(1);
-        if let Some(error) = read::error(reply) {
-            asked.error = Some(String::from_utf8_lossy(error).into());
-        }
+        let is_last = asked.replies.add(0, reply);
         let learned = command::learn(&asked.name, reply);
-        if learned.is_none() && asked.missing > 0 {
+        if learned.is_none() && !is_last {
             return;
         }
         let waiters = std::mem::take(&mut asked.waiters);
-        *known = match (learned, asked.error.take()) {
+        *known = match (learned, asked.replies.collected.0.take()) {
             (Some(id), _) => {
                 let needed = usize::from(id.0) + 1;
-                if self.commands.len() < needed {
-                    self.commands.resize(needed, CommandStats::default());
+                if core.stats.commands.len() < needed {
+                    core.stats.commands.resize(needed, CommandStats::default());
                 }
                 Known::Present(id)
             }
-            (None, Some(error)) => Known::Failed(self.now_us, error),
-            (None, None) => Known::Absent(self.now_us),
+            (None, Some(error)) => Known::Failed(core.now_us, error),
+            (None, None) => Known::Absent(core.now_us),
         };
-        self.wake(waiters, Stall::Learning);
+        core.wake(waiters, Stall::Learning);
     }
 }
 
@@ -255,14 +271,14 @@ mod tests {
     fn learned_names_are_bounded_and_an_old_unknown_name_makes_room() {
         let mut learned = Learned::default();
         for i in 0..NAMES_MAX {
-            assert!(matches!(learned.verdict(format!("n{i}").as_bytes(), 1), Handling::Ask(_)));
+            assert!(matches!(learned.handling(format!("n{i}").as_bytes(), 1), Handling::Ask(_)));
             learned.known[i] = Known::Absent(1);
         }
-        assert!(matches!(learned.verdict(b"n5", 2), Handling::Unknown));
-        assert!(matches!(learned.verdict(b"more", 2), Handling::Unknown));
-        assert!(matches!(learned.verdict(b"more", 1 + ABSENT_US), Handling::Ask(_)));
+        assert!(matches!(learned.handling(b"n5", 2), Handling::Unknown));
+        assert!(matches!(learned.handling(b"more", 2), Handling::Unknown));
+        assert!(matches!(learned.handling(b"more", 1 + ABSENT_US), Handling::Ask(_)));
         assert_eq!(learned.names.len(), NAMES_MAX);
-        assert!(matches!(learned.verdict(&b"x".repeat(65), 1), Handling::Unknown));
-        assert!(matches!(learned.verdict(b"a b", 1), Handling::Unknown));
+        assert!(matches!(learned.handling(&b"x".repeat(65), 1), Handling::Unknown));
+        assert!(matches!(learned.handling(b"a b", 1), Handling::Unknown));
     }
 }

@@ -3,12 +3,14 @@
 
 use crate::clients::CutReason;
 use crate::command::{self, CommandId, Local};
-use crate::engine::Engine;
-use crate::engine::connections::answers::Answer;
-use crate::engine::connections::flags::Flags;
-use crate::engine::connections::session::{Flow, Session, Stall};
+use crate::engine::commands::acl::acl;
+use crate::engine::commands::hello::select;
+use crate::engine::core::Core;
+use crate::engine::core::connections::answers::Answer;
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::session::{Flow, Session, Stall};
 use crate::engine::effect::Effect;
-use crate::engine::pubsub::{self, Form};
+use crate::engine::features::pubsub::{self};
 use crate::ids::SessionId;
 use crate::messages::Question;
 use crate::resp::request::strict_integer;
@@ -16,11 +18,11 @@ use crate::resp::{Request, write};
 use crate::slots::SLOT_COUNT;
 use crate::topology::SlotState;
 
-pub(in crate::engine) const SYNTAX: &str = "ERR syntax error";
-pub(in crate::engine) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
-pub(in crate::engine) const WRONG_PASSWORD: &str =
+pub(crate) const SYNTAX: &str = "ERR syntax error";
+pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
+pub(crate) const WRONG_PASSWORD: &str =
     "WRONGPASS invalid username-password pair or user is disabled.";
-pub(in crate::engine) const NO_PASSWORD: &str = "ERR AUTH <password> called without any password \
+pub(crate) const NO_PASSWORD: &str = "ERR AUTH <password> called without any password \
                                                  configured for the default user. Are you sure \
                                                  your configuration is correct?";
 
@@ -57,19 +59,6 @@ fn question(local: Local) -> Option<Question> {
     })
 }
 
-/// What a command subscribes to or unsubscribes from, and whether it subscribes.
-fn subscription(local: Local) -> Option<(Form, bool)> {
-    Some(match local {
-        Local::Subscribe => (Form::Channel, true),
-        Local::Psubscribe => (Form::Pattern, true),
-        Local::Ssubscribe => (Form::Shard, true),
-        Local::Unsubscribe => (Form::Channel, false),
-        Local::Punsubscribe => (Form::Pattern, false),
-        Local::Sunsubscribe => (Form::Shard, false),
-        _ => return None,
-    })
-}
-
 fn slot_number(text: &[u8], max: usize) -> Result<usize, String> {
     let number = strict_integer(text).and_then(|number| usize::try_from(number).ok());
     number
@@ -79,18 +68,18 @@ fn slot_number(text: &[u8], max: usize) -> Result<usize, String> {
 
 fn ping(request: &Request<'_>, session: &Session) -> Answer {
     match request.len() {
-        1 | 2 if session.flags.has(Flags::HEARS_ONLY) => Ok(pubsub::pong(request)),
+        1 | 2 if session.flags.contains(Flags::SUBSCRIBED_RESP2) => Ok(pubsub::pong(request)),
         1 => Ok(b"+PONG\r\n".to_vec()),
         2 => Ok(bulk(request.arg(1))),
         _ => Err("ERR wrong number of arguments for 'ping' command".into()),
     }
 }
 
-pub(in crate::engine) fn ok() -> Answer {
+pub(crate) fn ok() -> Answer {
     Ok(b"+OK\r\n".to_vec())
 }
 
-pub(in crate::engine) fn bulk(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn bulk(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len() + 16);
     write::bulk(&mut out, bytes);
     out
@@ -110,348 +99,305 @@ fn printable(bytes: &[u8]) -> Option<String> {
         .then(|| String::from_utf8_lossy(bytes).into_owned())
 }
 
-impl Engine {
-    /// Runs a command in the proxy.
-    pub(in crate::engine) fn local(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        local: Local,
-        request: &Request<'_>,
-    ) -> Flow {
-        if matches!(local, Local::Info | Local::Ping)
-            && let Some(flow) = self.ask_named(session, id, request)
-        {
-            return flow;
-        }
-        if local == Local::Ping
-            && let Some(flow) = self.ping_busy(session, id, request)
-        {
-            return flow;
-        }
-        if let Some(question) = question(local) {
-            return self.ask(session, id, question, request);
-        }
-        if let Some((form, begins)) = subscription(local) {
-            return match begins {
-                true => self.subscribe(session, id, form, request),
-                false => self.unsubscribe(session, id, form, request),
-            };
-        }
-        let protocol = self.sessions[session].protocol;
-        let answer = match local {
-            Local::Auth => {
-                if let Some(flow) = self.wait_to_change_user(session) {
-                    return flow;
-                }
-                self.auth(session, request)
-            }
-            Local::Hello => return self.hello(session, id, request),
-            Local::Select => return self.select(session, id, request),
-            Local::Ping => ping(request, &self.sessions[session]),
-            Local::Echo => Ok(bulk(request.arg(1))),
-            Local::Role => Ok(role()),
-            Local::Quit => return self.quit(session, id),
-            Local::Reset => return self.reset(session, id),
-            Local::Time => Ok(self.time()),
-            Local::ClientId => {
-                let client = self.sessions[session].client;
-                Ok(integer(client as i64))
-            }
-            Local::ClientSetName => self.set_name(session, request),
-            Local::ClientGetName => Ok(self.get_name(session)),
-            Local::ClientSetInfo => self.set_info(session, request),
-            Local::ClientInfo => return self.ask_driver(session, id),
-            Local::ClientNoEvict => self.no_evict(session, request),
-            Local::ClientNoTouch => return self.no_touch(session, id, request),
-            Local::ClientReply => return self.client_reply(session, id, request),
-            Local::AclWhoAmI
-            | Local::AclUsers
-            | Local::AclList
-            | Local::AclGetUser
-            | Local::AclCat
-            | Local::AclDryRun
-            | Local::AclGenPass => self.acl(session, local, request),
-            Local::ReadOnly | Local::ReadWrite => {
-                let target = &mut self.sessions[session];
-                target.read_from_replicas(Some(local == Local::ReadOnly));
-                ok()
-            }
-            Local::Multi | Local::Exec | Local::Discard | Local::Watch | Local::Unwatch => {
-                if local == Local::Exec {
-                    // The transaction may read or change hot keys.
-                    self.pass_cache(session);
-                }
-                return self.transact(session, id, local, request);
-            }
-            Local::ClientTracking
-            | Local::ClientCaching
-            | Local::ClientTrackingInfo
-            | Local::ClientGetRedir => return self.track(session, id, local, request),
-            Local::SlotsInfo => self.slots_info(request),
-            Local::SlotsMapping => self.slots_mapping(request),
-            Local::SlotsHashKey => {
-                let mut out = Vec::new();
-                write::array(&mut out, request.len() - 1);
-                let database = self.sessions[session].database;
-                for i in 1..request.len() {
-                    let slot = self.routes.slot(database, request.arg(i));
-                    write::integer(&mut out, i64::from(slot));
-                }
-                Ok(out)
-            }
-            _ => {
-                let mut out = Vec::new();
-                let known = command::reply(local, request, protocol, &mut out);
-                debug_assert!(known, "a local command without a handler");
-                Ok(out)
-            }
-        };
-        self.answer(session, id, answer)
+/// Runs a command that needs no feature.
+pub(crate) fn run(
+    core: &mut Core,
+    session: SessionId,
+    id: CommandId,
+    local: Local,
+    request: &Request<'_>,
+) -> Flow {
+    if let Some(question) = question(local) {
+        return ask(core, session, id, question, request);
     }
+    let protocol = core.sessions[session].protocol;
+    let answer = match local {
+        Local::Select => return select(core, session, id, request),
+        Local::Ping => ping(request, &core.sessions[session]),
+        Local::Echo => Ok(bulk(request.arg(1))),
+        Local::Role => Ok(role()),
+        Local::Quit => return quit(core, session, id),
 
-    /// Passes a question to the control thread.
-    pub(in crate::engine) fn ask(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        question: Question,
-        request: &Request<'_>,
-    ) -> Flow {
-        self.count_local(id);
-        let target = &mut self.sessions[session];
-        let silent = target.wants_silence();
-        if question == Question::Monitor {
-            // A client that already runs MONITOR gets no reply.
-            if !target.flags.raise(Flags::MONITOR) {
-                self.reply(session, b"");
-                return Flow::Next;
+        Local::Time => Ok(time(core)),
+        Local::ClientId => {
+            let client = core.sessions[session].client;
+            Ok(integer(client as i64))
+        }
+        Local::ClientSetName => set_name(core, session, request),
+        Local::ClientGetName => Ok(get_name(core, session)),
+        Local::ClientSetInfo => set_info(core, session, request),
+        Local::ClientInfo => return ask_driver(core, session, id),
+        Local::ClientNoEvict => no_evict(core, session, request),
+        Local::ClientNoTouch => return no_touch(core, session, id, request),
+        Local::ClientReply => return client_reply(core, session, id, request),
+        Local::AclWhoAmI
+        | Local::AclUsers
+        | Local::AclList
+        | Local::AclGetUser
+        | Local::AclCat
+        | Local::AclDryRun
+        | Local::AclGenPass => acl(core, session, local, request),
+        Local::ReadOnly | Local::ReadWrite => {
+            let target = &mut core.sessions[session];
+            target.read_from_replicas(Some(local == Local::ReadOnly));
+            ok()
+        }
+        Local::SlotsInfo => slots_info(core, request),
+        Local::SlotsMapping => slots_mapping(core, request),
+        Local::SlotsHashKey => {
+            let mut out = Vec::new();
+            write::array(&mut out, request.len() - 1);
+            let database = core.sessions[session].database;
+            for i in 1..request.len() {
+                let slot = core.routes.slot(database, request.arg(i));
+                write::integer(&mut out, i64::from(slot));
             }
+            Ok(out)
         }
-        if question == Question::ClientKill {
-            target.flags.set(Flags::KILLS);
+        _ => {
+            let mut out = Vec::new();
+            let known = command::reply(local, request, protocol, &mut out);
+            debug_assert!(known, "a local command without a handler");
+            Ok(out)
         }
-        if silent {
-            target.flags.set(Flags::UNHEARD);
-        }
-        // A session may have only one question pending, so its next request sees the effect. This
-        // also keeps a client that pipelines thousands of CLIENT LIST from making the control
-        // thread hold thousands of lists.
-        target.stall = Stall::Answer;
-        target.flags.set(Flags::ASKS);
-        let sequence = target.sequence();
-        let (client, protocol) = (target.client, target.protocol);
-        let args = (0..request.len()).map(|i| request.arg(i).to_vec()).collect();
-        self.effects.push(Effect::Ask { session, client, sequence, question, args, protocol });
-        Flow::Next
-    }
+    };
+    core.answer(session, id, answer)
+}
 
-    /// Runs CLIENT INFO in the driver, which owns the socket.
-    fn ask_driver(&mut self, session: SessionId, id: CommandId) -> Flow {
-        self.count_local(id);
-        let target = &mut self.sessions[session];
-        if target.wants_silence() {
-            target.flags.set(Flags::REPLY_SKIP);
-            self.reply(session, b"");
+/// Passes a question to the control thread.
+fn ask(
+    core: &mut Core,
+    session: SessionId,
+    id: CommandId,
+    question: Question,
+    request: &Request<'_>,
+) -> Flow {
+    core.count_local(id);
+    let target = &mut core.sessions[session];
+    let silent = target.wants_silence();
+    if question == Question::Monitor {
+        // A client that already runs MONITOR gets no reply.
+        if !target.flags.raise(Flags::MONITOR) {
+            core.reply(session, b"");
             return Flow::Next;
         }
-        target.stall = Stall::Answer;
-        target.flags.set(Flags::ASKS);
-        let sequence = target.sequence();
-        let protocol = target.protocol;
-        self.effects.push(Effect::ClientInfo { session, sequence, protocol });
-        Flow::Next
     }
-
-    fn quit(&mut self, session: SessionId, id: CommandId) -> Flow {
-        let flow = self.answer(session, id, ok());
-        self.close_when_drained(session);
-        flow
+    if question == Question::ClientKill {
+        target.flags.insert(Flags::KILLS);
     }
-
-    fn time(&self) -> Vec<u8> {
-        let now = self.unix_us();
-        let mut out = Vec::new();
-        write::array(&mut out, 2);
-        write::bulk(&mut out, (now / 1_000_000).to_string().as_bytes());
-        write::bulk(&mut out, (now % 1_000_000).to_string().as_bytes());
-        out
+    if silent {
+        target.flags.insert(Flags::UNHEARD);
     }
+    // A session may have only one question pending, so its next request sees the effect. This
+    // also keeps a client that pipelines thousands of CLIENT LIST from making the control
+    // thread hold thousands of lists.
+    target.stall = Stall::Answer;
+    target.flags.insert(Flags::ASKS);
+    let sequence = target.sequence();
+    let (client, protocol) = (target.client, target.protocol);
+    let args = (0..request.len()).map(|i| request.arg(i).to_vec()).collect();
+    core.effects.push(Effect::Ask { session, client, sequence, question, args, protocol });
+    Flow::Next
+}
 
-    pub(in crate::engine) fn name_session(
-        &mut self,
-        session: SessionId,
-        name: &[u8],
-    ) -> Result<(), String> {
-        let text = printable(name)
-            .ok_or("ERR Client names cannot contain spaces, newlines or special characters.")?;
-        self.sessions[session].identity_mut().name = text;
-        Ok(())
+/// Runs CLIENT INFO in the driver, which owns the socket.
+fn ask_driver(core: &mut Core, session: SessionId, id: CommandId) -> Flow {
+    core.count_local(id);
+    let target = &mut core.sessions[session];
+    if target.wants_silence() {
+        target.flags.insert(Flags::REPLY_SKIP);
+        core.reply(session, b"");
+        return Flow::Next;
     }
+    target.stall = Stall::Answer;
+    target.flags.insert(Flags::ASKS);
+    let sequence = target.sequence();
+    let protocol = target.protocol;
+    core.effects.push(Effect::ClientInfo { session, sequence, protocol });
+    Flow::Next
+}
 
-    fn set_name(&mut self, session: SessionId, request: &Request<'_>) -> Answer {
-        self.name_session(session, request.arg(2))?;
-        ok()
+fn quit(core: &mut Core, session: SessionId, id: CommandId) -> Flow {
+    let flow = core.answer(session, id, ok());
+    core.close_when_drained(session);
+    flow
+}
+
+fn time(core: &Core) -> Vec<u8> {
+    let now = core.unix_us();
+    let mut out = Vec::new();
+    write::array(&mut out, 2);
+    write::bulk(&mut out, (now / 1_000_000).to_string().as_bytes());
+    write::bulk(&mut out, (now % 1_000_000).to_string().as_bytes());
+    out
+}
+
+pub(super) fn name_session(core: &mut Core, session: SessionId, name: &[u8]) -> Result<(), String> {
+    let text = printable(name)
+        .ok_or("ERR Client names cannot contain spaces, newlines or special characters.")?;
+    core.sessions[session].identity_mut().name = text;
+    Ok(())
+}
+
+fn set_name(core: &mut Core, session: SessionId, request: &Request<'_>) -> Answer {
+    name_session(core, session, request.arg(2))?;
+    ok()
+}
+
+fn get_name(core: &Core, session: SessionId) -> Vec<u8> {
+    match &core.sessions[session].identity {
+        Some(identity) if !identity.name.is_empty() => bulk(identity.name.as_bytes()),
+        _ => {
+            let mut out = Vec::new();
+            write::null(&mut out, core.sessions[session].protocol);
+            out
+        }
     }
+}
 
-    fn get_name(&self, session: SessionId) -> Vec<u8> {
-        match &self.sessions[session].identity {
-            Some(identity) if !identity.name.is_empty() => bulk(identity.name.as_bytes()),
-            _ => {
-                let mut out = Vec::new();
-                write::null(&mut out, self.sessions[session].protocol);
-                out
+fn set_info(core: &mut Core, session: SessionId, request: &Request<'_>) -> Answer {
+    let option = String::from_utf8_lossy(request.arg(2)).to_ascii_lowercase();
+    let value = printable(request.arg(3));
+    let is_lib_name = option == "lib-name";
+    if !is_lib_name && option != "lib-ver" {
+        let shown = String::from_utf8_lossy(request.arg(2));
+        return Err(format!("ERR Unrecognized option '{shown}'"));
+    }
+    let Some(value) = value else {
+        return Err(format!("ERR {option} cannot contain spaces, newlines or special characters."));
+    };
+    let identity = core.sessions[session].identity_mut();
+    *(if is_lib_name { &mut identity.lib_name } else { &mut identity.lib_ver }) = value;
+    ok()
+}
+
+fn no_evict(core: &mut Core, session: SessionId, request: &Request<'_>) -> Answer {
+    let flags = &mut core.sessions[session].flags;
+    match &request.arg(2).to_ascii_lowercase()[..] {
+        b"on" => flags.insert(Flags::NO_EVICT),
+        b"off" => flags.remove(Flags::NO_EVICT),
+        _ => return Err(SYNTAX.into()),
+    }
+    ok()
+}
+
+fn no_touch(core: &mut Core, session: SessionId, id: CommandId, request: &Request<'_>) -> Flow {
+    let on = match &request.arg(2).to_ascii_lowercase()[..] {
+        b"on" => true,
+        b"off" => false,
+        _ => return core.reject(session, id, SYNTAX),
+    };
+    // Later requests use other connections and must not overtake earlier ones.
+    if core.sessions[session].flags.contains(Flags::NO_TOUCH) != on
+        && let Some(flow) = core.wait_until_quiet(session)
+    {
+        return flow;
+    }
+    core.sessions[session].leave_untouched(on);
+    core.answer(session, id, ok())
+}
+
+fn client_reply(core: &mut Core, session: SessionId, id: CommandId, request: &Request<'_>) -> Flow {
+    let flags = &mut core.sessions[session].flags;
+    match &request.arg(2).to_ascii_lowercase()[..] {
+        b"on" => {
+            flags.remove(Flags::REPLY_OFF);
+            flags.remove(Flags::REPLY_SKIP);
+            core.answer(session, id, ok())
+        }
+        b"off" => {
+            flags.insert(Flags::REPLY_OFF);
+            core.answer(session, id, Ok(Vec::new()))
+        }
+        b"skip" => {
+            let flow = core.answer(session, id, Ok(Vec::new()));
+            let flags = &mut core.sessions[session].flags;
+            if !flags.contains(Flags::REPLY_OFF) {
+                flags.insert(Flags::REPLY_SKIP);
             }
+            flow
         }
+        _ => core.reject(session, id, SYNTAX),
     }
+}
 
-    fn set_info(&mut self, session: SessionId, request: &Request<'_>) -> Answer {
-        let option = String::from_utf8_lossy(request.arg(2)).to_ascii_lowercase();
-        let value = printable(request.arg(3));
-        let is_lib_name = option == "lib-name";
-        if !is_lib_name && option != "lib-ver" {
-            let shown = String::from_utf8_lossy(request.arg(2));
-            return Err(format!("ERR Unrecognized option '{shown}'"));
-        }
-        let Some(value) = value else {
-            return Err(format!(
-                "ERR {option} cannot contain spaces, newlines or special characters."
-            ));
+/// `SLOTSINFO [host:port] [start [count]]`: lists the slots that are served by a group. With a
+/// server, only the slots of which it is the master are listed. Each entry has the slot's
+/// number, its group, its master and whether it is locked.
+fn slots_info(core: &Core, request: &Request<'_>) -> Answer {
+    let named = match request.len() {
+        0 | 1 => None,
+        _ => core.routes.server_named(request.arg(1)).map(|server| core.routes.address(server)),
+    };
+    let first = 1 + usize::from(named.is_some());
+    let number = |i: usize, default: usize| match request.len() > i {
+        true => slot_number(request.arg(i), SLOT_COUNT),
+        false => Ok(default),
+    };
+    let start = number(first, 0)?;
+    let count = number(first + 1, SLOT_COUNT)?;
+    let topology = &core.routes.topology;
+    let mut out = Vec::new();
+    let mut len = 0;
+    for (slot, entry) in topology.slots.iter().enumerate().skip(start).take(count) {
+        let Some(group) = entry.state.group() else {
+            continue;
         };
-        let identity = self.sessions[session].identity_mut();
-        *(if is_lib_name { &mut identity.lib_name } else { &mut identity.lib_ver }) = value;
-        ok()
-    }
-
-    fn no_evict(&mut self, session: SessionId, request: &Request<'_>) -> Answer {
-        let flags = &mut self.sessions[session].flags;
-        match &request.arg(2).to_ascii_lowercase()[..] {
-            b"on" => flags.set(Flags::NO_EVICT),
-            b"off" => flags.unset(Flags::NO_EVICT),
-            _ => return Err(SYNTAX.into()),
+        let group = topology.group(group);
+        if named.as_ref().is_some_and(|named| *named != group.master) {
+            continue;
         }
-        ok()
+        len += 1;
+        write::array(&mut out, 4);
+        write::integer(&mut out, slot as i64);
+        write::integer(&mut out, i64::from(group.id));
+        write::bulk(&mut out, group.master.as_bytes());
+        write::integer(&mut out, i64::from(entry.locked));
     }
+    let mut whole = Vec::new();
+    write::array(&mut whole, len);
+    whole.extend_from_slice(&out);
+    Ok(whole)
+}
 
-    fn no_touch(&mut self, session: SessionId, id: CommandId, request: &Request<'_>) -> Flow {
-        let on = match &request.arg(2).to_ascii_lowercase()[..] {
-            b"on" => true,
-            b"off" => false,
-            _ => return self.reject(session, id, SYNTAX),
-        };
-        // Later requests use other connections and must not overtake earlier ones.
-        if self.sessions[session].flags.has(Flags::NO_TOUCH) != on
-            && let Some(flow) = self.wait_until_quiet(session)
-        {
-            return flow;
-        }
-        self.sessions[session].leave_untouched(on);
-        self.answer(session, id, ok())
+/// `SLOTSMAPPING [slot]`: the slot's number, its master, the master that its keys are migrated
+/// from, and its replicas.
+fn slots_mapping(core: &Core, request: &Request<'_>) -> Answer {
+    let mut out = Vec::new();
+    if request.len() > 1 {
+        slot_mapping(core, slot_number(request.arg(1), SLOT_COUNT - 1)?, &mut out);
+    } else {
+        write::array(&mut out, SLOT_COUNT);
+        (0..SLOT_COUNT).for_each(|slot| slot_mapping(core, slot, &mut out));
     }
+    Ok(out)
+}
 
-    fn client_reply(&mut self, session: SessionId, id: CommandId, request: &Request<'_>) -> Flow {
-        let flags = &mut self.sessions[session].flags;
-        match &request.arg(2).to_ascii_lowercase()[..] {
-            b"on" => {
-                flags.unset(Flags::REPLY_OFF);
-                flags.unset(Flags::REPLY_SKIP);
-                self.answer(session, id, ok())
-            }
-            b"off" => {
-                flags.set(Flags::REPLY_OFF);
-                self.answer(session, id, Ok(Vec::new()))
-            }
-            b"skip" => {
-                let flow = self.answer(session, id, Ok(Vec::new()));
-                let flags = &mut self.sessions[session].flags;
-                if !flags.has(Flags::REPLY_OFF) {
-                    flags.set(Flags::REPLY_SKIP);
-                }
-                flow
-            }
-            _ => self.reject(session, id, SYNTAX),
-        }
+fn slot_mapping(core: &Core, slot: usize, out: &mut Vec<u8>) {
+    let topology = &core.routes.topology;
+    let state = topology.slots[slot].state;
+    let group = state.group().map(|group| topology.group(group));
+    let from = match state {
+        SlotState::Migrating { from, .. } => &topology.group(from).master,
+        _ => "",
+    };
+    write::array(out, 4);
+    write::bulk(out, slot.to_string().as_bytes());
+    write::bulk(out, group.map_or("", |group| &group.master).as_bytes());
+    write::bulk(out, from.as_bytes());
+    let replicas = group.map_or(&[][..], |group| &group.replicas);
+    write::array(out, replicas.len());
+    for set in replicas {
+        write::array(out, set.len());
+        set.iter().for_each(|address| write::bulk(out, address.as_bytes()));
     }
+}
 
-    /// `SLOTSINFO [host:port] [start [count]]`: lists the slots that are served by a group. With a
-    /// server, only the slots of which it is the master are listed. Each entry has the slot's
-    /// number, its group, its master and whether it is locked.
-    fn slots_info(&self, request: &Request<'_>) -> Answer {
-        let named = match request.len() {
-            0 | 1 => None,
-            _ => self.server_named(request.arg(1)).map(|server| self.routes.address(server)),
-        };
-        let first = 1 + usize::from(named.is_some());
-        let number = |i: usize, default: usize| match request.len() > i {
-            true => slot_number(request.arg(i), SLOT_COUNT),
-            false => Ok(default),
-        };
-        let start = number(first, 0)?;
-        let count = number(first + 1, SLOT_COUNT)?;
-        let topology = &self.routes.topology;
-        let mut out = Vec::new();
-        let mut len = 0;
-        for (slot, entry) in topology.slots.iter().enumerate().skip(start).take(count) {
-            let Some(group) = entry.state.group() else {
-                continue;
-            };
-            let group = topology.group(group);
-            if named.as_ref().is_some_and(|named| *named != group.master) {
-                continue;
-            }
-            len += 1;
-            write::array(&mut out, 4);
-            write::integer(&mut out, slot as i64);
-            write::integer(&mut out, i64::from(group.id));
-            write::bulk(&mut out, group.master.as_bytes());
-            write::integer(&mut out, i64::from(entry.locked));
-        }
-        let mut whole = Vec::new();
-        write::array(&mut whole, len);
-        whole.extend_from_slice(&out);
-        Ok(whole)
-    }
-
-    /// `SLOTSMAPPING [slot]`: the slot's number, its master, the master that its keys are migrated
-    /// from, and its replicas.
-    fn slots_mapping(&self, request: &Request<'_>) -> Answer {
-        let mut out = Vec::new();
-        if request.len() > 1 {
-            self.slot_mapping(slot_number(request.arg(1), SLOT_COUNT - 1)?, &mut out);
-        } else {
-            write::array(&mut out, SLOT_COUNT);
-            (0..SLOT_COUNT).for_each(|slot| self.slot_mapping(slot, &mut out));
-        }
-        Ok(out)
-    }
-
-    fn slot_mapping(&self, slot: usize, out: &mut Vec<u8>) {
-        let topology = &self.routes.topology;
-        let state = topology.slots[slot].state;
-        let group = state.group().map(|group| topology.group(group));
-        let from = match state {
-            SlotState::Migrating { from, .. } => &topology.group(from).master,
-            _ => "",
-        };
-        write::array(out, 4);
-        write::bulk(out, slot.to_string().as_bytes());
-        write::bulk(out, group.map_or("", |group| &group.master).as_bytes());
-        write::bulk(out, from.as_bytes());
-        let replicas = group.map_or(&[][..], |group| &group.replicas);
-        write::array(out, replicas.len());
-        for set in replicas {
-            write::array(out, set.len());
-            set.iter().for_each(|address| write::bulk(out, address.as_bytes()));
-        }
-    }
-
-    /// Closes a session for CLIENT KILL. A session that kills itself gets its reply first.
-    pub fn kill(&mut self, session: SessionId) {
-        let Some(target) = self.sessions.get(session) else { return };
-        if target.flags.has(Flags::KILLS) {
-            self.close_when_drained(session);
-        } else {
-            self.cut(session, CutReason::Killed);
-        }
+pub(crate) fn kill(core: &mut Core, session: SessionId) {
+    let Some(target) = core.sessions.get(session) else { return };
+    if target.flags.contains(Flags::KILLS) {
+        core.close_when_drained(session);
+    } else {
+        core.cut(session, CutReason::Killed);
     }
 }

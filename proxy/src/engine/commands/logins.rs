@@ -2,7 +2,7 @@
 //! into one line per interval.
 
 use crate::clients::CutReason;
-use crate::engine::Engine;
+use crate::engine::core::Core;
 use crate::ids::SessionId;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,9 +13,16 @@ const PAUSE_US: u64 = 10_000_000;
 /// How many addresses a line names. Further ones are counted as others.
 const ADDRESSES_MAX: usize = 8;
 
+/// The clients that could not log in or set up TLS.
+#[derive(Debug, Default)]
+pub(crate) struct Logins {
+    failed: Failures,
+    failed_tls: Failures,
+}
+
 /// Failures that have yet to be logged.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Failures {
+struct Failures {
     /// When the next line may be written; 0 if there was none recently.
     next_us: u64,
     /// By address; `None` for a unix socket.
@@ -35,7 +42,7 @@ impl Failures {
     }
 
     /// When a line is due.
-    pub(in crate::engine) fn due_us(&self) -> u64 {
+    fn due_us(&self) -> u64 {
         if self.by_address.is_empty() { u64::MAX } else { self.next_us }
     }
 
@@ -54,45 +61,60 @@ impl Failures {
     }
 }
 
-impl Engine {
+impl Logins {
     /// Counts a login with a wrong name or password.
     #[cold]
-    pub(in crate::engine) fn note_failed_login(&mut self, session: SessionId) {
-        self.counters.failed_logins += 1;
-        let peer = self.sessions[session].peer;
-        self.failed_logins.add(peer.map(|peer| peer.ip()));
-        if self.failed_logins.due_us() <= self.now_us {
-            self.log_failed_logins();
-        }
+    pub(super) fn note_failed_login(&mut self, core: &mut Core, session: SessionId) {
+        core.stats.shard.failed_logins += 1;
+        let peer = core.sessions[session].peer;
+        self.failed.add(peer.map(|peer| peer.ip()));
+        self.log_due_failures(core);
     }
 
-    /// Counts a client whose TLS handshake has failed for this reason.
-    pub fn on_client_tls_failed(&mut self, session: SessionId, reason: &str) {
-        let Some(target) = self.sessions.get(session) else { return };
-        self.cuts[CutReason::Tls as usize] += 1;
+    pub(crate) fn on_client_tls_failed(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        reason: &str,
+    ) {
+        let Some(target) = core.sessions.get(session) else { return };
+        core.stats.cuts[CutReason::Tls as usize] += 1;
         self.failed_tls.add(target.peer.map(|peer| peer.ip()));
         reason.clone_into(&mut self.failed_tls.last);
-        if self.failed_tls.due_us() <= self.now_us {
-            self.log_failed_tls();
-        }
+        self.log_due_failures(core);
     }
 
     /// Writes the line that is due.
-    pub(in crate::engine) fn log_failed_tls(&mut self) {
-        let (count, from) = self.failed_tls.take(self.now_us);
+    fn log_failed_tls(&mut self, core: &Core) {
+        let (count, from) = self.failed_tls.take(core.now_us);
         let reason = std::mem::take(&mut self.failed_tls.last);
-        tracing::warn!(shard = self.shard, count, from, reason, "TLS failed with clients");
+        tracing::warn!(shard = core.shard, count, from, reason, "TLS failed with clients");
     }
 
     /// Writes the line that is due.
-    pub(in crate::engine) fn log_failed_logins(&mut self) {
-        let (count, from) = self.failed_logins.take(self.now_us);
+    fn log_failed_logins(&mut self, core: &Core) {
+        let (count, from) = self.failed.take(core.now_us);
         tracing::warn!(
-            shard = self.shard,
+            shard = core.shard,
             count,
             from,
             "clients gave a wrong user name or password"
         );
+    }
+
+    /// When [`Logins::log_due_failures`] is due; `u64::MAX` for never.
+    pub(crate) fn due_us(&self) -> u64 {
+        self.failed.due_us().min(self.failed_tls.due_us())
+    }
+
+    /// Writes the lines that are due.
+    pub(crate) fn log_due_failures(&mut self, core: &Core) {
+        if self.failed.due_us() <= core.now_us {
+            self.log_failed_logins(core);
+        }
+        if self.failed_tls.due_us() <= core.now_us {
+            self.log_failed_tls(core);
+        }
     }
 }
 

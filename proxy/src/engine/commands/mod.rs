@@ -6,10 +6,10 @@
 //! - [`figures`] asks the masters for the numbers in INFO that only they have.
 //! - [`learn`] asks the masters about commands that the table does not have.
 
-mod acl;
+pub(super) mod acl;
 pub(super) mod figures;
 mod hello;
 pub(super) mod learn;
-mod local;
+pub(super) mod local;
 pub(super) mod logins;
 pub(super) mod pause;

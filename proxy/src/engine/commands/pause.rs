@@ -8,17 +8,22 @@
 //! delivered.
 
 use crate::command::{self, CommandId, ids};
-use crate::engine::Engine;
-use crate::engine::connections::flags::Flags;
-use crate::engine::connections::session::{Flow, Stall};
+use crate::engine::core::Core;
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::session::{Flow, Stall};
 use crate::ids::SessionId;
 
 /// Commands that are replicated although they change no data.
 const MAY_REPLICATE: [CommandId; 3] = [ids::PUBLISH, ids::SPUBLISH, ids::PFCOUNT];
 
-/// A pause.
+/// Whether clients are paused.
+#[derive(Debug, Default)]
+pub(crate) struct Pause {
+    present: Option<Paused>,
+}
+
 #[derive(Debug)]
-pub(in crate::engine) struct Pause {
+struct Paused {
     until_us: u64,
     /// Whether reads wait too.
     all: bool,
@@ -28,8 +33,14 @@ pub(in crate::engine) struct Pause {
 
 impl Pause {
     /// A copy of the pause, for sessions that open later.
-    pub(in crate::engine) fn without_sessions(&self) -> Self {
-        Self { sessions: Vec::new(), ..*self }
+    pub(crate) fn without_sessions(&self) -> Self {
+        Self {
+            present: self.present.as_ref().map(|pause| Paused { sessions: Vec::new(), ..*pause }),
+        }
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.present.is_some()
     }
 }
 
@@ -37,57 +48,52 @@ fn may_write(id: CommandId) -> bool {
     command::may_write(id) || MAY_REPLICATE.contains(&id)
 }
 
-impl Engine {
-    /// Pauses all requests, or only writes, for this long. A longer or stricter pause stays in
-    /// force.
-    pub fn pause_clients(&mut self, duration_us: u64, all: bool) {
-        let until_us = self.now_us.saturating_add(duration_us);
-        let pause = self.pause.get_or_insert_with(|| Pause { until_us, all, sessions: Vec::new() });
+impl Pause {
+    pub(crate) fn pause_clients(&mut self, core: &mut Core, duration_us: u64, all: bool) {
+        let until_us = core.now_us.saturating_add(duration_us);
+        let pause =
+            self.present.get_or_insert_with(|| Paused { until_us, all, sessions: Vec::new() });
         pause.until_us = pause.until_us.max(until_us);
         pause.all |= all;
-        for (_, session) in self.sessions.iter_mut() {
-            session.flags.set(Flags::HELD);
+        for (_, session) in core.sessions.iter_mut() {
+            session.flags.insert(Flags::HELD);
         }
     }
 
-    /// Ends the pause, if there is one.
-    pub fn unpause_clients(&mut self) {
-        let Some(pause) = self.pause.take() else { return };
-        for (_, session) in self.sessions.iter_mut() {
-            session.flags.unset(Flags::HELD);
+    pub(crate) fn unpause_clients(&mut self, core: &mut Core) {
+        let Some(pause) = self.present.take() else { return };
+        for (_, session) in core.sessions.iter_mut() {
+            session.flags.remove(Flags::HELD);
         }
-        self.wake(pause.sessions, Stall::Held);
+        core.wake(pause.sessions, Stall::Held);
     }
 
     /// When the pause ends.
-    pub(in crate::engine) fn pause_due_us(&self) -> u64 {
-        self.pause.as_ref().map_or(u64::MAX, |pause| pause.until_us)
+    pub(crate) fn due_us(&self) -> u64 {
+        self.present.as_ref().map_or(u64::MAX, |pause| pause.until_us)
     }
 
-    /// Makes a request wait if the pause applies to it.
+    /// Makes a request wait if the pause applies to it. It would run `commands`.
     #[cold]
-    pub(in crate::engine) fn hold(&mut self, session: SessionId, id: CommandId) -> Option<Flow> {
-        let writes = self.may_write(session, id);
-        let answered = self.is_answered(session);
-        let pause = self.pause.as_mut()?;
+    pub(crate) fn hold(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        id: CommandId,
+        commands: &[CommandId],
+    ) -> Option<Flow> {
+        let pause = self.present.as_mut()?;
         let is_client = id.command().name.starts_with("client|");
-        if is_client || answered || !(pause.all || writes) {
+        if is_client || !(pause.all || commands.iter().copied().any(may_write)) {
             return None;
         }
         pause.sessions.push(session);
-        self.sessions[session].stall = Stall::Held;
+        core.sessions[session].stall = Stall::Held;
         Some(Flow::Wait)
     }
 
-    fn may_write(&mut self, session: SessionId, id: CommandId) -> bool {
-        match id {
-            ids::EXEC => self.queued_commands(session).into_iter().any(may_write),
-            id => may_write(id),
-        }
-    }
-
     /// For the engine's audit: whether a session's request waits.
-    pub(in crate::engine) fn is_held(&self, session: SessionId) -> bool {
-        self.pause.as_ref().is_some_and(|pause| pause.sessions.contains(&session))
+    pub(crate) fn is_held(&self, session: SessionId) -> bool {
+        self.present.as_ref().is_some_and(|pause| pause.sessions.contains(&session))
     }
 }

@@ -1,48 +1,48 @@
 //! Sends each request to the place that answers it.
 
 use crate::clients::CutReason;
-use crate::command::{self, CommandId, LookupError, Route, ids};
+use crate::command::{self, CommandId, Local, LookupError, Route, ids};
 use crate::engine::Engine;
-use crate::engine::connections::flags::Flags;
-use crate::engine::connections::session::Flow;
-use crate::engine::routing::keys::Meeting;
-use crate::engine::routing::route::is_reserved;
+use crate::engine::commands::local;
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::session::Flow;
+use crate::engine::core::routing::keys::Location;
+use crate::engine::core::routing::route::is_reserved;
+use crate::engine::features::pubsub::{self, Form};
+use crate::engine::flow::keys::note_together;
 use crate::ids::SessionId;
 use crate::resp::Request;
+use crate::resp::request::{Limits, Parsed, Progress, parse};
 use crate::slots;
 
 impl Engine {
     /// Routes one request to the place that answers it.
     #[inline(always)]
-    pub(in crate::engine) fn dispatch(
-        &mut self,
-        session: SessionId,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(super) fn dispatch(&mut self, session: SessionId, request: &Request<'_>) -> Flow {
         let id = match command::resolve(request) {
             Ok(id) => id,
             Err(error) => return self.dispatch_unresolved(session, request, error),
         };
         let command = id.command();
-        let target = &mut self.sessions[session];
+        let target = &mut self.core.sessions[session];
         target.last_command = id;
         let (row, database) = (target.row, target.database);
         if !target.flags.are_ordinary() {
             return self.dispatch_special(session, id, request);
         }
         #[cfg(feature = "fault-injection")]
-        if let Some(flow) = self.inject_fault(session, id, request) {
+        if let Some(flow) = self.core.inject_fault(session, id, request) {
             return flow;
         }
         if command.route == Route::Key {
             let key = request.arg(1);
             let slot = slots::slot(key);
-            let known = match self.routes.shortcut(slot, row) {
-                None => self.routes.shortcut_by_rules(database, id, (slot, key), row),
+            let known = match self.core.routes.shortcut(slot, row) {
+                None => self.core.routes.shortcut_by_rules(database, id, (slot, key), row),
                 known => known,
             };
             return match known {
-                Some(backend) => self.send(session, backend, id, request),
+                Some(backend) => self.core.send_ordinary(session, backend, id, request),
                 None => self.forward_key(session, id, slot, request),
             };
         }
@@ -51,34 +51,121 @@ impl Engine {
 
     /// Handles every route except the single-key route, which nearly all requests take.
     #[inline(never)]
-    pub(in crate::engine) fn dispatch_other(
+    pub(super) fn dispatch_other(
         &mut self,
         session: SessionId,
         id: CommandId,
         request: &Request<'_>,
     ) -> Flow {
         if !self.cache.is_empty()
-            && let Some(flow) = self.read_hot_keys(session, id, request)
+            && let Some(flow) = self.cache.read_hot_keys(&mut self.core, session, id, request)
         {
             return flow;
         }
         let command = id.command();
         match command.route {
             Route::Key => self.forward_key(session, id, slots::slot(request.arg(1)), request),
-            Route::Local(local) => self.local(session, id, local, request),
+            Route::Local(local) => self.dispatch_local(session, id, local, request),
             Route::Keys => self.forward_keys(session, id, request),
-            Route::Split(split) => self.split(session, id, split, request),
-            Route::Publish => self.publish(session, id, request),
-            Route::FanOut(what) => self.fan_out(session, id, what, request),
-            Route::Blocking => match self.block(session, id, request) {
+            Route::Split(split) => self.core.split(session, id, split, request),
+            Route::Publish => pubsub::publish(&mut self.core, session, id, request),
+            Route::FanOut(what) => self.fans.fan_out(&mut self.core, session, id, what, request),
+            Route::Blocking => match self.blocking.block(&mut self.core, session, id, request) {
                 Some(flow) => flow,
                 None => self.forward_keys(session, id, request),
             },
             Route::Unsupported => {
-                let text = self.refusal(id).unwrap_or_else(|| {
+                let text = self.core.refusal(id).unwrap_or_else(|| {
                     format!("ERR '{}' is not supported by this proxy", command.name)
                 });
-                self.reject(session, id, &text)
+                self.core.reject(session, id, &text)
+            }
+        }
+    }
+
+    /// Passes a command that the proxy answers itself to its feature, if it has one.
+    fn dispatch_local(
+        &mut self,
+        session: SessionId,
+        id: CommandId,
+        local: Local,
+        request: &Request<'_>,
+    ) -> Flow {
+        if matches!(local, Local::Info | Local::Ping)
+            && let Some(flow) = self.fans.ask_named(&mut self.core, session, id, request)
+        {
+            return flow;
+        }
+        if local == Local::Ping
+            && let Some(flow) = self.fans.ping_busy(&mut self.core, session, id, request)
+        {
+            return flow;
+        }
+        match local {
+            Local::Auth => self.core.wait_to_change_user(session).unwrap_or_else(|| {
+                let answer = self.logins.auth(&mut self.core, session, request);
+                self.handle_events();
+                self.core.answer(session, id, answer)
+            }),
+            Local::Hello => self.hello(session, id, request),
+            Local::Reset => self.reset(session, id),
+            Local::Subscribe => {
+                self.pubsub.subscribe(&mut self.core, session, id, Form::Channel, request)
+            }
+            Local::Psubscribe => {
+                self.pubsub.subscribe(&mut self.core, session, id, Form::Pattern, request)
+            }
+            Local::Ssubscribe => {
+                self.pubsub.subscribe(&mut self.core, session, id, Form::Shard, request)
+            }
+            Local::Unsubscribe => {
+                self.pubsub.unsubscribe(&mut self.core, session, id, Form::Channel, request)
+            }
+            Local::Punsubscribe => {
+                self.pubsub.unsubscribe(&mut self.core, session, id, Form::Pattern, request)
+            }
+            Local::Sunsubscribe => {
+                self.pubsub.unsubscribe(&mut self.core, session, id, Form::Shard, request)
+            }
+            Local::Multi | Local::Discard | Local::Watch | Local::Unwatch => {
+                self.transactions.transact(&mut self.core, session, id, local, request)
+            }
+            Local::Exec => {
+                // The transaction may read or change hot keys.
+                self.cache.pass_cache(&self.core, session);
+                let flow = self.transactions.transact(&mut self.core, session, id, local, request);
+                self.replay(session);
+                flow
+            }
+            Local::ClientTracking
+            | Local::ClientCaching
+            | Local::ClientTrackingInfo
+            | Local::ClientGetRedir => {
+                self.trackers.track(&mut self.core, session, id, local, request)
+            }
+            _ => local::run(&mut self.core, session, id, local, request),
+        }
+    }
+
+    /// Continues with what follows the header of the reply to EXEC, and runs the queued requests
+    /// that are not for servers.
+    pub(super) fn replay(&mut self, session: SessionId) {
+        while let Some(bytes) = self.transactions.next_to_replay(&mut self.core, session) {
+            let mut progress = Progress::default();
+            let limits = Limits { request_bytes_max: bytes.len(), ..self.core.settings.limits };
+            let mut flow = Flow::Rejected;
+            if let Parsed::Complete(_) = parse(&bytes, &mut progress, &limits) {
+                self.core.sessions[session].flags.insert(Flags::REPLAYING);
+                flow = self.dispatch(session, &Request::new(&bytes, &progress.args));
+                self.core.sessions[session].flags.remove(Flags::REPLAYING);
+            } else {
+                let text = "ERR the queued request is larger than the settings allow now";
+                self.core.reply_error(session, text);
+            }
+            self.transactions.after_replayed(&mut self.core, session, bytes, flow);
+            self.handle_events();
+            if flow == Flow::Wait {
+                return;
             }
         }
     }
@@ -93,11 +180,11 @@ impl Engine {
         slot: u16,
         request: &Request<'_>,
     ) -> Flow {
-        if self.routes.has_rules() {
+        if self.core.routes.has_rules() {
             return self.forward_placed(session, id, slot, request);
         }
         if is_reserved(request.arg(1)) {
-            return self.refuse_reserved(session, id);
+            return self.core.refuse_reserved(session, id);
         }
         self.forward_one(session, id, slot, request)
     }
@@ -112,14 +199,14 @@ impl Engine {
     ) -> Flow {
         if id == ids::MOVE {
             // The key may be hot in the other database.
-            self.pass_cache(session);
+            self.cache.pass_cache(&self.core, session);
         }
         if self.cache.has_slot(slot)
-            && let Some(flow) = self.read_hot_key(session, id, slot, request)
+            && let Some(flow) = self.cache.read_hot_key(&mut self.core, session, id, slot, request)
         {
             return flow;
         }
-        self.forward(session, id, slot, request)
+        self.core.forward(session, id, slot, request)
     }
 
     /// [`Engine::forward_key`] when placement rules may put the key in another slot than its own.
@@ -132,16 +219,20 @@ impl Engine {
     ) -> Flow {
         // A placement rule may match reserved keys too.
         if is_reserved(request.arg(1)) {
-            return self.refuse_reserved(session, id);
+            return self.core.refuse_reserved(session, id);
         }
-        let database = self.sessions[session].database;
-        let placed = self.routes.topology.placement.slot(database.into(), request.arg(1));
+        let database = self.core.sessions[session].database;
+        let placed = self.core.routes.topology.placement.slot(database.into(), request.arg(1));
         if id == ids::MOVE {
-            let slots = self.routes.slots_in(database, id, request, &[1]);
-            match self.routes.meeting(&slots) {
-                Meeting::At(_) => self.note_together(session, id, request, &[1]),
-                Meeting::Apart(..) => return self.refuse_move(session, id, database, request),
-                Meeting::Nowhere(slot, reason) => return self.no_route(session, id, slot, reason),
+            let slots = self.core.routes.slots_in(database, id, request, &[1]);
+            match self.core.routes.locate(&slots) {
+                Location::At(_) => note_together(&mut self.core, session, id, request, &[1]),
+                Location::Apart(..) => {
+                    return self.core.refuse_move(session, id, database, request);
+                }
+                Location::Nowhere(slot, reason) => {
+                    return self.core.no_route(session, id, slot, reason);
+                }
             }
         }
         self.forward_one(session, id, placed.unwrap_or(own), request)
@@ -160,21 +251,21 @@ impl Engine {
         // chosen by an attacker, so none of it is run. Redis does the same.
         let name = request.arg(0);
         if name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:") {
-            self.cut(session, CutReason::Http);
+            self.core.cut(session, CutReason::Http);
             return Flow::Next;
         }
-        let flags = self.sessions[session].flags;
-        if error != LookupError::UnknownCommand || !flags.has(Flags::AUTHENTICATED) {
+        let flags = self.core.sessions[session].flags;
+        if error != LookupError::UnknownCommand || !flags.contains(Flags::AUTHENTICATED) {
             return self.refuse_unresolved(session, request, error);
         }
         if name.eq_ignore_ascii_case(b"slotsrestore") {
             return self.slots_restore(session, request);
         }
-        match self.learned(session, request) {
+        match self.learned.resolve_unknown(&mut self.core, session, request) {
             Err(flow) => flow,
             Ok(None) => self.refuse_unresolved(session, request, error),
             Ok(Some(id)) => {
-                self.sessions[session].last_command = id;
+                self.core.sessions[session].last_command = id;
                 match flags.are_ordinary() {
                     true => self.dispatch_other(session, id, request),
                     false => self.dispatch_special(session, id, request),
@@ -190,17 +281,23 @@ impl Engine {
         error: LookupError,
     ) -> Flow {
         match error {
-            LookupError::WrongArity(id) => self.command_stats(id).rejected += 1,
-            _ => self.counters.unknown_commands += 1,
+            LookupError::WrongArity(id) => self.core.command_stats(id).rejected += 1,
+            _ => self.core.stats.shard.unknown_commands += 1,
         }
-        if self.abort_transaction(session) && error == LookupError::WrongArity(ids::EXEC) {
-            return self.refuse_exec(session, "wrong number of arguments for 'exec' command");
+        if self.transactions.abort(&mut self.core, session)
+            && error == LookupError::WrongArity(ids::EXEC)
+        {
+            return self.transactions.refuse_exec(
+                &mut self.core,
+                session,
+                "wrong number of arguments for 'exec' command",
+            );
         }
         let mut reply = b"-".to_vec();
         reply.extend_from_slice(&error.text(request));
         reply.extend_from_slice(b"\r\n");
-        self.count_error(&reply);
-        self.reply(session, &reply);
+        self.core.count_error(&reply);
+        self.core.reply(session, &reply);
         Flow::Next
     }
 }

@@ -9,8 +9,8 @@
 //! Some clients are never quiet. After half of the time, their new requests are no longer read.
 
 use crate::engine::Engine;
-use crate::engine::connections::flags::Flags;
-use crate::engine::connections::session::{Session, Stall};
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::session::Stall;
 use crate::engine::effect::Effect;
 use crate::ids::SessionId;
 use std::collections::VecDeque;
@@ -29,7 +29,7 @@ const CHECK_US: u64 = 1_000_000;
 
 /// A drain under way.
 #[derive(Debug)]
-pub(in crate::engine) struct Drain {
+pub(crate) struct Drain {
     /// The sessions to close, each with its time, the earliest first.
     waiting: VecDeque<(u64, SessionId)>,
     /// From this time on, new requests are no longer read.
@@ -45,7 +45,7 @@ impl Drain {
     }
 
     /// The same drain for an engine that has lost its sessions.
-    pub(in crate::engine) fn emptied(&self) -> Self {
+    pub(crate) fn emptied(&self) -> Self {
         Self { waiting: VecDeque::new(), hurry_us: self.hurry_us }
     }
 
@@ -54,27 +54,20 @@ impl Drain {
     }
 }
 
-impl Session {
-    /// Whether this is a quiet moment, at which the client expects that the connection may close.
-    /// After CLIENT REPLY SKIP, the next request is on its way.
-    pub(in crate::engine) fn may_leave(&self) -> bool {
-        self.is_quiet() && !self.is_setting_up() && !self.flags.has(Flags::REPLY_SKIP)
-    }
-}
-
 impl Engine {
     /// Closes every session at its next quiet moment. `patience_us` is the time until the driver
     /// closes the sessions that are left.
     pub fn drain(&mut self, patience_us: u64) {
-        let sessions = self.sessions.iter().map(|(session, _)| session).collect();
-        self.drain = Some(Drain::new(sessions, self.now_us, patience_us));
+        let sessions = self.core.sessions.iter().map(|(session, _)| session).collect();
+        self.drain = Some(Drain::new(sessions, self.core.now_us, patience_us));
         self.continue_draining();
+        self.handle_events();
     }
 
     /// Schedules the end of a session that opens while the proxy drains. Its connection was
     /// accepted before the drain, so it gets time for a request.
     pub(in crate::engine) fn drain_newcomer(&mut self, session: SessionId) {
-        let at = self.now_us + SPREAD_US;
+        let at = self.core.now_us + SPREAD_US;
         if let Some(drain) = &mut self.drain {
             drain.waiting.push_back((at, session));
         }
@@ -88,12 +81,13 @@ impl Engine {
     /// Closes the sessions whose time has come. After half of the drain, stops reading requests.
     pub(in crate::engine) fn continue_draining(&mut self) {
         while let Some(drain) = &mut self.drain
-            && let Some((_, session)) = drain.waiting.pop_front_if(|(at, _)| *at <= self.now_us)
+            && let Some((_, session)) =
+                drain.waiting.pop_front_if(|(at, _)| *at <= self.core.now_us)
         {
             self.release_session(session);
         }
         if let Some(drain) = &mut self.drain
-            && drain.hurry_us <= self.now_us
+            && drain.hurry_us <= self.core.now_us
         {
             drain.hurry_us = u64::MAX;
             drain.waiting.clear();
@@ -103,24 +97,24 @@ impl Engine {
 
     /// Marks a session to be closed at its next quiet moment, or closes it now if it is quiet.
     fn release_session(&mut self, session: SessionId) {
-        let Some(target) = self.sessions.get_mut(session) else { return };
-        if target.flags.has(Flags::DEAD) {
+        let Some(target) = self.core.sessions.get_mut(session) else { return };
+        if target.flags.contains(Flags::DEAD) {
             return;
         }
-        target.flags.set(Flags::LEAVING);
+        target.flags.insert(Flags::LEAVING);
         if target.stall == Stall::Blocked {
-            self.release_wait(session, false);
+            self.blocking.release_wait(&mut self.core, session, false);
         } else if target.stall == Stall::None && target.is_drained() && target.is_quiet() {
-            if (self.now_us / 1_000_000) as u32 - target.active_s < IDLE_S {
+            if (self.core.now_us / 1_000_000) as u32 - target.active_s < IDLE_S {
                 // Its next request is probably on its way.
                 if let Some(drain) = &mut self.drain {
-                    drain.waiting.push_back((self.now_us + CHECK_US, session));
+                    drain.waiting.push_back((self.core.now_us + CHECK_US, session));
                 }
                 return;
             }
-            target.flags.set(Flags::DEAD);
-            target.release(&mut self.pool);
-            self.effects.push(Effect::CloseClient { session });
+            target.flags.insert(Flags::DEAD);
+            target.release(&mut self.core.pool);
+            self.core.effects.push(Effect::CloseClient { session });
         }
     }
 
@@ -129,8 +123,8 @@ impl Engine {
     #[must_use]
     pub fn ends_with_output(&self, session: SessionId, bytes: usize) -> bool {
         self.drain.is_some()
-            && self.sessions.get(session).is_some_and(|session| {
-                session.flags.has(Flags::LEAVING | Flags::CLOSING)
+            && self.core.sessions.get(session).is_some_and(|session| {
+                session.flags.intersects(Flags::LEAVING | Flags::CLOSING)
                     && session.stall == Stall::None
                     && session.in_flight() == 0
                     && session.output.unsent() == bytes
@@ -140,19 +134,20 @@ impl Engine {
 
     /// Answers the requests that have arrived, and reads no more.
     fn hurry(&mut self) {
-        let sessions: Vec<SessionId> = self.sessions.iter().map(|(session, _)| session).collect();
+        let sessions: Vec<SessionId> =
+            self.core.sessions.iter().map(|(session, _)| session).collect();
         for session in sessions {
-            let target = &mut self.sessions[session];
-            if target.flags.has(Flags::DEAD) {
+            let target = &mut self.core.sessions[session];
+            if target.flags.contains(Flags::DEAD) {
                 continue;
             }
-            target.flags.set(Flags::LEAVING);
+            target.flags.insert(Flags::LEAVING);
             // Finish work that is half done, such as a blocking command or the replies of a
             // transaction, and requests that had to wait.
             let waits = target.stall != Stall::None && !target.input.is_empty();
-            match target.own.is_some() || waits {
+            match target.has_state() || waits {
                 true => self.on_client_eof(session),
-                false => self.close_when_drained(session),
+                false => self.core.close_when_drained(session),
             }
         }
     }

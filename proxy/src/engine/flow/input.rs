@@ -3,10 +3,11 @@
 
 use crate::clients::CutReason;
 use crate::engine::Engine;
-use crate::engine::connections::flags::Flags;
-use crate::engine::connections::session::{Flow, Stall};
+use crate::engine::core::Core;
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::session::{Flow, Stall};
+use crate::engine::core::servers::apart::APART_BYTES_MIN;
 use crate::engine::effect::Effect;
-use crate::engine::servers::apart::APART_BYTES_MIN;
 use crate::ids::SessionId;
 use crate::resp::request::{self, Limits, Parsed, Progress, ProtocolError};
 use crate::resp::{Request, Span, inline, write};
@@ -25,223 +26,134 @@ const SCRATCH_ARGS_MAX: usize = 4096;
 impl Engine {
     /// Bytes have arrived from a client.
     pub fn on_client_bytes(&mut self, session: SessionId, bytes: &[u8]) {
-        self.counters.client_bytes_in += bytes.len() as u64;
-        let now_s = self.now_s();
-        let Some(target) = self.sessions.get_mut(session) else { return };
-        if target.flags.has(Flags::DEAD | Flags::CLOSING | Flags::EOF | Flags::LEAVING) {
+        self.core.stats.shard.client_bytes_in += bytes.len() as u64;
+        let now_s = self.core.now_s();
+        let Some(target) = self.core.sessions.get_mut(session) else { return };
+        if target.flags.intersects(Flags::DEAD | Flags::CLOSING | Flags::EOF | Flags::LEAVING) {
             return self.on_late_bytes(session, bytes);
         }
         target.active_s = now_s;
         target.bytes_in += bytes.len() as u64;
-        target.flags.set_to(Flags::ONE_READ, target.in_flight() == 0);
+        target.flags.set(Flags::ONE_READ, target.in_flight() == 0);
         let large = bytes.len() >= LARGE_BYTES;
         if target.input.is_empty() && target.stall == Stall::None && !large {
             let used = self.consume(session, bytes, None);
             if used < bytes.len() {
-                self.keep_input(session, &bytes[used..]);
+                keep_input(&mut self.core, session, &bytes[used..]);
             }
         } else {
             // The end of a large argument is consumed separately. If it completes the request, the
             // buffer holds only that request and can move to the backend unchanged.
-            let (end, rest) = bytes.split_at(self.end_of_large(session).min(bytes.len()));
+            let (end, rest) = bytes.split_at(end_of_large(&self.core, session).min(bytes.len()));
             for piece in [end, rest] {
-                self.keep_input(session, piece);
-                if self.sessions[session].stall == Stall::None {
+                keep_input(&mut self.core, session, piece);
+                if self.core.sessions[session].stall == Stall::None {
                     self.consume_input(session);
                 }
             }
         }
-        self.pause_if_stalled(session);
+        pause_if_stalled(&mut self.core, session);
     }
 
     /// A client has sent its last byte. Its outstanding requests are still answered.
     pub fn on_client_eof(&mut self, session: SessionId) {
-        let Some(target) = self.sessions.get_mut(session) else { return };
-        target.flags.set(Flags::EOF);
+        let Some(target) = self.core.sessions.get_mut(session) else { return };
+        target.flags.insert(Flags::EOF);
         if target.stall == Stall::Blocked {
             // Data for the blocked client may already be on its way. It waits for nothing else.
-            self.release_wait(session, false);
+            self.blocking.release_wait(&mut self.core, session, false);
+            self.handle_events();
         }
-        self.finish_if_drained(session);
+        self.core.finish_if_drained(session);
     }
 
     /// Bytes have arrived from a client that is to be closed. If it is still read from, all of them
     /// are run before it may be closed.
     #[cold]
     fn on_late_bytes(&mut self, session: SessionId, bytes: &[u8]) {
-        let now_s = self.now_s();
-        let target = &mut self.sessions[session];
-        if target.flags.has(Flags::DEAD | Flags::CLOSING | Flags::EOF) {
+        let now_s = self.core.now_s();
+        let target = &mut self.core.sessions[session];
+        if target.flags.intersects(Flags::DEAD | Flags::CLOSING | Flags::EOF) {
             return;
         }
         target.active_s = now_s;
         target.bytes_in += bytes.len() as u64;
-        self.keep_input(session, bytes);
-        match self.sessions[session].stall {
+        keep_input(&mut self.core, session, bytes);
+        match self.core.sessions[session].stall {
             Stall::None => self.resume(session),
-            _ => self.pause_if_stalled(session),
-        }
-    }
-
-    /// How many bytes of the large argument being read are still missing; 0 if there is none.
-    fn end_of_large(&self, session: SessionId) -> usize {
-        let target = &self.sessions[session];
-        let waiting = target.waiting_input();
-        match &target.partial {
-            Some(progress) if waiting.len() >= LARGE_BYTES => {
-                let expected = progress.bytes_expected(waiting, &self.limits(session));
-                expected.saturating_sub(waiting.len())
-            }
-            _ => 0,
+            _ => pause_if_stalled(&mut self.core, session),
         }
     }
 
     /// Continues with the session's buffered input.
     pub(in crate::engine) fn resume(&mut self, session: SessionId) {
-        let Some(target) = self.sessions.get_mut(session) else {
+        let Some(target) = self.core.sessions.get_mut(session) else {
             return;
         };
-        target.flags.unset(Flags::RESUMABLE);
-        if target.flags.has(Flags::DEAD) {
+        target.flags.remove(Flags::RESUMABLE);
+        if target.flags.contains(Flags::DEAD) {
             return;
         }
         target.stall = Stall::None;
-        target.flags.set(Flags::RUNNING);
+        target.flags.insert(Flags::RUNNING);
         self.running = Some(session);
         self.replay(session);
-        if self.sessions[session].stall == Stall::None {
+        if self.core.sessions[session].stall == Stall::None {
             self.consume_input(session);
         }
-        let target = &mut self.sessions[session];
-        target.flags.unset(Flags::RUNNING);
-        if target.is_read_from() && target.flags.has(Flags::PAUSED) {
-            target.flags.unset(Flags::PAUSED);
-            if !target.flags.has(Flags::EOF | Flags::CLOSING) {
-                self.effects.push(Effect::Resume { session });
+        let target = &mut self.core.sessions[session];
+        target.flags.remove(Flags::RUNNING);
+        if target.is_read_from() && target.flags.contains(Flags::PAUSED) {
+            target.flags.remove(Flags::PAUSED);
+            if !target.flags.intersects(Flags::EOF | Flags::CLOSING) {
+                self.core.effects.push(Effect::Resume { session });
             }
         }
-        self.pause_if_stalled(session);
-        self.finish_if_drained(session);
+        pause_if_stalled(&mut self.core, session);
+        self.core.finish_if_drained(session);
         self.running = None;
     }
 
-    fn pause_if_stalled(&mut self, session: SessionId) {
-        let target = &mut self.sessions[session];
-        if !target.is_read_from()
-            && !target.flags.has(Flags::EOF | Flags::DEAD)
-            && target.flags.raise(Flags::PAUSED)
-        {
-            self.effects.push(Effect::Pause { session });
-        }
-    }
-
-    /// Appends to the session's input. Reserves the full size of a large request as soon as that
-    /// size is known.
-    fn keep_input(&mut self, session: SessionId, bytes: &[u8]) {
-        let limits = self.limits(session);
-        let target = &mut self.sessions[session];
-        if bytes.is_empty() || target.flags.has(Flags::DEAD | Flags::CLOSING) {
-            return;
-        }
-        if target.waiting_input().len() + bytes.len() > self.settings.input_bytes_max {
-            return self.cut(session, CutReason::Input);
-        }
-        let input = &mut target.input;
-        if input.capacity() - input.len() < bytes.len() {
-            input.drain(..std::mem::take(&mut target.run));
-        }
-        if input.capacity() - input.len() < bytes.len() {
-            let progress = target.partial.as_ref();
-            let expected = progress.map_or(0, |progress| progress.bytes_expected(input, &limits));
-            let missing = expected.saturating_sub(input.len());
-            // Reserve exactly what one large argument needs, but enough that a request with many
-            // arguments is not moved again and again.
-            if missing >= input.len().max(bytes.len()) {
-                input.reserve_exact(missing);
-            } else {
-                input.reserve(missing.max(bytes.len()));
-            }
-        }
-        input.extend_from_slice(bytes);
-    }
-
     fn consume_input(&mut self, session: SessionId) {
-        let target = &mut self.sessions[session];
+        let target = &mut self.core.sessions[session];
         let (input, run) = (std::mem::take(&mut target.input), std::mem::take(&mut target.run));
         if input.is_empty() {
             return;
         }
         if input.len() - run < LARGE_BYTES {
             let used = run + self.consume(session, &input[run..], None);
-            self.put_back(session, input, used);
+            put_back(&mut self.core, session, input, used);
         } else {
             let shared = Rc::new(input);
             let used = run + self.consume(session, &shared[run..], Some(&shared));
             if used < shared.len() {
                 // A partly used buffer has no other owner: only whole buffers are shared.
                 let input = Rc::try_unwrap(shared).unwrap_or_else(|shared| shared.to_vec());
-                self.put_back(session, input, used);
+                put_back(&mut self.core, session, input, used);
             }
-        }
-    }
-
-    fn put_back(&mut self, session: SessionId, mut input: Vec<u8>, used: usize) {
-        let target = &mut self.sessions[session];
-        if used == input.len() || target.flags.has(Flags::DEAD | Flags::CLOSING) {
-            return;
-        }
-        // To move a long rest for each request would take longer than to run the requests.
-        let left = input.len() - used;
-        if left >= LARGE_BYTES && used < left {
-            (target.input, target.run) = (input, used);
-            return;
-        }
-        input.drain(..used);
-        if used > 0 && input.capacity() / 4 > input.len() {
-            input.shrink_to(input.len() + 1024);
-        }
-        target.input = input;
-    }
-
-    #[inline]
-    fn limits(&self, session: SessionId) -> Limits {
-        if self.sessions[session].flags.has(Flags::AUTHENTICATED) {
-            self.settings.limits
-        } else {
-            self.limits_before_login()
-        }
-    }
-
-    #[cold]
-    fn limits_before_login(&self) -> Limits {
-        Limits {
-            args_max: Limits::UNAUTHENTICATED_ARGS_MAX,
-            bulk_bytes_max: Limits::UNAUTHENTICATED_BULK_BYTES_MAX,
-            unauthenticated: true,
-            ..self.settings.limits
         }
     }
 
     /// Runs the complete requests at the start of `bytes` and returns how many bytes they used.
     /// `whole` is the buffer of `bytes`, if it may be passed on.
     fn consume(&mut self, session: SessionId, bytes: &[u8], whole: Option<&Rc<Vec<u8>>>) -> usize {
-        let mut progress = match self.sessions[session].partial.take() {
+        let mut progress = match self.core.sessions[session].partial.take() {
             Some(progress) => *progress,
             None => std::mem::take(&mut self.progress),
         };
         let mut position = 0;
-        while position < bytes.len() && self.may_run(session) {
+        while position < bytes.len() && may_run(&mut self.core, session) {
             let rest = &bytes[position..];
             let unauthenticated;
-            let limits = if self.sessions[session].flags.has(Flags::AUTHENTICATED) {
-                &self.settings.limits
+            let limits = if self.core.sessions[session].flags.contains(Flags::AUTHENTICATED) {
+                &self.core.settings.limits
             } else {
-                unauthenticated = self.limits_before_login();
+                unauthenticated = limits_before_login(&self.core);
                 &unauthenticated
             };
             match request::parse(rest, &mut progress, limits) {
                 Parsed::Complete(len) => {
-                    let request = Request { bytes: &rest[..len], args: &progress.args };
+                    let request = Request::new(&rest[..len], &progress.args);
                     let flow = match whole {
                         Some(whole) if whole.len() == len || len >= APART_BYTES_MIN => {
                             self.dispatch_large(session, &request, whole)
@@ -262,14 +174,16 @@ impl Engine {
                 }
                 Parsed::Incomplete => break,
                 Parsed::Invalid(error) => {
-                    self.protocol_error(session, error);
+                    protocol_error(&mut self.core, session, error);
                     progress.clear();
                     position = bytes.len();
                     break;
                 }
             }
             progress.clear();
+            self.handle_events();
         }
+        self.handle_events();
         self.keep_progress(session, progress, bytes.len() - position);
         position
     }
@@ -279,7 +193,7 @@ impl Engine {
     #[inline]
     fn keep_progress(&mut self, session: SessionId, mut progress: Progress, left: usize) {
         if left >= KEEP_PROGRESS_BYTES && progress.is_started() {
-            self.sessions[session].partial = Some(Box::new(progress));
+            self.core.sessions[session].partial = Some(Box::new(progress));
         } else {
             progress.clear();
             if progress.args.capacity() <= SCRATCH_ARGS_MAX {
@@ -288,31 +202,13 @@ impl Engine {
         }
     }
 
-    /// Whether the session may run another request now.
-    #[inline(always)]
-    fn may_run(&mut self, session: SessionId) -> bool {
-        let target = &mut self.sessions[session];
-        if target.stall != Stall::None || target.flags.has(Flags::DEAD | Flags::CLOSING) {
-            return false;
-        }
-        if target.in_flight() >= target.window.requests {
-            target.stall = Stall::Pipeline;
-            return false;
-        }
-        if target.reply_bytes() > self.settings.output_bytes_soft {
-            target.stall = Stall::Output;
-            return false;
-        }
-        true
-    }
-
     #[cold]
     #[inline(never)]
     fn inline(&mut self, session: SessionId, line: &[u8]) -> Flow {
         let words = match inline::split(line) {
             Ok(words) => words,
             Err(error) => {
-                self.protocol_error(session, error);
+                protocol_error(&mut self.core, session, error);
                 return Flow::Next;
             }
         };
@@ -321,36 +217,25 @@ impl Engine {
         }
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         let (bytes, args) = encoded(&words);
-        self.dispatch(session, &Request { bytes: &bytes, args: &args })
+        self.dispatch(session, &Request::new(&bytes, &args))
     }
 
     /// `SLOTSRESTORE key ttl value`, with which redis-port writes to a Codis. Stock servers have
     /// RESTORE in its place, which overwrites a key only if it is told to.
-    pub(in crate::engine) fn slots_restore(
-        &mut self,
-        session: SessionId,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(super) fn slots_restore(&mut self, session: SessionId, request: &Request<'_>) -> Flow {
         if request.len() != 4 {
-            self.abort_transaction(session);
-            self.reply_error(session, "ERR SLOTSRESTORE takes one key: SLOTSRESTORE key ttl value");
+            self.transactions.abort(&mut self.core, session);
+            self.core
+                .reply_error(session, "ERR SLOTSRESTORE takes one key: SLOTSRESTORE key ttl value");
             return Flow::Next;
         }
         let [key, ttl, value] = [1, 2, 3].map(|i| request.arg(i));
         let (bytes, args) = encoded(&[b"RESTORE", key, ttl, value, b"REPLACE"]);
         let whole = Rc::new(bytes);
-        if self.large.is_some() {
-            self.large = Some(Rc::clone(&whole));
-        }
-        self.dispatch(session, &Request { bytes: &whole, args: &args })
-    }
-
-    #[cold]
-    fn protocol_error(&mut self, session: SessionId, error: ProtocolError) {
-        self.counters.protocol_errors += 1;
-        let reply = [b"-ERR ", error.text().as_slice(), b"\r\n"].concat();
-        self.reply(session, &reply);
-        self.close_when_drained(session);
+        self.dispatch(
+            session,
+            &Request { bytes: &whole, args: &args, buffer: request.buffer.and(Some(&whole)) },
+        )
     }
 
     /// [`Engine::dispatch`] for a large request. If the request fills its buffer, the buffer itself
@@ -363,14 +248,128 @@ impl Engine {
         request: &Request<'_>,
         whole: &Rc<Vec<u8>>,
     ) -> Flow {
-        self.large = Some(match whole.len() == request.bytes.len() {
-            true => Rc::clone(whole),
-            false => Rc::new(request.bytes.to_vec()),
-        });
-        let flow = self.dispatch(session, request);
-        self.large = None;
-        flow
+        let buffer = match whole.len() == request.bytes.len() {
+            true => whole,
+            false => &Rc::new(request.bytes.to_vec()),
+        };
+        self.dispatch(session, &Request { buffer: Some(buffer), ..*request })
     }
+}
+
+/// How many bytes of the large argument being read are still missing; 0 if there is none.
+fn end_of_large(core: &Core, session: SessionId) -> usize {
+    let target = &core.sessions[session];
+    let waiting = target.waiting_input();
+    match &target.partial {
+        Some(progress) if waiting.len() >= LARGE_BYTES => {
+            let expected = progress.bytes_expected(waiting, &limits(core, session));
+            expected.saturating_sub(waiting.len())
+        }
+        _ => 0,
+    }
+}
+
+fn pause_if_stalled(core: &mut Core, session: SessionId) {
+    let target = &mut core.sessions[session];
+    if !target.is_read_from()
+        && !target.flags.intersects(Flags::EOF | Flags::DEAD)
+        && target.flags.raise(Flags::PAUSED)
+    {
+        core.effects.push(Effect::Pause { session });
+    }
+}
+
+/// Appends to the session's input. Reserves the full size of a large request as soon as that
+/// size is known.
+fn keep_input(core: &mut Core, session: SessionId, bytes: &[u8]) {
+    let limits = limits(core, session);
+    let target = &mut core.sessions[session];
+    if bytes.is_empty() || target.flags.intersects(Flags::DEAD | Flags::CLOSING) {
+        return;
+    }
+    if target.waiting_input().len() + bytes.len() > core.settings.input_bytes_max {
+        return core.cut(session, CutReason::Input);
+    }
+    let input = &mut target.input;
+    if input.capacity() - input.len() < bytes.len() {
+        input.drain(..std::mem::take(&mut target.run));
+    }
+    if input.capacity() - input.len() < bytes.len() {
+        let progress = target.partial.as_ref();
+        let expected = progress.map_or(0, |progress| progress.bytes_expected(input, &limits));
+        let missing = expected.saturating_sub(input.len());
+        // Reserve exactly what one large argument needs, but enough that a request with many
+        // arguments is not moved again and again.
+        if missing >= input.len().max(bytes.len()) {
+            input.reserve_exact(missing);
+        } else {
+            input.reserve(missing.max(bytes.len()));
+        }
+    }
+    input.extend_from_slice(bytes);
+}
+
+fn put_back(core: &mut Core, session: SessionId, mut input: Vec<u8>, used: usize) {
+    let target = &mut core.sessions[session];
+    if used == input.len() || target.flags.intersects(Flags::DEAD | Flags::CLOSING) {
+        return;
+    }
+    // To move a long rest for each request would take longer than to run the requests.
+    let left = input.len() - used;
+    if left >= LARGE_BYTES && used < left {
+        (target.input, target.run) = (input, used);
+        return;
+    }
+    input.drain(..used);
+    if used > 0 && input.capacity() / 4 > input.len() {
+        input.shrink_to(input.len() + 1024);
+    }
+    target.input = input;
+}
+
+#[inline]
+fn limits(core: &Core, session: SessionId) -> Limits {
+    if core.sessions[session].flags.contains(Flags::AUTHENTICATED) {
+        core.settings.limits
+    } else {
+        limits_before_login(core)
+    }
+}
+
+#[cold]
+fn limits_before_login(core: &Core) -> Limits {
+    Limits {
+        args_max: Limits::UNAUTHENTICATED_ARGS_MAX,
+        bulk_bytes_max: Limits::UNAUTHENTICATED_BULK_BYTES_MAX,
+        unauthenticated: true,
+        ..core.settings.limits
+    }
+}
+
+/// Whether the session may run another request now.
+#[inline(always)]
+fn may_run(core: &mut Core, session: SessionId) -> bool {
+    let target = &mut core.sessions[session];
+    if target.stall != Stall::None || target.flags.intersects(Flags::DEAD | Flags::CLOSING) {
+        return false;
+    }
+    if target.in_flight() >= target.window.requests {
+        target.stall = Stall::Pipeline;
+        return false;
+    }
+    if target.reply_bytes() > core.settings.output_bytes_soft {
+        target.stall = Stall::Output;
+        return false;
+    }
+    true
+}
+
+#[cold]
+fn protocol_error(core: &mut Core, session: SessionId, error: ProtocolError) {
+    core.stats.shard.protocol_errors += 1;
+    let reply = [b"-ERR ", error.text().as_slice(), b"\r\n"].concat();
+    core.reply(session, &reply);
+    core.close_when_drained(session);
 }
 
 /// A request with these arguments, and where they are in it.

@@ -4,8 +4,8 @@
 //! - [`dispatch`] looks up the command and passes the request to the feature that runs it, or to
 //!   the server of its key. [`checks`] comes before that for some sessions. [`keys`] is for
 //!   requests with several keys.
-//! - [`replies`] finds the end of each reply and passes it to the session, or to the feature that
-//!   asked.
+//! - [`replies`] finds the end of each reply and passes it to the session. [`owners`] passes other
+//!   replies to the feature that asked.
 //! - [`drain`] ends all sessions when the proxy stops.
 //!
 //! Each branch off the path of a plain GET calls a function that is marked `#[cold]`, even if some
@@ -17,4 +17,5 @@ mod dispatch;
 pub(super) mod drain;
 mod input;
 mod keys;
+mod owners;
 mod replies;

@@ -3,12 +3,14 @@
 use crate::clients::CutReason;
 use crate::command::{self, CommandId, ids};
 use crate::engine::Engine;
-use crate::engine::connections::backend::{Role, State};
-use crate::engine::connections::flags::Flags;
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
-use crate::engine::connections::session::Stall;
-use crate::engine::servers::handshake::{REPLY_BYTES_MAX, drop_other_users};
-use crate::engine::servers::health::is_read_only_error;
+use crate::engine::core::Core;
+use crate::engine::core::connections::backend::{Role, State};
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::core::connections::session::Stall;
+use crate::engine::core::servers::handshake::{REPLY_BYTES_MAX, drop_other_users};
+use crate::engine::core::servers::health::is_read_only_error;
+use crate::engine::features::{cache, fanout};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::read;
 use crate::resp::reply::Scan;
@@ -24,33 +26,36 @@ fn has_error(reply: &[u8], start: &[u8]) -> bool {
 impl Engine {
     /// Bytes have arrived from a backend.
     pub fn on_backend_bytes(&mut self, backend: BackendId, bytes: &[u8]) {
-        let Some(source) = self.backends.get_mut(backend) else { return };
+        let Some(source) = self.core.backends.get_mut(backend) else { return };
         source.counters.bytes_in += bytes.len() as u64;
-        source.heard_us = self.now_us;
+        source.times.heard_us = self.core.now_us;
         let mut position = 0;
         while position < bytes.len() {
-            let source = &mut self.backends[backend];
+            let source = &mut self.core.backends[backend];
             if !matches!(source.state, State::Ready | State::Handshake(_)) {
                 return;
             }
-            if let Some(len) = source.scanner.scan_short(&bytes[position..]) {
+            if let Some(len) = source.reply.scanner.scan_short(&bytes[position..]) {
                 self.on_reply(backend, &bytes[position..position + len]);
                 position += len;
             } else {
-                match self.on_long_reply(backend, &bytes[position..]) {
+                let used = self.on_long_reply(backend, &bytes[position..]);
+                self.handle_events();
+                match used {
                     Some(len) => position += len,
                     None => return,
                 }
             }
         }
-        self.after_replies(backend);
+        self.core.after_replies(backend);
+        self.handle_events();
     }
 
     /// Processes data at the start of `bytes` that is not a short reply. Returns how many bytes it
     /// used, or `None` if the connection has failed.
     #[inline(never)]
     fn on_long_reply(&mut self, backend: BackendId, bytes: &[u8]) -> Option<usize> {
-        match self.backends[backend].scanner.scan(bytes) {
+        match self.core.backends[backend].reply.scanner.scan(bytes) {
             Ok(Scan::End(len)) => {
                 self.on_reply(backend, &bytes[..len]);
                 Some(len)
@@ -64,7 +69,7 @@ impl Engine {
                 Some(bytes.len())
             }
             Err(error) => {
-                self.fail_backend(backend, &error.to_string());
+                self.core.fail_backend(backend, &error.to_string());
                 None
             }
         }
@@ -73,7 +78,7 @@ impl Engine {
     /// Handles a whole reply, or the end of one whose beginning came earlier.
     #[inline(always)]
     fn on_reply(&mut self, backend: BackendId, bytes: &[u8]) {
-        let source = &mut self.backends[backend];
+        let source = &mut self.core.backends[backend];
         // The common case: a whole reply to a client's request that is not an error.
         if source.state == State::Ready
             && source.is_between_pieces()
@@ -83,26 +88,27 @@ impl Engine {
             && let Kind::Reply { session, sequence } = entry.kind
         {
             #[cfg(feature = "fault-injection")]
-            self.injected.saw(&source.address, source.sent_bytes(entry.offset()), bytes);
+            self.core.injected.saw(&source.address, source.sent_bytes(entry.offset()), bytes);
             source.in_flight.pop_front();
             self.record_latency(entry.command, entry.since_us, backend, &entry);
-            return self.deliver_inline(session, sequence, bytes);
+            return self.core.deliver_inline(session, sequence, bytes);
         }
         self.on_other_reply(backend, bytes);
+        self.handle_events();
     }
 
     #[cold]
     #[inline(never)]
     fn on_other_reply(&mut self, backend: BackendId, bytes: &[u8]) {
-        let source = &mut self.backends[backend];
+        let source = &mut self.core.backends[backend];
         if let State::Handshake(missing) = source.state {
-            return self.on_handshake_reply(backend, missing, bytes);
+            return self.core.on_handshake_reply(backend, missing, bytes);
         }
         if source.role == Role::Subscriber {
-            return self.on_feed_reply(backend, bytes);
+            return self.pubsub.on_feed_reply(&mut self.core, backend, bytes);
         }
         let Some(entry) = source.in_flight.pop_front() else {
-            return self.fail_backend(backend, "received a reply without a request");
+            return self.core.fail_backend(backend, "received a reply without a request");
         };
         if source.is_between_pieces() {
             self.complete(backend, &entry, bytes);
@@ -114,45 +120,50 @@ impl Engine {
     /// Handles the end of a reply whose first pieces were buffered or already passed on.
     #[cold]
     fn complete_pieces(&mut self, backend: BackendId, entry: &InFlight, end: &[u8]) {
-        let source = &mut self.backends[backend];
-        let mut whole = std::mem::take(&mut source.partial);
+        let source = &mut self.core.backends[backend];
+        let mut whole = std::mem::take(&mut source.reply.partial);
         whole.extend_from_slice(end);
-        let streamed = std::mem::take(&mut source.streaming);
-        self.on_large_reply(backend, entry);
+        let streamed = std::mem::take(&mut source.reply.streaming);
+        self.traffic.on_large_reply(&mut self.core, backend, entry);
         // When pieces were passed on, the first byte, which marks an error, is gone. No error is
         // that long.
         if !streamed {
             return self.complete(backend, entry, &whole);
         }
         // It is no error. So MULTI was accepted, or the transaction has ended.
-        let source = &mut self.backends[backend];
-        source.in_multi = match (entry.kind, entry.command) {
+        let source = &mut self.core.backends[backend];
+        source.multi.in_multi = match (entry.kind, entry.command) {
             (Kind::Swallow, ids::MULTI) => true,
             (Kind::Swallow, ids::DISCARD) => false,
-            (Kind::Swallow, _) => source.in_multi,
+            (Kind::Swallow, _) => source.multi.in_multi,
             _ => false,
         };
         match entry.kind {
             // Their session was cut, so nobody will read the assembled reply.
-            Kind::Part { gather, part } => self.on_part(gather, part, b""),
-            Kind::Fan { fan, part } => self.on_fan_part(fan, part, b""),
-            Kind::Cache => self.on_cache_reply(backend, b""),
+            Kind::Part { gather, part } => self.core.on_part(gather, part, b""),
+            Kind::Fan { fan, part, .. } => self.fans.on_fan_part(&mut self.core, fan, part, b""),
+            Kind::Cache => self.cache.on_fetched(&mut self.core, backend, b""),
             Kind::Silent { session, sequence } => {
                 self.record_latency(entry.counted(), entry.since_us, backend, entry);
-                self.deliver(session, sequence, b"");
+                self.core.deliver(session, sequence, b"");
             }
             Kind::Reply { session, sequence }
             | Kind::Exec { session, sequence }
             | Kind::Whole { session, sequence } => {
                 self.record_latency(entry.counted(), entry.since_us, backend, entry);
-                if let Some(target) = self.sessions.get_mut(session) {
-                    target.flags.unset(Flags::HALF_OUT);
+                if let Some(target) = self.core.sessions.get_mut(session) {
+                    target.flags.remove(Flags::HALF_OUT);
                 }
-                self.deliver(session, sequence, &whole);
+                self.core.deliver(session, sequence, &whole);
             }
             // Only the results of commands that have run can be this large.
             Kind::ExecPart { session, sequence, part } => {
-                self.on_exec_part(backend, (session, sequence, part), b"*0\r\n");
+                self.transactions.on_exec_part(
+                    &mut self.core,
+                    backend,
+                    (session, sequence, part),
+                    b"*0\r\n",
+                );
             }
             // Nobody reads the reply, or the session is gone or about to be, and so is its wait.
             // Other replies are never passed on in pieces.
@@ -164,43 +175,44 @@ impl Engine {
     /// passed on immediately, so that a large reply is never buffered whole.
     #[inline(never)]
     fn on_piece(&mut self, backend: BackendId, piece: &[u8]) {
-        let source = &mut self.backends[backend];
-        if source.scanner.is_in_push()
+        let source = &mut self.core.backends[backend];
+        if source.reply.scanner.is_in_push()
             || (source.role == Role::Subscriber && source.state == State::Ready)
         {
-            return self.on_push_piece(backend, piece);
+            return on_push_piece(&mut self.core, backend, piece);
         }
         let entry = match (source.state, source.in_flight.front()) {
             (State::Ready, Some(entry)) => *entry,
-            _ => return self.on_own_piece(backend, piece),
+            _ => return on_own_piece(&mut self.core, backend, piece),
         };
-        let first = *source.partial.first().unwrap_or(&piece[0]);
-        let is_error = first == b'-' && !source.streaming;
+        let first = *source.reply.partial.first().unwrap_or(&piece[0]);
+        let is_error = first == b'-' && !source.reply.streaming;
         let (session, held) = match entry.kind {
             // Nobody reads the reply, however large it is. Only its end matters, and errors that
             // the proxy understands are short. Writes wait for the reply to a kill.
             Kind::Silent { .. } | Kind::Swallow
                 if entry.command != ids::CLIENT_KILL
-                    && (!is_error || source.partial.len() + piece.len() > REPLY_BYTES_MAX) =>
+                    && (!is_error
+                        || source.reply.partial.len() + piece.len() > REPLY_BYTES_MAX) =>
             {
-                source.partial = Vec::new();
-                source.streaming = true;
+                source.reply.partial = Vec::new();
+                source.reply.streaming = true;
                 return;
             }
             Kind::Blocked { session } | Kind::StreamEnd { session }
-                if source.lessee != Some(session) =>
+                if source.lease.lessee != Some(session) =>
             {
-                source.streaming = true;
+                source.reply.streaming = true;
                 return;
             }
             Kind::Part { gather, .. } => {
-                let gather = &self.gathers[gather as usize];
+                let gather = &self.core.gathers[gather as usize];
                 (gather.session, gather.held())
             }
             Kind::Fan { fan, .. } => self.fans.holder(fan),
-            Kind::Cache => return self.on_cache_piece(backend, piece),
+            Kind::Cache => return cache::on_piece(&mut self.core, backend, piece),
             Kind::Ping
-            | Kind::Look
+            | Kind::Role
             | Kind::Learn { .. }
             | Kind::Figures
             | Kind::Weight
@@ -210,7 +222,7 @@ impl Engine {
             | Kind::Unblock { .. }
             | Kind::Topic { .. }
             | Kind::Flush { .. }
-            | Kind::Acks { .. } => return self.on_own_piece(backend, piece),
+            | Kind::Acks { .. } => return on_own_piece(&mut self.core, backend, piece),
             Kind::Reply { session, .. }
             | Kind::Whole { session, .. }
             | Kind::Exec { session, .. }
@@ -219,58 +231,56 @@ impl Engine {
             | Kind::Blocked { session }
             | Kind::StreamEnd { session } => (session, 0),
         };
-        let target = self.sessions.get_mut(session).filter(|target| !target.flags.has(Flags::DEAD));
+        let target = self
+            .core
+            .sessions
+            .get_mut(session)
+            .filter(|target| !target.flags.contains(Flags::DEAD));
         let Some(target) = target else {
-            source.partial = Vec::new();
-            source.streaming = true;
-            return self.on_unwanted(backend, piece.len());
+            source.reply.partial = Vec::new();
+            source.reply.streaming = true;
+            return self.core.on_unwanted(backend, piece.len());
         };
         let at_head = matches!(
             entry.kind,
             Kind::Reply { sequence, .. } | Kind::Whole { sequence, .. } if sequence == target.head
         ) && !(source.write_acks.replicas > 0 && command::may_write(entry.command));
         if is_error || !at_head {
-            source.partial.extend_from_slice(piece);
-            let held = held + source.partial.len() + target.reply_bytes();
-            if held > self.settings.output_bytes_hard {
-                self.cut(session, CutReason::Output);
+            source.reply.partial.extend_from_slice(piece);
+            let held = held + source.reply.partial.len() + target.reply_bytes();
+            if held > self.core.settings.output_bytes_hard {
+                self.core.cut(session, CutReason::Output);
             }
             return;
         }
-        source.streaming = true;
-        let held = std::mem::take(&mut source.partial);
-        target.reply_piece(&mut self.pool, &held);
-        target.reply_piece(&mut self.pool, piece);
-        self.after_output(session);
-    }
-
-    /// Handles a piece of a reply to one of the proxy's own requests, including the handshake. All
-    /// of these replies are short.
-    #[cold]
-    fn on_own_piece(&mut self, backend: BackendId, piece: &[u8]) {
-        let source = &mut self.backends[backend];
-        source.partial.extend_from_slice(piece);
-        drop_other_users(source);
-        if source.partial.len() > REPLY_BYTES_MAX {
-            self.fail_backend(backend, "the reply to one of the proxy's own requests is too long");
-        }
+        source.reply.streaming = true;
+        let held = std::mem::take(&mut source.reply.partial);
+        target.reply_piece(&mut self.core.pool, &held);
+        target.reply_piece(&mut self.core.pool, piece);
+        self.core.after_output(session);
     }
 
     /// Delivers a whole reply, once the replicas have the writes that it confirms.
     fn complete(&mut self, backend: BackendId, entry: &InFlight, reply: &[u8]) {
-        let source = &mut self.backends[backend];
+        let source = &mut self.core.backends[backend];
         let is_queued = matches!(entry.kind, Kind::Swallow | Kind::Queued { .. })
             && entry.command != ids::DISCARD;
-        let in_multi = !is_queued && std::mem::take(&mut source.in_multi);
+        let in_multi = !is_queued && std::mem::take(&mut source.multi.in_multi);
         // A dedicated connection may also still watch keys.
         let is_own = source.role != Role::Shared && entry.counted() == ids::EXEC;
         // Before Redis 6.0.6, a server that is busy refuses EXEC and stays in the transaction.
         let goes_on = reply.starts_with(b"-BUSY ") && (in_multi || is_own);
-        if !self.await_replicas(backend, entry, reply) {
+        if fanout::must_confirm(&self.core.backends[backend], entry, reply) {
+            if let Kind::ExecPart { session, sequence, .. } = entry.kind {
+                // The other parts of the transaction do not have to wait.
+                self.transactions.run_followers(&mut self.core, backend, session, sequence);
+            }
+            self.fans.keep_back(&mut self.core, backend, entry, reply);
+        } else {
             self.pass_on(backend, entry, reply);
         }
         if goes_on {
-            self.fail_backend(backend, "the server refused EXEC: it is busy running a script");
+            self.core.fail_backend(backend, "the server refused EXEC: it is busy running a script");
         }
     }
 
@@ -285,12 +295,12 @@ impl Engine {
         let explained;
         let mut reply = reply;
         if reply[0] == b'-' {
-            self.on_error_reply(backend, entry, reply);
-            if self.retry_at_master(backend, entry, reply) {
+            on_error_reply(&mut self.core, backend, entry, reply);
+            if self.core.retry_at_master(backend, entry, reply) {
                 return;
             }
             if entry.kind.is_for_client()
-                && let Some(text) = self.explained(backend, reply)
+                && let Some(text) = self.core.explained(backend, reply)
             {
                 explained = text;
                 reply = &explained;
@@ -298,107 +308,130 @@ impl Engine {
         }
         if matches!(entry.kind, Kind::Exec { .. } | Kind::ExecPart { .. } | Kind::Whole { .. }) {
             if has_error(reply, b"\r\n-READONLY ") {
-                self.on_read_only(backend);
+                self.core.on_read_only(backend);
             }
             if has_error(reply, b"\r\n-NOSCRIPT ") {
-                self.forget_loaded(backend);
+                self.core.forget_loaded(backend);
             }
         }
         self.on_answered(backend, entry, reply);
     }
 
     /// Logs a part of a split request if it was slow.
-    pub(in crate::engine) fn notice_part(&mut self, backend: BackendId, entry: &InFlight) {
-        let elapsed_us = since_us(self.now_us).wrapping_sub(entry.since_us);
-        if elapsed_us >= self.notice_us {
+    pub(super) fn notice_part(&mut self, backend: BackendId, entry: &InFlight) {
+        let elapsed_us = since_us(self.core.now_us).wrapping_sub(entry.since_us);
+        if self.traffic.notices(elapsed_us) {
             self.notice(backend, entry, elapsed_us);
-        }
-    }
-
-    #[cold]
-    fn on_error_reply(&mut self, backend: BackendId, entry: &InFlight, reply: &[u8]) {
-        if entry.command == ids::SCRIPT_LOAD {
-            self.forget_loaded(backend);
-        }
-        let counters = &mut self.backends[backend].counters;
-        counters.errors += 1;
-        match reply {
-            [b'-', b'L', b'O', b'A', b'D', b'I', b'N', b'G', ..] => counters.loading += 1,
-            [b'-', b'M', b'A', b'S', b'T', b'E', b'R', b'D', b'O', b'W', b'N', ..] => {
-                counters.masterdown += 1;
-            }
-            [b'-', b'N', b'O', b'S', b'C', b'R', b'I', b'P', b'T', ..] => {
-                self.forget_loaded(backend);
-            }
-            [b'-', b'B', b'U', b'S', b'Y', b' ', ..] => self.on_script_seen(backend, reply),
-            _ if is_read_only_error(reply) => {
-                counters.readonly += 1;
-                self.on_read_only(backend);
-            }
-            _ => {}
-        }
-        let is_request =
-            |kind| matches!(kind, Kind::Reply { .. } | Kind::Whole { .. } | Kind::Silent { .. });
-        if is_request(entry.kind) {
-            self.commands[usize::from(entry.counted().0)].errors += 1;
-            self.count_error(reply);
         }
     }
 
     /// Counts an answered request, and logs it if it was slow.
     #[inline(always)]
-    pub(in crate::engine) fn record_latency(
+    pub(super) fn record_latency(
         &mut self,
         command: CommandId,
         since: u32,
         backend: BackendId,
         entry: &InFlight,
     ) {
-        let elapsed_us = since_us(self.now_us).wrapping_sub(since);
-        let stats = &mut self.commands[usize::from(command.0)];
+        let elapsed_us = since_us(self.core.now_us).wrapping_sub(since);
+        let stats = &mut self.core.stats.commands[usize::from(command.0)];
         stats.calls += 1;
         stats.latency.record(elapsed_us);
-        if elapsed_us >= self.notice_us {
+        if self.traffic.notices(elapsed_us) {
             self.notice(backend, entry, elapsed_us);
-        }
-    }
-
-    /// Buffers a piece of an incomplete push message from a server.
-    #[cold]
-    pub(in crate::engine) fn on_push_piece(&mut self, backend: BackendId, piece: &[u8]) {
-        let source = &mut self.backends[backend];
-        source.partial.extend_from_slice(piece);
-        if source.partial.len() > self.settings.output_bytes_hard {
-            self.fail_backend(backend, "a push message is larger than session_output_hard");
         }
     }
 
     /// Handles the end of a server's push message, or a whole one.
     #[cold]
-    pub(in crate::engine) fn on_push_end(&mut self, backend: BackendId, end: &[u8]) {
-        let source = &mut self.backends[backend];
-        let mut whole = std::mem::take(&mut source.partial);
+    fn on_push_end(&mut self, backend: BackendId, end: &[u8]) {
+        let source = &mut self.core.backends[backend];
+        let mut whole = std::mem::take(&mut source.reply.partial);
         whole.extend_from_slice(end);
         self.on_push(backend, &whole);
     }
 
     /// The control thread has answered a question.
     pub fn on_answer(&mut self, session: SessionId, sequence: u32, reply: &[u8]) {
-        if self.on_sought(session, reply) {
+        if self.trackers.on_sought(&mut self.core, session, reply) {
             return;
         }
-        if let Some(target) = self.sessions.get_mut(session) {
-            target.flags.unset(Flags::KILLS | Flags::ASKS);
-            let asks_monitor = target.flags.has(Flags::MONITOR);
-            let heard = !target.flags.has(Flags::UNHEARD);
-            target.flags.unset(Flags::UNHEARD);
+        if let Some(target) = self.core.sessions.get_mut(session) {
+            target.flags.remove(Flags::KILLS | Flags::ASKS);
+            let asks_monitor = target.flags.contains(Flags::MONITOR);
+            let heard = !target.flags.contains(Flags::UNHEARD);
+            target.flags.remove(Flags::UNHEARD);
             if target.stall == Stall::Answer {
-                self.make_resumable(session);
+                self.core.make_resumable(session);
             }
-            self.deliver(session, sequence, if heard { reply } else { b"" });
+            self.core.deliver(session, sequence, if heard { reply } else { b"" });
             if asks_monitor {
-                self.on_monitor_answer(session, reply);
+                self.monitors.on_monitor_answer(&mut self.core, session, reply);
             }
         }
+    }
+
+    /// Logs a request if it was slow, and samples it if that is due.
+    #[cold]
+    #[inline(never)]
+    fn notice(&mut self, backend: BackendId, entry: &InFlight, elapsed_us: u32) {
+        if elapsed_us >= self.core.settings.slow_us {
+            let has_hot_key = self.traffic.has_hot_key(&self.core, &self.cache, backend, entry);
+            self.slowlog.log_slow(&self.core, backend, entry, elapsed_us, has_hot_key);
+        }
+        self.traffic.sample(&mut self.core, backend, entry);
+    }
+}
+
+/// Handles a piece of a reply to one of the proxy's own requests, including the handshake. All
+/// of these replies are short.
+#[cold]
+fn on_own_piece(core: &mut Core, backend: BackendId, piece: &[u8]) {
+    let source = &mut core.backends[backend];
+    source.reply.partial.extend_from_slice(piece);
+    drop_other_users(source);
+    if source.reply.partial.len() > REPLY_BYTES_MAX {
+        core.fail_backend(backend, "the reply to one of the proxy's own requests is too long");
+    }
+}
+
+#[cold]
+fn on_error_reply(core: &mut Core, backend: BackendId, entry: &InFlight, reply: &[u8]) {
+    if entry.command == ids::SCRIPT_LOAD {
+        core.forget_loaded(backend);
+    }
+    let counters = &mut core.backends[backend].counters;
+    counters.errors += 1;
+    match reply {
+        [b'-', b'L', b'O', b'A', b'D', b'I', b'N', b'G', ..] => counters.loading += 1,
+        [b'-', b'M', b'A', b'S', b'T', b'E', b'R', b'D', b'O', b'W', b'N', ..] => {
+            counters.masterdown += 1;
+        }
+        [b'-', b'N', b'O', b'S', b'C', b'R', b'I', b'P', b'T', ..] => {
+            core.forget_loaded(backend);
+        }
+        [b'-', b'B', b'U', b'S', b'Y', b' ', ..] => core.on_script_seen(backend, reply),
+        _ if is_read_only_error(reply) => {
+            counters.readonly += 1;
+            core.on_read_only(backend);
+        }
+        _ => {}
+    }
+    let is_request =
+        |kind| matches!(kind, Kind::Reply { .. } | Kind::Whole { .. } | Kind::Silent { .. });
+    if is_request(entry.kind) {
+        core.stats.commands[usize::from(entry.counted().0)].errors += 1;
+        core.count_error(reply);
+    }
+}
+
+/// Buffers a piece of an incomplete push message from a server.
+#[cold]
+fn on_push_piece(core: &mut Core, backend: BackendId, piece: &[u8]) {
+    let source = &mut core.backends[backend];
+    source.reply.partial.extend_from_slice(piece);
+    if source.reply.partial.len() > core.settings.output_bytes_hard {
+        core.fail_backend(backend, "a push message is larger than session_output_hard");
     }
 }

@@ -6,11 +6,10 @@
 
 use crate::command::ids;
 use crate::engine::Engine;
-use crate::engine::connections::backend::{Backend, State};
-use crate::engine::connections::flags::Flags;
-use crate::engine::connections::in_flight::{InFlight, Kind, since_us};
-use crate::engine::connections::session::{Session, Stall};
-use crate::engine::pubsub::Subscriptions;
+use crate::engine::core::connections::backend::{Backend, State};
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::core::connections::session::{Session, Stall};
 use crate::ids::{BackendId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,18 +39,20 @@ impl Engine {
     /// # Errors
     /// A description of the first rule that is broken.
     pub fn audit(&self) -> Result<Audit, String> {
-        rule!(self.resumable.is_empty(), "some sessions were not resumed");
+        rule!(self.core.resumable.is_empty(), "some sessions were not resumed");
+        rule!(!self.core.has_events(), "some events were not handled");
         let named = self.answered_later()?;
         let mut audit = Audit {
             questions: 0,
-            in_flight: self.backends.iter().map(|(_, backend)| backend.owed().count()).sum(),
+            in_flight: self.core.backends.iter().map(|(_, backend)| backend.owed().count()).sum(),
             waiting: 0,
         };
-        for (id, session) in self.sessions.iter() {
-            audit.questions += usize::from(session.flags.has(Flags::ASKS) || session.seeks());
+        for (id, session) in self.core.sessions.iter() {
+            audit.questions +=
+                usize::from(session.flags.contains(Flags::ASKS) || self.trackers.seeks(id));
             let owed = self.owed_to(id, session, &named);
             rule!(
-                owed == session.in_flight() as usize || session.flags.has(Flags::DEAD),
+                owed == session.in_flight() as usize || session.flags.contains(Flags::DEAD),
                 "session {id} has {} requests in flight, {owed} will be answered",
                 session.in_flight()
             );
@@ -61,15 +62,23 @@ impl Engine {
             ));
             self.audit_session(id, session)?;
         }
-        for (id, backend) in self.backends.iter() {
+        for (id, backend) in self.core.backends.iter() {
             self.audit_backend(id, backend)?;
         }
+        let known = self.transactions.sessions().chain(self.blocking.sessions());
+        let known = known.chain(self.trackers.sessions()).chain(self.pubsub.sessions());
+        for id in known.chain(self.core.loans.keys()) {
+            rule!(
+                self.core.sessions.contains(*id),
+                "session {id} is gone and has left state behind"
+            );
+        }
         self.audit_questions()?;
-        self.audit_settling()?;
-        self.audit_tracking()?;
+        self.core.audit_settling()?;
+        self.trackers.audit(&self.core)?;
         self.cache.audit()?;
         rule!(
-            self.sessions.is_empty() || self.sweep_us > self.now_us,
+            self.core.sessions.is_empty() || self.core.sweep_us > self.core.now_us,
             "the sweep of sessions is late"
         );
         Ok(audit)
@@ -79,7 +88,7 @@ impl Engine {
     fn audit_questions(&self) -> Result<(), String> {
         let mut facts = vec![0; self.learned.len()];
         let mut lines = BTreeSet::new();
-        for entry in self.backends.iter().flat_map(|(_, backend)| backend.owed()) {
+        for entry in self.core.backends.iter().flat_map(|(_, backend)| backend.owed()) {
             match entry.kind {
                 Kind::Learn { place } => facts[place as usize] += 1,
                 Kind::Acks { line, part: 1 } => _ = lines.insert(line),
@@ -103,31 +112,31 @@ impl Engine {
     /// How many backend connections exist, whatever their state.
     #[must_use]
     pub fn backends(&self) -> usize {
-        self.backends.len()
+        self.core.backends.len()
     }
 
     /// How long the oldest request on this backend has waited for its reply, in microseconds.
     /// `None` if there is none, or if it blocks, so that the server may be silent.
     #[must_use]
     pub fn backend_waits_us(&self, backend: BackendId) -> Option<u32> {
-        let oldest = self.backends.get(backend)?.in_flight.front()?;
+        let oldest = self.core.backends.get(backend)?.in_flight.front()?;
         if matches!(oldest.kind, Kind::Blocked { .. }) {
             return None;
         }
-        Some(since_us(self.now_us).wrapping_sub(oldest.since_us))
+        Some(since_us(self.core.now_us).wrapping_sub(oldest.since_us))
     }
 
     /// For each session, how many of its requests will be answered by servers.
     pub(in crate::engine) fn answered_later(&self) -> Result<BTreeMap<SessionId, usize>, String> {
         let mut sessions = BTreeMap::new();
         let mut several = BTreeSet::new();
-        let mut parts = vec![0_u16; self.gathers.capacity()];
+        let mut parts = vec![0_u16; self.core.gathers.capacity()];
         let mut fans = vec![0_u16; self.fans.capacity()];
-        for (id, backend) in self.backends.iter() {
+        for (id, backend) in self.core.backends.iter() {
             for entry in backend.owed() {
                 match entry.kind {
                     Kind::Ping
-                    | Kind::Look
+                    | Kind::Role
                     | Kind::Learn { .. }
                     | Kind::Figures
                     | Kind::Weight
@@ -152,7 +161,7 @@ impl Engine {
                     Kind::Part { gather, .. } => {
                         let gather = gather as usize;
                         rule!(
-                            self.gathers.contains(gather),
+                            self.core.gathers.contains(gather),
                             "backend {id} has a part of no split request"
                         );
                         parts[gather] += 1;
@@ -169,11 +178,11 @@ impl Engine {
         for session in several {
             *sessions.entry(session).or_default() += 1;
         }
-        for (index, gather) in &self.gathers {
+        for (index, gather) in &self.core.gathers {
             rule!(
-                gather.missing == parts[index],
+                gather.replies.missing() == parts[index],
                 "a split request misses {} parts, {} are in flight",
-                gather.missing,
+                gather.replies.missing(),
                 parts[index]
             );
             *sessions.entry(gather.session).or_default() += 1;
@@ -197,13 +206,13 @@ impl Engine {
     ) -> usize {
         named.get(&id).copied().unwrap_or(0)
             + session.held_replies()
-            + usize::from(session.flags.has(Flags::ASKS))
-            + session.subscriptions().map_or(0, Subscriptions::requests)
+            + usize::from(session.flags.contains(Flags::ASKS))
+            + self.pubsub.subscriptions(id).map_or(0, |held| held.requests())
     }
 
     fn audit_session(&self, id: SessionId, session: &Session) -> Result<(), String> {
-        let limits = &self.settings;
-        if session.flags.has(Flags::DEAD) {
+        let limits = &self.core.settings;
+        if session.flags.contains(Flags::DEAD) {
             rule!(
                 session.input.is_empty() && session.reply_bytes() == 0,
                 "session {id} is being closed and still holds bytes"
@@ -230,36 +239,36 @@ impl Engine {
             Stall::Pipeline => session.in_flight() > session.window.requests / 2,
             Stall::Output => session.reply_bytes() > limits.output_bytes_soft / 2,
             Stall::Backend => {
-                self.backends.iter().any(|(_, backend)| backend.waiters.contains(&id))
+                self.core.backends.iter().any(|(_, backend)| backend.waiters.contains(&id))
             }
-            Stall::Parked => self.parked.contains(&id),
+            Stall::Parked => self.core.parked.contains(&id),
             Stall::Learning => self.learned.is_waiting(id),
-            Stall::Answer => session.flags.has(Flags::ASKS) || session.seeks(),
+            Stall::Answer => session.flags.contains(Flags::ASKS) || self.trackers.seeks(id),
             Stall::Quiet | Stall::Acks | Stall::Exec => session.in_flight() > 0,
-            Stall::Queuing => self.is_queuing(session) || self.is_borrowing(session),
-            Stall::Held => self.is_held(id),
-            Stall::Tracking => self.is_opening(id),
+            Stall::Queuing => self.transactions.is_queuing(id) || self.core.is_borrowing(id),
+            Stall::Held => self.pause.is_held(id),
+            Stall::Tracking => self.trackers.is_opening(&self.core, id),
             Stall::Cache => self.cache.is_waiting(id),
-            Stall::Blocked => self.leases.sessions.contains(&id),
+            Stall::Blocked => self.blocking.has_request(id),
         };
         rule!(wakes, "session {id} waits ({:?}) for nothing", session.stall);
         rule!(
             !session.is_read_from()
-                || !session.flags.has(Flags::PAUSED)
-                || session.flags.has(Flags::CLOSING | Flags::EOF),
+                || !session.flags.contains(Flags::PAUSED)
+                || session.flags.intersects(Flags::CLOSING | Flags::EOF),
             "session {id} is not read from and should be"
         );
         Ok(())
     }
 
     fn audit_backend(&self, id: BackendId, backend: &Backend) -> Result<(), String> {
-        let limits = &self.settings;
+        let limits = &self.core.settings;
         // A split request checks for room once, and a PING not at all, so the limit may be exceeded
         // by one. Subscriptions do not check either, and a fan-out checks once for all its parts.
         let is_unbounded = |entry: &&InFlight| {
             matches!(
                 entry.kind,
-                Kind::Look
+                Kind::Role
                     | Kind::Cache
                     | Kind::Swallow
                     | Kind::Unblock { .. }
@@ -282,7 +291,7 @@ impl Engine {
                 backend.owes_nothing()
                     && backend.output.unsent() == 0
                     && (backend.waiters.is_empty() || is_awaited)
-                    && backend.partial.is_empty(),
+                    && backend.reply.partial.is_empty(),
                 "backend {id} has no connection and still holds requests"
             );
         }
@@ -304,7 +313,7 @@ impl Engine {
         );
         let armed = !matches!(backend.state, State::Idle | State::Closing | State::Ready);
         rule!(
-            !armed || backend.timer_us >= self.now_us,
+            !armed || backend.times.timer_us >= self.core.now_us,
             "backend {id} is {:?} and its timer is late",
             backend.state
         );

@@ -5,12 +5,11 @@
 //! clients of its own shard. Once per turn, lines go to the other shards by way of the control
 //! thread, which knows which shards have monitoring clients.
 
-use crate::clients;
-use crate::clients::CutReason;
+use crate::clients::{self, CutReason};
 use crate::command::{self, CommandId, ids, is_option};
-use crate::engine::Engine;
-use crate::engine::connections::flags::Flags;
-use crate::engine::connections::session::Flow;
+use crate::engine::core::Core;
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::session::Flow;
 use crate::engine::effect::Effect;
 use crate::ids::SessionId;
 use crate::resp::Request;
@@ -29,7 +28,7 @@ const REDACTED: &[u8] = b"(redacted)";
 
 /// The clients that run MONITOR.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Monitors {
+pub(crate) struct Monitors {
     /// Whether there is one on any shard.
     on: bool,
     /// Whether there is one on another shard.
@@ -43,26 +42,12 @@ pub(in crate::engine) struct Monitors {
 impl Monitors {
     /// Whether any client runs MONITOR.
     #[inline]
-    pub(in crate::engine) fn on(&self) -> bool {
+    pub(crate) fn on(&self) -> bool {
         self.on
     }
 
-    /// Stops showing requests. Pass the result to `set_back` to resume.
-    pub(in crate::engine) fn pause(&mut self) -> bool {
-        std::mem::take(&mut self.on)
-    }
-
-    pub(in crate::engine) fn set_back(&mut self, on: bool) {
-        self.on = on;
-    }
-
-    /// Ends a pause that was left over from a panic.
-    pub(in crate::engine) fn end_pause(&mut self) {
-        self.on = self.elsewhere || !self.sessions.is_empty();
-    }
-
     /// The state without the sessions of this shard.
-    pub(in crate::engine) fn elsewhere_alone(&self) -> Self {
+    pub(crate) fn elsewhere_alone(&self) -> Self {
         Self { on: self.elsewhere, elsewhere: self.elsewhere, ..Self::default() }
     }
 }
@@ -102,83 +87,72 @@ fn quote(line: &mut Vec<u8>, arg: &[u8]) {
     line.push(b'"');
 }
 
-impl Engine {
-    /// Sets which shards have monitoring clients.
-    pub fn on_monitoring(&mut self, shards: &BTreeSet<usize>) {
-        self.monitors.on = !shards.is_empty();
-        self.monitors.elsewhere = shards.iter().any(|shard| *shard != self.shard);
-        for (_, session) in self.sessions.iter_mut() {
-            match self.monitors.on {
-                true => session.flags.set(Flags::MONITORED),
-                false => session.flags.unset(Flags::MONITORED),
+impl Monitors {
+    pub(crate) fn on_monitoring(&mut self, core: &mut Core, shards: &BTreeSet<usize>) {
+        self.on = !shards.is_empty();
+        self.elsewhere = shards.iter().any(|shard| *shard != core.shard);
+        for (_, session) in core.sessions.iter_mut() {
+            match self.on {
+                true => session.flags.insert(Flags::MONITORED),
+                false => session.flags.remove(Flags::MONITORED),
             }
         }
     }
 
-    /// Handles lines from another shard.
-    pub fn on_monitor_lines(&mut self, lines: &[u8]) {
-        let monitors = std::mem::take(&mut self.monitors.sessions);
+    pub(crate) fn on_monitor_lines(&mut self, core: &mut Core, lines: &[u8]) {
+        let monitors = std::mem::take(&mut self.sessions);
         for session in &monitors {
-            if self.sessions[*session].flags.has(Flags::REPLY_OFF) {
+            if core.sessions[*session].flags.contains(Flags::REPLY_OFF) {
                 continue;
             }
-            self.push_to_session(*session, lines);
-            let held = self.sessions.get(*session).map_or(0, |target| target.reply_bytes());
-            if held > self.settings.monitor_output_bytes_max {
-                self.cut(*session, CutReason::Output);
+            core.push_to_session(*session, lines);
+            let held = core.sessions.get(*session).map_or(0, |target| target.reply_bytes());
+            if held > core.settings.monitor_output_bytes_max {
+                core.cut(*session, CutReason::Output);
             }
         }
-        self.monitors.sessions = monitors;
+        self.sessions = monitors;
     }
 
     /// Handles the control thread's reply to MONITOR.
-    pub(in crate::engine) fn on_monitor_answer(&mut self, session: SessionId, reply: &[u8]) {
-        if self.monitors.sessions.contains(&session) {
+    pub(crate) fn on_monitor_answer(&mut self, core: &mut Core, session: SessionId, reply: &[u8]) {
+        if self.sessions.contains(&session) {
             return;
         }
         if reply.starts_with(b"+") {
-            self.monitors.sessions.push(session);
+            self.sessions.push(session);
         } else {
-            self.end_monitor(session);
+            self.end_session(core, session);
         }
     }
 
     /// Ends MONITOR for a session that is closed or sent RESET.
-    pub(in crate::engine) fn end_monitor(&mut self, session: SessionId) {
-        let target = &mut self.sessions[session];
-        if target.flags.has(Flags::MONITOR) {
-            target.flags.unset(Flags::MONITOR);
-            self.effects.push(Effect::MonitorEnded { client: target.client });
-            self.monitors.sessions.retain(|monitor| *monitor != session);
+    pub(crate) fn end_session(&mut self, core: &mut Core, session: SessionId) {
+        let target = &mut core.sessions[session];
+        if target.flags.contains(Flags::MONITOR) {
+            target.flags.remove(Flags::MONITOR);
+            core.effects.push(Effect::MonitorEnded { client: target.client });
+            self.sessions.retain(|monitor| *monitor != session);
         }
     }
 
-    /// Refuses a command that a monitoring session may not run, with Redis's error text.
-    pub(in crate::engine) fn refuse_to_monitor(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-    ) -> Option<Flow> {
-        let keyspace = command::Flags::of(&[command::Flags::WRITE, command::Flags::READONLY]);
-        let refused = id.command().flags.any(keyspace) || MAY_REPLICATE.contains(&id);
-        refused.then(|| self.reject(session, id, "ERR Replica can't interact with the keyspace"))
-    }
-
     /// Shows a request that has run.
-    pub(in crate::engine) fn show_to_monitors(
+    pub(crate) fn show_to_monitors(
         &mut self,
+        core: &mut Core,
         session: SessionId,
         database: u16,
         id: CommandId,
         request: &Request<'_>,
     ) {
         let hidden = command::Flags::of(&[command::Flags::ADMIN, command::Flags::SKIP_MONITOR]);
-        let Some(target) = self.sessions.get(session) else { return };
-        if !self.monitors.on || id.command().flags.any(hidden) {
+        let Some(target) = core.sessions.get(session) else { return };
+        // A queued request was shown when it was queued.
+        if !self.on || id.command().flags.any(hidden) || target.flags.contains(Flags::REPLAYING) {
             return;
         }
         let mut line = Vec::with_capacity(request.bytes.len().min(ARG_BYTES_MAX) + 64);
-        let (now, peer) = (self.unix_us(), clients::address(target.peer));
+        let (now, peer) = (core.unix_us(), clients::address(target.peer));
         // Writing to memory cannot fail.
         let _ = write!(line, "+{}.{:06} [{database} {peer}]", now / 1_000_000, now % 1_000_000);
         for arg in 0..request.len() {
@@ -187,20 +161,31 @@ impl Engine {
             quote(&mut line, shown);
         }
         line.extend_from_slice(b"\r\n");
-        self.on_monitor_lines(&line);
-        if self.monitors.elsewhere {
-            self.monitors.lines.extend_from_slice(&line);
+        self.on_monitor_lines(core, &line);
+        if self.elsewhere {
+            self.lines.extend_from_slice(&line);
         }
     }
 
     /// Passes on the lines for the other shards.
     #[inline]
-    pub(in crate::engine) fn send_monitor_lines(&mut self) {
-        if !self.monitors.lines.is_empty() {
-            let lines = std::mem::take(&mut self.monitors.lines);
-            self.effects.push(Effect::Monitored { lines });
+    pub(crate) fn send_monitor_lines(&mut self, core: &mut Core) {
+        if !self.lines.is_empty() {
+            let lines = std::mem::take(&mut self.lines);
+            core.effects.push(Effect::Monitored { lines });
         }
     }
+}
+
+/// Refuses a command that a monitoring session may not run, with Redis's error text.
+pub(crate) fn refuse_to_monitor(
+    core: &mut Core,
+    session: SessionId,
+    id: CommandId,
+) -> Option<Flow> {
+    let keyspace = command::Flags::of(&[command::Flags::WRITE, command::Flags::READONLY]);
+    let refused = id.command().flags.any(keyspace) || MAY_REPLICATE.contains(&id);
+    refused.then(|| core.reject(session, id, "ERR Replica can't interact with the keyspace"))
 }
 
 #[cfg(test)]
@@ -235,7 +220,7 @@ mod tests {
                     span
                 })
                 .collect();
-            let request = Request { bytes: text.as_bytes(), args: &spans };
+            let request = Request::new(text.as_bytes(), &spans);
             let secret = (0..words.len()).filter(|arg| is_secret(id, &request, *arg));
             secret.map(|arg| words[arg]).collect::<Vec<_>>()
         };

@@ -3,46 +3,52 @@
 use crate::clients::{ClientInfo, CutReason};
 use crate::command::CommandId;
 use crate::engine::Engine;
-use crate::engine::connections::backend::Role;
-use crate::engine::connections::flags::Flags;
-use crate::engine::connections::session::Stall;
+use crate::engine::core::connections::backend::Role;
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::session::Stall;
+use crate::engine::core::{Core, Stats};
 use crate::ids::SessionId;
-use crate::stats::{
-    BackendMetrics, BackendStats, CommandStats, PubsubStats, ShardMetrics, ShardStats,
-};
+use crate::stats::{BackendMetrics, BackendStats, CommandStats, ShardMetrics, ShardStats};
 
 impl Engine {
     /// A copy of every counter. Values that only the driver knows (core, turns, CPU time) are zero.
     #[must_use]
     pub fn stats(&self) -> ShardStats {
-        let cuts = CutReason::ALL.iter().copied().zip(self.cuts);
+        let cuts = CutReason::ALL.iter().copied().zip(self.core.stats.cuts);
         let seen = |stats: &CommandStats| *stats != CommandStats::default();
         ShardStats {
-            shard: self.shard,
-            epoch: self.routes.topology.epoch,
+            shard: self.core.shard,
+            epoch: self.core.routes.topology.epoch,
             metrics: ShardMetrics {
-                sessions_alive: self.sessions.len() as u64,
-                sessions_blocked: self.blocked_sessions() as u64,
-                dedicated_connections: self.leases.connections as u64,
+                sessions_alive: self.core.sessions.len() as u64,
+                sessions_blocked: self
+                    .core
+                    .sessions
+                    .iter()
+                    .filter(|(_, it)| it.stall == Stall::Blocked)
+                    .count() as u64,
+                dedicated_connections: self.core.leases.connections as u64,
                 client_output_bytes: self
+                    .core
                     .sessions
                     .iter()
                     .map(|(_, session)| session.reply_bytes() as u64)
                     .sum(),
-                hot_key_hits: self.cache.hits,
+                hot_key_hits: self.cache.hits(),
                 cached_keys: self.cache.len() as u64,
-                ..self.counters
+                ..self.core.stats.shard
             },
             sessions_cut: cuts.filter(|(_, count)| *count > 0).collect(),
-            errors: self.errors.clone(),
-            pubsub: self.hub.stats(),
+            errors: self.core.stats.errors.clone(),
+            pubsub: self.pubsub.stats(),
             commands: (0..)
                 .map(CommandId)
-                .zip(&self.commands)
+                .zip(&self.core.stats.commands)
                 .filter(|(_, stats)| seen(stats))
                 .map(|(id, stats)| (id.command().name, stats.clone()))
                 .collect(),
             backends: self
+                .core
                 .backends
                 .iter()
                 .filter(|(_, backend)| {
@@ -51,28 +57,25 @@ impl Engine {
                         Role::Dedicated | Role::Tracker | Role::Receiver | Role::Controller
                     )
                 })
-                .map(|(_, backend)| self.backend_stats(backend))
+                .map(|(_, backend)| backend_stats(&self.core, backend))
                 .collect(),
-            silences: self.silences(),
-            isolated_masters: self.isolated_masters(),
-            cross_slots: self.cross_slots.all().to_vec(),
-            slow: self.newest_slow(),
-            hot_keys: self.hot_keys(),
-            big_keys: self.big_keys(),
-            busy_clients: self.busy_clients(),
+            silences: self.core.silences(),
+            isolated_masters: self.core.isolated_masters(),
+            cross_slots: self.core.cross_slots.all().to_vec(),
+            slow: self.slowlog.newest(),
+            hot_keys: self.traffic.hot_keys(&self.core, &self.cache),
+            big_keys: self.traffic.big_keys(),
+            busy_clients: self.traffic.busy_clients(&self.core),
             ..ShardStats::default()
         }
     }
 
     /// Sets every counter to zero.
     pub fn reset_stats(&mut self) {
-        self.commands.fill(CommandStats::default());
-        self.counters = ShardMetrics::default();
-        self.cuts.fill(0);
-        self.errors.clear();
-        self.hub.counters = PubsubStats::default();
-        self.cache.hits = 0;
-        for (_, backend) in self.backends.iter_mut() {
+        self.core.stats = Stats::new(self.core.stats.commands.len());
+        self.pubsub.reset_stats();
+        self.cache.reset_stats();
+        for (_, backend) in self.core.backends.iter_mut() {
             backend.counters = BackendMetrics::default();
         }
     }
@@ -80,9 +83,10 @@ impl Engine {
     /// Every open session.
     #[must_use]
     pub fn clients(&self) -> Vec<(SessionId, ClientInfo)> {
-        self.sessions
+        self.core
+            .sessions
             .iter()
-            .filter(|(_, session)| !session.flags.has(Flags::DEAD))
+            .filter(|(_, session)| !session.flags.contains(Flags::DEAD))
             .map(|(session, _)| (session, self.client_info(session)))
             .collect()
     }
@@ -90,14 +94,14 @@ impl Engine {
     /// An open session, without the data that only its socket has.
     #[must_use]
     pub fn client_info(&self, session: SessionId) -> ClientInfo {
-        let now_s = self.now_s();
-        let target = &self.sessions[session];
+        let now_s = self.core.now_s();
+        let target = &self.core.sessions[session];
         let identity = target.identity.as_deref().cloned().unwrap_or_default();
         ClientInfo {
             id: target.client,
             addr: target.peer,
             laddr: None,
-            shard: self.shard,
+            shard: self.core.shard,
             fd: -1,
             name: identity.name,
             lib_name: identity.lib_name,
@@ -112,39 +116,45 @@ impl Engine {
             output_bytes: target.reply_bytes(),
             in_flight: target.in_flight() as usize,
             command: target.last_command.command().name,
-            user: self.settings.users.get(target.user).name().to_owned(),
-            subscriptions: target.subscriptions().map_or([0; 3], |held| held.counts()),
-            no_evict: target.flags.has(Flags::NO_EVICT),
-            no_touch: target.flags.has(Flags::NO_TOUCH),
-            monitors: target.flags.has(Flags::MONITOR),
-            tracking: self.tracking(session).is_some(),
-            redirect: self.tracking(session).and_then(|tracking| tracking.redirect()),
-            tracking_bcast: self.tracking(session).is_some_and(|tracking| tracking.is_bcast()),
+            user: self.core.settings.users.get(target.user).name().to_owned(),
+            subscriptions: self.pubsub.subscriptions(session).map_or([0; 3], |held| held.counts()),
+            no_evict: target.flags.contains(Flags::NO_EVICT),
+            no_touch: target.flags.contains(Flags::NO_TOUCH),
+            monitors: target.flags.contains(Flags::MONITOR),
+            tracking: self.trackers.tracking(session).is_some(),
+            redirect: self.trackers.tracking(session).and_then(|tracking| tracking.redirect()),
+            tracking_bcast: self
+                .trackers
+                .tracking(session)
+                .is_some_and(|tracking| tracking.is_bcast()),
             blocked: target.stall == Stall::Blocked,
-            queued: target.queued(),
+            queued: target
+                .flags
+                .contains(Flags::MULTI)
+                .then(|| self.transactions.queue_len(session)),
         }
     }
+}
 
-    fn backend_stats(
-        &self,
-        backend: &crate::engine::connections::backend::Backend,
-    ) -> BackendStats {
-        let is_replica = backend.replica && !backend.retired;
-        BackendStats {
-            address: backend.address.to_string(),
-            group: backend.group,
-            replica: backend.replica,
-            database: u32::from(backend.database),
-            state: backend.shown_state(),
-            metrics: BackendMetrics {
-                in_flight: backend.in_flight.len() as u64,
-                output_bytes: backend.output.unsent() as u64,
-                ..backend.counters
-            },
-            last_error: backend.last_error.clone(),
-            ping_us: backend.ping_us,
-            lag_us: is_replica.then(|| self.lag_us(backend.server).ok()).flatten(),
-            is_read: is_replica && self.is_fit(backend.server),
-        }
+fn backend_stats(
+    core: &Core,
+    backend: &crate::engine::core::connections::backend::Backend,
+) -> BackendStats {
+    let is_replica = backend.replica && !backend.retired;
+    BackendStats {
+        address: backend.address.to_string(),
+        group: backend.group,
+        replica: backend.replica,
+        database: u32::from(backend.database),
+        state: backend.shown_state(),
+        metrics: BackendMetrics {
+            in_flight: backend.in_flight.len() as u64,
+            output_bytes: backend.output.unsent() as u64,
+            ..backend.counters
+        },
+        last_error: backend.last_error.clone(),
+        ping_us: backend.ping_us,
+        lag_us: is_replica.then(|| core.lag_us(backend.server).ok()).flatten(),
+        is_read: is_replica && core.is_fit(backend.server),
     }
 }

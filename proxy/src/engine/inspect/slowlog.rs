@@ -1,10 +1,9 @@
 //! The slow log of a shard.
 
 use crate::clients::SlowEntry;
-use crate::engine::Engine;
-use crate::engine::connections::in_flight::{InFlight, Kind};
+use crate::engine::core::Core;
+use crate::engine::core::connections::in_flight::{InFlight, Kind};
 use crate::ids::{BackendId, SessionId};
-use crate::resp::Request;
 use crate::resp::request::strict_integer;
 use std::collections::VecDeque;
 
@@ -21,7 +20,7 @@ const CACHE: &str = "cache (hot key)";
 
 /// The newest slow requests, newest first.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Slowlog {
+pub(crate) struct Slowlog {
     entries: VecDeque<SlowEntry>,
     next_id: u64,
 }
@@ -75,84 +74,85 @@ fn take_number(bytes: &mut &[u8], kind: u8) -> Option<usize> {
     usize::try_from(number).ok()
 }
 
-impl Engine {
+impl Slowlog {
     /// Logs a request that a backend took long to answer. Its arguments come from the sent bytes,
     /// which are kept until now.
     #[cold]
-    pub(in crate::engine) fn log_slow(
+    pub(crate) fn log_slow(
         &mut self,
+        core: &Core,
         backend: BackendId,
         entry: &InFlight,
         elapsed_us: u32,
+        has_hot_key: bool,
     ) {
-        if self.settings.config.slowlog_max_len == 0 {
+        if core.settings.config.slowlog_max_len == 0 {
             return;
         }
-        let source = &self.backends[backend];
+        let source = &core.backends[backend];
         let args = match source.sent_bytes(entry.offset()) {
             Some(bytes) => logged_args(bytes),
             None => vec![entry.command.command().name.as_bytes().to_vec()],
         };
         let session = match entry.kind {
             // The part of a split request that went to this server is logged like a request.
-            Kind::Part { gather, .. } => Some(self.gathers[gather as usize].session),
+            Kind::Part { .. } => core.asker_of(entry),
             _ => entry.session(),
         };
-        let server = match self.has_hot_key(backend, entry) {
+        let server = match has_hot_key {
             true => format!("{} (hot key)", source.address),
             false => source.address.to_string(),
         };
-        self.add_slow(session, args, elapsed_us, server);
+        self.add_slow(core, session, args, elapsed_us, server);
     }
 
     /// Logs a request that has waited long for the cache.
-    pub(in crate::engine) fn log_slow_hit(
+    pub(crate) fn log_slow_hit(
         &mut self,
+        core: &Core,
         session: SessionId,
-        request: &Request<'_>,
+        request: &[u8],
         elapsed_us: u32,
     ) {
-        if self.settings.config.slowlog_max_len > 0 {
-            self.add_slow(Some(session), logged_args(request.bytes), elapsed_us, CACHE.to_owned());
+        if core.settings.config.slowlog_max_len > 0 {
+            self.add_slow(core, Some(session), logged_args(request), elapsed_us, CACHE.to_owned());
         }
     }
 
     fn add_slow(
         &mut self,
+        core: &Core,
         session: Option<SessionId>,
         args: Vec<Vec<u8>>,
         elapsed_us: u32,
         backend: String,
     ) {
-        let session = session.and_then(|session| self.sessions.get(session));
+        let session = session.and_then(|session| core.sessions.get(session));
         let name = session.and_then(|session| Some(session.identity.as_ref()?.name.clone()));
         let peer = session.and_then(|session| session.peer);
         let slow = SlowEntry {
             id: 0,
-            unix_time_s: self.unix_us().saturating_sub(u64::from(elapsed_us)) / 1_000_000,
+            unix_time_s: core.unix_us().saturating_sub(u64::from(elapsed_us)) / 1_000_000,
             duration_us: u64::from(elapsed_us),
             args,
             addr: peer.map_or_else(String::new, |peer| peer.to_string()),
             name: name.unwrap_or_default(),
             backend,
         };
-        self.slowlog.push(slow, self.settings.config.slowlog_max_len);
+        self.push(slow, core.settings.config.slowlog_max_len);
     }
 
-    /// The slow log, newest first.
-    #[must_use]
-    pub fn slowlog(&self) -> Vec<SlowEntry> {
-        self.slowlog.entries.iter().cloned().collect()
+    pub(crate) fn all(&self) -> Vec<SlowEntry> {
+        self.entries.iter().cloned().collect()
     }
 
     /// The newest entries.
-    pub(in crate::engine) fn newest_slow(&self) -> Vec<SlowEntry> {
-        self.slowlog.entries.iter().take(NEWEST_MAX).cloned().collect()
+    pub(super) fn newest(&self) -> Vec<SlowEntry> {
+        self.entries.iter().take(NEWEST_MAX).cloned().collect()
     }
 
-    /// Empties the slow log.
-    pub fn reset_slowlog(&mut self) {
-        self.slowlog.entries.clear();
+    pub(crate) fn reset(&mut self) {
+        self.entries.clear();
     }
 }
 

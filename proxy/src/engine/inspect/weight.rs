@@ -6,20 +6,14 @@
 
 use crate::clients::CutReason;
 use crate::engine::Engine;
-use crate::engine::connections::backend::Backend;
-use crate::engine::connections::flags::Flags;
-use crate::engine::connections::in_flight::InFlight;
-use crate::engine::connections::session::Session;
+use crate::engine::core::Core;
+use crate::engine::core::connections::backend::Backend;
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::in_flight::InFlight;
+use crate::engine::core::connections::session::Session;
+use crate::engine::core::routing::lending::Loan;
 use crate::ids::{OfSession, SessionId, Table};
 use crate::messages::ClientsWeight;
-
-impl Session {
-    /// Bytes that the session itself holds.
-    fn weight(&self) -> usize {
-        let own = self.own.as_ref().map_or(0, |own| own.weight());
-        size_of::<Self>() + self.input.capacity() + self.reply_bytes() + own
-    }
-}
 
 impl Backend {
     /// Each request in flight and its size. Its bytes are kept until it has been answered.
@@ -35,22 +29,24 @@ impl Engine {
     /// that wait for the rest.
     fn weights(&self) -> Table<OfSession, usize> {
         let mut weights = Table::default();
-        for (session, target) in self.sessions.iter() {
-            weights.insert(session, target.weight());
+        for (session, target) in self.core.sessions.iter() {
+            let buffers = size_of::<Session>() + target.input.capacity() + target.reply_bytes();
+            let lent = self.core.loans.get(&session).map_or(0, Loan::held);
+            weights.insert(session, buffers + lent + self.transactions.held_for(session));
         }
         let mut add = |session: Option<SessionId>, bytes: usize| {
             if let Some(weight) = session.and_then(|session| weights.get_mut(session)) {
                 *weight += bytes;
             }
         };
-        for (_, backend) in self.backends.iter() {
+        for (_, backend) in self.core.backends.iter() {
             for (entry, bytes) in backend.requests() {
-                add(self.asker_of(entry), bytes);
+                add(self.core.asker_of(entry), bytes);
             }
-            let first = backend.in_flight.front().and_then(|first| self.asker_of(first));
-            add(first, backend.partial.capacity());
+            let first = backend.in_flight.front().and_then(|first| self.core.asker_of(first));
+            add(first, backend.reply.partial.capacity());
         }
-        for (_, gather) in &self.gathers {
+        for (_, gather) in &self.core.gathers {
             add(Some(gather.session), gather.held());
         }
         for (session, held) in self.fans.each_held() {
@@ -59,36 +55,26 @@ impl Engine {
         weights
     }
 
-    /// The session that uses the most memory, and how much. Sessions with CLIENT NO-EVICT are left
-    /// out.
-    fn largest(&self, weights: &Table<OfSession, usize>) -> Option<(SessionId, usize)> {
-        let spared = Flags::DEAD | Flags::NO_EVICT;
-        let sizes = weights.iter().map(|(session, bytes)| (session, *bytes));
-        sizes
-            .filter(|(session, _)| !self.sessions[*session].flags.has(spared))
-            .max_by_key(|(_, bytes)| *bytes)
-    }
-
     /// The memory of all clients, and of the largest one.
     #[must_use]
     pub fn weigh_clients(&self) -> ClientsWeight {
         let weights = self.weights();
-        let open = weights.iter().filter(|(session, _)| self.is_open(*session));
+        let open = weights.iter().filter(|(session, _)| self.core.is_open(*session));
         ClientsWeight {
             total: open.map(|(_, bytes)| *bytes as u64).sum(),
-            largest: self.largest(&weights).map_or(0, |(_, bytes)| bytes as u64),
+            largest: largest(&self.core, &weights).map_or(0, |(_, bytes)| bytes as u64),
         }
     }
 
     /// Closes the client that uses the most memory, if it uses at least `bytes_min`.
     pub fn evict_client(&mut self, bytes_min: u64) {
-        let largest = self.largest(&self.weights());
+        let largest = largest(&self.core, &self.weights());
         let Some((session, bytes)) = largest.filter(|(_, bytes)| *bytes as u64 >= bytes_min) else {
             return;
         };
         let client = self.client_info(session);
         tracing::warn!(
-            shard = self.shard,
+            shard = self.core.shard,
             id = client.id,
             addr = ?client.addr,
             user = client.user,
@@ -96,6 +82,16 @@ impl Engine {
             bytes,
             "closing the client that uses the most memory: clients exceed maxmemory_clients"
         );
-        self.cut(session, CutReason::Evicted);
+        self.core.cut(session, CutReason::Evicted);
     }
+}
+
+/// The session that uses the most memory, and how much. Sessions with CLIENT NO-EVICT are left
+/// out.
+fn largest(core: &Core, weights: &Table<OfSession, usize>) -> Option<(SessionId, usize)> {
+    let spared = Flags::DEAD | Flags::NO_EVICT;
+    let sizes = weights.iter().map(|(session, bytes)| (session, *bytes));
+    sizes
+        .filter(|(session, _)| !core.sessions[*session].flags.intersects(spared))
+        .max_by_key(|(_, bytes)| *bytes)
 }

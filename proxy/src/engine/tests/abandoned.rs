@@ -19,7 +19,7 @@ fn lose(rig: &mut Rig, shared: BackendId, request: &str) {
     rig.asks(request);
     rig.sent(shared);
     rig.engine.on_backend_closed(shared, "gone");
-    rig.to(rig.engine.now_us + 20_000);
+    rig.to(rig.engine.core.now_us + 20_000);
     rig.turn();
     assert!(rig.replies().contains("may have run"));
 }
@@ -56,7 +56,7 @@ fn a_kill_that_is_lost_is_sent_again() {
 fn a_lost_dedicated_connection_is_killed_through_a_shared_one() {
     let (mut rig, shared) = rig();
     rig.asks("*3 $5 BLPOP $1 k $1 0 ");
-    let mut backends = rig.engine.backends.iter();
+    let mut backends = rig.engine.core.backends.iter();
     let lease = backends.find(|(_, backend)| backend.role == backend::Role::Dedicated);
     let (lease, _) = lease.expect("it blocks on one");
     drop(backends);
@@ -79,7 +79,7 @@ fn writes_fail_while_the_server_is_too_busy_for_the_kill() {
     rig.says(shared, "-BUSY a script runs\r\n");
     rig.turn();
     assert_eq!(rig.replies(), "-BUSY a script runs\r\n");
-    rig.to(rig.engine.now_us + 100_000);
+    rig.to(rig.engine.core.now_us + 100_000);
     rig.asks(SET);
     assert_eq!(rig.words(shared), KILL);
 }
@@ -146,9 +146,10 @@ fn a_connection_that_times_out_with_a_script_is_killed() {
     let (mut rig, shared) = rig();
     rig.run("EVAL return 1 k");
     rig.sent(shared);
-    rig.engine.fail_backend(shared, "no answer within backend_recv_timeout");
+    rig.engine.core.fail_backend(shared, "no answer within backend_recv_timeout");
+    rig.engine.handle_events();
     rig.serve();
-    rig.to(rig.engine.now_us + 20_000);
+    rig.to(rig.engine.core.now_us + 20_000);
     rig.turn();
     assert_eq!(rig.words(shared), KILL);
 }

@@ -31,15 +31,16 @@ impl Rig {
     /// The connection that the cache uses.
     fn source(&self) -> BackendId {
         let is_source = |backend: &&Backend| backend.role == backend::Role::Lookout;
-        let mut sources = self.engine.backends.iter().filter(|(_, backend)| is_source(backend));
+        let mut sources =
+            self.engine.core.backends.iter().filter(|(_, backend)| is_source(backend));
         sources.next().expect("a source").0
     }
 
     /// Reads a key until it is hot. Servers answer with `v`.
     fn heat(&mut self, request: &str) {
-        let end = self.engine.now_us + 3_000_000;
-        while self.engine.now_us < end {
-            self.to(self.engine.now_us + 1_000);
+        let end = self.engine.core.now_us + 3_000_000;
+        while self.engine.core.now_us < end {
+            self.to(self.engine.core.now_us + 1_000);
             self.asks(request);
             let shared = self.backend("a:1", 0);
             for sent in requests(&self.sent(shared)) {
@@ -57,7 +58,7 @@ impl Rig {
     }
 
     fn supply_until(&mut self, value: &str, left_ms: i64) {
-        let sources = self.engine.backends.iter();
+        let sources = self.engine.core.backends.iter();
         let sources = sources.filter(|(_, backend)| backend.role == backend::Role::Lookout);
         for source in sources.map(|(id, _)| id).collect::<Vec<_>>() {
             for request in requests(&self.sent(source)) {
@@ -75,7 +76,12 @@ impl Rig {
 
     fn is_cached(&self, key: &str) -> bool {
         !self.engine.cache.is_empty()
-            && self.engine.hot_keys().iter().any(|hot| hot.cached && hot.key == key.as_bytes())
+            && self
+                .engine
+                .stats()
+                .hot_keys
+                .iter()
+                .any(|hot| hot.cached && hot.key == key.as_bytes())
     }
 }
 
@@ -94,7 +100,7 @@ fn a_hot_key_is_read_without_its_server() {
     rig.asks(GET);
     rig.supply("v");
     rig.replies();
-    rig.to(rig.engine.now_us + STALE_US / 2 + 1);
+    rig.to(rig.engine.core.now_us + STALE_US / 2 + 1);
     rig.asks(GET);
     assert_eq!((rig.replies(), &*rig.words(source)), (bulk("v"), PING));
 }
@@ -164,7 +170,7 @@ fn a_script_or_a_transaction_counts_as_a_write() {
 #[test]
 fn nothing_is_answered_from_the_cache_once_its_connection_is_silent_or_lost() {
     let (mut rig, shared, source) = Rig::cached();
-    let asked_us = rig.engine.now_us;
+    let asked_us = rig.engine.core.now_us;
     rig.asks(GET);
     assert_eq!(rig.replies(), bulk("v"));
     rig.to(asked_us + STALE_US + 1_000);
@@ -180,7 +186,7 @@ fn no_session_waits_long_for_the_cache() {
     let (mut rig, shared, source) = Rig::cached();
     rig.says(source, CHANGED);
     rig.asks(GET);
-    let asked_us = rig.engine.now_us;
+    let asked_us = rig.engine.core.now_us;
     rig.to(asked_us + 19_999);
     rig.turn();
     assert_eq!(rig.words(shared), "");
@@ -215,7 +221,7 @@ fn a_key_whose_reads_are_not_cached_is_given_up_for_a_while_and_shown_with_its_r
     let mut rig = Rig::new(with_cache());
     rig.heat("*2 $4 HLEN $1 k ");
     assert!(rig.engine.cache.is_empty());
-    let shown = rig.engine.hot_keys();
+    let shown = rig.engine.stats().hot_keys;
     assert_eq!((shown.len(), shown[0].cached), (1, false));
     assert!((900..1_100).contains(&shown[0].ops_per_s), "{}", shown[0].ops_per_s);
 }
@@ -255,7 +261,7 @@ fn a_reply_is_not_used_after_its_key_has_expired() {
     rig.supply("v");
     rig.says(source, CHANGED);
     rig.asks(GET);
-    let asked_us = rig.engine.now_us;
+    let asked_us = rig.engine.core.now_us;
     rig.supply_until("brief", 10);
     assert_eq!(rig.replies(), bulk("brief"));
     rig.to(asked_us + 9_999);
@@ -320,14 +326,14 @@ fn the_cache_ends_when_it_is_switched_off_or_the_master_changes() {
 #[test]
 fn the_slow_log_shows_hot_keys_and_waits_for_the_cache() {
     let (mut rig, shared, source) = Rig::cached();
-    let slow_us = u64::from(rig.engine.settings.slow_us);
+    let slow_us = u64::from(rig.engine.core.settings.slow_us);
     rig.asks(GET);
     rig.says(source, CHANGED);
     rig.asks(&["*2 $4 INCR $1 l ", GET, "*2 $4 INCR $1 k "].concat());
-    rig.to(rig.engine.now_us + slow_us);
+    rig.to(rig.engine.core.now_us + slow_us);
     rig.supply("v");
     rig.sent(shared);
-    rig.to(rig.engine.now_us + slow_us);
+    rig.to(rig.engine.core.now_us + slow_us);
     rig.says(shared, ":1\r\n:2\r\n");
     let logged = rig.engine.slowlog().into_iter().rev();
     let logged: Vec<_> =
@@ -347,7 +353,7 @@ fn the_slow_log_shows_hot_keys_that_are_not_cached() {
     let shared = rig.backend("a:1", 0);
     rig.asks("*4 $4 EVAL $1 x $1 1 $1 k ");
     rig.sent(shared);
-    rig.to(rig.engine.now_us + u64::from(rig.engine.settings.slow_us));
+    rig.to(rig.engine.core.now_us + u64::from(rig.engine.core.settings.slow_us));
     rig.says(shared, &bulk("v"));
     assert_eq!(rig.engine.slowlog()[0].backend, "a:1 (hot key)");
 }
@@ -355,8 +361,7 @@ fn the_slow_log_shows_hot_keys_that_are_not_cached() {
 #[test]
 fn a_wait_for_a_key_that_has_left_the_cache_is_not_counted_for_the_next_request() {
     let (mut rig, shared, source) = Rig::cached();
-    rig.engine.cache.add(0, b"l", crate::slots::slot(b"l"));
-    rig.engine.routes.forget_shortcuts();
+    rig.engine.cache.add_hot_key(&mut rig.engine.core, 0, b"l");
     rig.asks("*2 $3 GET $1 l ");
     let mut settings = with_cache();
     settings.hot_keys.as_mut().expect("it is on").exclude.push("l".into());
@@ -365,7 +370,7 @@ fn a_wait_for_a_key_that_has_left_the_cache_is_not_counted_for_the_next_request(
     rig.supply("v");
     assert_eq!((&*rig.words(shared), &*rig.words(source)), ("*2 $3 GET $1 l ", ""));
     rig.says(shared, &bulk("w"));
-    rig.to(rig.engine.now_us + 100);
+    rig.to(rig.engine.core.now_us + 100);
     rig.asks(GET);
     assert_eq!(rig.replies(), bulk("w") + &bulk("v"));
     assert!(rig.engine.slowlog().is_empty());

@@ -7,7 +7,7 @@ const SECOND_US: u64 = 1_000_000;
 impl Rig {
     /// Lets time pass, and returns whether the session was closed.
     fn is_closed_after(&mut self, us: u64) -> bool {
-        self.engine.set_now(self.engine.now_us + us);
+        self.engine.set_now(self.engine.core.now_us + us);
         self.engine.on_tick();
         let close = Effect::CloseClient { session: self.session };
         self.serve().contains(&close)
@@ -143,7 +143,7 @@ fn many_idle_clients_are_closed_one_after_another() {
     let mut closed = Vec::new();
     for _ in 0..=10 {
         closed.push(rig.serve().len());
-        rig.engine.set_now(rig.engine.now_us + SECOND_US / 10);
+        rig.engine.set_now(rig.engine.core.now_us + SECOND_US / 10);
         rig.engine.on_tick();
     }
     assert_eq!(closed.iter().sum::<usize>(), 2_000);

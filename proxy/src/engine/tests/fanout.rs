@@ -41,7 +41,7 @@ impl Pair {
     /// The connections to a server, and the requests sent on each.
     fn at(&mut self, address: &str) -> Vec<(BackendId, Vec<Sent>)> {
         self.serve();
-        let backends = self.rig.engine.backends.iter();
+        let backends = self.rig.engine.core.backends.iter();
         let of: Vec<BackendId> = backends
             .filter(|(_, backend)| &*backend.address == address && !backend.retired)
             .map(|(index, _)| index)
@@ -65,10 +65,11 @@ impl Pair {
     /// A whole page of SCAN: the server and its cursor, and the cursor returned to the client.
     fn page(&mut self, cursor: u64, next: u64, keys: &[&str]) -> (String, String, u64) {
         self.ask(&format!("SCAN {cursor}"));
-        let address = match self.rig.engine.backends.iter().find(|(_, b)| !b.in_flight.is_empty()) {
-            Some((_, backend)) => backend.address.to_string(),
-            None => panic!("nobody was asked: {}", self.rig.replies()),
-        };
+        let address =
+            match self.rig.engine.core.backends.iter().find(|(_, b)| !b.in_flight.is_empty()) {
+                Some((_, backend)) => backend.address.to_string(),
+                None => panic!("nobody was asked: {}", self.rig.replies()),
+            };
         let (backend, sent) = self.one_at(&address);
         let keys: String = keys.iter().map(|key| bulk(key)).collect();
         let count = keys.matches('$').count();
@@ -293,7 +294,7 @@ fn a_wait_without_a_timeout_ends_when_its_client_stops_sending() {
     let mut pair = Pair::new();
     pair.ask("WAIT 9 0");
     assert!(
-        !pair.rig.engine.sessions[pair.rig.session].flags.has(Flags::PAUSED),
+        !pair.rig.engine.core.sessions[pair.rig.session].flags.contains(Flags::PAUSED),
         "it is read from"
     );
     pair.rig.engine.on_client_eof(pair.rig.session);
@@ -316,10 +317,10 @@ fn a_wait_ends_in_a_transaction_and_when_its_client_is_unblocked() {
     };
     let mut pair = Pair::new();
     pair.ask("WAIT 9 0");
-    assert!(pair.rig.engine.unblock(pair.rig.engine.sessions[pair.rig.session].client, false));
+    assert!(pair.rig.engine.unblock(pair.rig.engine.core.sessions[pair.rig.session].client, false));
     assert_eq!(answer(&mut pair), ":2\r\n");
     assert!(
-        !pair.rig.engine.unblock(pair.rig.engine.sessions[pair.rig.session].client, false),
+        !pair.rig.engine.unblock(pair.rig.engine.core.sessions[pair.rig.session].client, false),
         "it does not wait any more"
     );
     for words in ["MULTI", "WAIT 9 0", "EXEC"] {
@@ -332,7 +333,7 @@ fn a_wait_ends_in_a_transaction_and_when_its_client_is_unblocked() {
 fn a_wait_ends_at_once_when_its_client_is_unblocked_with_an_error() {
     let mut pair = Pair::new();
     pair.ask("WAIT 9 0");
-    let client = pair.rig.engine.sessions[pair.rig.session].client;
+    let client = pair.rig.engine.core.sessions[pair.rig.session].client;
     assert!(pair.rig.engine.unblock(client, true));
     assert_eq!(pair.rig.replies(), "-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n");
     assert!(!pair.rig.engine.unblock(client, true), "it does not wait any more");
@@ -416,7 +417,7 @@ fn a_learned_command_is_looked_up_again_after_a_server_was_down() {
         pair.says(backend, UNKNOWN);
     }
     assert!(pair.rig.replies().starts_with("-ERR unknown command 'X.GET'"));
-    let a = pair.rig.engine.backend_at(0, Lane::own(0), 0);
+    let a = pair.rig.engine.core.backend_at(0, Lane::own(0), 0);
     pair.rig.engine.on_backend_closed(a, "restarted");
     pair.rig.to(100_000);
     pair.serve();
@@ -427,7 +428,7 @@ fn a_learned_command_is_looked_up_again_after_a_server_was_down() {
 #[test]
 fn a_transaction_does_not_run_without_a_command_that_no_server_could_be_asked_about() {
     let mut pair = Pair::new();
-    let backends: Vec<BackendId> = pair.rig.engine.backends.iter().map(|(id, _)| id).collect();
+    let backends: Vec<BackendId> = pair.rig.engine.core.backends.iter().map(|(id, _)| id).collect();
     backends.iter().for_each(|backend| pair.rig.engine.on_backend_closed(*backend, "gone"));
     pair.ask("MULTI");
     pair.ask("X.SET k 1");
@@ -483,7 +484,7 @@ fn a_script_that_a_busy_server_did_not_load_is_loaded_before_the_next_call() {
 #[test]
 fn a_wait_for_more_replicas_gets_its_own_rounds() {
     let mut pair = Pair::new();
-    for server in &mut pair.rig.engine.routes.servers {
+    for server in &mut pair.rig.engine.core.routes.servers {
         server.health.online_replicas = 2;
     }
     pair.ask("WAIT 2 0");
@@ -517,7 +518,7 @@ fn keys_are_listed_although_their_slot_moves_meanwhile() {
 #[test]
 fn a_command_that_only_a_lost_master_may_know_is_not_called_unknown() {
     let mut pair = Pair::new();
-    let b = pair.rig.engine.backend_at(1, Lane::own(0), 0);
+    let b = pair.rig.engine.core.backend_at(1, Lane::own(0), 0);
     pair.rig.engine.on_backend_closed(b, "gone");
     pair.ask("X.GET k");
     let (a, _) = pair.one_at("a:1");
@@ -535,7 +536,7 @@ fn a_proxy_that_was_shut_out_visits_all_groups_in_a_later_pass() {
     let (_, _, next) = one.page(next, 9, &[]);
     one.install(4, back);
     let (_, _, next) = one.page(next, 0, &[]);
-    other.rig.engine.fans.history.lose_sight(&"b:1".into());
+    other.rig.engine.fans.on_fenced_out(&"b:1".into());
     other.install(4, back);
     let (server, _, next) = other.page(next, 0, &[]);
     assert_eq!(server, "a:1");

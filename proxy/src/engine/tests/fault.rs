@@ -23,7 +23,7 @@ fn a_client_whose_reply_was_taken_and_not_passed_on_is_the_one_that_is_closed() 
     let mut rig = Rig::new(settings());
     rig.ask(GET);
     let backend = rig.backend("a:1", 0);
-    rig.engine.backends[backend].in_flight.pop_front();
+    rig.engine.core.backends[backend].in_flight.pop_front();
     assert_eq!(rig.engine.recover(None), Ok(true));
     assert!(rig.serve().contains(&Effect::CloseClient { session: rig.session }));
 }
@@ -55,7 +55,7 @@ fn a_shared_request_is_sent_again_if_a_fault_prevented_sending_it() {
     let culprit = rig.engine.on_client_open(2, None);
     rig.run("KIND.GET k");
     // The request was recorded as sent, but was not sent.
-    rig.engine.backends[backend].in_flight.clear();
+    rig.engine.core.backends[backend].in_flight.clear();
     assert!(rig.engine.audit().is_err());
     assert_eq!(rig.engine.recover(Some(culprit)), Ok(true));
     rig.serve();

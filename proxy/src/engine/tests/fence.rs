@@ -17,13 +17,13 @@ impl Rig {
         let backend = self.backend("a:1", 0);
         self.engine.on_backend_closed(backend, "gone");
         // The longest pause after a first failure.
-        self.to(self.engine.now_us + 20_000);
+        self.to(self.engine.core.now_us + 20_000);
         self.serve();
         backend
     }
 
     fn is_ready(&self, backend: BackendId) -> bool {
-        self.engine.backends[backend].state == backend::State::Ready
+        self.engine.core.backends[backend].state == backend::State::Ready
     }
 
     /// The error for a request that cannot be sent.
@@ -111,7 +111,7 @@ fn a_server_whose_client_command_is_renamed_is_used_only_without_a_metadata_grou
         let backend = rig.reopen();
         rig.engine.on_backend_bytes(backend, renamed);
         assert_eq!(rig.is_ready(backend), is_used);
-        let why = &rig.engine.backends[backend].last_error;
+        let why = &rig.engine.core.backends[backend].last_error;
         assert_eq!(why.contains("remove `rename-command CLIENT`"), !is_used, "{why}");
     }
 }
@@ -123,7 +123,7 @@ fn a_topology_that_arrives_while_a_fenced_connection_closes_allows_reconnecting_
     let backend = rig.reopen();
     rig.engine.on_backend_bytes(backend, format!("+OK\r\n+OK\r\n*0\r\n{}", rig.fence).as_bytes());
     rig.engine.on_topology(&one_group(2, "a:1", &[]));
-    assert_eq!(rig.engine.backends[backend].state, backend::State::Closing);
+    assert_eq!(rig.engine.core.backends[backend].state, backend::State::Closing);
     rig.serve();
     assert!(rig.is_ready(backend));
 }
@@ -272,7 +272,7 @@ fn a_restarted_master_serves_nobody_until_its_run_id_is_stored_with_its_fence() 
         assert!(refusal.contains("was restarted: it is not used until"), "{refusal}");
     }
     rig.fence = fence(1, "two", 1);
-    rig.to(rig.engine.now_us + 2_000_000);
+    rig.to(rig.engine.core.now_us + 2_000_000);
     rig.serve();
     let backend = rig.backend("a:1", 0);
     assert!(rig.is_ready(backend));
@@ -288,7 +288,8 @@ fn a_plain_fence_and_a_name_without_the_process_belong_to_cluster_version_1() {
         let mut settings = following();
         settings.bearer = "token:1f".into();
         let mut rig = Rig::new(settings);
-        let topology = Topology { epoch: 2, is_v1, ..Topology::clone(&rig.engine.routes.topology) };
+        let topology =
+            Topology { epoch: 2, is_v1, ..Topology::clone(&rig.engine.core.routes.topology) };
         rig.engine.on_topology(&Arc::new(topology));
         rig.serve();
         let backend = rig.reopen();
@@ -321,7 +322,7 @@ fn the_copies_of_an_evicted_fence_decide_who_may_use_a_master() {
         rig.engine.on_topology(&guarded(2));
         rig.users = users(1, copies);
         let backend = rig.reconnect();
-        let why = &rig.engine.backends[backend].last_error;
+        let why = &rig.engine.core.backends[backend].last_error;
         assert!(why.contains(refusal), "{copies:?}: {why}");
         assert_eq!(rig.is_ready(backend), refusal.is_empty(), "{copies:?}: {why}");
     }
@@ -348,7 +349,7 @@ fn the_copy_of_the_fence_is_found_among_any_number_of_users() {
         for piece in format!("+OK\r\n+OK\r\n{users}$-1\r\n").as_bytes().chunks(999) {
             rig.engine.on_backend_bytes(backend, piece);
         }
-        let why = &rig.engine.backends[backend].last_error;
+        let why = &rig.engine.core.backends[backend].last_error;
         assert_eq!((rig.is_ready(backend), why.contains("epoch 2")), (is_used, !is_used), "{why}");
     }
 }

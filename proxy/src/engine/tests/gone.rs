@@ -29,7 +29,8 @@ fn sends(rig: &mut Rig, requests: &str) {
 }
 
 fn all_sent(rig: &mut Rig) {
-    let backends: Vec<BackendId> = rig.engine.backends.iter().map(|(index, _)| index).collect();
+    let backends: Vec<BackendId> =
+        rig.engine.core.backends.iter().map(|(index, _)| index).collect();
     for backend in backends {
         rig.sent(backend);
     }
@@ -119,7 +120,7 @@ impl Rig {
 
     /// The servers reply late to the requests.
     fn late_answers(&mut self) {
-        let all = self.engine.backends.iter();
+        let all = self.engine.core.backends.iter();
         let busy: Vec<(BackendId, usize)> =
             all.map(|(index, backend)| (index, backend.in_flight.len())).collect();
         for (backend, count) in busy {
@@ -136,15 +137,15 @@ impl Rig {
             Kind::Reply { session, .. } => session == self.session,
             _ => false,
         };
-        let mut all = self.engine.backends.iter();
+        let mut all = self.engine.core.backends.iter();
         let (index, backend) =
             all.find(|(_, backend)| backend.in_flight.back().is_some_and(is_its))?;
         Some((index, backend.in_flight.len() - 1))
     }
 
     fn lent(&self) -> usize {
-        let lent = self.engine.backends.iter().filter(|(_, backend)| {
-            backend.role == backend::Role::Dedicated && backend.lessee.is_some()
+        let lent = self.engine.core.backends.iter().filter(|(_, backend)| {
+            backend.role == backend::Role::Dedicated && backend.lease.lessee.is_some()
         });
         lent.count()
     }
@@ -158,13 +159,14 @@ fn a_session_that_ends_in_any_state_leaves_nothing_behind() {
             bring(&mut rig);
             rig.goes(end);
             let what = format!("{state}, {end:?}");
-            assert_eq!(rig.engine.blocked_sessions(), 0, "{what}");
-            assert!(rig.engine.leases.sessions.is_empty(), "{what}");
+            assert_eq!(rig.engine.stats().metrics.sessions_blocked, 0, "{what}");
+            assert_eq!(rig.engine.blocking.sessions().count(), 0, "{what}");
+            assert_eq!(rig.engine.transactions.sessions().count(), 0, "{what}");
             rig.late_answers();
             assert_eq!(rig.engine.sessions(), 0, "{what}");
             assert_eq!(rig.lent(), 0, "{what}");
             let dedicated = rig.dedicated("a:1").len() + rig.dedicated("b:1").len();
-            assert_eq!(rig.engine.leases.connections, dedicated, "{what}");
+            assert_eq!(rig.engine.core.leases.connections, dedicated, "{what}");
         }
     }
 }
@@ -191,7 +193,7 @@ fn the_next_client_gets_its_own_replies_whatever_state_the_previous_one_left_in(
             rig.says(index, "$1\r\n2\r\n");
             assert_eq!(rig.replies(), "$1\r\n2\r\n", "{state}, {end:?}");
             rig.asks(POP);
-            let blocked = rig.engine.backends.iter().find(|(_, backend)| {
+            let blocked = rig.engine.core.backends.iter().find(|(_, backend)| {
                 matches!(backend.in_flight.back().map(|sent| sent.kind), Some(Kind::Blocked { .. }))
             });
             let own = blocked.expect("it is sent").0;

@@ -62,7 +62,7 @@ fn a_master_that_reports_being_a_replica_is_resolved_and_connected_to_again() {
         rig.ask(request);
         rig.sent(before);
         // A script that is not loaded on the connection is loaded first.
-        let loads = rig.engine.backends[before].in_flight.len()
+        let loads = rig.engine.core.backends[before].in_flight.len()
             - answer.lines().filter(|line| !line.starts_with("*1")).count();
         rig.says(before, &format!("{}{answer}", "+OK\r\n".repeat(loads)));
         rig.turn();
@@ -190,7 +190,7 @@ fn a_replica_is_read_from_only_while_it_follows_its_master_closely() {
 #[test]
 fn without_a_limit_on_its_lag_a_replica_must_still_have_data_of_its_master() {
     let (mut rig, main, copy) = with_replica();
-    (rig.engine.settings.replica_lag_us, rig.engine.settings.ping_us) = (0, 500_000);
+    (rig.engine.core.settings.replica_lag_us, rig.engine.core.settings.ping_us) = (0, 500_000);
     let mut now_us = 1_000_000;
     let mut says = |rig: &mut Rig, word: &str| {
         now_us += 500_000;
@@ -306,7 +306,7 @@ fn a_server_that_accepts_connections_but_never_answers_is_down() {
             lose(&mut rig);
         }
         rig.ask("*2 $6 SCRIPT $4 KILL ");
-        let controller = rig.engine.controller(0);
+        let controller = rig.engine.core.controller(0);
         rig.engine.on_backend_open(controller);
         assert_eq!(rig.words(controller), "*2 $6 SCRIPT $4 KILL ", "without a handshake");
         if !lost_first {
@@ -330,7 +330,7 @@ fn a_server_that_runs_an_endless_script_is_up_as_long_as_it_says_busy() {
     for ms in (0..20_000).step_by(100) {
         rig.to(ms * 1000);
         rig.serve();
-        let controllers = rig.engine.backends.iter();
+        let controllers = rig.engine.core.backends.iter();
         let controller = controllers.map(|(backend, _)| backend).find(|backend| *backend != script);
         let Some(controller) = controller else { continue };
         if !rig.sent(controller).is_empty() {
@@ -358,7 +358,7 @@ fn clients_are_told_that_a_script_keeps_their_server_busy() {
     for ms in (0..7_000).step_by(100) {
         rig.to(ms * 1000);
         rig.serve();
-        let mut others = rig.engine.backends.iter().map(|(backend, _)| backend);
+        let mut others = rig.engine.core.backends.iter().map(|(backend, _)| backend);
         if let Some(controller) = others.find(|backend| *backend != script)
             && !rig.sent(controller).is_empty()
         {
@@ -404,7 +404,7 @@ fn a_server_that_runs_its_part_of_a_long_transaction_is_not_given_up() {
         let (a, b) = (rig.only_dedicated("a:1"), rig.only_dedicated("b:1"));
         for own in [a, b] {
             rig.sent(own);
-            let queued = rig.engine.backends[own].in_flight.len();
+            let queued = rig.engine.core.backends[own].in_flight.len();
             rig.says(own, &"+OK\r\n".repeat(queued));
         }
         rig.turn();
@@ -416,7 +416,7 @@ fn a_server_that_runs_its_part_of_a_long_transaction_is_not_given_up() {
         assert_eq!(rig.words(shared), GET);
         rig.to(3_000_000);
         assert_eq!(rig.replies(), "", "{long}");
-        let silences = rig.engine.silences();
+        let silences = rig.engine.core.silences();
         let master = silences.iter().find(|master| master.address == "b:1").expect("a master");
         assert!(master.is_busy && master.waited_us > 2_000_000, "{long}: {master:?}");
         rig.says(b, "*2\r\n+OK\r\n+OK\r\n");
@@ -505,7 +505,7 @@ fn a_replica_that_was_removed_while_it_runs_a_script_may_still_say_busy() {
     let controller = (0..60).find_map(|tenth| {
         rig.to(tenth * 100_000);
         rig.serve();
-        let mut all = rig.engine.backends.iter();
+        let mut all = rig.engine.core.backends.iter();
         all.find(|(_, one)| one.role == backend::Role::Controller).map(|(id, _)| id)
     });
     let controller = controller.expect("it is asked");

@@ -17,8 +17,9 @@ fn rig(write_acks: u8) -> Rig {
 fn reports(rig: &mut Rig, lags: &[u32]) {
     let one = |(lag, port)| format!("slave0:ip=b,port={port},state=online,offset=1,lag={lag}\r\n");
     let info = format!("role:master\r\n{}", lags.iter().zip(1..).map(one).collect::<String>());
-    let entry = InFlight::look(rig.engine.now_us);
-    rig.engine.on_role(rig.backend("a:1", 0), &entry, bulk(&info).as_bytes());
+    let entry = InFlight::check_role(rig.engine.core.now_us);
+    rig.engine.core.on_role(rig.backend("a:1", 0), &entry, bulk(&info).as_bytes());
+    rig.engine.handle_events();
 }
 
 /// Whether a read is served, and whether the proxy is healthy.
@@ -123,7 +124,7 @@ fn with_write_acks_the_last_replica_is_remembered_however_long_it_has_been_gone(
 
 /// Cuts the proxy off together with the master, which has `write_acks`.
 pub(super) fn isolate(rig: &mut Rig) {
-    let mut topology = (*rig.engine.routes.topology).clone();
+    let mut topology = (*rig.engine.core.routes.topology).clone();
     topology.epoch += 1;
     topology.groups[0].has_replicas = true;
     topology.groups[0].write_acks = WriteAcks { replicas: 1, timeout_us: 1_000_000 };

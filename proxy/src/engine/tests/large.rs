@@ -11,13 +11,13 @@ fn busy_s(requests: &[&str]) -> u64 {
     let mut rig = Rig::new(settings);
     rig.runs(requests);
     rig.replies();
-    let backends: Vec<BackendId> = rig.engine.backends.iter().map(|(id, _)| id).collect();
+    let backends: Vec<BackendId> = rig.engine.core.backends.iter().map(|(id, _)| id).collect();
     for backend in backends {
         rig.sent(backend);
     }
     let is_busy = |second: &u64| {
         rig.to(second * 1_000_000);
-        let is_busy = rig.engine.silences().iter().any(|master| master.is_busy);
+        let is_busy = rig.engine.core.silences().iter().any(|master| master.is_busy);
         assert!(!is_busy || rig.replies().is_empty(), "given up after {second} s");
         is_busy
     };

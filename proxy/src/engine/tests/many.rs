@@ -161,13 +161,13 @@ fn a_server_that_sends_the_proxy_an_endless_reply_is_given_up() {
     let mut rig = Rig::new(Settings { ping_us: 1_000_000, recv_timeout_us: 0, ..settings() });
     let backend = rig.backend("a:1", 0);
     rig.sent(backend);
-    assert!(!rig.engine.backends[backend].in_flight.is_empty(), "the proxy asks by itself");
+    assert!(!rig.engine.core.backends[backend].in_flight.is_empty(), "the proxy asks by itself");
     rig.engine.on_backend_bytes(backend, b"$1000000000\r\n");
     for _ in 0..100 {
         rig.engine.on_backend_bytes(backend, &[b'x'; 10_000]);
     }
-    let target = &rig.engine.backends[backend];
-    assert!(target.partial.capacity() < 200_000, "{}", target.partial.capacity());
+    let target = &rig.engine.core.backends[backend];
+    assert!(target.reply.partial.capacity() < 200_000, "{}", target.reply.partial.capacity());
     assert!(target.last_error.contains("is too long"), "{}", target.last_error);
 }
 
@@ -312,7 +312,7 @@ fn requests_do_not_wait_behind_replies_to_a_client_that_has_left() {
     rig.turn();
     assert_eq!(rig.replies(), "+OK\r\n");
     assert_eq!(rig.words(new), GET);
-    assert!(!rig.engine.backends.contains(old), "it is closed when all is answered");
+    assert!(!rig.engine.core.backends.contains(old), "it is closed when all is answered");
 }
 
 #[test]
@@ -330,7 +330,7 @@ fn a_connection_is_closed_as_soon_as_nobody_waits_for_its_replies() {
         send_large(&mut rig, old);
     }
     rig.turn();
-    assert!(!rig.engine.backends.contains(old));
+    assert!(!rig.engine.core.backends.contains(old));
     rig.session = last;
     assert_eq!(rig.replies(), "+OK\r\n");
     rig.asks(GET);
@@ -345,10 +345,10 @@ fn a_write_of_a_client_that_has_left_is_given_the_time_to_run() {
         send_large(&mut rig, old);
     }
     rig.turn();
-    assert!(rig.engine.backends.contains(old));
+    assert!(rig.engine.core.backends.contains(old));
     rig.says(old, "+OK\r\n+OK\r\n");
     rig.turn();
-    assert!(!rig.engine.backends.contains(old));
+    assert!(!rig.engine.core.backends.contains(old));
     assert_eq!(rig.replies(), "+OK\r\n");
 }
 

@@ -127,7 +127,8 @@ fn channels_are_also_subscribed_where_scripts_of_a_placed_database_run() {
     let mut rig = placed(&[(Some(1), "")]);
     rig.runs(&["SUBSCRIBE x"]);
     rig.serve();
-    let feeds = rig.engine.backends.iter().filter(|(_, one)| one.role == backend::Role::Subscriber);
+    let feeds =
+        rig.engine.core.backends.iter().filter(|(_, one)| one.role == backend::Role::Subscriber);
     let feeds: Vec<BackendId> = feeds.map(|(feed, _)| feed).collect();
     assert_eq!(feeds.len(), 2);
     for (place, feed) in feeds.into_iter().enumerate() {

@@ -11,7 +11,7 @@ const AT_B: SlotState = SlotState::Stable(GroupIndex(1));
 impl Rig {
     /// The connection that is subscribed for all sessions.
     fn feed(&self, address: &str) -> BackendId {
-        let mut found = self.engine.backends.iter().filter(|(_, backend)| {
+        let mut found = self.engine.core.backends.iter().filter(|(_, backend)| {
             &*backend.address == address && backend.role == Role::Subscriber && !backend.retired
         });
         found.next().expect("a subscriber connection").0
@@ -147,7 +147,7 @@ fn a_server_is_told_when_the_last_session_has_gone() {
     assert_eq!(rig.told("a:1"), LEFT);
     rig.say("a:1", &format!("*3 $11 unsubscribe {TWO}:1 "));
     rig.say("a:1", LEAVES);
-    assert!(rig.engine.hub.is_idle());
+    assert!(rig.engine.pubsub.is_idle());
     assert_eq!(rig.engine.sessions(), 0);
 }
 
@@ -159,7 +159,7 @@ fn a_servers_refusal_goes_to_the_client_and_the_session_continues() {
     rig.say("a:1", "-NOPERM\u{a0}no ");
     rig.serve();
     assert_eq!(rig.heard(), "-NOPERM\u{a0}no +PONG ");
-    assert!(rig.engine.hub.is_idle());
+    assert!(rig.engine.pubsub.is_idle());
 }
 
 #[test]
@@ -213,12 +213,12 @@ fn refused_subscriptions_are_tried_again_until_they_are_confirmed_even_if_the_se
     rig.say("a:1", "-OOM\u{a0}command\u{a0}not\u{a0}allowed ");
     rig.engine.on_backend_closed(feed, "gone");
     rig.to(1_200_000);
-    assert_ne!(rig.engine.retry_due_us(), u64::MAX, "the server has not accepted it");
+    assert_ne!(rig.engine.pubsub.due_us(), u64::MAX, "the server has not accepted it");
     rig.serve();
     assert_eq!(rig.told("a:1"), ASKED);
     rig.say("a:1", CONFIRMED);
     rig.to(10_000_000);
-    assert_eq!(rig.engine.retry_due_us(), u64::MAX);
+    assert_eq!(rig.engine.pubsub.due_us(), u64::MAX);
 }
 
 #[test]
@@ -232,11 +232,14 @@ fn a_subscription_that_a_server_refuses_is_shown_and_retried_until_it_is_accepte
     for _ in 0..20 {
         rig.say("a:1", "-OOM\u{a0}command\u{a0}not\u{a0}allowed ");
         assert_eq!(rig.engine.stats().pubsub.refused, 1);
-        let since = rig.engine.now_us;
+        let since = rig.engine.core.now_us;
         let mut told = String::new();
         while told.is_empty() {
             told = rig.told_next();
-            assert!(rig.engine.now_us - since < 6_000_000, "the pauses grow, but not for ever");
+            assert!(
+                rig.engine.core.now_us - since < 6_000_000,
+                "the pauses grow, but not for ever"
+            );
         }
         assert_eq!(told, ASKED);
     }
@@ -264,7 +267,7 @@ fn pings_detect_the_connection_of_a_frozen_server() {
     assert_eq!(rig.told("a:1"), "*1 $4 PING ");
     let feed = rig.feed("a:1");
     rig.to(2_500_000);
-    assert_eq!(rig.engine.backends[feed].counters.timeouts, 1);
+    assert_eq!(rig.engine.core.backends[feed].counters.timeouts, 1);
 }
 
 #[test]
@@ -325,7 +328,7 @@ fn a_master_that_has_given_away_its_last_slot_is_listened_to_until_all_its_messa
     rig.engine.on_backend_bytes(feed, last.as_bytes());
     assert_eq!(rig.heard(), format!("{}{}", message(1), message(2)));
     rig.serve();
-    assert!(!rig.engine.backends.contains(feed), "it is not needed any more");
+    assert!(!rig.engine.core.backends.contains(feed), "it is not needed any more");
     rig.engine.audit().expect("healthy");
 }
 
@@ -350,7 +353,7 @@ fn a_master_that_becomes_a_replica_is_not_listened_to_any_more() {
     rig.say("b:1", CONFIRMED);
     rig.say("b:1", &message(1));
     // It may repeat the messages of its new master.
-    if rig.engine.backends.contains(feed) {
+    if rig.engine.core.backends.contains(feed) {
         let repeated = message(1).replace(' ', "\r\n");
         rig.engine.on_backend_bytes(feed, repeated.as_bytes());
     }

@@ -8,7 +8,7 @@ const SCRIPT: &str = "EVAL return(1) 1 app:1";
 impl Rig {
     /// The connection that is logged in as the session's user.
     fn acting(&self) -> BackendId {
-        let mut all = self.engine.backends.iter();
+        let mut all = self.engine.core.backends.iter();
         all.find(|(_, backend)| backend.user != 0).expect("there is one").0
     }
 }
@@ -66,8 +66,8 @@ fn changed_rules_apply_to_open_sessions() {
     rig.replies();
     let before = rig.acting();
     let again = |rig: &mut Rig, rules: &str| {
-        let users = Rig::of_user(rules).engine.settings.users.clone();
-        let settings = Settings { users, ..rig.engine.settings.clone() };
+        let users = Rig::of_user(rules).engine.core.settings.users.clone();
+        let settings = Settings { users, ..rig.engine.core.settings.clone() };
         rig.engine.on_settings(settings);
         rig.turn();
     };
@@ -75,11 +75,14 @@ fn changed_rules_apply_to_open_sessions() {
     rig.run("GET app:1");
     assert!(rig.replies().starts_with("-NOPERM "), "no longer allowed");
     rig.run(SCRIPT);
-    assert!(!rig.engine.backends.contains(before), "the server knew the user by the old rules");
+    assert!(
+        !rig.engine.core.backends.contains(before),
+        "the server knew the user by the old rules"
+    );
     assert_eq!(rig.words(rig.acting()), "*4 $4 EVAL $9 return(1) $1 1 $5 app:1 ");
     rig.answer();
     rig.replies();
-    let settings = Settings { users: Users::default(), ..rig.engine.settings.clone() };
+    let settings = Settings { users: Users::default(), ..rig.engine.core.settings.clone() };
     rig.engine.on_settings(settings);
     assert!(rig.turn().contains(&Effect::CloseClient { session: rig.session }), "it is gone");
 }
@@ -91,14 +94,14 @@ fn a_connection_that_watches_keys_under_old_rules_runs_no_more_scripts() {
     let before = rig.acting();
     rig.answer();
     rig.replies();
-    let users = Rig::of_user("+@all -get").engine.settings.users.clone();
-    rig.engine.on_settings(Settings { users, ..rig.engine.settings.clone() });
+    let users = Rig::of_user("+@all -get").engine.core.settings.users.clone();
+    rig.engine.on_settings(Settings { users, ..rig.engine.core.settings.clone() });
     rig.turn();
     for request in ["MULTI", SCRIPT, "EXEC"] {
         rig.run(request);
     }
     assert_eq!(rig.replies(), "+OK\r\n+QUEUED\r\n*-1\r\n");
-    assert!(!rig.engine.backends.contains(before));
+    assert!(!rig.engine.core.backends.contains(before));
     rig.run("WATCH app:1");
     assert_eq!(rig.words(rig.acting()), "*2 $5 WATCH $5 app:1 ");
 }
@@ -109,8 +112,8 @@ fn a_wait_that_has_taken_an_element_returns_it_even_under_new_rules() {
     let mut rig = Rig::of_user("+@all");
     rig.run("BLPOP app:1 0");
     let own = rig.only_dedicated("a:1");
-    let users = Rig::of_user("+@all -blpop").engine.settings.users.clone();
-    rig.engine.on_settings(Settings { users, ..rig.engine.settings.clone() });
+    let users = Rig::of_user("+@all -blpop").engine.core.settings.users.clone();
+    rig.engine.on_settings(Settings { users, ..rig.engine.core.settings.clone() });
     rig.says(own, FOUND);
     rig.turn();
     assert_eq!(rig.replies(), FOUND);
@@ -134,7 +137,7 @@ fn queued_commands_and_subscriptions_end_under_new_rules() {
     let session = std::mem::replace(&mut rig.session, listener);
     rig.run("SUBSCRIBE pay");
     let users = user("+@all -del", "news:*");
-    rig.engine.on_settings(Settings { users, ..rig.engine.settings.clone() });
+    rig.engine.on_settings(Settings { users, ..rig.engine.core.settings.clone() });
     assert!(rig.turn().contains(&Effect::CloseClient { session: listener }));
     rig.session = session;
     rig.run("EXEC");

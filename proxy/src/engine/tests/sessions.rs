@@ -58,7 +58,7 @@ fn sessions_that_come_and_go_while_a_slot_is_locked_leave_nothing() {
         rig.ask(GET);
         rig.engine.on_client_closed(rig.session);
     }
-    assert!(rig.engine.parked.len() < 100, "{}", rig.engine.parked.len());
+    assert!(rig.engine.core.parked.len() < 100, "{}", rig.engine.core.parked.len());
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_request_of_many_small_arguments_is_not_copied_with_every_piece_of_it() {
     let mut capacity = 0;
     for _ in 0..190 {
         rig.ask(&piece);
-        let now = rig.engine.sessions[rig.session].input.capacity();
+        let now = rig.engine.core.sessions[rig.session].input.capacity();
         moves += usize::from(now != capacity);
         capacity = now;
     }
@@ -147,7 +147,8 @@ fn a_reply_that_waits_for_its_turn_is_counted_as_it_arrives() {
     rig.ask(&format!("{GET}*2 $3 GET $1 {other} "));
     // The first request gets no reply.
     rig.serve();
-    let backends: Vec<BackendId> = rig.engine.backends.iter().map(|(index, _)| index).collect();
+    let backends: Vec<BackendId> =
+        rig.engine.core.backends.iter().map(|(index, _)| index).collect();
     let request = format!("$1\r\n{other}\r\n");
     let mut late = backends
         .into_iter()
@@ -158,11 +159,11 @@ fn a_reply_that_waits_for_its_turn_is_counted_as_it_arrives() {
         rig.engine.on_backend_bytes(late, &[b'x'; 10_000]);
     }
     assert_eq!(rig.serve(), [Effect::CloseClient { session: rig.session }]);
-    assert!(rig.engine.backends[late].partial.len() <= 110_000);
+    assert!(rig.engine.core.backends[late].reply.partial.len() <= 110_000);
     // The rest of the reply is read and dropped, and the connection stays in use.
     rig.engine.on_backend_bytes(late, &[b'x'; 800_000]);
     rig.engine.on_backend_bytes(late, b"\r\n");
-    assert!(rig.engine.backends[late].in_flight.is_empty());
+    assert!(rig.engine.core.backends[late].in_flight.is_empty());
     rig.engine.audit().expect("healthy");
 }
 
@@ -202,7 +203,7 @@ fn a_session_with_no_touch_has_other_connections_and_an_older_server_is_no_obsta
     rig.ask("*1 $4 PING *3 $6 CLIENT $8 NO-TOUCH $2 ON *2 $3 GET $1 k ");
     assert_eq!(rig.replies(), "+PONG\r\n+OK\r\n");
     let is_other = |rig: &Rig| {
-        let mut all = rig.engine.backends.iter();
+        let mut all = rig.engine.core.backends.iter();
         all.find(|(_, backend)| backend.no_touch).map(|(index, _)| index)
     };
     let other = is_other(&rig).expect("a separate connection");
@@ -228,7 +229,7 @@ fn a_long_pipeline_is_not_moved_for_each_of_its_requests() {
     const COUNT: usize = 10_000;
     let mut rig = Rig::new(settings());
     rig.ask(&"*1 $6 DBSIZE ".repeat(COUNT));
-    let target = &rig.engine.sessions[rig.session];
+    let target = &rig.engine.core.sessions[rig.session];
     assert_eq!(target.input.len(), COUNT * 16, "it stays where it is");
     assert_eq!(target.waiting_input().len(), (COUNT - 1) * 16);
     let mut replies = 0;
@@ -238,5 +239,5 @@ fn a_long_pipeline_is_not_moved_for_each_of_its_requests() {
         replies += rig.replies().matches("\r\n").count();
     }
     assert_eq!(replies, COUNT);
-    assert!(rig.engine.sessions[rig.session].input.is_empty());
+    assert!(rig.engine.core.sessions[rig.session].input.is_empty());
 }

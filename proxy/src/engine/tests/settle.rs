@@ -99,7 +99,7 @@ fn other_slots_continue_while_one_waits() {
     rig.ask(&GET.replace('k', "l").repeat(3));
     rig.engine.on_backend_bytes(a, b"$-1\r\n");
     assert_eq!(rig.settled(), [2]);
-    assert_eq!(rig.engine.backends[a].in_flight.len(), 3);
+    assert_eq!(rig.engine.core.backends[a].in_flight.len(), 3);
 }
 
 #[test]
@@ -268,7 +268,7 @@ fn every_part_of_a_split_request_is_in_flight() {
 fn all_keys_of_a_transaction_are_waited_for_and_not_only_those_that_its_client_watches() {
     let mut rig = Rig::new(settings());
     rig.asks("*2 $5 WATCH $1 k ");
-    let mut backends = rig.engine.backends.iter();
+    let mut backends = rig.engine.core.backends.iter();
     let own = backends.find(|(_, backend)| backend.role == backend::Role::Dedicated);
     let own = own.expect("a client that watches has a connection").0;
     rig.sent(own);
@@ -284,9 +284,9 @@ fn all_keys_of_a_transaction_are_waited_for_and_not_only_those_that_its_client_w
 fn offsets_that_wrap_around_do_not_end_a_wait_early_or_late() {
     let mut rig = Rig::new(settings());
     let a = rig.backend("a:1", 0);
-    rig.engine.backends[a].written = u32::MAX - 10;
+    rig.engine.core.backends[a].written = u32::MAX - 10;
     rig.ask(&GET.repeat(2));
-    assert!(rig.engine.backends[a].written < 100, "it has wrapped");
+    assert!(rig.engine.core.backends[a].written < 100, "it has wrapped");
     assert_eq!(rig.change(2, &[("k", ON_B)]), NOT_YET);
     rig.ask(&GET.replace('k', "l"));
     rig.engine.on_backend_bytes(a, b"$-1\r\n");

@@ -25,7 +25,7 @@ impl Rig {
 
     /// The connection that receives notifications about keys.
     fn lookout(&self, address: &str) -> BackendId {
-        let mut all = self.engine.backends.iter();
+        let mut all = self.engine.core.backends.iter();
         let found = all.find(|(_, backend)| {
             backend.role == backend::Role::Lookout && &*backend.address == address
         });
@@ -70,7 +70,7 @@ fn requests_for_one_key_are_not_overtaken_where_a_server_has_several_connections
     let mut rig = Rig::new(settings_with(|config| config.backend_primary_parallel = 2));
     rig.runs(&["SET a 1", "SET d 1", "RENAME a d", "GET d"]);
     let shared = |rig: &Rig| -> Vec<BackendId> {
-        rig.engine.backends.iter().map(|(backend, _)| backend).collect()
+        rig.engine.core.backends.iter().map(|(backend, _)| backend).collect()
     };
     let count = |rig: &mut Rig| -> usize {
         shared(rig).into_iter().map(|backend| rig.lines(backend).len()).sum()

@@ -1,8 +1,8 @@
 //! Sessions that use tracking: which invalidations they receive, and when.
 
-use super::super::backend::{Role, State};
 use super::settle::groups;
 use super::*;
+use crate::engine::core::connections::backend::{Role, State};
 
 const ON_B: SlotState = SlotState::Stable(GroupIndex(1));
 const ALL: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
@@ -34,7 +34,7 @@ impl Rig {
 
     /// The session's own connection to a server.
     pub(super) fn tracker(&self, address: &str) -> BackendId {
-        let mut found = self.engine.backends.iter().filter(|(_, backend)| {
+        let mut found = self.engine.core.backends.iter().filter(|(_, backend)| {
             backend.role == Role::Tracker && &*backend.address == address && !backend.retired
         });
         found.next().expect("there is one").0
@@ -218,7 +218,7 @@ fn an_exec_after_the_watching_connection_was_lost_runs_nothing() {
     rig.engine.set_now(due);
     rig.engine.on_tick();
     rig.serve();
-    assert_eq!(rig.engine.backends[a].state, State::Ready);
+    assert_eq!(rig.engine.core.backends[a].state, State::Ready);
     rig.replies();
     rig.run("MULTI");
     rig.run("SET k 1");
@@ -263,7 +263,7 @@ fn bcast_is_confirmed_when_every_server_tracks() {
     rig.engine.on_client_closed(rig.session);
     rig.serve();
     rig.engine.audit().expect("healthy");
-    assert!(rig.engine.backends.iter().all(|(_, backend)| backend.role != Role::Tracker));
+    assert!(rig.engine.core.backends.iter().all(|(_, backend)| backend.role != Role::Tracker));
 }
 
 #[test]
@@ -302,7 +302,7 @@ fn bcast_does_not_report_reserved_keys() {
 
 /// The connection to a server that receives the redirected invalidations.
 fn receiver(rig: &Rig, address: &str) -> BackendId {
-    let mut found = rig.engine.backends.iter().filter(|(_, backend)| {
+    let mut found = rig.engine.core.backends.iter().filter(|(_, backend)| {
         backend.role == Role::Receiver && &*backend.address == address && !backend.retired
     });
     found.next().expect("there is one").0
@@ -313,7 +313,7 @@ fn redirected() -> Rig {
     let mut rig = Rig::new(settings());
     rig.change(2, &[("l", ON_B)]);
     rig.run("SUBSCRIBE __redis__:invalidate");
-    let feeds = rig.engine.backends.iter().filter(|(_, feed)| !feed.in_flight.is_empty());
+    let feeds = rig.engine.core.backends.iter().filter(|(_, feed)| !feed.in_flight.is_empty());
     let feeds: Vec<BackendId> = feeds.map(|(feed, _)| feed).collect();
     rig.answers(feeds[0], "*3\r\n$9\r\nsubscribe\r\n$20\r\n__redis__:invalidate\r\n:1\r\n");
     rig.replies();
@@ -322,7 +322,7 @@ fn redirected() -> Rig {
     rig.run("GET k");
     let a = rig.tracker("a:1");
     let told = request("CLIENT TRACKING ON REDIRECT 7 NOLOOP");
-    assert_eq!(rig.engine.backends[a].tracking, told.as_bytes());
+    assert_eq!(rig.engine.core.backends[a].handshake.tracking, told.as_bytes());
     rig.answers(a, "$1\r\n1\r\n");
     assert_eq!(rig.replies(), "+OK\r\n$1\r\n1\r\n");
     rig
@@ -331,7 +331,7 @@ fn redirected() -> Rig {
 /// The message that the listener receives about these keys.
 fn heard(rig: &mut Rig) -> String {
     let reader = rig.session;
-    let found = rig.engine.sessions.iter().find(|(_, session)| session.client == 1);
+    let found = rig.engine.core.sessions.iter().find(|(_, session)| session.client == 1);
     rig.session = found.expect("the listener").0;
     let heard = rig.replies();
     rig.session = reader;
@@ -350,7 +350,7 @@ fn invalidations_for_a_resp2_client_go_to_its_redirect_target() {
     rig.run("CLIENT GETREDIR");
     assert_eq!(rig.replies(), ":1\r\n");
     rig.run("CLIENT TRACKING OFF");
-    assert!(rig.engine.backends.iter().all(|(_, left)| left.role != Role::Receiver));
+    assert!(rig.engine.core.backends.iter().all(|(_, left)| left.role != Role::Receiver));
 }
 
 #[test]
@@ -375,14 +375,14 @@ fn all_keys_are_invalidated_when_the_redirect_target_loses_its_connection() {
 #[test]
 fn a_connection_to_a_silent_server_redirects_like_any_other() {
     let mut rig = redirected();
-    let mut servers = rig.engine.routes.servers.iter_mut();
+    let mut servers = rig.engine.core.routes.servers.iter_mut();
     let server = servers.find(|server| &**server.address() == "b:1").expect("it is a master");
     server.health.silence = Some("no response".into());
     rig.run("GET l");
     assert_eq!(rig.replies(), "-ERR backend b:1 is down: no response\r\n");
     let b = rig.tracker("b:1");
     let told = request("CLIENT TRACKING ON REDIRECT 7 NOLOOP");
-    assert_eq!(rig.engine.backends[b].tracking, told.as_bytes());
+    assert_eq!(rig.engine.core.backends[b].handshake.tracking, told.as_bytes());
 }
 
 #[test]
@@ -467,7 +467,8 @@ fn a_transaction_for_no_server_runs_its_own_requests_after_client_caching() {
     for line in ["CLIENT CACHING YES", "MULTI", "PUBLISH c m", "EXEC"] {
         rig.run(line);
     }
-    let backends: Vec<BackendId> = rig.engine.backends.iter().map(|(index, _)| index).collect();
+    let backends: Vec<BackendId> =
+        rig.engine.core.backends.iter().map(|(index, _)| index).collect();
     let sent: Vec<u8> = backends.into_iter().flat_map(|backend| rig.sent(backend)).collect();
     let sent = String::from_utf8(sent).expect("text");
     assert!(sent.contains("PUBLISH") && !sent.contains("EXEC"), "{sent}");

@@ -29,7 +29,7 @@ fn a_hot_key_is_shown_with_the_clients_that_write_it() {
         rig.session = rig.engine.on_client_open(2, Some(peer));
         rig.asks("*3 $6 CLIENT $7 SETNAME $4 cart ");
         rig.repeat(line);
-        let shown = rig.engine.hot_keys();
+        let shown = rig.engine.stats().hot_keys;
         assert_eq!((shown.len(), &shown[0].key[..]), (1, &b"k"[..]), "{line}");
         let ops_per_s = shown[0].ops_per_s;
         let writer = KeyWriter { host: "10.0.0.7".into(), name: "cart".into(), ops_per_s };

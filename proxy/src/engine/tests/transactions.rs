@@ -146,7 +146,7 @@ fn parts_of_other_servers_run_when_no_watched_key_has_changed() {
         rig.turn();
         assert_eq!(rig.lines(a), [then]);
         rig.says(a, if then == "EXEC" { "*1\r\n+OK\r\n" } else { "+OK\r\n" });
-        assert!(rig.engine.backends.get(a).is_none_or(|a| !a.in_multi));
+        assert!(rig.engine.core.backends.get(a).is_none_or(|a| !a.multi.in_multi));
         rig.turn();
         assert_eq!(rig.replies(), expected);
         rig.runs(&["PING"]);
@@ -172,14 +172,14 @@ fn a_slot_does_not_leave_before_the_part_that_was_promised_has_run() {
     let (mut rig, a, b) = guarded();
     // Key l moves to b:1, too.
     rig.change(3, &[("k", ON_B), ("l", ON_B)]);
-    assert!(rig.engine.settling.pending);
+    assert!(rig.engine.core.settling.pending);
     rig.says(b, "*1\r\n+OK\r\n");
     rig.turn();
     assert_eq!(rig.lines(a), ["EXEC"]);
-    assert!(rig.engine.settling.pending);
+    assert!(rig.engine.core.settling.pending);
     rig.says(a, "*1\r\n+OK\r\n");
     rig.turn();
-    assert!(!rig.engine.settling.pending);
+    assert!(!rig.engine.core.settling.pending);
     assert_eq!(rig.replies(), "*2\r\n+OK\r\n+OK\r\n");
 }
 
@@ -296,7 +296,7 @@ fn a_connection_that_stays_in_a_transaction_is_not_lent_again() {
     assert_eq!(rig.lines(a), ["DISCARD"]);
     rig.says(a, "-OOM no memory\r\n");
     rig.turn();
-    assert!(rig.engine.backends.get(a).is_none(), "it is closed");
+    assert!(rig.engine.core.backends.get(a).is_none(), "it is closed");
 }
 
 #[test]
@@ -307,7 +307,7 @@ fn a_shared_connection_that_stays_in_a_transaction_is_closed() {
     rig.lines(shared);
     rig.says(shared, "+OK\r\n+QUEUED\r\n-BUSY a script runs\r\n");
     assert!(rig.replies().ends_with("-BUSY a script runs\r\n"));
-    assert_ne!(rig.engine.backends[shared].state, backend::State::Ready);
+    assert_ne!(rig.engine.core.backends[shared].state, backend::State::Ready);
 }
 
 #[test]
@@ -319,7 +319,7 @@ fn a_connection_whose_busy_server_refuses_multi_stays() {
     let busy = "-BUSY a script runs\r\n";
     rig.says(shared, &busy.repeat(4));
     assert!(rig.replies().ends_with(&busy.repeat(2)));
-    assert_eq!(rig.engine.backends[shared].state, backend::State::Ready);
+    assert_eq!(rig.engine.core.backends[shared].state, backend::State::Ready);
 }
 
 #[test]
@@ -327,10 +327,10 @@ fn a_connection_that_stays_in_a_transaction_of_the_proxy_is_closed() {
     let mut rig = two_servers();
     rig.runs(&["LMPOP 2 l k LEFT"]);
     let asked = |rig: &mut Rig, backend: &BackendId| !rig.lines(*backend).is_empty();
-    let all: Vec<BackendId> = rig.engine.backends.iter().map(|(backend, _)| backend).collect();
+    let all: Vec<BackendId> = rig.engine.core.backends.iter().map(|(backend, _)| backend).collect();
     let a = all.into_iter().find(|backend| asked(&mut rig, backend)).expect("one is asked");
     rig.says(a, "+OK\r\n+QUEUED\r\n-BUSY a script runs\r\n");
-    assert!(rig.engine.backends.get(a).is_none_or(|a| a.state != backend::State::Ready));
+    assert!(rig.engine.core.backends.get(a).is_none_or(|a| a.state != backend::State::Ready));
 }
 
 #[test]
@@ -352,7 +352,7 @@ fn a_busy_server_ends_no_connection_whose_transaction_is_over() {
     rig.runs(&["GET k"]);
     rig.lines(shared);
     rig.says(shared, "-BUSY a script runs\r\n");
-    assert_eq!(rig.engine.backends[shared].state, backend::State::Ready);
+    assert_eq!(rig.engine.core.backends[shared].state, backend::State::Ready);
 }
 
 #[test]
@@ -363,5 +363,5 @@ fn a_connection_that_stays_in_a_transaction_is_closed_also_if_replies_come_in_pi
     rig.lines(shared);
     rig.says(shared, "+O");
     rig.says(shared, "K\r\n+QUEUED\r\n-BUSY a script runs\r\n");
-    assert_ne!(rig.engine.backends[shared].state, backend::State::Ready);
+    assert_ne!(rig.engine.core.backends[shared].state, backend::State::Ready);
 }

@@ -11,7 +11,7 @@ const UNBLOCK: &str = "*4 $6 CLIENT $7 UNBLOCK $1 7 $7 TIMEOUT ";
 impl Rig {
     /// The dedicated connections to a server, in the order of their indexes.
     pub(super) fn dedicated(&self, address: &str) -> Vec<BackendId> {
-        let dedicated = self.engine.backends.iter().filter(|(_, backend)| {
+        let dedicated = self.engine.core.backends.iter().filter(|(_, backend)| {
             &*backend.address == address && backend.role == backend::Role::Dedicated
         });
         dedicated.map(|(index, _)| index).collect()

@@ -33,15 +33,15 @@ impl Rig {
         let replicas: String = (0..count).map(one).collect();
         let info = format!("role:master\r\n{replicas}");
         let shared = self.backend("a:1", 0);
-        let is_asked = |entry: &InFlight| entry.kind == Kind::Look;
-        if self.engine.backends[shared].in_flight.front().is_some_and(is_asked) {
+        let is_asked = |entry: &InFlight| entry.kind == Kind::Role;
+        if self.engine.core.backends[shared].in_flight.front().is_some_and(is_asked) {
             self.says(shared, &bulk(&info));
         }
     }
 
     /// The connections on which a master is asked for its replicas' acknowledgements.
     fn waiters(&self) -> Vec<BackendId> {
-        let backends = self.engine.backends.iter();
+        let backends = self.engine.core.backends.iter();
         let waiters = backends.filter(|(_, backend)| backend.role == backend::Role::Waiter);
         waiters.map(|(backend, _)| backend).collect()
     }

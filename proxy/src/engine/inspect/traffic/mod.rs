@@ -1,6 +1,6 @@
 //! Samples of a shard's traffic: hot keys, big keys and busy clients.
 //!
-//! Every few milliseconds, one reply is inspected together with its request. [`Engine::notice_us`]
+//! Every few milliseconds, one reply is inspected together with its request. `Traffic::notice_us`
 //! is 0 until then, so that the reply takes the path of slow requests. All replies are compared
 //! with that limit anyway, so the others cost nothing extra. The samples are evaluated once per
 //! second.
@@ -13,11 +13,12 @@ mod keys;
 mod writers;
 
 use crate::command::{self, CommandId};
-use crate::engine::Engine;
-use crate::engine::cache::{READS_PER_S_MIN, Selected};
-use crate::engine::connections::backend::{Backend, Body, Role, State};
-use crate::engine::connections::in_flight::{InFlight, Kind};
-use crate::engine::connections::lane::Lane;
+use crate::engine::Settings;
+use crate::engine::core::Core;
+use crate::engine::core::connections::backend::{Backend, Body, Role, State};
+use crate::engine::core::connections::in_flight::{InFlight, Kind};
+use crate::engine::core::connections::lane::Lane;
+use crate::engine::features::cache::{Cache, READS_PER_S_MIN, Selected};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::request::{self, Limits, Parsed, Progress};
 use crate::resp::{Request, read, write};
@@ -95,7 +96,9 @@ struct Weighed {
 
 /// The samples of a shard.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Traffic {
+pub(crate) struct Traffic {
+    /// Replies that took at least this long, in microseconds, are inspected.
+    notice_us: u32,
     due_us: u64,
     /// How many more replies to skip before the next sample. `None` if no sample is due.
     skip: Option<u64>,
@@ -128,7 +131,7 @@ fn chosen_key(
     let mut progress = Progress::default();
     let parsed = request::parse(bytes, &mut progress, &Limits::of(bytes.len()));
     let Parsed::Complete(len) = parsed else { return None };
-    let request = Request { bytes: &bytes[..len], args: &progress.args };
+    let request = Request::new(&bytes[..len], &progress.args);
     if request.len() < 2 {
         // An EXEC may be in flight under a command of its transaction, which has keys.
         return None;
@@ -139,265 +142,257 @@ fn chosen_key(
     Some(Key { database: source.database, name: request.arg(place as usize).into() })
 }
 
-impl Engine {
+impl Traffic {
     /// Starts the next sample, if it is due.
     #[inline]
-    pub(in crate::engine) fn sample_traffic(&mut self) {
-        if self.traffic.due_us <= self.now_us {
-            self.start_sample();
+    pub(crate) fn on_turn(&mut self, core: &mut Core, cache: &mut Cache) {
+        if self.due_us <= core.now_us {
+            self.start_sample(core, cache);
         }
     }
 
     #[cold]
-    fn start_sample(&mut self) {
-        let traffic = &mut self.traffic;
-        traffic.due_us = self.now_us + PERIOD_US;
-        if traffic.skip.is_none() {
-            let most = (traffic.calls_per_s / 1000).clamp(SKIP_MIN, SKIP_MAX);
-            traffic.skip = Some(self.random.u64(..most));
+    fn start_sample(&mut self, core: &mut Core, cache: &mut Cache) {
+        self.due_us = core.now_us + PERIOD_US;
+        if self.skip.is_none() {
+            let most = (self.calls_per_s / 1000).clamp(SKIP_MIN, SKIP_MAX);
+            self.skip = Some(core.random.u64(..most));
             self.notice_us = 0;
         }
-        if !self.dirty_sessions.is_empty() {
-            let chosen = self.dirty_sessions[self.random.usize(..self.dirty_sessions.len())];
-            if let Some(session) = self.sessions.get(chosen) {
-                self.traffic.clients.meet(chosen, session, self.now_us);
+        if !core.dirty_sessions.is_empty() {
+            let chosen = core.dirty_sessions[core.random.usize(..core.dirty_sessions.len())];
+            if let Some(session) = core.sessions.get(chosen) {
+                self.clients.meet(chosen, session, core.now_us);
             }
         }
-        if self.now_us >= self.traffic.round_us + ROUND_US {
-            self.end_round();
+        if core.now_us >= self.round_us + ROUND_US {
+            self.end_round(core, cache);
         }
     }
 
     /// Computes the rates since the last evaluation.
-    fn end_round(&mut self) {
+    fn end_round(&mut self, core: &mut Core, cache: &mut Cache) {
         // Samples are taken of requests with keys only.
-        let counted = (0..).map(CommandId).zip(&self.commands);
+        let counted = (0..).map(CommandId).zip(&core.stats.commands);
         let with_keys = counted.filter(|(id, _)| !id.command().specs.is_empty());
         let calls = with_keys.map(|(_, stats)| stats.calls).sum::<u64>();
-        let calls = calls.saturating_sub(self.cache.hits);
-        let traffic = &mut self.traffic;
-        let elapsed_us = self.now_us - traffic.round_us;
-        let new_calls = calls.saturating_sub(traffic.calls);
-        traffic.calls_per_s = new_calls * 1_000_000 / elapsed_us;
-        (traffic.round_us, traffic.calls) = (self.now_us, calls);
-        traffic.keys.age(self.now_us, new_calls, elapsed_us);
-        traffic.clients.rank(&self.sessions, self.now_us);
-        let now_us = self.now_us;
-        traffic.big.retain(|big| now_us - big.at_us < BIG_US_MAX);
-        match self.settings.hot_keys {
-            Some(_) => self.update_hot_keys(elapsed_us),
-            None => self.traffic.rejected.clear(),
+        let calls = calls.saturating_sub(cache.hits());
+        let elapsed_us = core.now_us - self.round_us;
+        let new_calls = calls.saturating_sub(self.calls);
+        self.calls_per_s = new_calls * 1_000_000 / elapsed_us;
+        (self.round_us, self.calls) = (core.now_us, calls);
+        self.keys.age(core.now_us, new_calls, elapsed_us);
+        self.clients.rank(&core.sessions, core.now_us);
+        let now_us = core.now_us;
+        self.big.retain(|big| now_us - big.at_us < BIG_US_MAX);
+        match core.settings.hot_keys {
+            Some(_) => self.update_hot_keys(core, cache, elapsed_us),
+            None => self.rejected.clear(),
         }
     }
 
     /// Lets the cache select its keys.
-    fn update_hot_keys(&mut self, elapsed_us: u64) {
-        let now_us = self.now_us;
-        let often_read = self.often_read(READS_PER_S_MIN);
+    fn update_hot_keys(&mut self, core: &mut Core, cache: &mut Cache, elapsed_us: u64) {
+        let now_us = core.now_us;
+        let often_read = self.often_read(core, READS_PER_S_MIN);
         let Selected { answered, rejected } =
-            self.select_hot_keys(elapsed_us, often_read, self.traffic.calls_per_s);
+            cache.select_hot_keys(core, elapsed_us, often_read, self.calls_per_s);
         for (database, name) in answered {
             // Its samples are from the time when servers answered them.
-            self.traffic.keys.forget(&Key { database, name });
+            self.keys.forget(&Key { database, name });
         }
         for (database, name) in rejected {
-            self.traffic.rejected.insert(Key { database, name }, now_us + REJECTED_US);
+            self.rejected.insert(Key { database, name }, now_us + REJECTED_US);
         }
     }
 
     /// Applies a changed `slow_us`.
-    pub(in crate::engine) fn reset_notice(&mut self) {
-        let samples = self.traffic.skip.is_some();
-        self.notice_us = if samples { 0 } else { self.settings.slow_us };
-    }
-
-    /// Inspects a reply that took at least `notice_us`. Its request was slow, or it may be the next
-    /// sample.
-    #[cold]
-    #[inline(never)]
-    pub(in crate::engine) fn notice(
-        &mut self,
-        backend: BackendId,
-        entry: &InFlight,
-        elapsed_us: u32,
-    ) {
-        if elapsed_us >= self.settings.slow_us {
-            self.log_slow(backend, entry, elapsed_us);
-        }
-        self.sample(backend, entry);
+    pub(crate) fn on_settings(&mut self, core: &Core) {
+        let samples = self.skip.is_some();
+        self.notice_us = if samples { 0 } else { core.settings.slow_us };
     }
 
     /// Samples this reply, if a sample is due and enough replies were skipped.
-    pub(in crate::engine) fn sample(&mut self, backend: BackendId, entry: &InFlight) {
-        match &mut self.traffic.skip {
+    pub(crate) fn sample(&mut self, core: &mut Core, backend: BackendId, entry: &InFlight) {
+        match &mut self.skip {
             None => return,
             Some(0) => {}
             Some(skip) => return *skip -= 1,
         }
         // If the request has no key, the next one is tried.
-        let key = self.key_of(backend, entry);
-        self.traffic.keyless += 1;
-        if key.is_some() || self.traffic.keyless >= KEYLESS_MAX {
-            self.traffic.keyless = 0;
-            self.traffic.skip = None;
-            self.notice_us = self.settings.slow_us;
+        let key = key_of(core, backend, entry);
+        self.keyless += 1;
+        if key.is_some() || self.keyless >= KEYLESS_MAX {
+            self.keyless = 0;
+            self.skip = None;
+            self.notice_us = core.settings.slow_us;
         }
         if let Some(key) = key {
-            let server = &self.backends[backend].address;
+            let server = &core.backends[backend].address;
             let is_write = command::may_write(entry.command);
-            self.traffic.keys.count(&key, server, is_write);
-            if is_write && let Some(writer) = self.writer(backend, entry) {
-                self.traffic.keys.count_writer(&key, writer);
+            self.keys.count(&key, server, is_write);
+            if is_write && let Some(writer) = writer(core, backend, entry) {
+                self.keys.count_writer(&key, writer);
             }
-            if self.traffic.calls_per_s >= WEIGH_CALLS_MIN {
-                self.weigh(backend, key);
+            if self.calls_per_s >= WEIGH_CALLS_MIN {
+                self.weigh(core, backend, key);
             }
         }
-    }
-
-    /// The client that has sent a write. `None` if it is no longer connected.
-    fn writer(&self, backend: BackendId, entry: &InFlight) -> Option<Writer> {
-        let session = match entry.kind {
-            // It is part of a transaction, which ends with the next request that has a session.
-            Kind::Swallow => self.backends[backend].in_flight.iter().find_map(InFlight::session),
-            _ => self.asker_of(entry),
-        };
-        let session = self.sessions.get(session?)?;
-        let name = session.identity.as_deref().map_or("", |identity| identity.name.as_str());
-        Some(Writer::new(session.peer, name))
     }
 
     /// Checks the memory of a key whose reply came in several pieces, because it may be a big key.
-    pub(in crate::engine) fn on_large_reply(&mut self, backend: BackendId, entry: &InFlight) {
-        if self.traffic.calls_per_s > 0
-            && self.may_weigh()
-            && let Some(key) = self.key_of(backend, entry)
+    pub(crate) fn on_large_reply(&mut self, core: &mut Core, backend: BackendId, entry: &InFlight) {
+        if self.calls_per_s > 0
+            && self.may_weigh(core)
+            && let Some(key) = key_of(core, backend, entry)
         {
-            self.weigh(backend, key);
+            self.weigh(core, backend, key);
         }
     }
 
-    /// One of the keys of a request, chosen at random.
-    fn key_of(&mut self, backend: BackendId, entry: &InFlight) -> Option<Key> {
-        chosen_key(&self.backends[backend], entry, |count| self.random.usize(..count))
-    }
-
-    fn may_weigh(&self) -> bool {
-        self.traffic.weigh_us <= self.now_us && self.traffic.weighing.is_none()
+    fn may_weigh(&self, core: &Core) -> bool {
+        self.weigh_us <= core.now_us && self.weighing.is_none()
     }
 
     /// Sends MEMORY USAGE for a key, if one may be sent now and the connection is suitable.
-    fn weigh(&mut self, backend: BackendId, key: Key) {
-        let target = &self.backends[backend];
+    fn weigh(&mut self, core: &mut Core, backend: BackendId, key: Key) {
+        let target = &core.backends[backend];
         let is_own = target.role == Role::Shared && target.user == Lane::own(0).user;
-        if !self.may_weigh()
+        if !self.may_weigh(core)
             || !is_own
             || target.state != State::Ready
-            || target.queues
+            || target.multi.queues
             || target.retired
-            || self.is_full(backend)
+            || core.is_full(backend)
         {
             return;
         }
         let server = Address::clone(&target.address);
         let mut bytes = Vec::new();
         write::request(&mut bytes, &[b"MEMORY", b"USAGE", &key.name]);
-        let entry = InFlight::weight(self.now_us);
-        self.traffic.weighing = Some((key, server));
-        self.traffic.weigh_us = self.now_us + WEIGH_US;
-        self.push(backend, entry, Body::Copy(&bytes));
+        let entry = InFlight::weight(core.now_us);
+        self.weighing = Some((key, server));
+        self.weigh_us = core.now_us + WEIGH_US;
+        core.push(backend, entry, Body::Copy(&bytes));
     }
 
     /// The connection was lost before the reply to MEMORY USAGE.
-    pub(in crate::engine) fn on_weight_lost(&mut self) {
-        self.traffic.weighing = None;
+    pub(crate) fn on_weight_lost(&mut self) {
+        self.weighing = None;
     }
 
-    /// Discards all samples after a fault, because some may be incomplete.
-    pub(in crate::engine) fn forget_traffic(&mut self) {
-        self.traffic = Traffic::default();
-        self.notice_us = self.settings.slow_us;
+    /// No samples.
+    pub(crate) fn new(settings: &Settings) -> Self {
+        Self { notice_us: settings.slow_us, ..Self::default() }
     }
 
     /// Handles the reply to MEMORY USAGE.
-    pub(in crate::engine) fn on_weight(&mut self, reply: &[u8]) {
-        let traffic = &mut self.traffic;
-        let Some((key, server)) = traffic.weighing.take() else { return };
+    pub(crate) fn on_weight(&mut self, core: &Core, reply: &[u8]) {
+        let Some((key, server)) = self.weighing.take() else { return };
         // Other errors pass, such as LOADING.
         if reply.starts_with(b"-NOPERM") || reply.starts_with(b"-ERR") {
             // Servers log each command that the user may not run, so do not repeat it soon.
-            traffic.weigh_us = self.now_us + REFUSED_US;
+            self.weigh_us = core.now_us + REFUSED_US;
         }
-        traffic.big.retain(|big| big.key != key);
+        self.big.retain(|big| big.key != key);
         // The reply is null if the key no longer exists.
         let bytes = read::integer(reply).and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0);
         if bytes >= BIG_BYTES_MIN {
-            let place = traffic.big.partition_point(|big| big.bytes >= bytes);
-            traffic.big.insert(place, Weighed { key, server, bytes, at_us: self.now_us });
-            traffic.big.truncate(LIST_MAX);
+            let place = self.big.partition_point(|big| big.bytes >= bytes);
+            self.big.insert(place, Weighed { key, server, bytes, at_us: core.now_us });
+            self.big.truncate(LIST_MAX);
         }
     }
 
     /// The keys with the most requests, the most frequent first.
-    pub(in crate::engine) fn hot_keys(&self) -> Vec<HotKey> {
-        let traffic = &self.traffic;
-        if self.now_us > traffic.round_us + STALE_US {
+    pub(crate) fn hot_keys(&self, core: &Core, cache: &Cache) -> Vec<HotKey> {
+        if core.now_us > self.round_us + STALE_US {
             return Vec::new();
         }
-        let mut keys = self.cached_keys();
+        let mut keys = cache.cached_keys(core);
         keys.iter_mut().for_each(|hot| hot.key.truncate(KEY_BYTES_MAX));
-        keys.extend(traffic.keys.most());
+        keys.extend(self.keys.most());
         keys.sort_by_key(|hot| Reverse(hot.ops_per_s));
         keys.truncate(LIST_MAX);
         keys
     }
 
     /// Whether the first key of a request is cached, or has so many requests that it could be.
-    pub(in crate::engine) fn has_hot_key(&self, backend: BackendId, entry: &InFlight) -> bool {
-        let Traffic { keys, calls_per_s, .. } = &self.traffic;
-        chosen_key(&self.backends[backend], entry, |_| 0).is_some_and(|key| {
-            self.cache.is_hot(key.database, &key.name)
+    pub(crate) fn has_hot_key(
+        &self,
+        core: &Core,
+        cache: &Cache,
+        backend: BackendId,
+        entry: &InFlight,
+    ) -> bool {
+        let Traffic { keys, calls_per_s, .. } = self;
+        chosen_key(&core.backends[backend], entry, |_| 0).is_some_and(|key| {
+            cache.is_hot(key.database, &key.name)
                 || keys.rate(&key, *calls_per_s) >= READS_PER_S_MIN
         })
     }
 
     /// The keys with at least this many requests per second that are seldom written. Keys that the
     /// cache has given up lately are left out.
-    pub(in crate::engine) fn often_read(&mut self, per_s_min: u64) -> Vec<(u16, Box<[u8]>)> {
-        let (traffic, now_us) = (&mut self.traffic, self.now_us);
-        traffic.rejected.retain(|_, until_us| *until_us > now_us);
-        let found = traffic.keys.often_read(per_s_min, traffic.calls_per_s);
-        let found = found.into_iter().filter(|key| !traffic.rejected.contains_key(key));
+    fn often_read(&mut self, core: &Core, per_s_min: u64) -> Vec<(u16, Box<[u8]>)> {
+        let now_us = core.now_us;
+        self.rejected.retain(|_, until_us| *until_us > now_us);
+        let found = self.keys.often_read(per_s_min, self.calls_per_s);
+        let found = found.into_iter().filter(|key| !self.rejected.contains_key(key));
         found.map(|key| (key.database, key.name)).collect()
     }
 
     /// The keys that use the most memory, largest first.
-    pub(in crate::engine) fn big_keys(&self) -> Vec<BigKey> {
+    pub(super) fn big_keys(&self) -> Vec<BigKey> {
         let one = |big: &Weighed| BigKey {
             database: big.key.database.into(),
             key: big.key.shown(),
             bytes: big.bytes,
             server: big.server.to_string(),
         };
-        self.traffic.big.iter().map(one).collect()
+        self.big.iter().map(one).collect()
     }
 
     /// The clients with the most traffic, busiest first.
-    pub(in crate::engine) fn busy_clients(&self) -> Vec<BusyClient> {
-        if self.now_us > self.traffic.round_us + STALE_US {
+    pub(super) fn busy_clients(&self, core: &Core) -> Vec<BusyClient> {
+        if core.now_us > self.round_us + STALE_US {
             return Vec::new();
         }
         let one = |(session, rates): (SessionId, clients::Rates)| {
-            let session = self.sessions.get(session)?;
+            let session = core.sessions.get(session)?;
             let identity = session.identity.as_deref();
             Some(BusyClient {
                 addr: crate::clients::address(session.peer),
                 name: identity.map_or_else(String::new, |identity| identity.name.clone()),
-                user: self.settings.users.get(session.user).name().to_owned(),
+                user: core.settings.users.get(session.user).name().to_owned(),
                 ops_per_s: rates.requests,
                 bytes_per_s: rates.bytes,
             })
         };
-        self.traffic.clients.busiest().filter_map(one).collect()
+        self.clients.busiest().filter_map(one).collect()
     }
+
+    /// Whether a reply that took this long is inspected. Its request was slow, or it may be the next
+    /// sample.
+    #[inline(always)]
+    pub(crate) fn notices(&self, elapsed_us: u32) -> bool {
+        elapsed_us >= self.notice_us
+    }
+}
+
+/// The client that has sent a write. `None` if it is no longer connected.
+fn writer(core: &Core, backend: BackendId, entry: &InFlight) -> Option<Writer> {
+    let session = match entry.kind {
+        // It is part of a transaction, which ends with the next request that has a session.
+        Kind::Swallow => core.backends[backend].in_flight.iter().find_map(InFlight::session),
+        _ => core.asker_of(entry),
+    };
+    let session = core.sessions.get(session?)?;
+    let name = session.identity.as_deref().map_or("", |identity| identity.name.as_str());
+    Some(Writer::new(session.peer, name))
+}
+
+/// One of the keys of a request, chosen at random.
+fn key_of(core: &mut Core, backend: BackendId, entry: &InFlight) -> Option<Key> {
+    chosen_key(&core.backends[backend], entry, |count| core.random.usize(..count))
 }

@@ -127,7 +127,7 @@ impl World {
             35 => self.lose_connection(),
             36 => self.open_or_close(),
             _ => {
-                let now = self.rig.engine.now_us + 5_000;
+                let now = self.rig.engine.core.now_us + 5_000;
                 self.rig.to(now);
             }
         }
@@ -148,7 +148,7 @@ impl World {
             let session = self.rig.engine.on_client_open(self.clients, None);
             self.listeners.insert(session, Listener::default());
             if self.rng.bool() {
-                self.rig.engine.sessions[session].speak(crate::resp::Protocol::Resp3);
+                self.rig.engine.core.sessions[session].speak(crate::resp::Protocol::Resp3);
             }
         }
     }
@@ -345,7 +345,7 @@ impl World {
             .conns
             .keys()
             .copied()
-            .filter(|backend| self.rig.engine.backends[*backend].role == Role::Subscriber);
+            .filter(|backend| self.rig.engine.core.backends[*backend].role == Role::Subscriber);
         let feeds: Vec<BackendId> = feeds.collect();
         if feeds.is_empty() {
             return;
@@ -392,7 +392,7 @@ impl World {
 
     /// Whether a server has confirmed all subscriptions that it should have.
     fn is_subscribed(&self, server: usize) -> bool {
-        self.rig.engine.has_all_subscriptions(MASTERS[server])
+        self.rig.engine.pubsub.has_all_subscriptions(&self.rig.engine.core, MASTERS[server])
     }
 
     // Both ends.
@@ -426,7 +426,7 @@ impl World {
             self.exchange();
         }
         for _ in 0..REST_STEPS {
-            let now = self.rig.engine.now_us + 5_000;
+            let now = self.rig.engine.core.now_us + 5_000;
             self.rig.to(now);
             self.exchange();
             while self.conns.values().any(|conn| !conn.inbox.is_empty() || !conn.outbox.is_empty())
@@ -461,7 +461,7 @@ impl World {
             self.rig.engine.on_client_closed(session);
         }
         self.rest();
-        assert!(self.rig.engine.hub.is_idle());
+        assert!(self.rig.engine.pubsub.is_idle());
         assert!(self.conns.values().all(|conn| conn.topics.is_empty()));
     }
 }

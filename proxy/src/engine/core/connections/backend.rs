@@ -1,0 +1,549 @@
+//! One connection to a server: its state, the requests in flight on it and its counters.
+//!
+//! A `Backend` outlives its connections. When a connection is lost, it backs off and then asks for
+//! a new one. The rules for failures are in [`crate::engine::core::servers::connection`]; this file holds
+//! the data structures.
+
+use super::acting::Acting;
+use super::in_flight::{InFlight, Unconfirmed};
+use super::lane::Lane;
+use super::output::{Output, Pool, Segment};
+use crate::engine::settings::Settings;
+use crate::ids::SessionId;
+use crate::resp::reply::Scanner;
+use crate::resp::{Protocol, write};
+use crate::slots::SlotSet;
+use crate::stats::{BackendMetrics, BackendState};
+use crate::topology::{Address, WriteAcks};
+use ahash::AHashSet;
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::rc::Rc;
+
+/// Which requests a connection takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// Requests of all sessions.
+    Shared,
+    /// Only WAIT-like commands, which wait for the server's replicas.
+    Waiter,
+    /// Only what a server also accepts while it runs a script, such as SCRIPT KILL, and PING.
+    Controller,
+    /// The proxy's own requests. It subscribes to everything that sessions are subscribed to.
+    Subscriber,
+    /// Requests of one session at a time, which may block the connection or leave state on it.
+    Dedicated,
+    /// Requests of one session, for as long as it uses client tracking.
+    Tracker,
+    /// Receives invalidations of keys read by the sessions that redirect them to one client.
+    Receiver,
+    /// Receives keyspace notifications for sessions that wait for keys on several servers.
+    Lookout,
+}
+
+/// The connection's state, in more detail than is shown to operators.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum State {
+    /// Not connected, and no connection was requested.
+    Idle,
+    /// The driver was asked to connect.
+    Connecting,
+    /// Connected, with this many replies to the handshake missing.
+    Handshake(u8),
+    /// Serving.
+    Ready,
+    /// The driver was asked to close the connection.
+    Closing,
+    /// Not connected until the timer expires.
+    Down,
+}
+
+/// Bytes that were sent but not all answered. They are kept for the slow log.
+#[derive(Debug)]
+struct Sent {
+    /// The offset after the last byte.
+    end: u32,
+    segment: Segment,
+}
+
+/// One connection to a server.
+#[derive(Debug)]
+pub(crate) struct Backend {
+    pub(crate) address: Address,
+    /// The server's index in the topology's list, unless it is retired.
+    pub(crate) server: u16,
+    pub(crate) group: u32,
+    pub(crate) replica: bool,
+    pub(crate) database: u16,
+    pub(crate) state: State,
+    /// The driver was asked for the present connection and has not reported it closed.
+    pub(crate) asked: bool,
+    /// It gets no more requests and is removed once nothing is in flight.
+    pub(crate) retired: bool,
+    /// Its last large request: when it was passed on, as [`InFlight::since_us`], and its bytes.
+    pub(crate) large: (u32, u32),
+    /// Bytes of replies that the server has sent for clients that were gone.
+    pub(crate) unwanted: usize,
+    pub(crate) role: Role,
+    /// Its commands do not count as accesses to keys, if the server supports CLIENT NO-TOUCH.
+    pub(crate) no_touch: bool,
+    pub(crate) protocol: Protocol,
+    /// The user whose sessions it serves; see [`Lane::user`].
+    pub(crate) user: u16,
+    /// The server's client id for a dedicated connection.
+    pub(crate) client_id: i64,
+    /// The request that kills the present connection on its server, if one is known.
+    pub(crate) kill: Option<Vec<u8>>,
+    /// Whether it is in the list of backends with output.
+    pub(crate) dirty: bool,
+    /// Its index among the parts of the request that was split last.
+    pub(crate) part: u16,
+    pub(crate) in_flight: VecDeque<InFlight>,
+    /// The conditions under which the reply to a write is passed on.
+    pub(crate) write_acks: WriteAcks,
+    /// Writes that replicas have yet to confirm, oldest first. All are older than those in flight.
+    pub(crate) unconfirmed: VecDeque<Unconfirmed>,
+    /// The requests to send. They are sent in state `Ready` only.
+    pub(crate) output: Output,
+    sent: VecDeque<Sent>,
+    /// All bytes ever written to `output`, wrapping.
+    pub(crate) written: u32,
+    /// All bytes ever taken from `output`, wrapping.
+    taken: u32,
+    /// Sessions that wait for fewer requests to be in flight.
+    pub(crate) waiters: Vec<SessionId>,
+    /// Failed attempts since the last successful handshake.
+    pub(crate) attempts: u32,
+    /// It should speak RESP3, but the server does not support that.
+    pub(crate) resp2_only: bool,
+    /// The server's fence, if that is why there is no connection; otherwise 0.
+    pub(crate) fenced: u64,
+    pub(crate) last_error: String,
+    /// It runs a script for so long that the server replies BUSY on all other connections. New
+    /// requests get that reply too, which is in `last_error`.
+    pub(crate) runs_on: bool,
+    /// The scripts loaded on this connection; `None` until the first script is called.
+    pub(crate) loaded: Option<Box<Loaded>>,
+    pub(crate) counters: BackendMetrics,
+    /// How long the newest PING took; 0 before the first.
+    pub(crate) ping_us: u32,
+    pub(crate) handshake: Handshake,
+    pub(crate) lease: Lease,
+    pub(crate) multi: Multi,
+    pub(crate) reply: Reading,
+    pub(crate) times: Times,
+}
+
+/// The handshake of a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Handshake {
+    /// The handshake's requests.
+    pub(crate) greeting: Vec<u8>,
+    /// The driver is sending the greeting, so the sent bytes that it reports are not part of
+    /// `output`.
+    pub(crate) greeting_out: bool,
+    pub(crate) greeted: Greeted,
+    /// The run id that the server reported in the handshake. Only masters of guarded groups are
+    /// asked for it.
+    pub(crate) greeted_run: Box<str>,
+    pub(crate) acting: Acting,
+    /// The tracking commands to send at each handshake; may be empty.
+    pub(crate) tracking: Vec<u8>,
+}
+
+/// The use of a connection by one session.
+#[derive(Debug, Default)]
+pub(crate) struct Lease {
+    /// The session that a dedicated connection is lent to, if any.
+    pub(crate) lessee: Option<SessionId>,
+    /// The client address of that session; see [`crate::engine::core::servers::dedicated::Leases`].
+    pub(crate) holder: Option<IpAddr>,
+    /// The slots that it was last lent for.
+    pub(crate) slots: SlotSet,
+    /// It is lent for one large request and given back when that request has been answered.
+    pub(crate) apart: bool,
+    /// How much longer than usual a request on it may take, because it blocks.
+    pub(crate) patience_us: u64,
+    /// Requests in flight on other connections that may end the blocking command on this one.
+    pub(crate) unblocks: u32,
+}
+
+/// The transaction on a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Multi {
+    /// MULTI was sent on it without EXEC or DISCARD yet. Any other request would be queued.
+    pub(crate) queues: bool,
+    /// The server has accepted MULTI, and the reply to EXEC has not arrived.
+    pub(crate) in_multi: bool,
+    /// EXEC or DISCARD will follow the queued requests, even if the session ends. Slots that leave
+    /// the server wait for that.
+    pub(crate) promised: bool,
+    /// Why the server refused to queue a request of a transaction. The error of EXEC does not say
+    /// why.
+    pub(crate) refused: Option<Box<[u8]>>,
+}
+
+/// The reply that is being read.
+#[derive(Debug, Default)]
+pub(crate) struct Reading {
+    pub(crate) scanner: Scanner,
+    /// The part of an incomplete reply that has arrived and could not be passed on.
+    pub(crate) partial: Vec<u8>,
+    /// A part of the present reply has already been passed on.
+    pub(crate) streaming: bool,
+}
+
+/// Moments in the life of a connection, in microseconds on the engine's clock.
+#[derive(Debug, Default)]
+pub(crate) struct Times {
+    /// When the present state began.
+    pub(crate) since_us: u64,
+    /// When bytes last arrived from it.
+    pub(crate) heard_us: u64,
+    /// When the oldest request could last be sent on. Later sends prove nothing, because the socket
+    /// of a frozen server accepts them too.
+    pub(crate) begun_us: u64,
+    /// When bytes could last be sent to it.
+    pub(crate) sent_us: u64,
+    /// When its timer expires. Entries of the timer heap with another time are stale.
+    pub(crate) timer_us: u64,
+    /// When the last PING was sent.
+    pub(crate) pinged_us: u64,
+    /// A replica that reported it cannot answer is not read from until this time.
+    pub(crate) backoff_until_us: u64,
+}
+
+/// The handshake replies that need special treatment.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Greeted {
+    /// How many replies are missing when the one about the fence is next.
+    pub(crate) fence: u8,
+    /// The server is asked for its run id before its fence.
+    pub(crate) run: bool,
+    /// It is asked for its users, after its run id and before its fence.
+    pub(crate) users: bool,
+    /// What those users say about the fence.
+    pub(crate) copy: codis_conventions::copies::FenceCopy,
+    /// How many replies are missing when the one to HELLO is next; 0 if HELLO was not sent.
+    pub(crate) hello: u8,
+    /// The last reply is the one to CLIENT NO-TOUCH.
+    pub(crate) no_touch: bool,
+    /// How many replies are missing when the one to CLIENT ID is next; 0 if it was not sent.
+    pub(crate) id: u8,
+}
+
+impl Backend {
+    pub(crate) fn new(
+        address: Address,
+        server: u16,
+        group: u32,
+        replica: bool,
+        lane: Lane,
+    ) -> Self {
+        Self {
+            address,
+            server,
+            group,
+            replica,
+            database: lane.database,
+            state: State::Idle,
+            asked: false,
+            retired: false,
+            large: (0, 0),
+            unwanted: 0,
+            role: Role::Shared,
+            protocol: lane.protocol,
+            user: lane.user,
+            no_touch: lane.no_touch,
+            client_id: 0,
+            kill: None,
+            dirty: false,
+            part: 0,
+            in_flight: VecDeque::new(),
+            write_acks: WriteAcks::default(),
+            unconfirmed: VecDeque::new(),
+            output: Output::default(),
+            sent: VecDeque::new(),
+            written: 0,
+            taken: 0,
+            waiters: Vec::new(),
+            attempts: 0,
+            resp2_only: false,
+            fenced: 0,
+            last_error: String::new(),
+            runs_on: false,
+            loaded: None,
+            counters: BackendMetrics::default(),
+            ping_us: 0,
+            times: Times::default(),
+            reply: Reading::default(),
+            multi: Multi::default(),
+            lease: Lease::default(),
+            handshake: Handshake::default(),
+        }
+    }
+
+    /// Whether it accepts requests: it is ready, or is connecting for the first time.
+    #[inline]
+    pub(crate) fn takes_requests(&self) -> bool {
+        match self.state {
+            State::Ready => !self.runs_on,
+            State::Idle => true,
+            State::Connecting | State::Handshake(_) => self.attempts == 0,
+            State::Closing | State::Down => false,
+        }
+    }
+
+    /// Whether it has room for more requests.
+    #[inline]
+    pub(crate) fn has_room(&self, settings: &Settings) -> bool {
+        self.in_flight.len() < settings.config.backend_max_pipeline
+            && self.output.unsent() <= settings.backend_output_bytes_max
+    }
+
+    /// [`Backend::push`] for bytes that are copied.
+    #[inline(always)]
+    pub(crate) fn push_bytes(&mut self, pool: &mut Pool, mut entry: InFlight, bytes: &[u8]) {
+        entry.offset = self.written;
+        self.written = self.written.wrapping_add(bytes.len() as u32);
+        self.in_flight.push_back(entry);
+        self.counters.requests += 1;
+        self.output.write(pool, bytes);
+    }
+
+    /// Appends a request's bytes and records what to do with its reply.
+    pub(crate) fn push(&mut self, pool: &mut Pool, mut entry: InFlight, body: Body<'_>) {
+        entry.offset = self.written;
+        let before = self.output.unsent();
+        match body {
+            Body::Copy(bytes) => return self.push_bytes(pool, entry, bytes),
+            Body::Shared(bytes) => self.output.push_shared(Rc::clone(bytes)),
+            Body::Header { args, name } => self.output.write_with(pool, |out| {
+                write::array(out, args);
+                write::bulk(out, name);
+            }),
+        }
+        let len = self.output.unsent() - before;
+        self.written = self.written.wrapping_add(len as u32);
+        self.in_flight.push_back(entry);
+        self.counters.requests += 1;
+    }
+
+    /// Appends arguments to the request that was pushed last.
+    #[inline]
+    pub(crate) fn append(&mut self, pool: &mut Pool, bytes: &[u8]) {
+        self.output.write(pool, bytes);
+        self.written = self.written.wrapping_add(bytes.len() as u32);
+    }
+
+    /// The requests whose replies have not been passed on, oldest first.
+    pub(crate) fn owed(&self) -> impl Iterator<Item = &InFlight> {
+        self.unconfirmed.iter().map(|held| &held.entry).chain(&self.in_flight)
+    }
+
+    /// Whether every request has been answered.
+    #[inline]
+    pub(crate) fn owes_nothing(&self) -> bool {
+        self.in_flight.is_empty() && self.unconfirmed.is_empty()
+    }
+
+    /// Whether every request written before this offset has been answered.
+    pub(crate) fn has_answered(&self, offset: u32) -> bool {
+        match self.owed().next() {
+            Some(oldest) => before_or_at(offset, oldest.offset),
+            None => !self.multi.promised,
+        }
+    }
+
+    /// All bytes ever sent, wrapping.
+    #[inline]
+    fn sent_to(&self) -> u32 {
+        self.written.wrapping_sub(self.output.unsent() as u32)
+    }
+
+    /// Counts bytes as sent.
+    #[inline]
+    pub(crate) fn count_sent(&mut self, bytes: usize, now_us: u64) {
+        let end_of_oldest = self.in_flight.get(1).map_or(self.written, |next| next.offset);
+        if !before_or_at(end_of_oldest, self.sent_to()) {
+            self.times.begun_us = now_us;
+        }
+        self.times.sent_us = now_us;
+        self.output.sent(bytes);
+    }
+
+    /// The oldest request that is not completely sent.
+    fn oldest_unsent(&self) -> Option<&InFlight> {
+        if self.output.unsent() == 0 {
+            return None;
+        }
+        let sent = self.sent_to();
+        let begun = |entry: &InFlight| before_or_at(entry.offset, sent);
+        let count = self.in_flight.partition_point(begun);
+        self.in_flight.get(count.checked_sub(1)?)
+    }
+
+    /// How long the server has left the oldest request unanswered, and how long it has accepted
+    /// none of the bytes that wait for it; in microseconds.
+    pub(crate) fn waits_us(&self, now_us: u64) -> (Option<u64>, Option<u64>) {
+        let waited = |entry: &InFlight| u64::from((now_us as u32).wrapping_sub(entry.since_us));
+        let alive_us = self.times.heard_us.max(self.times.begun_us);
+        let answer = self.in_flight.front().map(|oldest| waited(oldest).min(now_us - alive_us));
+        let taken_us = alive_us.max(self.times.sent_us);
+        let send = self.oldest_unsent().map(|oldest| waited(oldest).min(now_us - taken_us));
+        (answer, send)
+    }
+
+    /// Returns the next bytes to send.
+    #[inline]
+    pub(crate) fn take(&mut self) -> Option<Segment> {
+        match self.state {
+            State::Ready => {
+                let segment = self.output.take()?;
+                self.taken = self.taken.wrapping_add(segment.len() as u32);
+                Some(segment)
+            }
+            State::Handshake(_) if !self.handshake.greeting.is_empty() => {
+                self.handshake.greeting_out = true;
+                Some(Segment::Owned(std::mem::take(&mut self.handshake.greeting)))
+            }
+            _ => None,
+        }
+    }
+
+    /// Keeps a segment that was sent until all its replies have come.
+    pub(crate) fn keep_sent(&mut self, pool: &mut Pool, segment: Segment) {
+        // Only one segment is being sent at a time, so this one ends at `taken`.
+        if self.in_flight.is_empty() {
+            pool.put(segment);
+        } else {
+            self.sent.push_back(Sent { end: self.taken, segment });
+        }
+    }
+
+    /// Releases the segments whose requests have all been answered.
+    #[inline]
+    pub(crate) fn release_sent(&mut self, pool: &mut Pool) {
+        let oldest = self.owed().next().map(|entry| entry.offset);
+        while let Some(first) = self.sent.front() {
+            if oldest.is_some_and(|oldest| !before_or_at(first.end, oldest)) {
+                break;
+            }
+            if let Some(first) = self.sent.pop_front() {
+                pool.put(first.segment);
+            }
+        }
+    }
+
+    /// The bytes from the start of a request in flight, if they are still kept.
+    pub(crate) fn sent_bytes(&self, offset: u32) -> Option<&[u8]> {
+        for sent in &self.sent {
+            let start = sent.end.wrapping_sub(sent.segment.len() as u32);
+            let inside = offset.wrapping_sub(start);
+            if (inside as usize) < sent.segment.len() {
+                return Some(&sent.segment[inside as usize..]);
+            }
+        }
+        None
+    }
+
+    /// Clears the state of the lost connection and returns its requests in flight.
+    pub(crate) fn reset(&mut self, pool: &mut Pool) -> VecDeque<InFlight> {
+        self.output.clear(pool);
+        for sent in std::mem::take(&mut self.sent) {
+            pool.put(sent.segment);
+        }
+        self.taken = self.written;
+        self.handshake.greeting = Vec::new();
+        self.handshake.greeting_out = false;
+        self.reply = Reading::default();
+        (self.multi.queues, self.multi.in_multi, self.multi.promised) = (false, false, false);
+        if let Some(loaded) = &mut self.loaded {
+            loaded.clear();
+        }
+        std::mem::take(&mut self.in_flight)
+    }
+
+    /// Whether no piece of the present reply has arrived yet.
+    #[inline]
+    pub(crate) fn is_between_pieces(&self) -> bool {
+        self.reply.partial.is_empty() && !self.reply.streaming
+    }
+
+    /// The state as shown to operators.
+    pub(crate) fn shown_state(&self) -> BackendState {
+        match self.state {
+            State::Idle => BackendState::Idle,
+            // A backend that is reconnecting counts as down until it is ready, because requests
+            // fail.
+            State::Connecting | State::Handshake(_) if self.attempts > 0 => BackendState::Down,
+            State::Connecting | State::Handshake(_) => BackendState::Connecting,
+            State::Ready => BackendState::Ready,
+            // The server is up and will accept requests soon.
+            State::Closing | State::Down if passing_refusal(&self.last_error).is_some() => {
+                BackendState::Connecting
+            }
+            State::Closing | State::Down => BackendState::Down,
+        }
+    }
+}
+
+/// Whether offset `a` is not after offset `b`, both wrapping.
+#[inline]
+fn before_or_at(a: u32, b: u32) -> bool {
+    b.wrapping_sub(a) < u32::MAX / 2
+}
+
+/// An unused entry of the backend table.
+impl Default for Backend {
+    fn default() -> Self {
+        Self::new(Address::from(""), 0, 0, false, Lane::own(0))
+    }
+}
+
+/// The bytes of a request, in one of three forms.
+pub(crate) enum Body<'a> {
+    /// Bytes to copy.
+    Copy(&'a [u8]),
+    /// A large request that is already alone in a buffer.
+    Shared(&'a Rc<Vec<u8>>),
+    /// The start of a request whose other arguments follow by [`Backend::append`].
+    Header {
+        /// How many arguments the request has, including the command's name.
+        args: usize,
+        /// The command's name.
+        name: &'a [u8],
+    },
+}
+
+/// The start of the reason when a server has refused the handshake. The server's error text
+/// follows.
+pub(crate) const REFUSED: &str = "the server refused the handshake: -";
+
+/// The server's error text, if the handshake failed for a temporary reason. Client libraries know
+/// these errors and how to handle them.
+pub(crate) fn passing_refusal(reason: &str) -> Option<&str> {
+    let words = reason.strip_prefix(REFUSED)?;
+    ["BUSY ", "LOADING "].iter().any(|code| words.starts_with(code)).then_some(words)
+}
+
+/// The server's error text, if the handshake failed because the server runs a script.
+pub(crate) fn busy_refusal(reason: &str) -> Option<&str> {
+    passing_refusal(reason).filter(|words| words.starts_with("BUSY "))
+}
+
+/// The SHA-1 digest of a script.
+pub(crate) type Digest = [u8; 20];
+
+/// The digests of the scripts that were loaded on one connection.
+#[derive(Debug, Default)]
+pub(crate) struct Loaded {
+    pub(crate) digests: AHashSet<Digest>,
+}
+
+impl Loaded {
+    /// Forgets them after a reconnect, or after the server's scripts have changed.
+    pub(crate) fn clear(&mut self) {
+        self.digests = AHashSet::new();
+    }
+}

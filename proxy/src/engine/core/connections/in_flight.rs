@@ -1,0 +1,236 @@
+//! Requests that were sent to a server and have no reply yet, and what to do with each reply.
+
+use crate::command::{CommandId, ids};
+use crate::ids::{BackendId, SessionId};
+
+/// What to do with a reply. A sequence is the request's position in its session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Send it to the session.
+    Reply { session: SessionId, sequence: u32 },
+    /// Drop it because the client wants no reply (CLIENT REPLY). Its position in the order is kept.
+    Silent { session: SessionId, sequence: u32 },
+    /// The reply to EXEC of a transaction whose reply the proxy completes.
+    Exec { session: SessionId, sequence: u32 },
+    /// The reply to the last request of a part of a transaction. The part is now queued.
+    Queued { session: SessionId },
+    /// The reply to EXEC of a part of a transaction.
+    ExecPart { session: SessionId, sequence: u32, part: u16 },
+    /// The reply to EXEC of a transaction on one server. Send it to the session. Errors of scripts
+    /// are inside the reply.
+    Whole { session: SessionId, sequence: u32 },
+    /// The reply to a part of a split request.
+    Part { gather: u32, part: u16 },
+    /// The reply to the proxy's own PING.
+    Ping,
+    /// It reports the server's role: a master, or a replica and its master.
+    Role,
+    /// It describes a command: the one at this index of the list of learned commands.
+    Learn { place: u32 },
+    /// A master's reply to INFO, for the proxy's own INFO.
+    Figures,
+    /// The memory that a key uses; see [`crate::engine::inspect::traffic`].
+    Weight,
+    /// The reply to a request of the cache for hot keys; see [`crate::engine::features::cache`].
+    Cache,
+    /// Not needed. The connection is given up if it is an error that must not happen.
+    Swallow,
+    /// It is about one key of a session's request that has keys on several servers.
+    OfSeveral { session: SessionId, round: u32, key: u16 },
+    /// It ends the session's blocking command on this connection.
+    Blocked { session: SessionId },
+    /// It describes a stream that the session is about to wait for on this connection.
+    StreamEnd { session: SessionId },
+    /// The reply to CLIENT UNBLOCK for the command that blocks on the other connection.
+    Unblock { waiting: BackendId },
+    /// It is about a channel or a pattern.
+    Topic { topic: u32 },
+    /// The reply to a PING sent after a server's last messages. It ends that hold.
+    Flush { hold: u32 },
+    /// The reply to a part of a fan-out.
+    Fan { session: SessionId, fan: u32, part: u16 },
+    /// One of the replies of a round, reporting to a line of waiting requests what replicas have
+    /// acknowledged.
+    Acks { line: u32, part: u32 },
+}
+
+impl Kind {
+    /// Whether the reply, or a part of it, goes to a client.
+    pub(crate) fn is_for_client(self) -> bool {
+        matches!(
+            self,
+            Kind::Reply { .. }
+                | Kind::Part { .. }
+                | Kind::Exec { .. }
+                | Kind::ExecPart { .. }
+                | Kind::Whole { .. }
+                | Kind::Blocked { .. }
+                | Kind::OfSeveral { .. }
+                | Kind::Fan { .. }
+        )
+    }
+}
+
+/// A request that was passed to a backend and has no reply yet.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct InFlight {
+    /// When its last byte was read, on the engine's clock (microseconds, wrapping).
+    pub(crate) since_us: u32,
+    /// See [`InFlight::offset`].
+    pub(super) offset: u32,
+    pub(crate) command: CommandId,
+    pub(crate) kind: Kind,
+}
+
+/// One constructor per [`Kind`]. `now_us` is the time on the engine's clock. A client's own request
+/// takes its place in the session's order, so it comes from
+/// [`Session::entry`](super::session::Session::entry). If it is an EXEC, the transaction then
+/// changes its kind.
+impl InFlight {
+    /// The backend sets the offset when it takes the request.
+    #[inline(always)]
+    pub(super) fn new(command: CommandId, kind: Kind, now_us: u64) -> Self {
+        Self { since_us: since_us(now_us), offset: 0, command, kind }
+    }
+
+    /// The EXEC of one part of the transaction that `exec` ends. Its time counts from `exec`.
+    pub(crate) fn exec_part(
+        command: CommandId,
+        (session, sequence, part): (SessionId, u32, u16),
+        exec: &Self,
+    ) -> Self {
+        Self { command, kind: Kind::ExecPart { session, sequence, part }, ..*exec }
+    }
+
+    #[inline]
+    pub(crate) fn part(command: CommandId, gather: u32, part: u16, now_us: u64) -> Self {
+        Self::new(command, Kind::Part { gather, part }, now_us)
+    }
+
+    pub(crate) fn queued(command: CommandId, session: SessionId, now_us: u64) -> Self {
+        Self::new(command, Kind::Queued { session }, now_us)
+    }
+
+    pub(crate) fn swallow(command: CommandId, now_us: u64) -> Self {
+        Self::new(command, Kind::Swallow, now_us)
+    }
+
+    pub(crate) fn of_several(
+        command: CommandId,
+        session: SessionId,
+        round: u32,
+        key: u16,
+        now_us: u64,
+    ) -> Self {
+        Self::new(command, Kind::OfSeveral { session, round, key }, now_us)
+    }
+
+    pub(crate) fn blocked(command: CommandId, session: SessionId, now_us: u64) -> Self {
+        Self::new(command, Kind::Blocked { session }, now_us)
+    }
+
+    pub(crate) fn stream_end(session: SessionId, now_us: u64) -> Self {
+        Self::new(ids::XINFO_STREAM, Kind::StreamEnd { session }, now_us)
+    }
+
+    pub(crate) fn unblock(waiting: BackendId, now_us: u64) -> Self {
+        Self::new(ids::CLIENT_UNBLOCK, Kind::Unblock { waiting }, now_us)
+    }
+
+    pub(crate) fn fan(
+        command: CommandId,
+        session: SessionId,
+        fan: u32,
+        part: u16,
+        now_us: u64,
+    ) -> Self {
+        Self::new(command, Kind::Fan { session, fan, part }, now_us)
+    }
+
+    pub(crate) fn acks(line: u32, part: u32, now_us: u64) -> Self {
+        Self::new(ids::WAIT, Kind::Acks { line, part }, now_us)
+    }
+
+    pub(crate) fn topic(topic: u32, now_us: u64) -> Self {
+        Self::new(ids::SUBSCRIBE, Kind::Topic { topic }, now_us)
+    }
+
+    pub(crate) fn flush(hold: u32, now_us: u64) -> Self {
+        Self::new(ids::SUBSCRIBE, Kind::Flush { hold }, now_us)
+    }
+
+    pub(crate) fn subscriber_ping(now_us: u64) -> Self {
+        Self::new(ids::SUBSCRIBE, Kind::Ping, now_us)
+    }
+
+    pub(crate) fn ping(now_us: u64) -> Self {
+        Self::new(ids::PING, Kind::Ping, now_us)
+    }
+
+    pub(crate) fn check_role(now_us: u64) -> Self {
+        Self::new(ids::INFO, Kind::Role, now_us)
+    }
+
+    pub(crate) fn learn(place: u32, now_us: u64) -> Self {
+        Self::new(ids::COMMAND_INFO, Kind::Learn { place }, now_us)
+    }
+
+    pub(crate) fn figures(command: CommandId, now_us: u64) -> Self {
+        Self::new(command, Kind::Figures, now_us)
+    }
+
+    pub(crate) fn weight(now_us: u64) -> Self {
+        Self::new(ids::MEMORY_USAGE, Kind::Weight, now_us)
+    }
+
+    pub(crate) fn cache(command: CommandId, now_us: u64) -> Self {
+        Self::new(command, Kind::Cache, now_us)
+    }
+}
+
+impl InFlight {
+    /// Where its first byte is in everything ever written to its connection (wrapping).
+    pub(crate) fn offset(&self) -> u32 {
+        self.offset
+    }
+
+    /// The command that statistics count. An EXEC is in flight under a command of its transaction.
+    pub(crate) fn counted(&self) -> CommandId {
+        match self.kind {
+            Kind::Whole { .. } | Kind::Exec { .. } | Kind::ExecPart { .. } => ids::EXEC,
+            _ => self.command,
+        }
+    }
+
+    /// The session that it belongs to, if it belongs to exactly one.
+    pub(crate) fn session(&self) -> Option<SessionId> {
+        match self.kind {
+            Kind::Reply { session, .. }
+            | Kind::Silent { session, .. }
+            | Kind::Exec { session, .. }
+            | Kind::ExecPart { session, .. }
+            | Kind::Queued { session }
+            | Kind::Whole { session, .. }
+            | Kind::Blocked { session }
+            | Kind::OfSeveral { session, .. }
+            | Kind::StreamEnd { session } => Some(session),
+            _ => None,
+        }
+    }
+}
+
+/// A write that has run, whose reply is held until replicas have the write; see
+/// [`crate::engine::features::fanout`].
+#[derive(Debug)]
+pub(crate) struct Unconfirmed {
+    pub(crate) entry: InFlight,
+    pub(crate) reply: Box<[u8]>,
+    /// The first round of questions that covers it; see [`crate::engine::features::fanout`].
+    pub(crate) round: u64,
+}
+
+/// The engine's clock as stored for requests in flight: microseconds, wrapping after 71 minutes.
+#[inline]
+pub(crate) fn since_us(now_us: u64) -> u32 {
+    now_us as u32
+}

@@ -1,0 +1,137 @@
+//! Selects which of a server's connections a session's requests use. The choice depends on the
+//! database, the protocol, CLIENT NO-TOUCH and, where it matters, the user.
+//!
+//! A server replies in the protocol of the connection, so sessions in RESP3 use separate
+//! connections. These are created when the first such session needs one. The same is true for
+//! sessions with CLIENT NO-TOUCH. The common combinations have a row of shortcuts from slot to
+//! connection.
+
+use super::flags::Flags;
+use super::session::Session;
+use crate::ids::SessionId;
+use crate::resp::Protocol;
+use crate::slots::SLOT_COUNT;
+
+/// The properties, besides the slot, that select one of the connections to a server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Lane {
+    pub(crate) database: u16,
+    pub(crate) protocol: Protocol,
+    /// CLIENT NO-TOUCH is on: requests do not count as accesses to their keys.
+    pub(crate) no_touch: bool,
+    /// The session that uses tracking and therefore has its own connections, if any.
+    pub(crate) tracker: Option<SessionId>,
+    /// The user that the server sees: the user's index plus 1, or 0 for the proxy itself. See
+    /// [`crate::engine::core::servers::user`].
+    pub(crate) user: u16,
+}
+
+/// A session's row of shortcuts: its start in the table of all shortcuts. A session without
+/// shortcuts has a number past the table's end, so one comparison tells whether there is a
+/// shortcut.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Row(pub(crate) u16);
+
+impl Row {
+    /// The number of rows: database 0 in each protocol.
+    pub(crate) const COUNT: usize = 2;
+
+    /// No row: every request is routed without a shortcut.
+    pub(crate) const NONE: Self = Self((Self::COUNT * SLOT_COUNT) as u16);
+}
+
+impl Lane {
+    /// The lane of the proxy's own requests, with replies in RESP2.
+    pub(crate) fn own(database: u16) -> Self {
+        Self { database, protocol: Protocol::Resp2, no_touch: false, tracker: None, user: 0 }
+    }
+
+    /// The index of the lane's table among a server's tables of shared connections.
+    #[inline]
+    pub(crate) fn table(self) -> usize {
+        self.protocol as usize + 2 * usize::from(self.no_touch) + 4 * usize::from(self.user)
+    }
+
+    /// The row of shortcuts for all sessions with this lane.
+    #[inline]
+    pub(crate) fn row(self) -> Row {
+        match self {
+            Self { database: 0, protocol, no_touch: false, tracker: None, user: 0 } => {
+                Row(protocol as u16 * SLOT_COUNT as u16)
+            }
+            _ => Row::NONE,
+        }
+    }
+}
+
+impl Session {
+    #[inline]
+    pub(crate) fn lane(&self) -> Lane {
+        Lane {
+            database: self.database,
+            protocol: self.protocol,
+            no_touch: self.flags.contains(Flags::NO_TOUCH),
+            tracker: self.tracker(),
+            user: if self.flags.contains(Flags::ACTS) { self.user + 1 } else { 0 },
+        }
+    }
+
+    /// The lane for requests that the proxy sends for the session with its own permissions.
+    pub(crate) fn own_lane(&self) -> Lane {
+        match self.lane() {
+            lane @ Lane { user: 0, .. } => lane,
+            lane => Lane { user: 0, tracker: None, ..lane },
+        }
+    }
+
+    /// Switches to another database.
+    pub(crate) fn select(&mut self, database: u16) {
+        self.database = database;
+        self.choose_row();
+    }
+
+    /// Sets where reads go. `Some(true)` (READONLY) allows replicas and `Some(false)` (READWRITE)
+    /// requires masters, whatever the settings say. `None` follows the settings.
+    pub(crate) fn read_from_replicas(&mut self, replicas: Option<bool>) {
+        for (flag, set) in
+            [(Flags::READS_REPLICAS, Some(true)), (Flags::READS_MASTERS, Some(false))]
+        {
+            self.flags.remove(flag);
+            if replicas == set {
+                self.flags.insert(flag);
+            }
+        }
+        self.choose_row();
+    }
+
+    /// Selects the row again after the lane may have changed. Shortcuts lead to masters.
+    pub(crate) fn choose_row(&mut self) {
+        self.row = match self.flags.contains(Flags::READS_REPLICAS) {
+            true => Row::NONE,
+            false => self.lane().row(),
+        };
+    }
+
+    /// Sets CLIENT NO-TOUCH: whether the following requests count as accesses to their keys.
+    pub(crate) fn leave_untouched(&mut self, on: bool) {
+        if on {
+            self.flags.insert(Flags::NO_TOUCH);
+        } else {
+            self.flags.remove(Flags::NO_TOUCH);
+        }
+        self.choose_row();
+    }
+
+    /// Switches to another protocol.
+    pub(crate) fn speak(&mut self, protocol: Protocol) {
+        self.protocol = protocol;
+        self.choose_row();
+        self.set_subscribed(self.is_subscribed());
+    }
+
+    /// Records whether it is subscribed to anything. In RESP2 it may then run only a few commands.
+    pub(crate) fn set_subscribed(&mut self, is_subscribed: bool) {
+        self.flags.set(Flags::SUBSCRIBED, is_subscribed);
+        self.flags.set(Flags::SUBSCRIBED_RESP2, is_subscribed && self.protocol == Protocol::Resp2);
+    }
+}

@@ -1,0 +1,18 @@
+//! The connections of a shard: to clients ([`session`]) and to servers ([`backend`]).
+//!
+//! Most of this is data. Nothing here decides where a request goes, or what a reply means. Three
+//! files act on sessions: [`io`] opens them, [`answers`] sends their replies and closes them, and [`timeouts`] finds
+//! idle and slow ones. The reasons to close a session are in [`crate::clients::CutReason`].
+
+pub(crate) mod acting;
+pub(crate) mod answers;
+pub(crate) mod backend;
+pub(crate) mod flags;
+pub(crate) mod gather;
+pub(crate) mod in_flight;
+mod io;
+pub(crate) mod lane;
+pub(crate) mod output;
+mod reorder;
+pub(crate) mod session;
+mod timeouts;

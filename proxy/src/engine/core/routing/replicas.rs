@@ -1,0 +1,157 @@
+//! Reads that replicas cannot answer.
+//!
+//! A replica that is loading its data replies with an error. So does one that has lost its master
+//! and may not return old data. Such a replica gets no reads for a while, and the read goes to the
+//! master. A replica that has not replied for a moment gets no further reads until it does. When it
+//! is given up or its connection is lost, its reads go to another server.
+//!
+//! A read is moved only if the session has nothing else in flight, so that it cannot overtake
+//! another request. Otherwise the client gets the error. Only reads are ever sent twice, because
+//! they change nothing.
+
+use super::keys::Location;
+use super::route::Destination;
+use crate::command;
+use crate::engine::core::Core;
+use crate::engine::core::connections::backend::Body;
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::in_flight::{InFlight, Kind};
+use crate::engine::core::servers::scripts::runs_script;
+use crate::ids::{BackendId, SessionId};
+use crate::resp::Request;
+use crate::resp::request::{Parsed, Progress, parse};
+use crate::slots::SlotSet;
+
+/// How long a replica that cannot answer gets no reads, in microseconds.
+const BACKOFF_US: u64 = 1_000_000;
+/// A replica that has been silent for this long while a request waits gets no more reads, in
+/// microseconds.
+const SLOW_US: u64 = 100_000;
+
+/// A read that a replica has not answered.
+pub(crate) struct Unanswered {
+    session: SessionId,
+    entry: InFlight,
+    bytes: Vec<u8>,
+    slots: SlotSet,
+}
+
+impl Unanswered {
+    /// Whether it is this one.
+    pub(crate) fn is_of(&self, entry: &InFlight) -> bool {
+        self.entry.offset() == entry.offset()
+    }
+}
+
+impl Core {
+    /// Whether a replica's connection can be used for reads now.
+    pub(super) fn can_read(&self, backend: BackendId) -> bool {
+        let target = &self.backends[backend];
+        let (waits_us, _) = target.waits_us(self.now_us);
+        target.times.backoff_until_us <= self.now_us
+            && waits_us.is_none_or(|waits_us| waits_us < SLOW_US)
+            && self.is_fit(target.server)
+    }
+
+    /// The reads in flight on a replica's connection that can be sent to another server instead.
+    pub(crate) fn reads_to_move(&self, backend: BackendId) -> Vec<Unanswered> {
+        let target = &self.backends[backend];
+        if !target.replica {
+            return Vec::new();
+        }
+        // A part of the first reply may already have been passed on.
+        let entries = target.in_flight.iter().skip(usize::from(target.reply.streaming));
+        let again = entries.filter_map(|entry| {
+            let Kind::Reply { session, .. } = entry.kind else { return None };
+            let is_alone = self.sessions.get(session)?.in_flight() == 1;
+            let is_plain = command::is_read_only(entry.command) && !runs_script(entry.command);
+            if !is_plain || !is_alone {
+                return None;
+            }
+            let (bytes, slots) = self.read_again(backend, entry)?;
+            Some(Unanswered { session, entry: *entry, bytes, slots })
+        });
+        again.collect()
+    }
+
+    /// Sends a read to another server. Returns whether one was available.
+    pub(crate) fn ask_another(&mut self, read: &Unanswered) -> bool {
+        let session = self.sessions.get(read.session);
+        let Some(session) = session.filter(|session| !session.flags.contains(Flags::DEAD)) else {
+            return false;
+        };
+        let lane = session.lane();
+        let Some((slot, _)) = self.common_master(&read.slots) else { return false };
+        let Destination::To(backend) = self.route(slot, lane, true) else { return false };
+        if !self.backends[backend].takes_requests() || self.is_full(backend) {
+            return false;
+        }
+        self.push(backend, read.entry, Body::Copy(&read.bytes));
+        true
+    }
+
+    /// Sends a read that a replica has refused to the master. Returns whether it did.
+    #[cold]
+    pub(crate) fn retry_at_master(
+        &mut self,
+        backend: BackendId,
+        entry: &InFlight,
+        reply: &[u8],
+    ) -> bool {
+        let replica = &mut self.backends[backend];
+        let refused = reply.starts_with(b"-LOADING") || reply.starts_with(b"-MASTERDOWN");
+        if !replica.replica || !refused {
+            return false;
+        }
+        replica.times.backoff_until_us = self.now_us + BACKOFF_US;
+        let Kind::Reply { session, .. } = entry.kind else { return false };
+        let Some(target) = self.sessions.get(session) else { return false };
+        // It is not known here whether the master's connection may run a script of this session.
+        let may_run = !runs_script(entry.command) || !target.flags.contains(Flags::ACTS);
+        if !may_run || target.in_flight() != 1 {
+            return false;
+        }
+        let lane = target.lane();
+        let Some((bytes, slots)) = self.read_again(backend, entry) else { return false };
+        let Some((slot, master)) = self.common_master(&slots) else { return false };
+        let master = self.backend_at(master, lane, slot);
+        if !self.backends[master].takes_requests() || self.is_full(master) {
+            return false;
+        }
+        let mut progress = Progress::default();
+        let parsed = parse(&bytes, &mut progress, &self.settings.limits);
+        if matches!(parsed, Parsed::Complete(_)) {
+            let request = Request::new(&bytes, &progress.args);
+            self.before_script(master, entry.command, &request);
+        }
+        self.push(master, *entry, Body::Copy(&bytes));
+        true
+    }
+
+    /// The master that has all of these slots now, with one of them. `None` if they have parted
+    /// since the request was sent.
+    fn common_master(&self, slots: &SlotSet) -> Option<(u16, u16)> {
+        match self.routes.locate(slots) {
+            Location::At(master) => Some((slots.iter().next()?, master)),
+            _ => None,
+        }
+    }
+
+    /// The bytes of a request that was sent, if they are still kept, and the slots of its keys.
+    fn read_again(&self, backend: BackendId, entry: &InFlight) -> Option<(Vec<u8>, SlotSet)> {
+        let bytes = self.backends[backend].sent_bytes(entry.offset())?;
+        let mut progress = Progress::default();
+        let Parsed::Complete(len) = parse(bytes, &mut progress, &self.settings.limits) else {
+            return None;
+        };
+        let request = Request::new(&bytes[..len], &progress.args);
+        let mut keys = Vec::new();
+        command::keys(entry.command, &request, &mut keys).ok()?;
+        let database = self.backends[backend].database;
+        let mut slots = SlotSet::default();
+        for key in keys {
+            slots.insert(self.routes.slot(database, request.arg(key as usize)));
+        }
+        Some((request.bytes.to_vec(), slots))
+    }
+}

@@ -1,0 +1,395 @@
+//! Requests whose keys are on several backends. They are split by backend, and the replies are
+//! combined.
+
+use crate::clients::CutReason;
+use crate::command::{CommandId, Split};
+use crate::engine::core::Core;
+use crate::engine::core::connections::backend::Body;
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::gather::{Collect, Gather};
+use crate::engine::core::connections::in_flight::{InFlight, since_us};
+use crate::engine::core::connections::session::Flow;
+use crate::engine::core::routing::route::{Destination, is_reserved};
+use crate::ids::{BackendId, SessionId};
+use crate::resp::reply::{Scan, Scanner, short_element};
+use crate::resp::{Request, write};
+use crate::slots;
+
+/// Parts of at least this many bytes are counted against the session's limit as they arrive.
+/// Smaller parts cannot exceed it, because there are not enough backends.
+const LARGE_PART_BYTES: usize = 16 * 1024;
+
+/// How many lists of parts a shard keeps for later split requests...
+const SPARE_MAX: usize = 1024;
+
+/// ...the largest size of each in bytes...
+const SPARE_BYTES_MAX: usize = 16 * 1024;
+
+/// ...and the largest total.
+const SPARE_BYTES_TOTAL: usize = 1 << 20;
+
+/// A split request that waits for the replies to its parts.
+#[derive(Debug)]
+pub(crate) struct SplitRequest {
+    pub(crate) session: SessionId,
+    pub(crate) sequence: u32,
+    pub(crate) silent: bool,
+    command: CommandId,
+    since_us: u32,
+    pub(crate) replies: Gather<Joined>,
+}
+
+/// The reply to a split request while its parts arrive.
+#[derive(Debug)]
+pub(crate) struct Joined {
+    split: Split,
+    parts: Parts,
+    /// The result of DEL, EXISTS and similar commands.
+    sum: i64,
+    /// The first error reply to a part.
+    error: Option<Vec<u8>>,
+}
+
+/// The data that MGET needs to put its values in order.
+#[derive(Debug, Default)]
+pub(crate) struct Parts {
+    /// For each key, the part that contains its value.
+    order: Vec<u16>,
+    /// The reply to each part, and how much of it was used. The list may be longer than the number
+    /// of parts.
+    replies: Vec<(Vec<u8>, usize)>,
+}
+
+/// Unused lists of parts, kept for their memory.
+#[derive(Debug, Default)]
+pub(crate) struct SpareParts {
+    list: Vec<Parts>,
+    bytes: usize,
+}
+
+impl SpareParts {
+    fn take(&mut self) -> Parts {
+        let parts = self.list.pop().unwrap_or_default();
+        self.bytes -= parts.capacity();
+        parts
+    }
+
+    fn put(&mut self, parts: Parts) {
+        let bytes = parts.capacity();
+        if self.list.len() < SPARE_MAX
+            && bytes <= SPARE_BYTES_MAX
+            && self.bytes + bytes <= SPARE_BYTES_TOTAL
+        {
+            self.bytes += bytes;
+            self.list.push(parts);
+        }
+    }
+}
+
+/// How a request is split: one part per backend.
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    /// The parts' backends.
+    backends: Vec<BackendId>,
+    /// For each key (or key and value), the index of its part.
+    order: Vec<u16>,
+    /// How many arguments each part has.
+    counts: Vec<usize>,
+}
+
+impl Parts {
+    /// Makes room for the replies to this many parts. `order` maps each key to the part that
+    /// contains its value.
+    fn prepare(&mut self, order: &[u16], count: usize) {
+        self.order.clear();
+        self.order.extend_from_slice(order);
+        let count = count.max(self.replies.len());
+        self.replies.resize_with(count, Default::default);
+        for (reply, used) in &mut self.replies {
+            reply.clear();
+            *used = 0;
+        }
+    }
+
+    /// How much memory it has allocated, in bytes.
+    fn capacity(&self) -> usize {
+        let replies: usize = self.replies.iter().map(|(reply, _)| reply.capacity()).sum();
+        self.order.capacity() * size_of::<u16>()
+            + self.replies.capacity() * size_of::<(Vec<u8>, usize)>()
+            + replies
+    }
+
+    /// Writes the values in the order of their keys. Returns whether all were there.
+    fn write(&mut self, out: &mut Vec<u8>) -> bool {
+        let bytes: usize = self.replies.iter().map(|(reply, _)| reply.len()).sum();
+        out.reserve(bytes + 16);
+        write::array(out, self.order.len());
+        for (reply, used) in &mut self.replies {
+            *used = header_len(reply);
+        }
+        // Each part's values are in the order of its keys, so one position per part is enough.
+        for &part in &self.order {
+            let (reply, used) = &mut self.replies[usize::from(part)];
+            let values = &reply[*used..];
+            let end = match short_element(values) {
+                Some(end) => end,
+                None => match Scanner::default().scan(values) {
+                    Ok(Scan::End(end)) => end,
+                    _ => return false,
+                },
+            };
+            out.extend_from_slice(&values[..end]);
+            *used += end;
+        }
+        true
+    }
+}
+
+impl SplitRequest {
+    /// Bytes of replies that wait for the other parts.
+    pub(crate) fn held(&self) -> usize {
+        self.replies.collected.parts.replies.iter().map(|(reply, _)| reply.len()).sum()
+    }
+}
+
+impl Collect<&[u8]> for Joined {
+    fn add(&mut self, part: u16, reply: &[u8]) {
+        if reply.first() == Some(&b'-') {
+            self.error.get_or_insert_with(|| reply.to_vec());
+            return;
+        }
+        match self.split {
+            Split::Mget => self.parts.replies[usize::from(part)].0.extend_from_slice(reply),
+            Split::Sum => self.sum += integer(reply),
+            Split::Mset => {}
+        }
+    }
+}
+
+impl Joined {
+    /// Creates it for a request with this many parts. `order` maps each key to its part.
+    pub(crate) fn new(split: Split, order: &[u16], count: usize) -> Self {
+        let mut parts = Parts::default();
+        parts.prepare(order, count);
+        Self { split, parts, sum: 0, error: None }
+    }
+
+    /// Writes the reply to the whole request.
+    pub(crate) fn write(&mut self, out: &mut Vec<u8>) {
+        match (&self.error, self.split) {
+            (Some(error), _) => out.extend_from_slice(error),
+            (None, Split::Sum) => write::integer(out, self.sum),
+            (None, Split::Mset) => out.extend_from_slice(b"+OK\r\n"),
+            (None, Split::Mget) => {
+                if !self.parts.write(out) {
+                    out.clear();
+                    let text = "ERR a server returned fewer values than MGET requested";
+                    write::error(out, text);
+                }
+            }
+        }
+    }
+}
+
+/// The length of an array's header.
+fn header_len(bytes: &[u8]) -> usize {
+    bytes.iter().position(|byte| *byte == b'\n').map_or(bytes.len(), |end| end + 1)
+}
+
+/// The number in `:n\r\n`; 0 for anything else.
+fn integer(reply: &[u8]) -> i64 {
+    let text = reply.strip_prefix(b":").and_then(|text| text.strip_suffix(b"\r\n"));
+    text.and_then(crate::resp::request::strict_integer).unwrap_or(0)
+}
+
+impl Core {
+    /// Runs MGET, MSET, DEL, UNLINK, EXISTS or TOUCH.
+    #[inline(never)]
+    pub(crate) fn split(
+        &mut self,
+        session: SessionId,
+        command: CommandId,
+        split: Split,
+        request: &Request<'_>,
+    ) -> Flow {
+        let stride = split.stride();
+        if !split.fits(request) {
+            let name = command.command().name;
+            let text = format!("ERR wrong number of arguments for '{name}' command");
+            return self.reject(session, command, &text);
+        }
+        let mut plan = std::mem::take(&mut self.plan);
+        let flow = self.split_by(session, command, split, request, stride, &mut plan);
+        self.plan = plan;
+        flow
+    }
+
+    fn split_by(
+        &mut self,
+        session: SessionId,
+        command: CommandId,
+        split: Split,
+        request: &Request<'_>,
+        stride: usize,
+        plan: &mut Plan,
+    ) -> Flow {
+        if let Err(flow) = self.plan(session, command, request, stride, plan) {
+            return flow;
+        }
+        if let [backend] = plan.backends[..] {
+            return self.send(session, backend, command, request);
+        }
+        for &backend in &plan.backends {
+            if self.is_full(backend) {
+                return self.wait_for(session, backend);
+            }
+        }
+        let bytes = request.bytes.len();
+        if let Err(flow) = self.keep_apart(session, command, bytes, &mut plan.backends) {
+            return flow;
+        }
+        let parts = match split {
+            Split::Mget => {
+                let mut parts = self.spare_parts.take();
+                parts.prepare(&plan.order, plan.backends.len());
+                parts
+            }
+            Split::Mset | Split::Sum => Parts::default(),
+        };
+        let target = &mut self.sessions[session];
+        target.on_reply_in_parts(target.next);
+        let silent = target.wants_silence();
+        let gather = self.gathers.insert(SplitRequest {
+            session,
+            sequence: target.sequence(),
+            silent,
+            command,
+            since_us: since_us(self.now_us),
+            replies: Gather::new(plan.backends.len(), Joined { split, parts, sum: 0, error: None }),
+        });
+        self.send_parts(session, gather as u32, command, request, stride, plan);
+        Flow::Next
+    }
+
+    /// Routes one key that has no shortcut. `slot` is the one computed from its name. Returns the
+    /// slot that the key is in and where the request goes.
+    #[cold]
+    fn route_part(
+        &mut self,
+        session: SessionId,
+        command: CommandId,
+        mut slot: u16,
+        key: &[u8],
+    ) -> (u16, Destination) {
+        let lane = self.sessions[session].lane();
+        if self.routes.has_rules() {
+            slot = self.routes.slot(lane.database, key);
+            if let Some(backend) = self.routes.placed_shortcut(slot, self.sessions[session].row) {
+                return (slot, Destination::To(backend));
+            }
+        }
+        let read_only = crate::command::is_read_only(command);
+        let replicas_too = self.may_read_replicas(session, read_only);
+        (slot, self.route(slot, lane, replicas_too))
+    }
+
+    /// Finds the backend of each key. Nothing is sent unless every key has one.
+    fn plan(
+        &mut self,
+        session: SessionId,
+        command: CommandId,
+        request: &Request<'_>,
+        stride: usize,
+        plan: &mut Plan,
+    ) -> Result<(), Flow> {
+        let row = self.sessions[session].row;
+        plan.backends.clear();
+        plan.order.clear();
+        for key in (1..request.len()).step_by(stride) {
+            let mut slot = slots::slot(request.arg(key));
+            let found = match self.routes.shortcut(slot, row) {
+                Some(backend) => Destination::To(backend),
+                None if is_reserved(request.arg(key)) => {
+                    return Err(self.refuse_reserved(session, command));
+                }
+                None => {
+                    let (placed, found) = self.route_part(session, command, slot, request.arg(key));
+                    slot = placed;
+                    found
+                }
+            };
+            let backend = match found {
+                Destination::To(backend) => backend,
+                Destination::Nowhere(reason) => {
+                    return Err(self.no_route(session, command, slot, reason));
+                }
+            };
+            let target = &mut self.backends[backend];
+            if !target.takes_requests() {
+                return Err(self.refuse_down(session, command, backend));
+            }
+            // `target.part` may be left over from an earlier plan. The list of this plan tells
+            // whether it is valid.
+            if plan.backends.get(usize::from(target.part)) != Some(&backend) {
+                target.part = plan.backends.len() as u16;
+                plan.backends.push(backend);
+            }
+            plan.order.push(target.part);
+        }
+        Ok(())
+    }
+
+    /// Writes all parts in one pass over the keys.
+    fn send_parts(
+        &mut self,
+        session: SessionId,
+        gather: u32,
+        command: CommandId,
+        request: &Request<'_>,
+        stride: usize,
+        plan: &mut Plan,
+    ) {
+        let has_caching = self.sessions[session].flags.contains(Flags::CACHING);
+        plan.counts.clear();
+        plan.counts.resize(plan.backends.len(), 0);
+        for &part in &plan.order {
+            plan.counts[usize::from(part)] += stride;
+        }
+        for (part, (&backend, &count)) in plan.backends.iter().zip(&plan.counts).enumerate() {
+            let entry = InFlight::part(command, gather, part as u16, self.now_us);
+            if has_caching {
+                self.push_caching(session, backend);
+            }
+            self.push(backend, entry, Body::Header { args: 1 + count, name: request.arg(0) });
+        }
+        for (i, &part) in plan.order.iter().enumerate() {
+            let backend = &mut self.backends[plan.backends[usize::from(part)]];
+            backend.append(&mut self.pool, request.raw(1 + i * stride, stride));
+        }
+    }
+
+    /// Handles the reply to a part, or the error in its place. The last one completes the request.
+    pub(crate) fn on_part(&mut self, index: u32, part: u16, reply: &[u8]) {
+        let gather = &mut self.gathers[index as usize];
+        if !gather.replies.add(part, reply) {
+            // A part of this size arrived in pieces, and the same limit was checked for each piece.
+            if reply.len() >= LARGE_PART_BYTES && gather.held() > self.settings.output_bytes_hard {
+                let session = gather.session;
+                self.cut(session, CutReason::Output);
+            }
+            return;
+        }
+        let mut gather = self.gathers.remove(index as usize);
+        let mut whole = std::mem::take(&mut self.whole);
+        gather.replies.collected.write(&mut whole);
+        self.record(gather.command, gather.since_us, &whole);
+        self.deliver(gather.session, gather.sequence, if gather.silent { b"" } else { &whole });
+        whole.clear();
+        if whole.capacity() <= SPARE_BYTES_MAX {
+            self.whole = whole;
+        }
+        if gather.replies.collected.split == Split::Mget {
+            self.spare_parts.put(gather.replies.collected.parts);
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! The servers of the topology, and the connections to them.
+//!
+//! - [`table`] has the servers and their slots, and [`server`] the connections to each of them.
+//! - [`connection`] makes a connection, gives it up and makes it again. [`handshake`] is its start.
+//! - [`abandoned`] kills lost connections on their server, so that no write arrives late.
+//! - [`requests`] writes requests to connections, and [`scripts`] loads their scripts first.
+//! - [`dedicated`] lends connections to one session at a time. [`apart`] uses them for requests
+//!   that would harm others on a shared one.
+//! - [`tracked`] has the connections of sessions that use client tracking.
+//! - [`lookout`] has the connections on which servers report changes of keys.
+//! - [`notes`] names the channels that count subscribers.
+//! - [`flush`] has the requests that remove all keys.
+//! - [`user`] runs the scripts of restricted users.
+//! - [`health`] finds servers that hang, lag or have another role.
+
+pub(crate) mod abandoned;
+pub(crate) mod apart;
+pub(crate) mod connection;
+pub(crate) mod dedicated;
+pub(crate) mod flush;
+pub(crate) mod handshake;
+pub(crate) mod health;
+pub(crate) mod lookout;
+pub(crate) mod notes;
+pub(crate) mod requests;
+pub(crate) mod scripts;
+pub(crate) mod server;
+pub(crate) mod table;
+pub(crate) mod tracked;
+mod user;

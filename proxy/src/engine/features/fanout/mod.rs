@@ -1,0 +1,500 @@
+//! Commands that concern every server, not just the one with a certain key.
+//!
+//! Such a request is a [`Fan`], or fan-out. Its parts go to the masters of all groups that serve
+//! slots, or to some of them, on the connections that the session's other requests use. When all
+//! parts have been answered, their replies are combined as [`Work`] says, or the next parts are
+//! sent.
+//!
+//! A session's fan-out runs alone. It begins when nothing of the session is in flight, and later
+//! requests wait for its end ([`Stall::Quiet`]). So it sees the effect of all earlier requests and
+//! of no later ones, whatever connections they use.
+//!
+//! - [`scan`] iterates over the groups. Its [`cursor`] stays valid while slots move ([`history`]).
+//! - [`keys`] counts keys, lists them, and picks random ones.
+//! - [`flush`] removes all keys except those of the metadata group.
+//! - [`scripts`] keeps the scripts of all masters the same.
+//! - [`acks`] waits for replicas, and [`writes`] holds back the replies to writes until then.
+//! - [`one`] sends a command to one named server.
+//! - [`merge`] has the commands that only need to combine replies.
+
+mod acks;
+mod cursor;
+mod flush;
+mod history;
+mod keys;
+mod merge;
+mod one;
+mod scan;
+mod scripts;
+mod writes;
+
+use crate::clients::CutReason;
+use crate::command::{CommandId, FanOut};
+use crate::engine::core::Core;
+use crate::engine::core::connections::backend::{Body, busy_refusal};
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::gather::{Collect, Gather};
+use crate::engine::core::connections::in_flight::{InFlight, since_us};
+use crate::engine::core::connections::lane::Lane;
+use crate::engine::core::connections::session::{Flow, Stall};
+use crate::engine::core::routing::forward::Master;
+use crate::engine::core::routing::route::NoRoute;
+use crate::engine::core::servers::notes::ask_for_notes;
+use crate::engine::effect::Effect;
+use crate::engine::features::fanout::scripts::{on_script_loaded, on_scripts_exist};
+use crate::ids::{BackendId, SessionId};
+use crate::resp::{Request, write};
+use crate::topology::{Address, GroupIndex, Slot, SlotState, Topology};
+use cursor::Cursor;
+use history::History;
+pub(crate) use keys::foreign_key_count;
+use keys::{Draw, Sizes};
+use merge::Rule;
+use slab::Slab;
+use std::sync::Arc;
+pub(crate) use writes::{must_confirm, unconfirmed_error};
+
+/// Parts of at least this many bytes are counted against the session's limit as they arrive.
+const LARGE_PART_BYTES: usize = 16 * 1024;
+
+/// How long a server may still be busy after it has replied BUSY, in microseconds.
+const BUSY_US: u64 = 2_000_000;
+
+/// The fan-out requests of a shard, and what they need.
+#[derive(Debug, Default)]
+pub(crate) struct FanOuts {
+    fans: Slab<Fan>,
+    history: History,
+    lines: Slab<acks::Line>,
+    /// How many rounds of acknowledgements have begun.
+    rounds: u64,
+    /// Lines in which writes have begun to wait in this turn.
+    due_lines: Vec<u32>,
+}
+
+/// A request that waits for the replies to its parts.
+#[derive(Debug)]
+struct Fan {
+    session: SessionId,
+    sequence: u32,
+    silent: bool,
+    lane: Lane,
+    command: CommandId,
+    since_us: u32,
+    parts: Gather<Vec<Part>>,
+    work: Work,
+}
+
+/// A request to one master, and its reply.
+#[derive(Debug)]
+struct Part {
+    /// The group's number.
+    group: u16,
+    reply: Vec<u8>,
+}
+
+/// What to do with the replies to the present parts.
+#[derive(Debug)]
+enum Work {
+    /// They are merged.
+    Merge(Rule),
+    Scan(Cursor),
+    /// The topology that was in force when the servers were asked.
+    Keys(Arc<Topology>),
+    Size(Sizes),
+    Draw(Draw),
+    ScriptLoad(Vec<u8>),
+    ScriptExists(Vec<Vec<u8>>),
+    Acks,
+}
+
+/// An error as a reply.
+fn error(text: &str) -> Vec<u8> {
+    let mut out = Vec::with_capacity(text.len() + 3);
+    write::error(&mut out, text);
+    out
+}
+
+impl Collect<&[u8]> for Vec<Part> {
+    fn add(&mut self, part: u16, reply: &[u8]) {
+        self[usize::from(part)].reply.extend_from_slice(reply);
+    }
+}
+
+impl Fan {
+    /// Adds a part and returns its index.
+    fn expect(&mut self, group: u16) -> u16 {
+        self.parts.expect_one();
+        self.parts.collected.push(Part { group, reply: Vec::new() });
+        (self.parts.collected.len() - 1) as u16
+    }
+
+    /// Bytes of replies that wait for others.
+    fn held(&self) -> usize {
+        self.parts.collected.iter().map(|part| part.reply.len()).sum()
+    }
+}
+
+impl FanOuts {
+    /// The session of a fan-out, and the bytes of replies that are held for it.
+    pub(crate) fn holder(&self, fan: u32) -> (SessionId, usize) {
+        let fan = &self.fans[fan as usize];
+        (fan.session, fan.held())
+    }
+
+    /// For the engine's audit: each fan-out with its session and how many of its parts are in
+    /// flight.
+    pub(crate) fn each(&self) -> impl Iterator<Item = (usize, SessionId, u16)> {
+        self.fans
+            .iter()
+            .map(|(index, fan)| (index, fan.session, fan.parts.missing() - self.waits_of(index)))
+    }
+
+    /// The session of each fan-out, and the bytes of replies that are held for it.
+    pub(crate) fn each_held(&self) -> impl Iterator<Item = (SessionId, usize)> {
+        self.fans.iter().map(|(_, fan)| (fan.session, fan.held()))
+    }
+
+    pub(crate) fn capacity(&self) -> usize {
+        self.fans.capacity()
+    }
+
+    /// Records what a new topology moves. Writes may need more replicas from now on, so they must
+    /// not join earlier ones.
+    pub(crate) fn on_topology(&mut self, old: &Topology, new: &Topology) {
+        self.history.pass(old, new);
+        self.rounds += 1;
+    }
+
+    /// This proxy may not use a server, because its fence is newer than the topology.
+    pub(crate) fn on_fenced_out(&mut self, server: &Address) {
+        self.history.lose_sight(server);
+    }
+
+    pub(crate) fn on_fence_passed(&mut self, server: &Address) {
+        self.history.see_again(server);
+    }
+}
+
+impl FanOuts {
+    /// Runs a command that concerns every server.
+    pub(crate) fn fan_out(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        id: CommandId,
+        what: FanOut,
+        request: &Request<'_>,
+    ) -> Flow {
+        if let Some(flow) = core.wait_until_quiet(session) {
+            return flow;
+        }
+        if let Some(slot) = held_back(core, id, what) {
+            return core.no_route(session, id, slot, NoRoute::Parked);
+        }
+        match what {
+            FanOut::Scan => self.scan(core, session, id, request),
+            FanOut::Keys => {
+                let work = Work::Keys(Arc::clone(&core.routes.topology));
+                self.ask_all(core, session, id, work, &[request.bytes])
+            }
+            FanOut::DbSize => self.size(core, session, id, Work::Size(Sizes::default())),
+            FanOut::RandomKey => self.size(core, session, id, Work::Draw(Draw::default())),
+            FanOut::FlushDb | FanOut::FlushAll => self.flush(core, session, id, what, request),
+            FanOut::ScriptLoad => {
+                let work = Work::ScriptLoad(request.arg(2).to_vec());
+                self.ask_all(core, session, id, work, &[request.bytes])
+            }
+            FanOut::ScriptExists => {
+                let names = (2..request.len()).map(|i| request.arg(i).to_ascii_lowercase());
+                let work = Work::ScriptExists(names.collect());
+                self.ask_all(core, session, id, work, &[request.bytes])
+            }
+            FanOut::ScriptFlush => {
+                core.forget_scripts();
+                core.effects.push(Effect::Scripts { loaded: None });
+                self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[request.bytes])
+            }
+            FanOut::Kill => self.ask_controllers(core, session, id, Rule::Kill, request),
+            FanOut::Running => self.ask_controllers(core, session, id, Rule::Running, request),
+            FanOut::Alike => {
+                self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[request.bytes])
+            }
+            FanOut::Sum => {
+                self.ask_all(core, session, id, Work::Merge(Rule::Sum), &[request.bytes])
+            }
+            FanOut::Least => {
+                self.ask_all(core, session, id, Work::Merge(Rule::Least), &[request.bytes])
+            }
+            FanOut::Text => {
+                self.ask_all(core, session, id, Work::Merge(Rule::Text), &[request.bytes])
+            }
+            FanOut::List => {
+                self.ask_all(core, session, id, Work::Merge(Rule::List), &[request.bytes])
+            }
+            FanOut::Names => {
+                self.ask_all(core, session, id, Work::Merge(Rule::Names), &[request.bytes])
+            }
+            FanOut::Counts => {
+                let notes = ask_for_notes(id, request);
+                self.ask_all(core, session, id, Work::Merge(Rule::Counts), &[request.bytes, &notes])
+            }
+            FanOut::Most => {
+                self.ask_all(core, session, id, Work::Merge(Rule::Most), &[request.bytes])
+            }
+            FanOut::First => ask_first(core, session, id, request),
+            FanOut::Single => ask_single(core, session, id, request),
+            FanOut::Acks => self.wait_for_acks(core, session, id, request),
+            FanOut::Server => self.on_server(core, session, id, request),
+            FanOut::Debug => self.debug(core, session, id, request),
+        }
+    }
+
+    /// Begins a fan-out and takes the request's sequence in its session.
+    fn begin(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        command: CommandId,
+        work: Work,
+    ) -> u32 {
+        let target = &mut core.sessions[session];
+        let silent = target.wants_silence();
+        target.stall = Stall::Quiet;
+        let fan = Fan {
+            session,
+            sequence: target.sequence(),
+            silent,
+            lane: target.own_lane(),
+            command,
+            since_us: since_us(core.now_us),
+            parts: Gather::default(),
+            work,
+        };
+        self.fans.insert(fan) as u32
+    }
+
+    /// Sends one part of a fan-out.
+    fn put(&mut self, core: &mut Core, fan: u32, group: u16, backend: BackendId, request: &[u8]) {
+        let target = &mut self.fans[fan as usize];
+        let part = target.expect(group);
+        let entry = InFlight::fan(target.command, target.session, fan, part, core.now_us);
+        core.push(backend, entry, Body::Copy(request));
+    }
+
+    /// Sends the same requests to all masters.
+    fn ask_all(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        id: CommandId,
+        work: Work,
+        requests: &[&[u8]],
+    ) -> Flow {
+        let lanes = match all_lanes(core, session, id) {
+            Ok(lanes) => lanes,
+            Err(flow) => return flow,
+        };
+        let (groups, mut backends): (Vec<u16>, Vec<BackendId>) = lanes.into_iter().unzip();
+        let bytes = requests.iter().map(|request| request.len()).sum();
+        if let Err(flow) = core.keep_apart(session, id, bytes, &mut backends) {
+            return flow;
+        }
+        let fan = self.begin(core, session, id, work);
+        for (group, backend) in groups.into_iter().zip(backends) {
+            requests.iter().for_each(|request| self.put(core, fan, group, backend, request));
+        }
+        Flow::Next
+    }
+
+    /// Runs PING if a server has recently reported that it is busy running a script. Redis then
+    /// replies BUSY to PING, and so does the proxy if all masters are busy. Returns `None` if the
+    /// proxy replies itself.
+    pub(crate) fn ping_busy(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        id: CommandId,
+        request: &Request<'_>,
+    ) -> Option<Flow> {
+        let since = core.now_us - core.busy_us?;
+        let is_restricted = core.sessions[session].flags.contains(Flags::SUBSCRIBED_RESP2);
+        if since > BUSY_US || is_restricted || request.len() > 2 {
+            return None;
+        }
+        if let Some(flow) = core.wait_until_quiet(session) {
+            return Some(flow);
+        }
+        let lane = core.sessions[session].lane();
+        let mut lanes = Vec::new();
+        let mut refusal = None;
+        for master in core.masters() {
+            let backend = core.lane_to(master.server, lane);
+            // A server that is down does not count. The state of a server without room is unknown.
+            if core.is_full(backend) {
+                return None;
+            }
+            if core.backends[backend].takes_requests() {
+                lanes.push((master.number, backend));
+            } else if let Some(words) = busy_refusal(&core.backends[backend].last_error) {
+                refusal = Some(words.to_owned());
+            }
+        }
+        if lanes.is_empty() {
+            return refusal.map(|words| core.reject(session, id, &words));
+        }
+        let fan = self.begin(core, session, id, Work::Merge(Rule::Ping));
+        for (group, backend) in lanes {
+            self.put(core, fan, group, backend, request.bytes);
+        }
+        Some(Flow::Next)
+    }
+
+    /// Handles the reply to a part, or the error in its place.
+    pub(crate) fn on_fan_part(&mut self, core: &mut Core, index: u32, part: u16, reply: &[u8]) {
+        let fan = &mut self.fans[index as usize];
+        if fan.parts.add(part, reply) {
+            return self.on_fan_answered(core, index);
+        }
+        let (session, held) = (fan.session, fan.held());
+        if reply.len() >= LARGE_PART_BYTES && held > core.settings.output_bytes_hard {
+            core.cut(session, CutReason::Output);
+        }
+    }
+
+    /// Continues a fan-out after all of its parts have been answered.
+    fn on_fan_answered(&mut self, core: &mut Core, index: u32) {
+        let fan = &mut self.fans[index as usize];
+        let parts = std::mem::take(&mut fan.parts.collected);
+        let Lane { protocol, database, .. } = fan.lane;
+        let reply = match &mut fan.work {
+            Work::Merge(rule) => rule.merge(&parts, protocol),
+            Work::Scan(cursor) => {
+                let cursor = *cursor;
+                self.on_scanned(core, cursor, database, &parts[0].reply)
+            }
+            Work::Keys(topology) => keys::listed(topology, database, &parts),
+            Work::Acks => acks::merge(&parts),
+            Work::Size(sizes) => match sizes.take(&parts) {
+                Ok(()) => sizes.total(),
+                Err(error) => error,
+            },
+            Work::Draw(draw) => {
+                let draw = std::mem::take(draw);
+                match self.on_drawn(core, index, draw, &parts) {
+                    Some(reply) => reply,
+                    None => return,
+                }
+            }
+            Work::ScriptLoad(body) => {
+                let body = std::mem::take(body);
+                on_script_loaded(core, &body, &parts, protocol)
+            }
+            Work::ScriptExists(names) => {
+                let names = std::mem::take(names);
+                on_scripts_exist(core, &names, &parts)
+            }
+        };
+        self.end_fan(core, index, &reply);
+    }
+
+    /// Replies to the request of a fan-out.
+    fn end_fan(&mut self, core: &mut Core, index: u32, reply: &[u8]) {
+        let fan = self.fans.remove(index as usize);
+        core.record(fan.command, fan.since_us, reply);
+        core.deliver(fan.session, fan.sequence, if fan.silent { b"" } else { reply });
+    }
+}
+
+/// A slot for which the command has to wait: it is moving between servers or locked, so no
+/// server has the final set of its keys.
+fn held_back(core: &Core, id: CommandId, what: FanOut) -> Option<u16> {
+    let writes = match what {
+        FanOut::Scan | FanOut::Keys | FanOut::DbSize | FanOut::RandomKey => false,
+        FanOut::FlushDb | FanOut::FlushAll => true,
+        // FUNCTION LOAD, for example.
+        _ if id.command().flags.any(crate::command::Flags::WRITE) => true,
+        _ => return None,
+    };
+    let is_held =
+        |slot: &Slot| matches!(slot.state, SlotState::Preparing { .. }) || (writes && slot.locked);
+    core.routes.topology.slots.iter().position(is_held).map(|slot| slot as u16)
+}
+
+/// The group with this number, if the topology still has it.
+fn group_of(core: &Core, number: u16) -> Option<GroupIndex> {
+    let of = |master: &Master| master.number == number;
+    core.masters().into_iter().find(of).map(|master| master.group)
+}
+
+/// Checks whether requests can be sent on all of these connections now.
+fn check(
+    core: &mut Core,
+    session: SessionId,
+    id: CommandId,
+    backends: &[BackendId],
+) -> Result<(), Flow> {
+    for &backend in backends {
+        if !core.backends[backend].takes_requests() {
+            return Err(core.refuse_down(session, id, backend));
+        }
+    }
+    match backends.iter().find(|backend| core.is_full(**backend)) {
+        Some(&backend) => Err(core.wait_for(session, backend)),
+        None => Ok(()),
+    }
+}
+
+/// The number of each master's group, and the connection to it. The error is how the request
+/// was handled if it cannot be sent to all of them.
+fn all_lanes(
+    core: &mut Core,
+    session: SessionId,
+    id: CommandId,
+) -> Result<Vec<(u16, BackendId)>, Flow> {
+    let masters = core.masters();
+    if masters.is_empty() {
+        return Err(core.refuse_nowhere(session, id));
+    }
+    let lane = core.sessions[session].own_lane();
+    let to = |master: &Master| (master.number, core.lane_to(master.server, lane));
+    let lanes: Vec<(u16, BackendId)> = masters.iter().map(to).collect();
+    let backends: Vec<BackendId> = lanes.iter().map(|(_, backend)| *backend).collect();
+    check(core, session, id, &backends)?;
+    Ok(lanes)
+}
+
+/// Sends a request to the master of the group with the lowest number, because all masters would
+/// give the same reply.
+fn ask_first(core: &mut Core, session: SessionId, id: CommandId, request: &Request<'_>) -> Flow {
+    match core.first_lane(session) {
+        Some(backend) => core.send(session, backend, id, request),
+        None => core.refuse_nowhere(session, id),
+    }
+}
+
+/// Sends a request whose replies cannot be combined, if there is only one group.
+fn ask_single(core: &mut Core, session: SessionId, id: CommandId, request: &Request<'_>) -> Flow {
+    if core.routes.topology.groups.len() > 1 {
+        let command = id.command();
+        let text = match command.why {
+            "" => format!(
+                "ERR '{}' concerns one server, and there are several: use CODIS.SERVER \
+                 host:port {}",
+                command.name,
+                command.name.replace('|', " ").to_ascii_uppercase()
+            ),
+            why => format!("ERR '{}' is not supported by this proxy: {why}", command.name),
+        };
+        return core.reject(session, id, &text);
+    }
+    core.note_one_group(session, id);
+    ask_first(core, session, id, request)
+}
+
+/// Replies immediately.
+fn answer_now(core: &mut Core, session: SessionId, id: CommandId, reply: &[u8]) -> Flow {
+    core.record(id, since_us(core.now_us), reply);
+    core.reply(session, reply);
+    Flow::Next
+}

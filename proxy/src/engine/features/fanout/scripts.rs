@@ -1,0 +1,79 @@
+//! SCRIPT and FUNCTION on all masters. They keep the scripts of all masters the same, together with
+//! [`crate::engine::core::servers::scripts`].
+
+use super::merge::Rule;
+use super::{FanOuts, Part, Work};
+use crate::command::CommandId;
+use crate::engine::core::Core;
+use crate::engine::core::connections::session::Flow;
+use crate::engine::effect::Effect;
+use crate::engine::features::fanout::check;
+use crate::ids::{BackendId, SessionId};
+use crate::resp::{Protocol, Request, read, write};
+
+impl FanOuts {
+    /// Sends a request to all masters, on connections on which no scripts run.
+    pub(super) fn ask_controllers(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        id: CommandId,
+        rule: Rule,
+        request: &Request<'_>,
+    ) -> Flow {
+        let masters = core.masters();
+        if masters.is_empty() {
+            return core.refuse_nowhere(session, id);
+        }
+        let mut lanes = Vec::new();
+        for master in masters {
+            lanes.push((master.number, core.controller(master.server)));
+        }
+        // Nothing runs at a server that is down.
+        if lanes.iter().any(|(_, backend)| core.backends[*backend].takes_requests()) {
+            lanes.retain(|(_, backend)| core.backends[*backend].takes_requests());
+        }
+        let backends: Vec<BackendId> = lanes.iter().map(|(_, backend)| *backend).collect();
+        if let Err(flow) = check(core, session, id, &backends) {
+            return flow;
+        }
+        let fan = self.begin(core, session, id, Work::Merge(rule));
+        for (group, backend) in lanes {
+            self.put(core, fan, group, backend, request.bytes);
+        }
+        Flow::Next
+    }
+}
+
+/// Handles the replies of all masters to SCRIPT LOAD.
+pub(super) fn on_script_loaded(
+    core: &mut Core,
+    body: &[u8],
+    parts: &[Part],
+    protocol: Protocol,
+) -> Vec<u8> {
+    let reply = Rule::Alike.merge(parts, protocol);
+    if read::error(&reply).is_none() {
+        core.scripts.remember(body);
+        core.effects.push(Effect::Scripts { loaded: Some(body.into()) });
+    }
+    reply
+}
+
+/// Handles the replies of all masters to SCRIPT EXISTS. A script exists if all masters have it,
+/// or if this shard can load it on those that do not.
+pub(super) fn on_scripts_exist(core: &Core, names: &[Vec<u8>], parts: &[Part]) -> Vec<u8> {
+    let mut on_all_masters = vec![true; names.len()];
+    for part in parts {
+        let Some(elements) = read::elements(&part.reply) else { return part.reply.clone() };
+        for (on_all_masters, element) in on_all_masters.iter_mut().zip(elements) {
+            *on_all_masters &= read::integer(element) == Some(1);
+        }
+    }
+    let mut out = Vec::new();
+    write::array(&mut out, names.len());
+    for (name, on_all_masters) in names.iter().zip(on_all_masters) {
+        write::integer(&mut out, i64::from(on_all_masters || core.scripts.has(name)));
+    }
+    out
+}

@@ -1,0 +1,485 @@
+//! Divides a transaction among the servers that have its keys, and joins their replies.
+
+use super::exec::elements;
+use super::{Item, Queued, Transaction, Transactions, concerns_all};
+use crate::command::{self, CommandId, FanOut, Route, Split, ids};
+use crate::config;
+use crate::engine::core::Core;
+use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::connections::gather::Collect;
+use crate::engine::core::connections::session::Flow;
+use crate::engine::core::routing::keys::Location;
+use crate::engine::core::routing::lending::{self, Plan, Requests};
+use crate::engine::core::routing::route::NoRoute;
+use crate::engine::core::routing::split::Joined;
+use crate::engine::core::servers::scripts::runs_script;
+use crate::engine::features::transaction::{slots_of, slots_of_queued};
+use crate::ids::{BackendId, SessionId};
+use crate::resp::{Request, read, write};
+use crate::slots::SlotSet;
+use ahash::AHashSet;
+
+/// How a transaction is divided.
+#[derive(Default)]
+pub(super) struct Division {
+    /// The masters of the parts.
+    servers: Vec<u16>,
+    /// Which parts run each request that is queued for servers.
+    runners: Vec<Runner>,
+    /// For each [`Runner::Lent`]: the values that it needs.
+    pub(super) plans: Vec<Plan>,
+}
+
+/// The requests for one server.
+#[derive(Debug, Default)]
+pub(super) struct Share {
+    pub(super) server: u16,
+    pub(super) slots: SlotSet,
+    /// The requests, each with its end in `bytes`.
+    pub(super) requests: Vec<(CommandId, usize)>,
+    pub(super) bytes: Vec<u8>,
+}
+
+/// Which parts run a request, by index.
+#[derive(Debug)]
+pub(super) enum Runner {
+    One(usize),
+    /// One part, with values of other servers. This many requests run in its place.
+    Lent(usize, usize),
+    /// Every part.
+    All,
+    /// Several parts, each with some of the keys. The list maps each key to its part.
+    Several(Split, Vec<u16>),
+}
+
+/// Why a transaction cannot be divided.
+pub(super) enum Indivisible {
+    /// A request needs keys in these slots on one server, but they are on different servers.
+    Apart(u16, u16),
+    /// No server serves this slot now.
+    Nowhere(u16, NoRoute),
+}
+
+/// What the earlier requests of a transaction may have changed. These keys cannot be lent, because
+/// values are read before the transaction runs.
+#[derive(Default)]
+struct Changes {
+    keys: AHashSet<Vec<u8>>,
+    all: bool,
+}
+
+impl Changes {
+    fn add(&mut self, command: CommandId, request: &Request<'_>) {
+        match lending::changes(command, request) {
+            Some(keys) => self.keys.extend(keys),
+            None => self.all = true,
+        }
+    }
+
+    fn has(&self, key: &[u8]) -> bool {
+        self.all || self.keys.contains(key)
+    }
+}
+
+impl Division {
+    /// The slots of two keys that must be on one server, because the value of one cannot be lent.
+    fn find_unlendable(&self, transaction: &Transaction) -> Option<(u16, u16)> {
+        if self.plans.is_empty() {
+            return None;
+        }
+        let (mut runners, mut plans) = (self.runners.iter(), self.plans.iter());
+        let mut changes = Changes::default();
+        let mut found = None;
+        transaction.each(|item| {
+            let Item::Request(command, request, _) = item else { return };
+            if let Some(Runner::Lent(..)) = runners.next()
+                && let Some(plan) = plans.next()
+            {
+                found = found.or(plan.find_lent(|key| changes.has(key)));
+            }
+            changes.add(command, request);
+        });
+        found
+    }
+}
+
+impl Share {
+    fn add(&mut self, command: CommandId, write: impl FnOnce(&mut Vec<u8>)) {
+        write(&mut self.bytes);
+        self.requests.push((command, self.bytes.len()));
+    }
+}
+
+/// Gives each server its share of a request's keys.
+fn divide_keys(
+    shares: &mut [Share],
+    command: CommandId,
+    request: &Request<'_>,
+    split: Split,
+    order: &[u16],
+) {
+    for (part, share) in shares.iter_mut().enumerate() {
+        let own = order.iter().enumerate().filter(|(_, of)| usize::from(**of) == part);
+        let places: Vec<usize> = own.map(|(place, _)| place).collect();
+        if places.is_empty() {
+            continue;
+        }
+        share.add(command, |out| {
+            let stride = split.stride();
+            write::array(out, 1 + places.len() * stride);
+            write::bulk(out, request.arg(0));
+            for place in places {
+                out.extend_from_slice(request.raw(1 + place * stride, stride));
+            }
+        });
+    }
+}
+
+/// The reply to each request that was queued for servers. The error tells why nothing has run.
+pub(super) fn join(
+    runners: Vec<Runner>,
+    replies: Vec<Vec<u8>>,
+    queue: &[Queued],
+) -> Result<Vec<Vec<u8>>, Vec<u8>> {
+    let count = replies.len();
+    let answers = replies.into_iter().map(|reply| match elements(&reply) {
+        Some(elements) => Ok(elements.into_iter()),
+        None => Err(reply),
+    });
+    let mut answers: Vec<Result<_, Vec<u8>>> = answers.collect();
+    if answers.iter().all(Result::is_err) {
+        // A part whose server was lost may have run, although the others were refused.
+        let is_unsure = |answer: &Result<_, Vec<u8>>| {
+            answer.as_ref().is_err_and(|error| read::refusal(error).is_none())
+        };
+        let worst = answers.iter().position(is_unsure).unwrap_or(0);
+        answers.swap_remove(worst)?;
+    }
+    let mut next = |part: usize| match &mut answers[part] {
+        Ok(elements) => elements.next().unwrap_or_default(),
+        // Other parts have run, so the transaction was not discarded.
+        Err(error) => read::refusal(error).unwrap_or_else(|| error.clone()),
+    };
+    let mut runners = runners.into_iter();
+    let mut joined = Vec::with_capacity(queue.len());
+    for queued in queue {
+        joined.push(match queued {
+            Queued::After(_) => continue,
+            // Each part has a reply to it.
+            Queued::Select { .. } => (0..count).fold(Vec::new(), |_, part| next(part)),
+            Queued::Server { .. } => match runners.next() {
+                Some(Runner::One(part)) => next(part),
+                Some(Runner::Lent(part, requests)) => {
+                    lending::outcome((0..requests).map(|_| next(part)).collect())
+                }
+                Some(Runner::All) => {
+                    let mut replies: Vec<Vec<u8>> = (0..count).map(&mut next).collect();
+                    let refused = replies.iter().position(|reply| reply.starts_with(b"-"));
+                    replies.swap_remove(refused.unwrap_or(0))
+                }
+                Some(Runner::Several(split, order)) => {
+                    let mut reply = Joined::new(split, &order, count);
+                    for part in (0..count as u16).filter(|part| order.contains(part)) {
+                        reply.add(part, &next(usize::from(part)));
+                    }
+                    let mut whole = Vec::new();
+                    reply.write(&mut whole);
+                    whole
+                }
+                None => break,
+            },
+        });
+    }
+    Ok(joined)
+}
+
+impl Transactions {
+    /// Records what EXEC would refuse if the keys of the transaction were on several servers.
+    #[cold]
+    pub(super) fn note_queue(
+        &self,
+        core: &mut Core,
+        session: SessionId,
+        transaction: &Transaction,
+    ) {
+        let is_strict = core.settings.config.transactions == config::Transactions::Strict;
+        let needs_one_group = |command: &CommandId| {
+            command.command().route == Route::FanOut(FanOut::Single)
+                || is_strict && concerns_all(*command)
+        };
+        if let Some(command) = transaction.commands().find(needs_one_group) {
+            core.note_one_group(session, command);
+        }
+        if is_strict || restricts_scripts(core, session, transaction) {
+            return self.note_whole_queue(core, session, transaction);
+        }
+        let takes_values = |queued: &Queued| match queued {
+            Queued::Server { command, .. } => lending::is_served(*command),
+            Queued::Select { .. } | Queued::After(_) => false,
+        };
+        let lends = transaction.queue.iter().any(takes_values);
+        let (mut keys, mut changes) = (Vec::new(), Changes::default());
+        transaction.each(|item| {
+            let Item::Request(id, request, database) = item else { return };
+            if !matches!(id.command().route, Route::Split(_)) {
+                keys.clear();
+                let _ = command::keys(id, request, &mut keys);
+                let is_served = may_lend(core, session, database)
+                    && lending::can_serve(id, &keys, request, |key| changes.has(key));
+                if !is_served {
+                    core.find_cross_slot(session, (id, request, database), &keys);
+                }
+            }
+            if lends {
+                changes.add(id, request);
+            }
+        });
+    }
+
+    /// Records two keys of a transaction that are in different slots. One server must have all keys
+    /// of the transaction.
+    fn note_whole_queue(&self, core: &mut Core, session: SessionId, transaction: &Transaction) {
+        let (mut first, mut found) = (None, None);
+        transaction.each(|item| {
+            let Item::Request(id, request, database) = item else { return };
+            let mut keys = Vec::new();
+            let _ = command::keys(id, request, &mut keys);
+            for key in keys {
+                let slot = core.routes.slot_in(database, id, request, key);
+                let name = || request.arg(key as usize).to_vec();
+                let (known, one, _) = first.get_or_insert_with(|| (slot, name(), (id, database)));
+                if *known != slot && found.is_none() {
+                    found = Some(((id, database), one.clone(), name()));
+                }
+            }
+        });
+        let watched = self.watched_slots(session);
+        if let Some((known_as, one, other)) = found {
+            core.note_cross_slot(session, known_as, [Some(&one), Some(&other)], false);
+        } else if let Some((slot, key, known_as)) = first
+            && watched.is_some_and(|watched| watched.only() != Some(slot))
+        {
+            core.note_cross_slot(session, known_as, [Some(&key), None], false);
+        }
+    }
+}
+
+/// Determines which parts run a request. Masters that the request needs are added to the
+/// division.
+fn runner(
+    core: &Core,
+    (command, request, database): (CommandId, &Request<'_>, u16),
+    may_lend: bool,
+    Division { servers, plans, .. }: &mut Division,
+) -> Result<Runner, Indivisible> {
+    let slot = |key: &u32| core.routes.slot_in(database, command, request, *key);
+    let mut place = |slots: SlotSet| match core.routes.locate(&slots) {
+        Location::At(server) => {
+            let known = servers.iter().position(|known| *known == server);
+            Ok(known.unwrap_or_else(|| {
+                servers.push(server);
+                servers.len() - 1
+            }))
+        }
+        Location::Nowhere(slot, reason) => Err(Indivisible::Nowhere(slot, reason)),
+        Location::Apart(one, other) => Err(Indivisible::Apart(one, other)),
+    };
+    let all = slots_of_queued(core, database, command, request);
+    match (place(all), command.command().route) {
+        (Err(Indivisible::Apart(..)), Route::FanOut(_)) => {
+            all.iter().try_for_each(|slot| place(SlotSet::of(slot)).map(drop))?;
+            Ok(Runner::All)
+        }
+        (Err(Indivisible::Apart(..)), Route::Split(split))
+            if (request.len() - 1).is_multiple_of(split.stride()) =>
+        {
+            let mut keys = Vec::new();
+            let _ = command::keys(command, request, &mut keys);
+            let order = keys.iter().map(|key| Ok(place(SlotSet::of(slot(key)))? as u16));
+            Ok(Runner::Several(split, order.collect::<Result<_, _>>()?))
+        }
+        (Err(Indivisible::Apart(one, other)), _) if may_lend => {
+            let mut keys = Vec::new();
+            let _ = command::keys(command, request, &mut keys);
+            let plan = match core.plan_loan(database, command, &keys, request, None) {
+                Some(Ok(plan)) => plan,
+                Some(Err((slot, reason))) => return Err(Indivisible::Nowhere(slot, reason)),
+                None => return Err(Indivisible::Apart(one, other)),
+            };
+            let lent = plans.iter().map(Plan::lends).sum::<usize>() + plan.lends();
+            if lent > lending::KEYS_MAX {
+                return Err(Indivisible::Apart(one, other));
+            }
+            let part = place(SlotSet::of(plan.home.1))?;
+            plans.push(plan);
+            Ok(Runner::Lent(part, 0))
+        }
+        (whole, _) => whole.map(Runner::One),
+    }
+}
+
+/// The index in the list of servers of the server that a connection leads to.
+pub(super) fn server_at(core: &Core, backend: BackendId) -> Option<u16> {
+    let address = &core.backends.get(backend)?.address;
+    let place = core.routes.servers.iter().position(|server| server.address == *address)?;
+    Some(place as u16)
+}
+
+/// Whether values can be lent to a request of the session's transaction. They are read in the
+/// session's database. And servers run the parts of some users with their permissions, which
+/// exclude lent keys.
+fn may_lend(core: &Core, session: SessionId, database: u16) -> bool {
+    let target = &core.sessions[session];
+    database == target.database && !target.flags.contains(Flags::ACTS)
+}
+
+/// Whether a transaction has scripts that one server must run with the permissions of the
+/// session's user. Such a transaction is not divided.
+pub(super) fn restricts_scripts(
+    core: &Core,
+    session: SessionId,
+    transaction: &Transaction,
+) -> bool {
+    core.sessions[session].flags.contains(Flags::RESTRICTED) && transaction.runs_script()
+}
+
+/// Decides which servers run the requests of a transaction. The guard always has a part, which
+/// may be empty.
+pub(super) fn divide(
+    core: &Core,
+    session: SessionId,
+    transaction: &Transaction,
+    guard: Option<u16>,
+) -> Result<Division, Indivisible> {
+    let mut division = Division { servers: guard.into_iter().collect(), ..Division::default() };
+    let mut outcome = Ok(());
+    transaction.each(|item| {
+        if let Item::Request(command, request, database) = item
+            && outcome.is_ok()
+        {
+            let may_lend = may_lend(core, session, database);
+            match runner(core, (command, request, database), may_lend, &mut division) {
+                Ok(runner) => division.runners.push(runner),
+                Err(why) => outcome = Err(why),
+            }
+        }
+    });
+    outcome?;
+    match division.find_unlendable(transaction) {
+        Some((one, other)) => Err(Indivisible::Apart(one, other)),
+        None => Ok(division),
+    }
+}
+
+/// The requests for each server, and which parts run each request. `lent` has what runs in
+/// place of each request that needs values of other servers.
+pub(super) fn shares(
+    core: &Core,
+    transaction: &Transaction,
+    division: Division,
+    lent: Vec<Requests>,
+) -> (Vec<Share>, Vec<Runner>) {
+    let Division { servers, mut runners, .. } = division;
+    let share = |server: &u16| Share { server: *server, ..Share::default() };
+    let mut shares: Vec<Share> = servers.iter().map(share).collect();
+    let mut next = runners.iter_mut();
+    let mut lent = lent.into_iter();
+    transaction.each(|item| match item {
+        Item::Select(database) => {
+            let number = database.to_string();
+            let select = |out: &mut Vec<u8>| write::request(out, &[b"SELECT", number.as_bytes()]);
+            shares.iter_mut().for_each(|share| share.add(ids::SELECT, select));
+        }
+        Item::Request(command, request, database) => match next.next() {
+            Some(Runner::One(part)) => {
+                shares[*part].add(command, |out| out.extend_from_slice(request.bytes));
+                if runs_script(command) {
+                    // Without keys, its slot is not among those of the transaction.
+                    let own = slots_of_queued(core, database, command, request);
+                    shares[*part].slots.extend(&own);
+                }
+            }
+            Some(Runner::Lent(part, requests)) => {
+                for (command, bytes) in lent.next().into_iter().flatten() {
+                    shares[*part].add(command, |out| out.extend_from_slice(&bytes));
+                    *requests += 1;
+                }
+            }
+            Some(Runner::All) => {
+                let add = |share: &mut Share| {
+                    share.add(command, |out| out.extend_from_slice(request.bytes));
+                };
+                shares.iter_mut().for_each(add);
+            }
+            Some(Runner::Several(split, order)) => {
+                divide_keys(&mut shares, command, request, *split, order);
+            }
+            None => {}
+        },
+    });
+    for slot in slots_of(core, transaction).iter() {
+        if let Location::At(server) = core.routes.locate(&SlotSet::of(slot))
+            && let Some(share) = shares.iter_mut().find(|share| share.server == server)
+        {
+            share.slots.insert(slot);
+        }
+    }
+    (shares, runners)
+}
+
+/// Refuses EXEC because one server would need all keys. The slots are on two different servers.
+pub(super) fn refuse_queue(
+    core: &mut Core,
+    session: SessionId,
+    id: CommandId,
+    transaction: &Transaction,
+    (one, other): (u16, u16),
+    why: Option<&str>,
+) -> Flow {
+    let mut refused = None;
+    let mut named = [None, None];
+    let mut known_as = (id, transaction.begins_in);
+    transaction.each(|item| {
+        let Item::Request(command, request, database) = item else { return };
+        let mut keys = Vec::new();
+        let _ = command::keys(command, request, &mut keys);
+        if command == ids::MOVE && refused.is_none() {
+            let slots = core.routes.slots_in(database, command, request, &keys);
+            if matches!(core.routes.locate(&slots), Location::Apart(..)) {
+                refused = Some(core.refuse_move(session, id, database, request));
+            }
+        }
+        for key in keys {
+            for (named, slot) in named.iter_mut().zip([one, other]) {
+                if named.is_none() && core.routes.slot_in(database, command, request, key) == slot {
+                    *named = Some(request.arg(key as usize).to_vec());
+                    known_as = (command, database);
+                }
+            }
+        }
+    });
+    let named = [named[0].as_deref(), named[1].as_deref()];
+    refused.unwrap_or_else(|| core.refuse_keys(session, id, known_as, named, why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Runner, join};
+    use crate::command::ids;
+    use crate::engine::features::transaction::Queued;
+
+    #[test]
+    fn a_part_that_its_server_refused_has_the_error_in_its_place() {
+        let no_memory = "-EXECABORT Transaction discarded because of: OOM no memory\r\n";
+        let joined = |replies: [&str; 2]| {
+            let queue = [(); 2].map(|()| Queued::Server { command: ids::SET, end: 0 });
+            let runners = vec![Runner::One(0), Runner::One(1)];
+            join(runners, replies.map(|reply| reply.into()).into(), &queue)
+        };
+        let one = joined(["*1\r\n+OK\r\n", no_memory]).expect("the first part has run");
+        assert_eq!(one, [b"+OK\r\n".to_vec(), b"-OOM no memory\r\n".to_vec()]);
+        assert_eq!(joined([no_memory; 2]), Err(no_memory.into()));
+        let lost = "-ERR backend a:1: connection lost, the command may have run\r\n";
+        assert_eq!(joined([no_memory, lost]), Err(lost.into()), "it may have run there");
+    }
+}

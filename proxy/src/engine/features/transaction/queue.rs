@@ -1,0 +1,235 @@
+//! Requests between MULTI and EXEC.
+
+use super::{Item, Queued, Transaction, Transactions, concerns_all};
+use crate::command::{self, CommandId, FanOut, Flags, Local, Route, Sort, ids};
+use crate::engine::core::Core;
+use crate::engine::core::connections::flags::Flags as SessionFlags;
+use crate::engine::core::connections::session::Flow;
+use crate::engine::core::routing::route::is_reserved;
+use crate::engine::core::servers::flush::flush_request;
+use crate::engine::core::servers::scripts::runs_script;
+use crate::ids::SessionId;
+use crate::resp::Request;
+use crate::resp::request::strict_integer;
+use crate::slots;
+
+impl Transaction {
+    /// Adds a request for servers.
+    fn add(&mut self, command: CommandId, bytes: &[u8]) {
+        self.overtaken = self.overtaken.or(self.late);
+        self.bytes.extend_from_slice(bytes);
+        self.queue.push(Queued::Server { command, end: self.bytes.len() });
+    }
+}
+
+impl Transactions {
+    /// Queues a request after MULTI. Returns `None` if the request has to run immediately.
+    pub(crate) fn queue(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        id: CommandId,
+        request: &Request<'_>,
+    ) -> Option<Flow> {
+        let command = id.command();
+        match command.route {
+            Route::Local(
+                Local::Multi
+                | Local::Exec
+                | Local::Discard
+                | Local::Watch
+                | Local::Quit
+                | Local::Reset,
+            ) => return None,
+            _ if command.flags.any(Flags::NO_MULTI) => {
+                let text = "ERR Command not allowed inside a transaction";
+                return Some(core.reject(session, id, text));
+            }
+            // The command is refused as it is outside a transaction.
+            Route::Unsupported => return None,
+            _ => {}
+        }
+        if let Some(text) = core.refusal(id) {
+            return Some(core.reject(session, id, &text));
+        }
+        Some(match command.route {
+            Route::Key | Route::Keys | Route::Split(_) | Route::Blocking => {
+                self.queue_by_keys(core, session, id, request)
+            }
+            Route::Local(Local::Select) => self.queue_select(core, session, id, request),
+            Route::FanOut(what) if command.flags.any(Flags::WRITE) => {
+                self.queue_fan_out(core, session, id, what, request)
+            }
+            Route::Local(_) | Route::Publish | Route::FanOut(_) | Route::Unsupported => {
+                self.queue_after(core, session, id, request)
+            }
+        })
+    }
+
+    /// Adds a request that takes `bytes` of memory to the queue and replies `QUEUED`. Refuses the
+    /// request if the transaction would become too large.
+    fn enqueue_request(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        id: CommandId,
+        bytes: usize,
+        add: impl FnOnce(&mut Transaction),
+    ) -> Flow {
+        let max = core.settings.input_bytes_max;
+        if let Some(transaction) = self.open.get_mut(&session)
+            && !transaction.aborted
+        {
+            transaction.held += bytes + size_of::<Queued>();
+            if transaction.held > max {
+                let text = "ERR the transaction is larger than session_input_max";
+                return core.reject(session, id, text);
+            }
+            add(transaction);
+        }
+        core.reply(session, b"+QUEUED\r\n");
+        Flow::Next
+    }
+
+    fn queue_by_keys(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        id: CommandId,
+        request: &Request<'_>,
+    ) -> Flow {
+        let mut keys = std::mem::take(&mut core.keys);
+        keys.clear();
+        let flow = match command::keys(id, request, &mut keys) {
+            Ok(()) => self.queue_keys(core, session, id, &keys, request),
+            // It fails when it runs, as it would on a server.
+            Err(_) => self.queue_after(core, session, id, request),
+        };
+        core.keys = keys;
+        flow
+    }
+
+    /// Queues a request with these keys. EXEC checks whether one server has them all, because slots
+    /// may move until then.
+    fn queue_keys(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        id: CommandId,
+        keys: &[u32],
+        request: &Request<'_>,
+    ) -> Flow {
+        let args = || keys.iter().map(|key| request.arg(*key as usize));
+        if args().any(is_reserved) {
+            return core.refuse_reserved(session, id);
+        }
+        if keys.is_empty() && !runs_script(id) {
+            return self.queue_after(core, session, id, request);
+        }
+        let held = request.bytes.len();
+        self.enqueue_request(core, session, id, held, |transaction| {
+            args().for_each(|key| transaction.slots.insert(slots::slot(key)));
+            transaction.has_keyless |= keys.is_empty();
+            transaction.add(id, request.bytes);
+        })
+    }
+
+    /// Queues a write that concerns every server.
+    fn queue_fan_out(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        id: CommandId,
+        what: FanOut,
+        request: &Request<'_>,
+    ) -> Flow {
+        // Servers run a transaction with the permissions of such a user, who may not see the
+        // reserved keys.
+        let acts = core.sessions[session].flags.contains(SessionFlags::ACTS);
+        let database = self.next_database(core, session);
+        let bytes = match what {
+            _ if acts => None,
+            FanOut::FlushDb | FanOut::FlushAll => flush_request(database, what, request),
+            _ => Some(request.bytes.to_vec()),
+        };
+        let Some(bytes) = bytes else {
+            if acts && let Some(transaction) = self.open.get_mut(&session) {
+                transaction.late = Some(id);
+            }
+            // With a wrong syntax it fails when it runs.
+            return self.queue_after(core, session, id, request);
+        };
+        self.enqueue_request(core, session, id, bytes.len(), |transaction| {
+            transaction.has_keyless = true;
+            transaction.add(id, &bytes);
+        })
+    }
+
+    fn queue_select(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        id: CommandId,
+        request: &Request<'_>,
+    ) -> Flow {
+        let databases = core.settings.databases;
+        let database = strict_integer(request.arg(1))
+            .and_then(|number| u16::try_from(number).ok())
+            .filter(|number| *number < databases);
+        // An invalid number is refused when the request runs.
+        let Some(database) = database else { return self.queue_after(core, session, id, request) };
+        self.enqueue_request(core, session, id, 0, |transaction| {
+            transaction.database = database;
+            transaction.queue.push(Queued::Select { database });
+        })
+    }
+
+    /// Queues a request that runs after the server has answered.
+    fn queue_after(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        id: CommandId,
+        request: &Request<'_>,
+    ) -> Flow {
+        self.enqueue_request(core, session, id, request.bytes.len(), |transaction| {
+            transaction.queue.push(Queued::After(request.bytes.to_vec()));
+        })
+    }
+}
+
+/// The error for a queued request that has to be refused at EXEC, because groups have been
+/// added since it was queued.
+pub(super) fn refusal_of_queue(core: &Core, transaction: &Transaction) -> Option<String> {
+    let mut for_all = transaction.commands().filter(|command| concerns_all(*command));
+    for_all.find_map(|command| core.refusal(command))
+}
+
+/// Refuses EXEC if a pattern of a queued SORT may name keys of other servers. The elements are
+/// not known before the transaction runs, so their values cannot be lent.
+pub(super) fn refuse_queued_sort(
+    core: &mut Core,
+    session: SessionId,
+    id: CommandId,
+    transaction: &Transaction,
+) -> Option<Flow> {
+    if !transaction.commands().any(|command| matches!(command, ids::SORT | ids::SORT_RO)) {
+        return None;
+    }
+    let mut found = None;
+    transaction.each(|item| {
+        if let Item::Request(command, request, database) = item
+            && let Some(sort) = Sort::parse(command, request)
+            && let Some(pattern) = core.routes.pattern_elsewhere(database, &sort)
+        {
+            found = Some(((command, database), sort.key.to_vec(), pattern.to_vec()));
+        }
+    });
+    let (known_as, key, pattern) = found?;
+    let named = [Some(&key[..]), Some(&pattern[..])];
+    if core.routes.has_one_server() {
+        core.note_cross_slot(session, known_as, named, false);
+        return None;
+    }
+    Some(core.refuse_keys(session, id, known_as, named, Some("SORT is in a transaction")))
+}

@@ -1,0 +1,182 @@
+//! Passes each reply, and the loss of each request, to the feature that has sent the request.
+
+use crate::clients::CutReason;
+use crate::engine::Engine;
+use crate::engine::core::connections::backend::Role;
+use crate::engine::core::connections::in_flight::{InFlight, Kind};
+use crate::engine::core::servers::lookout;
+use crate::engine::features::blocking;
+use crate::ids::BackendId;
+
+impl Engine {
+    /// Passes a whole reply to what has sent the request.
+    pub(super) fn on_answered(&mut self, backend: BackendId, entry: &InFlight, reply: &[u8]) {
+        match entry.kind {
+            Kind::Reply { session, sequence } | Kind::Whole { session, sequence } => {
+                self.record_latency(entry.counted(), entry.since_us, backend, entry);
+                self.core.deliver(session, sequence, reply);
+            }
+            Kind::Silent { session, sequence } => {
+                self.record_latency(entry.counted(), entry.since_us, backend, entry);
+                self.core.deliver(session, sequence, b"");
+            }
+            Kind::Part { gather, part } => {
+                self.notice_part(backend, entry);
+                self.core.on_part(gather, part, reply);
+            }
+            Kind::Ping => self.core.on_pong(backend, entry),
+            Kind::Role => self.core.on_role(backend, entry, reply),
+            Kind::Swallow => {
+                // It may be a client's request in a transaction.
+                self.traffic.sample(&mut self.core, backend, entry);
+                self.core.on_swallowed(backend, entry, reply);
+            }
+            Kind::Weight => self.traffic.on_weight(&self.core, reply),
+            Kind::Cache => self.cache.on_fetched(&mut self.core, backend, reply),
+            Kind::Exec { session, sequence } => {
+                self.record_latency(entry.counted(), entry.since_us, backend, entry);
+                self.transactions.on_exec(&mut self.core, session, sequence, reply);
+            }
+            Kind::ExecPart { session, sequence, part } => {
+                self.notice_part(backend, entry);
+                self.transactions.on_exec_part(
+                    &mut self.core,
+                    backend,
+                    (session, sequence, part),
+                    reply,
+                );
+            }
+            Kind::OfSeveral { session, round, key } => {
+                if !self.core.on_lent(session, (round, key), reply) {
+                    self.blocking.on_of_several(
+                        &mut self.core,
+                        backend,
+                        session,
+                        (round, key),
+                        reply,
+                    );
+                }
+            }
+            Kind::Queued { session } => {
+                self.transactions.on_queued(&mut self.core, backend, session, Ok(reply))
+            }
+            Kind::Blocked { session } => {
+                self.blocking.on_unblocked(&mut self.core, backend, session, reply)
+            }
+            Kind::StreamEnd { session } => {
+                self.blocking.on_stream_end(&mut self.core, backend, session, reply)
+            }
+            Kind::Unblock { waiting } => {
+                self.blocking.on_unblock_reply(&mut self.core, backend, waiting, reply)
+            }
+            Kind::Learn { place } => self.learned.on_command_info(&mut self.core, place, reply),
+            Kind::Figures => self.info_totals.on_figures(&mut self.core, reply),
+            Kind::Topic { .. } | Kind::Flush { .. } => {
+                debug_assert!(false, "only a subscriber has these");
+            }
+            Kind::Fan { fan, part, .. } => self.fans.on_fan_part(&mut self.core, fan, part, reply),
+            Kind::Acks { line, part } => self.fans.on_acks(&mut self.core, line, part, reply),
+        }
+    }
+
+    /// Tells what has sent a request that its reply will not arrive, or must not be passed on.
+    pub(in crate::engine) fn on_unanswered(
+        &mut self,
+        backend: BackendId,
+        entry: &InFlight,
+        streamed: bool,
+        error: &[u8],
+    ) {
+        match entry.kind {
+            Kind::Ping
+            | Kind::Role
+            | Kind::Cache
+            | Kind::Swallow
+            | Kind::Topic { .. }
+            | Kind::Flush { .. } => {}
+            Kind::Unblock { waiting } => blocking::on_unblock_lost(&mut self.core, waiting),
+            Kind::Weight => self.traffic.on_weight_lost(),
+            Kind::Exec { session, sequence } => {
+                self.transactions.on_exec(&mut self.core, session, sequence, error)
+            }
+            Kind::ExecPart { session, sequence, part } => {
+                self.transactions.on_exec_part(
+                    &mut self.core,
+                    backend,
+                    (session, sequence, part),
+                    error,
+                );
+            }
+            Kind::Queued { session } => {
+                // None of its requests can have run.
+                let text = self.core.down_text(backend);
+                self.transactions.on_queued(&mut self.core, backend, session, Err(text));
+            }
+            Kind::OfSeveral { session, round, key } => {
+                if !self.core.on_lent(session, (round, key), error) {
+                    self.blocking.on_of_several(
+                        &mut self.core,
+                        backend,
+                        session,
+                        (round, key),
+                        error,
+                    );
+                }
+            }
+            Kind::Blocked { session } | Kind::StreamEnd { session } => {
+                self.blocking.on_wait_lost(&mut self.core, backend, session, entry.command, error);
+            }
+            Kind::Fan { fan, part, .. } => self.fans.on_fan_part(&mut self.core, fan, part, error),
+            Kind::Acks { line, part } => self.fans.on_acks(&mut self.core, line, part, error),
+            Kind::Learn { place } => {
+                // The client's command has not run.
+                let text = format!("-{}\r\n", self.core.down_text(backend));
+                self.learned.on_command_info(&mut self.core, place, text.as_bytes());
+            }
+            Kind::Figures => self.info_totals.on_figures(&mut self.core, error),
+            Kind::Part { gather, part } => self.core.on_part(gather, part, error),
+            Kind::Reply { session, sequence } | Kind::Whole { session, sequence } => {
+                if streamed {
+                    // Half of the reply has been sent. Only closing the connection can signal the
+                    // error.
+                    self.core.cut(session, CutReason::Backend);
+                }
+                self.core.count_error(error);
+                self.core.fail_request(session, sequence, entry.counted(), error);
+                if self.core.backends[backend].resp2_only && self.core.sessions.contains(session) {
+                    // It speaks RESP3 and has to start again in RESP2.
+                    self.core.close_when_drained(session);
+                }
+            }
+            Kind::Silent { session, sequence } => {
+                self.core.fail_request(session, sequence, entry.command, b"");
+            }
+        }
+    }
+
+    /// Handles a server's push message. It is not a reply, so the requests in flight on the
+    /// connection are not affected.
+    pub(super) fn on_push(&mut self, backend: BackendId, push: &[u8]) {
+        let source = &self.core.backends[backend];
+        match source.role {
+            Role::Tracker => self.trackers.on_tracker_push(&mut self.core, backend, push),
+            Role::Receiver => self.trackers.on_receiver_push(&mut self.core, backend, push),
+            Role::Lookout => self.on_lookout_push(backend, push),
+            Role::Shared | Role::Waiter | Role::Controller | Role::Subscriber | Role::Dedicated => {
+                tracing::debug!(
+                    shard = self.core.shard,
+                    backend = %source.address,
+                    "received a push message on a connection that requested none"
+                );
+            }
+        }
+    }
+
+    /// A master reports that keys have changed.
+    #[cold]
+    fn on_lookout_push(&mut self, backend: BackendId, push: &[u8]) {
+        let keys = lookout::changed_keys(push);
+        self.cache.on_change(backend, self.core.backends[backend].database, keys.as_deref());
+        self.blocking.wake_waiters_of(&mut self.core, keys);
+    }
+}
