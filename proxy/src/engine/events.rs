@@ -135,8 +135,8 @@ impl Engine {
 
     /// Installs a topology, if it is newer than the present one. Slots that leave their servers
     /// wait until their requests in flight have been answered. When all of them are done, the
-    /// engine emits [`crate::engine::Effect::Settled`]. Connections to servers that the topology no longer
-    /// names are closed once everything in flight on them is answered.
+    /// engine emits [`crate::engine::Effect::Settled`]. Connections to servers that the topology no
+    /// longer names are closed once everything in flight on them is answered.
     pub fn on_topology(&mut self, topology: &Arc<Topology>) {
         let before = self.core.routes.topology.epoch;
         if topology.epoch <= before {

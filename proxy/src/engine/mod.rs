@@ -14,7 +14,8 @@
 //! The [`core`] has sessions, backends and routes. [`features`] are built on it, and so are the
 //! proxy's own [`commands`] and what operators [`inspect`]. Each of them owns its state. The
 //! [`Engine`] only wires them to the core: in [`flow`], the path of a request, and in [`events`].
-//! Read [`flow`] first. [`driver`] has the driver's simple calls, and [`repair`] runs after a panic.
+//! Read [`flow`] first. [`driver`] has the driver's simple calls, and [`repair`] runs after a
+//! panic.
 //!
 //! Sessions and backends are identified by [`crate::ids`]. An id is never reused, so a stale id
 //! finds nothing. A session ends with `on_client_closed`, even if it has requests in flight. A

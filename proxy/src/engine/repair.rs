@@ -8,8 +8,8 @@
 //! - Sessions that wait for a reply that will not come.
 //!
 //! Clients see the same errors as when servers are lost, and stay connected. Then the engine runs
-//! its [audit](crate::engine::inspect::audit). If a rule is broken, the engine starts over without sessions
-//! ([`Engine::restart`]).
+//! its [audit](crate::engine::inspect::audit). If a rule is broken, the engine starts over without
+//! sessions ([`Engine::restart`]).
 
 use super::inspect::traffic::Traffic;
 use crate::clients::CutReason;

@@ -1,7 +1,9 @@
 //! The engine's time. The driver sets it.
 
 use super::Core;
+use codis_service::backoff;
 use std::cmp::Reverse;
+use std::time::Duration;
 
 impl Core {
     #[inline]
@@ -39,5 +41,10 @@ impl Core {
             self.sweep();
             self.schedule_sweep();
         }
+    }
+
+    /// The time at which a backoff of this length ends. Half of it is random.
+    pub(crate) fn after_jitter(&mut self, delay: Duration) -> u64 {
+        self.now_us + backoff::jitter(delay, self.random.f64()).as_micros() as u64
     }
 }

@@ -11,7 +11,6 @@ use crate::engine::core::connections::session::Flow;
 use crate::engine::core::servers::table::Route;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Request;
-use crate::slots;
 use crate::topology::Address;
 use ahash::AHashMap;
 

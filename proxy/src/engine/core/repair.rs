@@ -2,10 +2,10 @@
 
 use super::Core;
 use crate::engine::Effect;
+use crate::engine::core::connections::backend::RECONNECT_MIN;
 use crate::engine::core::connections::backend::{Backend, Role, State};
 use crate::engine::core::connections::flags::Flags;
 use crate::engine::core::connections::session::{Session, Stall};
-use crate::engine::core::servers::connection::BACKOFF_US_MIN;
 use crate::ids::BackendId;
 use std::mem;
 
@@ -47,7 +47,7 @@ impl Core {
         match target.state {
             State::Idle | State::Down if target.retired => self.close_if_retired(backend),
             State::Idle => {}
-            State::Down => self.arm(backend, self.now_us + BACKOFF_US_MIN),
+            State::Down => self.arm(backend, self.now_us + RECONNECT_MIN.as_micros() as u64),
             // The driver may not have been asked yet.
             State::Closing => self.effects.push(Effect::CloseBackend { backend }),
             State::Connecting | State::Handshake(_) | State::Ready => {

@@ -1,7 +1,8 @@
 //! Requests with several keys that must be on one server.
 //!
-//! If they are on several servers, some requests can still be served ([`crate::engine::features::blocking`],
-//! [`crate::engine::core::routing::lending`]). The others are refused.
+//! If they are on several servers, some requests can still be served
+//! ([`crate::engine::features::blocking`], [`crate::engine::core::routing::lending`]). The others
+//! are refused.
 
 use crate::command::{CommandId, Sort, ids};
 use crate::engine::Engine;

@@ -1,8 +1,8 @@
 //! One connection to a server: its state, the requests in flight on it and its counters.
 //!
 //! A `Backend` outlives its connections. When a connection is lost, it backs off and then asks for
-//! a new one. The rules for failures are in [`crate::engine::core::servers::connection`]; this file holds
-//! the data structures.
+//! a new one. The rules for failures are in [`crate::engine::core::servers::connection`]; this file
+//! holds the data structures.
 
 use super::acting::Acting;
 use super::in_flight::{InFlight, Unconfirmed};
@@ -10,15 +10,21 @@ use super::lane::Lane;
 use super::output::{Output, Pool, Segment};
 use crate::engine::settings::Settings;
 use crate::ids::SessionId;
+use crate::resp::read;
 use crate::resp::reply::Scanner;
 use crate::resp::{Protocol, write};
 use crate::slots::SlotSet;
 use crate::stats::{BackendMetrics, BackendState};
 use crate::topology::{Address, WriteAcks};
 use ahash::AHashSet;
+use codis_service::backoff::Backoff;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::time::Duration;
+
+/// The first pause after a failure. It doubles up to `backend_reconnect_max`.
+pub(crate) const RECONNECT_MIN: Duration = Duration::from_millis(20);
 
 /// Which requests a connection takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,13 +120,16 @@ pub(crate) struct Backend {
     pub(crate) waiters: Vec<SessionId>,
     /// Failed attempts since the last successful handshake.
     pub(crate) attempts: u32,
+    pub(crate) backoff: Backoff,
     /// It should speak RESP3, but the server does not support that.
     pub(crate) resp2_only: bool,
     /// The server's fence, if that is why there is no connection; otherwise 0.
     pub(crate) fenced: u64,
     pub(crate) last_error: String,
+    /// The temporary error of the server, if that is why it takes no requests.
+    pub(crate) refusal: Option<Refusal>,
     /// It runs a script for so long that the server replies BUSY on all other connections. New
-    /// requests get that reply too, which is in `last_error`.
+    /// requests get that reply too, which is in `refusal`.
     pub(crate) runs_on: bool,
     /// The scripts loaded on this connection; `None` until the first script is called.
     pub(crate) loaded: Option<Box<Loaded>>,
@@ -137,6 +146,8 @@ pub(crate) struct Backend {
 /// The handshake of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Handshake {
+    /// The temporary error that has just ended it.
+    pub(crate) refusal: Option<Refusal>,
     /// The handshake's requests.
     pub(crate) greeting: Vec<u8>,
     /// The driver is sending the greeting, so the sent bytes that it reports are not part of
@@ -268,6 +279,8 @@ impl Backend {
             taken: 0,
             waiters: Vec::new(),
             attempts: 0,
+            backoff: Backoff::new(RECONNECT_MIN, Duration::MAX),
+            refusal: None,
             resp2_only: false,
             fenced: 0,
             last_error: String::new(),
@@ -480,9 +493,7 @@ impl Backend {
             State::Connecting | State::Handshake(_) => BackendState::Connecting,
             State::Ready => BackendState::Ready,
             // The server is up and will accept requests soon.
-            State::Closing | State::Down if passing_refusal(&self.last_error).is_some() => {
-                BackendState::Connecting
-            }
+            State::Closing | State::Down if self.refusal.is_some() => BackendState::Connecting,
             State::Closing | State::Down => BackendState::Down,
         }
     }
@@ -516,20 +527,21 @@ pub(crate) enum Body<'a> {
     },
 }
 
-/// The start of the reason when a server has refused the handshake. The server's error text
-/// follows.
-pub(crate) const REFUSED: &str = "the server refused the handshake: -";
-
-/// The server's error text, if the handshake failed for a temporary reason. Client libraries know
-/// these errors and how to handle them.
-pub(crate) fn passing_refusal(reason: &str) -> Option<&str> {
-    let words = reason.strip_prefix(REFUSED)?;
-    ["BUSY ", "LOADING "].iter().any(|code| words.starts_with(code)).then_some(words)
+/// A temporary error of a server. Clients get it unchanged, because their libraries know it.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) text: Box<str>,
+    /// The server runs a script. Otherwise it loads its data.
+    pub(crate) is_busy: bool,
 }
 
-/// The server's error text, if the handshake failed because the server runs a script.
-pub(crate) fn busy_refusal(reason: &str) -> Option<&str> {
-    passing_refusal(reason).filter(|words| words.starts_with("BUSY "))
+impl Refusal {
+    /// `None` if the reply is not a temporary error.
+    pub(crate) fn of(reply: &[u8]) -> Option<Self> {
+        let text = String::from_utf8_lossy(read::error(reply)?);
+        let is_busy = text.starts_with("BUSY ");
+        (is_busy || text.starts_with("LOADING ")).then(|| Self { text: text.into(), is_busy })
+    }
 }
 
 /// The SHA-1 digest of a script.

@@ -42,8 +42,8 @@ bitflags::bitflags! {
         const MONITOR = 1 << 17;
         /// Its pending question to the control thread was sent under CLIENT REPLY OFF or SKIP.
         const UNHEARD = 1 << 18;
-        /// Its requests use connections that are logged in as its user: it is restricted and has run a
-        /// script.
+        /// Its requests use connections that are logged in as its user: it is restricted and has
+        /// run a script.
         const ACTS = 1 << 19;
         /// CLIENT NO-TOUCH ON.
         const NO_TOUCH = 1 << 20;
@@ -57,8 +57,8 @@ bitflags::bitflags! {
         const READS_REPLICAS = 1 << 24;
         /// READWRITE: its reads go to masters, whatever the settings say.
         const READS_MASTERS = 1 << 25;
-        /// Its next request waits until the earlier ones have been answered. They are on a connection
-        /// that takes no more requests, or they subscribe.
+        /// Its next request waits until the earlier ones have been answered. They are on a
+        /// connection that takes no more requests, or they subscribe.
         const BEHIND = 1 << 26;
         /// The proxy is draining, and the session is closed at its next quiet moment.
         const LEAVING = 1 << 27;

@@ -1,8 +1,9 @@
 //! The connections of a shard: to clients ([`session`]) and to servers ([`backend`]).
 //!
 //! Most of this is data. Nothing here decides where a request goes, or what a reply means. Three
-//! files act on sessions: [`io`] opens them, [`answers`] sends their replies and closes them, and [`timeouts`] finds
-//! idle and slow ones. The reasons to close a session are in [`crate::clients::CutReason`].
+//! files act on sessions: [`io`] opens them, [`answers`] sends their replies and closes them, and
+//! [`timeouts`] finds idle and slow ones. The reasons to close a session are in
+//! [`crate::clients::CutReason`].
 
 pub(crate) mod acting;
 pub(crate) mod answers;

@@ -22,6 +22,7 @@ use crate::engine::core::connections::session::Flow;
 use crate::engine::effect::Effect;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{read, write};
+use codis_conventions::info;
 use std::net::SocketAddr;
 
 /// The pause after a server was too busy for a kill, in microseconds.
@@ -50,14 +51,10 @@ impl Abandoned {
 }
 
 /// The request that kills the connection described by a reply to CLIENT INFO.
-fn kill_request(info: &[u8]) -> Option<Vec<u8>> {
-    let text = std::str::from_utf8(info).ok()?;
-    let field = |name: &str| {
-        // In RESP3 the text starts with its format.
-        let mut words = text.split_whitespace().map(|word| word.trim_start_matches("txt:"));
-        words.find_map(|word| word.strip_prefix(name))
-    };
-    let (id, address) = (field("id=")?, field("addr=")?);
+fn kill_request(reply: &[u8]) -> Option<Vec<u8>> {
+    // In RESP3 the text starts with its format.
+    let line = str::from_utf8(reply).ok()?.lines().nth(1)?.trim_start_matches("txt:");
+    let (id, address) = (info::client_field(line, "id")?, info::client_field(line, "addr")?);
     let mut request = Vec::new();
     let words = ["CLIENT", "KILL", "ID", id, "ADDR", address];
     write::request(&mut request, &words.map(str::as_bytes));

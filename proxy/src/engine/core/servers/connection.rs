@@ -6,7 +6,6 @@
 //! replica. Requests that arrive while there is no connection also fail immediately. Requests wait
 //! for a connection only during the first attempt.
 
-use super::requests::down_text;
 use crate::engine::core::Core;
 use crate::engine::core::connections::backend::{Body, Role, State};
 use crate::engine::core::connections::in_flight::{InFlight, since_us};
@@ -17,9 +16,7 @@ use crate::ids::BackendId;
 use crate::resp::write;
 use std::cmp::Reverse;
 use std::sync::Arc;
-
-/// The first pause after a failure, in microseconds; it doubles up to `backend_reconnect_max`.
-pub(crate) const BACKOFF_US_MIN: u64 = 20_000;
+use std::time::Duration;
 
 impl Core {
     /// Asks the driver to connect.
@@ -103,11 +100,14 @@ impl Core {
             target.attempts = 0;
             return;
         }
-        let doubled = BACKOFF_US_MIN << target.attempts.saturating_sub(1).min(16);
-        let pause = doubled.min(self.settings.reconnect_us_max).max(2);
-        // Half of the pause is random, so that many proxies do not reconnect at the same time.
-        let pause = self.random.u64(pause / 2..=pause);
-        self.arm(backend, self.now_us + pause);
+        if target.attempts <= 1 {
+            target.backoff.reset();
+        }
+        let delay = target
+            .backoff
+            .failed_up_to(Duration::from_micros(self.settings.reconnect_us_max.max(2)));
+        let due_us = self.after_jitter(delay);
+        self.arm(backend, due_us);
     }
 
     /// Ends a connection, and leaves the backend in `state`.
@@ -118,6 +118,7 @@ impl Core {
         target.attempts += 1;
         target.counters.failures += 1;
         target.last_error = reason.to_string();
+        target.refusal = target.handshake.refusal.take();
         target.times.since_us = self.now_us;
         // Log once per lost connection, not per failed attempt to reconnect. Clients that block or
         // use tracking may have thousands of connections. Theirs also end when they leave, and if
@@ -181,7 +182,7 @@ impl Core {
                  have run: {reason}"
             )
         } else {
-            down_text(address, reason)
+            self.down_text(backend)
         };
         let mut error = Vec::new();
         write::error(&mut error, &text);

@@ -25,7 +25,7 @@
 use crate::engine::core::Core;
 use crate::engine::core::connections::acting::Acting;
 use crate::engine::core::connections::backend::{
-    Backend, Greeted, Handshake, REFUSED, Role, State, busy_refusal,
+    Backend, Greeted, Handshake, Refusal, Role, State,
 };
 use crate::engine::core::event::Event;
 use crate::ids::BackendId;
@@ -35,6 +35,7 @@ use crate::stats::FENCED;
 use codis_conventions::connection;
 use codis_conventions::copies::FenceCopy;
 use codis_conventions::fence::{self, Fence};
+use codis_conventions::info;
 use codis_conventions::reserved::{FENCE_KEY, PREFIX};
 use codis_conventions::text::without_arguments;
 use std::sync::Arc;
@@ -129,8 +130,7 @@ fn fence_place(target: &Backend) -> u8 {
 
 /// The run id in a server's reply to INFO; empty if it is not included.
 fn run_of(reply: &[u8]) -> &str {
-    let text = std::str::from_utf8(reply).unwrap_or_default();
-    text.lines().find_map(|line| line.strip_prefix("run_id:")).map_or("", str::trim_end)
+    info::field(str::from_utf8(reply).unwrap_or_default(), "run_id").unwrap_or_default()
 }
 
 /// The copy of the fence in a server's reply to ACL USERS. An error has none.
@@ -175,14 +175,17 @@ fn client_id(reply: &[u8]) -> Option<i64> {
 }
 
 /// The reason for a failed handshake, from the error reply.
-fn refusal(reply: &[u8]) -> String {
+pub(super) fn refusal(reply: &[u8]) -> String {
     let text = String::from_utf8_lossy(reply);
     let password = ["-NOAUTH", "-WRONGPASS", "-ERR AUTH", "-ERR invalid password"];
     let hint = match password.iter().any(|start| text.starts_with(start)) {
         true => " (see product_auth)",
         false => "",
     };
-    format!("{REFUSED}{}{hint}", without_arguments(text.trim_end().trim_start_matches('-')))
+    format!(
+        "the server refused the handshake: -{}{hint}",
+        without_arguments(text.trim_end().trim_start_matches('-'))
+    )
 }
 
 impl Core {
@@ -291,9 +294,11 @@ impl Core {
         };
         match passed {
             Err(reason) => {
-                if busy_refusal(&reason).is_some() {
+                let refusal = Refusal::of(&reply);
+                if refusal.as_ref().is_some_and(|refusal| refusal.is_busy) {
                     self.busy_us = Some(self.now_us);
                 }
+                self.backends[backend].handshake.refusal = refusal;
                 self.fail_backend(backend, &reason);
             }
             Ok(()) if missing > 1 => {
@@ -395,6 +400,7 @@ impl Core {
         target.times.since_us = self.now_us;
         target.times.pinged_us = self.now_us;
         target.last_error.clear();
+        target.refusal = None;
         target.counters.connects += 1;
         if is_proof {
             self.note_answer(backend);

@@ -2,7 +2,7 @@
 
 use crate::command::{CommandId, Route, ids};
 use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Body, State, passing_refusal};
+use crate::engine::core::connections::backend::{Body, State};
 use crate::engine::core::connections::flags::Flags;
 use crate::engine::core::connections::in_flight::InFlight;
 use crate::engine::core::connections::lane::Lane;
@@ -16,10 +16,7 @@ pub(crate) const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
 /// The error for a request to a server that accepts no requests.
 pub(crate) fn down_text(address: &str, reason: &str) -> String {
-    match passing_refusal(reason) {
-        Some(words) => words.to_owned(),
-        None => format!("ERR backend {address} is down: {reason}"),
-    }
+    format!("ERR backend {address} is down: {reason}")
 }
 
 /// How long a server counts as not supporting RESP3, in microseconds. It may be upgraded in the
@@ -201,7 +198,10 @@ impl Core {
     /// The error for a request to a backend that accepts no requests.
     pub(crate) fn down_text(&self, backend: BackendId) -> String {
         let backend = &self.backends[backend];
-        down_text(&backend.address, &backend.last_error)
+        match &backend.refusal {
+            Some(refusal) => refusal.text.to_string(),
+            None => down_text(&backend.address, &backend.last_error),
+        }
     }
 
     pub(super) fn mark_dirty(&mut self, backend: BackendId) {

@@ -2,9 +2,9 @@
 //!
 //! A server checks the commands of a script against the permissions of the connection's user, and
 //! the proxy's own user may do everything. So the first script of a session with a restricted user
-//! moves the session to other connections ([`Lane::user`](crate::engine::core::connections::lane::Lane)).
-//! On each of them, the handshake creates a server user with the same rules and logs in as that
-//! user.
+//! moves the session to other connections
+//! ([`Lane::user`](crate::engine::core::connections::lane::Lane)). On each of them, the handshake
+//! creates a server user with the same rules and logs in as that user.
 //!
 //! The user is created again each time, because a restart or ACL LOAD removes it. The server
 //! disconnects connections that are logged in as that user at that moment. All other requests of

@@ -1,8 +1,9 @@
 //! Notifications about keys on several servers that sessions wait for.
 //!
-//! Keys are checked on their master's lookout connection ([`crate::engine::core::servers::lookout`]),
-//! where the server reports the next change. A session that reads a key first and finds nothing
-//! therefore misses no change. Each key has a line of waiting sessions.
+//! Keys are checked on their master's lookout connection
+//! ([`crate::engine::core::servers::lookout`]), where the server reports the next change. A session
+//! that reads a key first and finds nothing therefore misses no change. Each key has a line of
+//! waiting sessions.
 //!
 //! Sessions that take elements are woken one at a time. The first in line checks the key, and the
 //! next one does so when the first leaves the line. A new request checks immediately, so it may be

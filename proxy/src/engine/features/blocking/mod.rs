@@ -1,10 +1,10 @@
 //! Commands that wait at the server until there is something to return: BLPOP and similar, and
 //! XREAD with BLOCK.
 //!
-//! Such a request goes to a dedicated connection ([`crate::engine::core::servers::dedicated`]), so it
-//! delays no other client. The session stalls, and the request stays in its input until the reply
-//! is there. It is offered again when the server has replied, exactly like a request that waits for
-//! a slot to move.
+//! Such a request goes to a dedicated connection ([`crate::engine::core::servers::dedicated`]), so
+//! it delays no other client. The session stalls, and the request stays in its input until the
+//! reply is there. It is offered again when the server has replied, exactly like a request that
+//! waits for a slot to move.
 //!
 //! This makes it easy to move the request when the slot goes to another server ([`carry`]). The old
 //! server is told to unblock it. The request is offered again and routed to the new server, with

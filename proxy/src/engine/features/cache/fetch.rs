@@ -1,8 +1,8 @@
 //! Fetches replies for the cache.
 //!
-//! The requests go to the shard's lookout connection ([`crate::engine::core::servers::lookout`]), on
-//! which the server tracks keys. Each read comes after a PTTL of its key. The server tracks the key
-//! from then on, so a change between the two replies is reported between them.
+//! The requests go to the shard's lookout connection ([`crate::engine::core::servers::lookout`]),
+//! on which the server tracks keys. Each read comes after a PTTL of its key. The server tracks the
+//! key from then on, so a change between the two replies is reported between them.
 
 use super::Cache;
 use super::entries::{Asked, Fetch, REPLY_BYTES_MAX};

@@ -20,8 +20,8 @@
 //! It waits once per request, and not for long. If the reply is still missing then, the request
 //! goes to the server.
 //!
-//! Slots with hot keys have no shortcuts ([`crate::engine::core::routing::route`]), so their requests
-//! pass through here. Requests for other slots cost nothing extra.
+//! Slots with hot keys have no shortcuts ([`crate::engine::core::routing::route`]), so their
+//! requests pass through here. Requests for other slots cost nothing extra.
 
 mod entries;
 mod fetch;

@@ -31,7 +31,7 @@ mod writes;
 use crate::clients::CutReason;
 use crate::command::{CommandId, FanOut};
 use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Body, busy_refusal};
+use crate::engine::core::connections::backend::{Body, Refusal};
 use crate::engine::core::connections::flags::Flags;
 use crate::engine::core::connections::gather::{Collect, Gather};
 use crate::engine::core::connections::in_flight::{InFlight, since_us};
@@ -336,8 +336,8 @@ impl FanOuts {
             }
             if core.backends[backend].takes_requests() {
                 lanes.push((master.number, backend));
-            } else if let Some(words) = busy_refusal(&core.backends[backend].last_error) {
-                refusal = Some(words.to_owned());
+            } else if let Some(Refusal { text, is_busy: true }) = &core.backends[backend].refusal {
+                refusal = Some(text.clone());
             }
         }
         if lanes.is_empty() {

@@ -10,15 +10,23 @@ use super::topic::SubscriptionState;
 use crate::engine::core::Core;
 use crate::engine::features::pubsub::feed::servers_of;
 use crate::ids::BackendId;
-
-/// The first pause and the longest one, in microseconds. The pause doubles after each attempt.
-const PAUSE_US: (u64, u64) = (100_000, 5_000_000);
+use codis_service::backoff::Backoff;
+use std::time::Duration;
 
 /// When refused subscriptions are retried.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Retries {
     due_us: Option<u64>,
-    pause_us: u64,
+    backoff: Backoff,
+}
+
+impl Default for Retries {
+    fn default() -> Self {
+        Self {
+            due_us: None,
+            backoff: Backoff::new(Duration::from_millis(100), Duration::from_secs(5)),
+        }
+    }
 }
 
 impl super::topic::Topic {
@@ -58,14 +66,11 @@ impl PubSub {
             text,
             "a server refuses a subscription: its subscribers miss messages until a retry succeeds"
         );
-        self.schedule_retry(core, PAUSE_US.0);
+        self.schedule_retry(core);
     }
 
-    fn schedule_retry(&mut self, core: &mut Core, pause_us: u64) {
-        // Half of the pause is random, so that many proxies do not retry at the same time.
-        let pause = core.random.u64(pause_us / 2..=pause_us);
-        self.retries.pause_us = pause_us;
-        self.retries.due_us = Some(core.now_us + pause);
+    fn schedule_retry(&mut self, core: &mut Core) {
+        self.retries.due_us = Some(core.after_jitter(self.retries.backoff.failed()));
     }
 
     /// Whether sessions are subscribed to a topic that a server has yet to confirm. The server may
@@ -84,13 +89,13 @@ impl PubSub {
         let mut unconfirmed = self.all();
         unconfirmed.retain(|topic| self.is_unconfirmed(core, *topic));
         if unconfirmed.is_empty() {
-            self.retries.due_us = None;
+            self.retries = Retries::default();
             tracing::info!(shard = core.shard, "servers accept all subscriptions again");
             return;
         }
         for topic in unconfirmed {
             self.subscribe_on_servers(core, topic);
         }
-        self.schedule_retry(core, (2 * self.retries.pause_us).min(PAUSE_US.1));
+        self.schedule_retry(core);
     }
 }

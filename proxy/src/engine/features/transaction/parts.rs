@@ -8,8 +8,8 @@
 //! between the two rounds, the queued requests are discarded and EXEC starts over.
 //!
 //! Commands such as SUNION may need values of other servers than the one that runs them. These are
-//! read before the first round ([`crate::engine::core::routing::lending`]), so they may change before
-//! EXEC.
+//! read before the first round ([`crate::engine::core::routing::lending`]), so they may change
+//! before EXEC.
 //!
 //! If keys are watched, their server is the *guard*. It gets EXEC first. The others get EXEC after
 //! the guard has run its part, or DISCARD if a key has changed. This continues even if the client

@@ -372,8 +372,8 @@ impl Traffic {
         self.clients.busiest().filter_map(one).collect()
     }
 
-    /// Whether a reply that took this long is inspected. Its request was slow, or it may be the next
-    /// sample.
+    /// Whether a reply that took this long is inspected. Its request was slow, or it may be the
+    /// next sample.
     #[inline(always)]
     pub(crate) fn notices(&self, elapsed_us: u32) -> bool {
         elapsed_us >= self.notice_us

@@ -10,31 +10,35 @@ use crate::engine::core::Core;
 use crate::engine::core::connections::backend::Role;
 use crate::engine::core::event::Event;
 use crate::ids::BackendId;
+use codis_service::backoff::Backoff;
 use memchr::memmem::find;
+use std::time::Duration;
 
-/// The shortest and the longest pause between two attempts, in microseconds. The pause doubles each
-/// time.
-const PAUSE_US_MIN: u64 = 100_000;
-const PAUSE_US_MAX: u64 = 5_000_000;
+/// The longest pause between two attempts.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// When a server was last reconnected for this reason.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Renewal {
     /// The earliest time of the next attempt.
     next_us: u64,
-    pause_us: u64,
+    backoff: Backoff,
+}
+
+impl Default for Renewal {
+    fn default() -> Self {
+        Self { next_us: 0, backoff: Backoff::new(Duration::from_millis(100), PAUSE_MAX) }
+    }
 }
 
 impl Renewal {
     /// Whether an attempt is due. If so, it counts as made.
     fn is_due(&mut self, now_us: u64) -> bool {
-        if now_us < self.next_us {
-            return false;
+        let Some(late_us) = now_us.checked_sub(self.next_us) else { return false };
+        if Duration::from_micros(late_us) >= 2 * PAUSE_MAX {
+            self.backoff.reset();
         }
-        let is_new = now_us >= self.next_us + 2 * PAUSE_US_MAX;
-        let doubled = if is_new { PAUSE_US_MIN } else { 2 * self.pause_us };
-        self.pause_us = doubled.clamp(PAUSE_US_MIN, PAUSE_US_MAX);
-        self.next_us = now_us + self.pause_us;
+        self.next_us = now_us + self.backoff.failed().as_micros() as u64;
         true
     }
 }

@@ -1,5 +1,7 @@
 //! Parses the reply to INFO replication.
 
+use codis_conventions::info;
+
 /// After this many seconds without a message, a replica counts as hanging. Replicas send one each
 /// second.
 const PROMPT_S: u64 = 3;
@@ -23,15 +25,10 @@ pub(super) struct Listed {
 }
 
 impl Listed {
-    /// Parses a line of INFO replication: `slave0:ip=10.0.0.2,port=1,state=online,offset=7,lag=0`.
-    fn read(line: &str) -> Option<Self> {
-        let (name, about) = line.trim_end().split_once(':')?;
-        name.strip_prefix("slave")?.parse::<u32>().ok()?;
-        let field = |name: &str| {
-            about.split(',').find_map(|field| field.strip_prefix(name)?.strip_prefix('='))
-        };
-        // Tools that copy keys also appear as replicas, but have no port.
-        if field("state") != Some("online") || field("port") == Some("0") {
+    /// Parses what INFO replication says about a replica; `None` unless it is online.
+    fn read(about: &str) -> Option<Self> {
+        let field = |name: &str| info::part(about, name);
+        if field("state") != Some("online") {
             return None;
         }
         let lag = field("lag").and_then(|lag| lag.parse::<u64>().ok());
@@ -71,10 +68,7 @@ impl Report {
         if let Some(refusal) = text.strip_prefix('-') {
             return Err(format!("it refuses INFO replication: {}", refusal.trim_end()));
         }
-        let field = |name: &str| {
-            let mut lines = text.lines();
-            lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
-        };
+        let field = |name: &str| info::field(&text, name);
         let is_master = match field("role") {
             Some("master") => true,
             Some(_) => false,
@@ -86,7 +80,7 @@ impl Report {
             replication_id: field("master_replid").unwrap_or_default().into(),
             offset: field(offset).and_then(|offset| offset.parse().ok()).unwrap_or(0),
             link_up: field("master_link_status") == Some("up"),
-            listed: text.lines().filter_map(Listed::read).collect(),
+            listed: info::replicas(&text).filter_map(Listed::read).collect(),
         })
     }
 }

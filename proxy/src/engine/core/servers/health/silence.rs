@@ -15,8 +15,9 @@
 
 use crate::command::{self, CommandId, Flags, ids, may_write};
 use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Backend, REFUSED, Role, State};
+use crate::engine::core::connections::backend::{Backend, Refusal, Role, State};
 use crate::engine::core::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::core::servers::handshake;
 use crate::engine::core::servers::scripts::runs_script;
 use crate::engine::core::servers::server::Server;
 use crate::engine::effect::Effect;
@@ -245,8 +246,7 @@ impl Core {
                 continue;
             }
             target.runs_on = true;
-            let words = String::from_utf8_lossy(&reply[1..]);
-            target.last_error = format!("{REFUSED}{}", words.trim_end());
+            (target.last_error, target.refusal) = (handshake::refusal(reply), Refusal::of(reply));
             let mut answered = Vec::new();
             for entry in target.in_flight.iter_mut().skip(1) {
                 if let Kind::Reply { session, sequence } = entry.kind
@@ -270,6 +270,7 @@ impl Core {
         let target = &mut self.backends[backend];
         target.runs_on = false;
         target.last_error.clear();
+        target.refusal = None;
         self.after_replies(backend);
     }
 
