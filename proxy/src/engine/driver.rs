@@ -3,7 +3,7 @@
 
 use crate::clients::SlowEntry;
 use crate::engine::commands::{acl, local};
-use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::Flags;
 use crate::engine::{Effect, Engine, Segment};
 use crate::ids::{BackendId, SessionId};
 use crate::topology::Address;

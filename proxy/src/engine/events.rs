@@ -6,8 +6,8 @@
 
 use super::commands::acl;
 use crate::clients::CutReason;
-use crate::engine::core::connections::backend::Role;
-use crate::engine::core::event::{Event, Lost};
+use crate::engine::core::event::Lost;
+use crate::engine::core::{Event, Role};
 use crate::engine::features::fanout;
 use crate::engine::{Engine, Settings};
 use crate::ids::{BackendId, SessionId};

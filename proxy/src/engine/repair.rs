@@ -14,8 +14,7 @@
 use super::inspect::traffic::Traffic;
 use crate::clients::CutReason;
 use crate::engine::Engine;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::in_flight::InFlight;
+use crate::engine::core::{Flags, InFlight};
 use crate::engine::effect::Effect;
 use crate::engine::features::tracking;
 use crate::ids::{BackendId, SessionId};

@@ -2,8 +2,9 @@
 //!
 //! It knows nothing about sessions, commands or sockets. [`request`] parses what clients send,
 //! [`reply`] finds the end of a server's reply, `read` parses whole replies, and [`write`] builds
-//! replies and requests.
+//! replies and requests. [`encode`] does the same in buffers of their own.
 
+pub mod encode;
 pub mod inline;
 pub(crate) mod read;
 pub mod reply;

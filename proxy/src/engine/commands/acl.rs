@@ -2,18 +2,16 @@
 //!
 //! Sessions of users with all permissions are never checked.
 
-use super::local::{NO_PASSWORD, NOT_AN_INTEGER, SYNTAX, WRONG_PASSWORD, bulk, ok};
+use super::local::{NO_PASSWORD, NOT_AN_INTEGER, SYNTAX, WRONG_PASSWORD, ok};
 use crate::clients::CutReason;
 use crate::command::{self, CATEGORIES, Local, LookupError};
 use crate::engine::commands::logins::Logins;
-use crate::engine::core::Core;
 use crate::engine::core::connections::answers::Answer;
-use crate::engine::core::connections::backend::{Backend, Role};
-use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::{Backend, Core, Flags, Role};
 use crate::engine::settings::Settings;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::request::strict_integer;
-use crate::resp::{Request, write};
+use crate::resp::{Request, encode, write};
 use crate::users::{DEFAULT, Users};
 use std::collections::BTreeSet;
 use std::mem;
@@ -242,7 +240,7 @@ fn acl_dry_run(core: &Core, request: &Request<'_>) -> Answer {
     };
     match users.get(user).check(id, &inner) {
         Ok(()) => ok(),
-        Err(denied) => Ok(bulk(denied.dry().as_bytes())),
+        Err(denied) => Ok(encode::bulk(denied.dry().as_bytes())),
     }
 }
 
@@ -265,5 +263,5 @@ fn acl_gen_pass(request: &Request<'_>) -> Answer {
     rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())
         .map_err(|error| format!("ERR the system returned no random numbers: {error}"))?;
     let hex: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
-    Ok(bulk(&hex.as_bytes()[..digits]))
+    Ok(encode::bulk(&hex.as_bytes()[..digits]))
 }

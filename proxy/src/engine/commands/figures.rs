@@ -2,15 +2,11 @@
 //! the numbers are added up.
 
 use crate::command::ids;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Body, State};
-use crate::engine::core::connections::gather::{Collect, Gather};
-use crate::engine::core::connections::in_flight::InFlight;
-use crate::engine::core::connections::lane::Lane;
+use crate::engine::core::{Collect, Core, Gather, Kind, Lane, State};
 use crate::engine::effect::Effect;
 use crate::engine::features::fanout::foreign_key_count;
 use crate::figures::Figures;
-use crate::resp::{read, write};
+use crate::resp::{encode, read};
 use codis_conventions::reserved::{COPY_KEY, KEPT_KEYS};
 
 /// The replies to the present question.
@@ -50,11 +46,9 @@ impl InfoTotals {
                 continue;
             }
             let mut ask = |command, words: &[&[u8]]| {
-                let mut bytes = Vec::new();
-                write::request(&mut bytes, words);
-                let entry = InFlight::figures(command, core.now_us);
+                let bytes = encode::request(words);
                 self.replies.expect_one();
-                core.push(backend, entry, Body::Copy(&bytes));
+                core.ask(backend, command, Kind::Figures, &bytes);
             };
             ask(ids::INFO, &[b"INFO"]);
             let kept = KEPT_KEYS.iter().map(|key| key.as_bytes());

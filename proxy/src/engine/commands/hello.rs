@@ -9,11 +9,8 @@ use crate::command::CommandId;
 use crate::engine::Engine;
 use crate::engine::commands::acl::become_default;
 use crate::engine::commands::local::name_session;
-use crate::engine::core::Core;
 use crate::engine::core::connections::answers::Answer;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::lane::Lane;
-use crate::engine::core::connections::session::Flow;
+use crate::engine::core::{Call, Core, Flags, Flow, Lane};
 use crate::ids::SessionId;
 use crate::resp::request::strict_integer;
 use crate::resp::{Protocol, Request, write};
@@ -62,12 +59,8 @@ impl<'a> Hello<'a> {
 
 impl Engine {
     /// Runs `HELLO [version [AUTH user password] [SETNAME name]]`.
-    pub(in crate::engine) fn hello(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(in crate::engine) fn hello(&mut self, call: Call<'_>) -> Flow {
+        let Call { session, id, request } = call;
         let hello = match Hello::read(request) {
             Ok(hello) => hello,
             Err(text) => return self.core.reject(session, id, &text),
@@ -161,12 +154,8 @@ impl Engine {
 }
 
 /// Runs `SELECT database`.
-pub(super) fn select(
-    core: &mut Core,
-    session: SessionId,
-    id: CommandId,
-    request: &Request<'_>,
-) -> Flow {
+pub(super) fn select(core: &mut Core, call: Call<'_>) -> Flow {
+    let Call { session, id, request } = call;
     let Some(database) = strict_integer(request.arg(1)) else {
         return core.reject(session, id, NOT_AN_INTEGER);
     };

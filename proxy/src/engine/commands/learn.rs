@@ -10,14 +10,9 @@
 //! clients get that error.
 
 use crate::command::{self, CommandId, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Body;
-use crate::engine::core::connections::gather::{Collect, Gather};
-use crate::engine::core::connections::in_flight::InFlight;
-use crate::engine::core::connections::lane::Lane;
-use crate::engine::core::connections::session::{Flow, Stall};
+use crate::engine::core::{Collect, Core, Flow, Gather, Kind, Lane, Stall};
 use crate::ids::{BackendId, SessionId};
-use crate::resp::{Request, read, write};
+use crate::resp::{Request, encode, read};
 use crate::stats::CommandStats;
 use ahash::AHashMap;
 
@@ -213,15 +208,13 @@ impl Learned {
         if let Some(full) = asked.iter().find(|backend| core.is_full(**backend)) {
             return Some(core.wait_for(session, *full));
         }
-        let mut bytes = Vec::new();
-        write::request(&mut bytes, &[b"COMMAND", b"INFO", name]);
+        let bytes = encode::request(&[b"COMMAND", b"INFO", name]);
         // If no other server knows the command, the one that is down may.
         let replies = Gather::new(asked.len(), LastError(down));
         let question = Asked { name: name.into(), replies, waiters: Vec::new() };
         self.known[place as usize] = Known::Asked(question);
         for backend in asked {
-            let entry = InFlight::learn(place, core.now_us);
-            core.push(backend, entry, Body::Copy(&bytes));
+            core.ask(backend, ids::COMMAND_INFO, Kind::Learn { place }, &bytes);
         }
         Some(self.wait_for_command_info(core, session, name))
     }

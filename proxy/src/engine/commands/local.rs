@@ -5,16 +5,14 @@ use crate::clients::CutReason;
 use crate::command::{self, CommandId, Local};
 use crate::engine::commands::acl::acl;
 use crate::engine::commands::hello::select;
-use crate::engine::core::Core;
 use crate::engine::core::connections::answers::Answer;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::{Flow, Session, Stall};
+use crate::engine::core::{Call, Core, Flags, Flow, Session, Stall};
 use crate::engine::effect::Effect;
 use crate::engine::features::pubsub::{self};
 use crate::ids::SessionId;
 use crate::messages::Question;
 use crate::resp::request::strict_integer;
-use crate::resp::{Request, write};
+use crate::resp::{Request, encode, write};
 use crate::slots::SLOT_COUNT;
 use crate::topology::SlotState;
 
@@ -70,25 +68,13 @@ fn ping(request: &Request<'_>, session: &Session) -> Answer {
     match request.len() {
         1 | 2 if session.flags.contains(Flags::SUBSCRIBED_RESP2) => Ok(pubsub::pong(request)),
         1 => Ok(b"+PONG\r\n".to_vec()),
-        2 => Ok(bulk(request.arg(1))),
+        2 => Ok(encode::bulk(request.arg(1))),
         _ => Err("ERR wrong number of arguments for 'ping' command".into()),
     }
 }
 
 pub(crate) fn ok() -> Answer {
     Ok(b"+OK\r\n".to_vec())
-}
-
-pub(crate) fn bulk(bytes: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(bytes.len() + 16);
-    write::bulk(&mut out, bytes);
-    out
-}
-
-fn integer(value: i64) -> Vec<u8> {
-    let mut out = Vec::new();
-    write::integer(&mut out, value);
-    out
 }
 
 /// Returns the text if it has only the characters that Redis allows in names: `!` to `~`.
@@ -100,36 +86,31 @@ fn printable(bytes: &[u8]) -> Option<String> {
 }
 
 /// Runs a command that needs no feature.
-pub(crate) fn run(
-    core: &mut Core,
-    session: SessionId,
-    id: CommandId,
-    local: Local,
-    request: &Request<'_>,
-) -> Flow {
+pub(crate) fn run(core: &mut Core, call: Call<'_>, local: Local) -> Flow {
+    let Call { session, id, request } = call;
     if let Some(question) = question(local) {
-        return ask(core, session, id, question, request);
+        return ask(core, call, question);
     }
     let protocol = core.sessions[session].protocol;
     let answer = match local {
-        Local::Select => return select(core, session, id, request),
+        Local::Select => return select(core, call),
         Local::Ping => ping(request, &core.sessions[session]),
-        Local::Echo => Ok(bulk(request.arg(1))),
+        Local::Echo => Ok(encode::bulk(request.arg(1))),
         Local::Role => Ok(role()),
         Local::Quit => return quit(core, session, id),
 
         Local::Time => Ok(time(core)),
         Local::ClientId => {
             let client = core.sessions[session].client;
-            Ok(integer(client as i64))
+            Ok(encode::integer(client as i64))
         }
         Local::ClientSetName => set_name(core, session, request),
         Local::ClientGetName => Ok(get_name(core, session)),
         Local::ClientSetInfo => set_info(core, session, request),
         Local::ClientInfo => return ask_driver(core, session, id),
         Local::ClientNoEvict => no_evict(core, session, request),
-        Local::ClientNoTouch => return no_touch(core, session, id, request),
-        Local::ClientReply => return client_reply(core, session, id, request),
+        Local::ClientNoTouch => return no_touch(core, call),
+        Local::ClientReply => return client_reply(core, call),
         Local::AclWhoAmI
         | Local::AclUsers
         | Local::AclList
@@ -165,13 +146,8 @@ pub(crate) fn run(
 }
 
 /// Passes a question to the control thread.
-fn ask(
-    core: &mut Core,
-    session: SessionId,
-    id: CommandId,
-    question: Question,
-    request: &Request<'_>,
-) -> Flow {
+fn ask(core: &mut Core, call: Call<'_>, question: Question) -> Flow {
+    let Call { session, id, request } = call;
     core.count_local(id);
     let target = &mut core.sessions[session];
     let silent = target.wants_silence();
@@ -246,12 +222,8 @@ fn set_name(core: &mut Core, session: SessionId, request: &Request<'_>) -> Answe
 
 fn get_name(core: &Core, session: SessionId) -> Vec<u8> {
     match &core.sessions[session].identity {
-        Some(identity) if !identity.name.is_empty() => bulk(identity.name.as_bytes()),
-        _ => {
-            let mut out = Vec::new();
-            write::null(&mut out, core.sessions[session].protocol);
-            out
-        }
+        Some(identity) if !identity.name.is_empty() => encode::bulk(identity.name.as_bytes()),
+        _ => encode::null(core.sessions[session].protocol),
     }
 }
 
@@ -281,7 +253,8 @@ fn no_evict(core: &mut Core, session: SessionId, request: &Request<'_>) -> Answe
     ok()
 }
 
-fn no_touch(core: &mut Core, session: SessionId, id: CommandId, request: &Request<'_>) -> Flow {
+fn no_touch(core: &mut Core, call: Call<'_>) -> Flow {
+    let Call { session, id, request } = call;
     let on = match &request.arg(2).to_ascii_lowercase()[..] {
         b"on" => true,
         b"off" => false,
@@ -297,7 +270,8 @@ fn no_touch(core: &mut Core, session: SessionId, id: CommandId, request: &Reques
     core.answer(session, id, ok())
 }
 
-fn client_reply(core: &mut Core, session: SessionId, id: CommandId, request: &Request<'_>) -> Flow {
+fn client_reply(core: &mut Core, call: Call<'_>) -> Flow {
+    let Call { session, id, request } = call;
     let flags = &mut core.sessions[session].flags;
     match &request.arg(2).to_ascii_lowercase()[..] {
         b"on" => {

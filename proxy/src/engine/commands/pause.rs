@@ -8,9 +8,7 @@
 //! delivered.
 
 use crate::command::{self, CommandId, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::{Flow, Stall};
+use crate::engine::core::{Core, Flags, Flow, Stall};
 use crate::ids::SessionId;
 
 /// Commands that are replicated although they change no data.

@@ -1,8 +1,8 @@
 //! What the core tells features. [`crate::engine::events`] passes it on.
 
 use super::Core;
-use crate::engine::core::connections::backend::State;
-use crate::engine::core::connections::in_flight::{InFlight, Unconfirmed};
+use crate::engine::core::connections::in_flight::Unconfirmed;
+use crate::engine::core::{InFlight, State};
 use crate::ids::{BackendId, SessionId};
 use crate::slots::SlotSet;
 use crate::topology::Address;

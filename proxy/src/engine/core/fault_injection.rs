@@ -6,9 +6,8 @@
 
 use super::Core;
 use crate::command::CommandId;
-use crate::engine::core::connections::in_flight::Kind;
-use crate::engine::core::connections::session::Flow;
 use crate::engine::core::servers::table::Route;
+use crate::engine::core::{Flow, Kind};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Request;
 use crate::topology::Address;

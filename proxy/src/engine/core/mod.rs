@@ -13,11 +13,20 @@ mod repair;
 pub(super) mod routing;
 pub(super) mod servers;
 
+pub(crate) use connections::backend::{Backend, Body, Role, State};
+pub(crate) use connections::flags::Flags;
+pub(crate) use connections::gather::{Collect, Gather, Replies};
+pub(crate) use connections::in_flight::{InFlight, Kind};
+pub(crate) use connections::lane::Lane;
+pub(crate) use connections::session::{Call, Flow, Session, Stall};
+pub(crate) use event::Event;
+pub(crate) use routing::keys::Location;
+pub(crate) use routing::route::{Destination, NoRoute, is_reserved};
+pub(crate) use servers::scripts::runs_script;
+pub(crate) use servers::server::Server;
+
 use crate::clients::CutReason;
 use crate::command::COMMANDS;
-use crate::engine::core::connections::backend::Backend;
-use crate::engine::core::connections::session::Session;
-use crate::engine::core::event::Event;
 use crate::engine::core::routing::cross_slot::CrossSlots;
 use crate::engine::core::routing::lending::Loan;
 use crate::engine::core::routing::settle::Settling;

@@ -3,9 +3,7 @@
 use super::Core;
 use crate::engine::Effect;
 use crate::engine::core::connections::backend::RECONNECT_MIN;
-use crate::engine::core::connections::backend::{Backend, Role, State};
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::{Session, Stall};
+use crate::engine::core::{Backend, Flags, Role, Session, Stall, State};
 use crate::ids::BackendId;
 use std::mem;
 

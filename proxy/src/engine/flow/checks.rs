@@ -3,16 +3,11 @@
 
 use crate::command::{self, CommandId, ids};
 use crate::engine::Engine;
-use crate::engine::core::Core;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::Flow;
-use crate::engine::core::servers::scripts::runs_script;
-use crate::engine::core::servers::server::Server;
 use crate::engine::core::servers::table::Route;
+use crate::engine::core::{Call, Core, Flags, Flow, Server, runs_script};
 use crate::engine::features::pubsub::{self, subscribes};
 use crate::engine::inspect::monitor;
 use crate::ids::SessionId;
-use crate::resp::Request;
 use crate::slots::SlotSet;
 
 impl Engine {
@@ -20,26 +15,22 @@ impl Engine {
     /// shown to MONITOR clients.
     #[cold]
     #[inline(never)]
-    pub(super) fn dispatch_special(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
-        let database = self.core.sessions[session].database;
-        let flow = match self.check(session, id, request) {
+    pub(super) fn dispatch_special(&mut self, call: Call<'_>) -> Flow {
+        let database = self.core.sessions[call.session].database;
+        let flow = match self.check(call) {
             Some(flow) => flow,
-            None => self.dispatch_other(session, id, request),
+            None => self.dispatch_other(call),
         };
         if flow == Flow::Next {
-            self.monitors.show_to_monitors(&mut self.core, session, database, id, request);
+            self.monitors.show_to_monitors(&mut self.core, call, database);
         }
         flow
     }
 
     /// Checks a request before it is routed. The session may not be allowed to send it, or it may
     /// have to wait. Returns `None` if it can be routed.
-    fn check(&mut self, session: SessionId, id: CommandId, request: &Request<'_>) -> Option<Flow> {
+    fn check(&mut self, call: Call<'_>) -> Option<Flow> {
+        let Call { session, id, .. } = call;
         let flags = self.core.sessions[session].flags;
         // Subscriptions do not wait for each other.
         let goes_on = subscribes(id) && self.pubsub.is_subscribing(session);
@@ -57,7 +48,7 @@ impl Engine {
             // New rules apply from the next request on. This one may have taken something already.
             let refused = match self.has_begun(session) {
                 true => None,
-                false => self.forbid(session, id, request),
+                false => self.forbid(call),
             };
             if let Some(flow) = refused.or_else(|| self.core.act_as_user(session, id)) {
                 return Some(flow);
@@ -72,7 +63,7 @@ impl Engine {
             return Some(flow);
         }
         if flags.contains(Flags::NEEDS_CHECKS)
-            && let Some(flow) = self.refuse_unsafe(session, id, request)
+            && let Some(flow) = self.refuse_unsafe(call)
         {
             return Some(flow);
         }
@@ -87,13 +78,13 @@ impl Engine {
             return refused;
         }
         if flags.contains(Flags::MULTI)
-            && let Some(flow) = self.transactions.queue(&mut self.core, session, id, request)
+            && let Some(flow) = self.transactions.queue(&mut self.core, call)
         {
             return Some(flow);
         }
         // CLIENT CACHING does not apply to other CLIENT commands.
         if flags.contains(Flags::CACHING) && !id.command().name.starts_with("client") {
-            return Some(self.run_with_caching(session, id, request));
+            return Some(self.run_with_caching(call));
         }
         None
     }
@@ -101,14 +92,9 @@ impl Engine {
     /// Runs a request for which CLIENT CACHING was sent. Each server that gets the request gets
     /// CLIENT CACHING first. A transaction counts as one request.
     #[cold]
-    fn run_with_caching(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
-        let flow = self.dispatch_other(session, id, request);
-        let flags = &mut self.core.sessions[session].flags;
+    fn run_with_caching(&mut self, call: Call<'_>) -> Flow {
+        let flow = self.dispatch_other(call);
+        let flags = &mut self.core.sessions[call.session].flags;
         if flow != Flow::Wait && !flags.contains(Flags::MULTI) {
             flags.remove(Flags::CACHING);
         }
@@ -118,12 +104,8 @@ impl Engine {
     /// Refuses a write that could not be confirmed, and a read that could be stale. Delays a write
     /// that an older one could undo.
     #[cold]
-    fn refuse_unsafe(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Option<Flow> {
+    fn refuse_unsafe(&mut self, call: Call<'_>) -> Option<Flow> {
+        let Call { session, id, .. } = call;
         let commands = self.commands_of(session, id);
         let writes = commands.iter().copied().any(command::may_write);
         let reads = commands.iter().copied().any(command::is_read_only);
@@ -131,7 +113,7 @@ impl Engine {
         if !(writes || reads) || self.has_begun(session) {
             return None;
         }
-        let slots = self.slots_concerned(session, id, request)?;
+        let slots = self.slots_concerned(call)?;
         if writes && let Some(master) = master_that(&self.core, &slots, Server::lacks_replicas) {
             let master = &self.core.routes.servers[usize::from(master)];
             let text = format!(
@@ -177,12 +159,8 @@ impl Engine {
 
     /// The slots of a request; empty if it is for all servers. `None` if its keys cannot be found:
     /// it is refused for that reason later.
-    fn slots_concerned(
-        &self,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Option<SlotSet> {
+    fn slots_concerned(&self, call: Call<'_>) -> Option<SlotSet> {
+        let Call { session, id, request } = call;
         if id == ids::EXEC {
             return Some(self.transactions.queued_slots(&self.core, session));
         }
@@ -208,7 +186,8 @@ impl Engine {
 
     /// Refuses a request that the session's user may not run.
     #[cold]
-    fn forbid(&mut self, session: SessionId, id: CommandId, request: &Request<'_>) -> Option<Flow> {
+    fn forbid(&mut self, call: Call<'_>) -> Option<Flow> {
+        let Call { session, id, request } = call;
         let user = self.core.user(session);
         let mut denied = user.check(id, request).err();
         if id == ids::EXEC && denied.is_none() {

@@ -1,13 +1,10 @@
 //! Sends each request to the place that answers it.
 
 use crate::clients::CutReason;
-use crate::command::{self, CommandId, Local, LookupError, Route, ids};
+use crate::command::{self, Local, LookupError, Route, ids};
 use crate::engine::Engine;
 use crate::engine::commands::local;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::Flow;
-use crate::engine::core::routing::keys::Location;
-use crate::engine::core::routing::route::is_reserved;
+use crate::engine::core::{Call, Flags, Flow, Location, is_reserved};
 use crate::engine::features::pubsub::{self, Form};
 use crate::engine::flow::keys::note_together;
 use crate::ids::SessionId;
@@ -28,7 +25,7 @@ impl Engine {
         target.last_command = id;
         let (row, database) = (target.row, target.database);
         if !target.flags.are_ordinary() {
-            return self.dispatch_special(session, id, request);
+            return self.dispatch_special(Call { session, id, request });
         }
         #[cfg(feature = "fault-injection")]
         if let Some(flow) = self.core.inject_fault(session, id, request) {
@@ -43,36 +40,32 @@ impl Engine {
             };
             return match known {
                 Some(backend) => self.core.send_ordinary(session, backend, id, request),
-                None => self.forward_key(session, id, slot, request),
+                None => self.forward_key(Call { session, id, request }, slot),
             };
         }
-        self.dispatch_other(session, id, request)
+        self.dispatch_other(Call { session, id, request })
     }
 
     /// Handles every route except the single-key route, which nearly all requests take.
     #[inline(never)]
-    pub(super) fn dispatch_other(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(super) fn dispatch_other(&mut self, call: Call<'_>) -> Flow {
+        let Call { session, id, request } = call;
         if !self.cache.is_empty()
-            && let Some(flow) = self.cache.read_hot_keys(&mut self.core, session, id, request)
+            && let Some(flow) = self.cache.read_hot_keys(&mut self.core, call)
         {
             return flow;
         }
         let command = id.command();
         match command.route {
-            Route::Key => self.forward_key(session, id, slots::slot(request.arg(1)), request),
-            Route::Local(local) => self.dispatch_local(session, id, local, request),
-            Route::Keys => self.forward_keys(session, id, request),
-            Route::Split(split) => self.core.split(session, id, split, request),
-            Route::Publish => pubsub::publish(&mut self.core, session, id, request),
-            Route::FanOut(what) => self.fans.fan_out(&mut self.core, session, id, what, request),
-            Route::Blocking => match self.blocking.block(&mut self.core, session, id, request) {
+            Route::Key => self.forward_key(call, slots::slot(request.arg(1))),
+            Route::Local(local) => self.dispatch_local(call, local),
+            Route::Keys => self.forward_keys(call),
+            Route::Split(split) => self.core.split(call, split),
+            Route::Publish => pubsub::publish(&mut self.core, call),
+            Route::FanOut(what) => self.fans.fan_out(&mut self.core, call, what),
+            Route::Blocking => match self.blocking.block(&mut self.core, call) {
                 Some(flow) => flow,
-                None => self.forward_keys(session, id, request),
+                None => self.forward_keys(call),
             },
             Route::Unsupported => {
                 let text = self.core.refusal(id).unwrap_or_else(|| {
@@ -84,20 +77,15 @@ impl Engine {
     }
 
     /// Passes a command that the proxy answers itself to its feature, if it has one.
-    fn dispatch_local(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        local: Local,
-        request: &Request<'_>,
-    ) -> Flow {
+    fn dispatch_local(&mut self, call: Call<'_>, local: Local) -> Flow {
+        let Call { session, id, request } = call;
         if matches!(local, Local::Info | Local::Ping)
-            && let Some(flow) = self.fans.ask_named(&mut self.core, session, id, request)
+            && let Some(flow) = self.fans.ask_named(&mut self.core, call)
         {
             return flow;
         }
         if local == Local::Ping
-            && let Some(flow) = self.fans.ping_busy(&mut self.core, session, id, request)
+            && let Some(flow) = self.fans.ping_busy(&mut self.core, call)
         {
             return flow;
         }
@@ -107,43 +95,29 @@ impl Engine {
                 self.handle_events();
                 self.core.answer(session, id, answer)
             }),
-            Local::Hello => self.hello(session, id, request),
+            Local::Hello => self.hello(call),
             Local::Reset => self.reset(session, id),
-            Local::Subscribe => {
-                self.pubsub.subscribe(&mut self.core, session, id, Form::Channel, request)
-            }
-            Local::Psubscribe => {
-                self.pubsub.subscribe(&mut self.core, session, id, Form::Pattern, request)
-            }
-            Local::Ssubscribe => {
-                self.pubsub.subscribe(&mut self.core, session, id, Form::Shard, request)
-            }
-            Local::Unsubscribe => {
-                self.pubsub.unsubscribe(&mut self.core, session, id, Form::Channel, request)
-            }
-            Local::Punsubscribe => {
-                self.pubsub.unsubscribe(&mut self.core, session, id, Form::Pattern, request)
-            }
-            Local::Sunsubscribe => {
-                self.pubsub.unsubscribe(&mut self.core, session, id, Form::Shard, request)
-            }
+            Local::Subscribe => self.pubsub.subscribe(&mut self.core, call, Form::Channel),
+            Local::Psubscribe => self.pubsub.subscribe(&mut self.core, call, Form::Pattern),
+            Local::Ssubscribe => self.pubsub.subscribe(&mut self.core, call, Form::Shard),
+            Local::Unsubscribe => self.pubsub.unsubscribe(&mut self.core, call, Form::Channel),
+            Local::Punsubscribe => self.pubsub.unsubscribe(&mut self.core, call, Form::Pattern),
+            Local::Sunsubscribe => self.pubsub.unsubscribe(&mut self.core, call, Form::Shard),
             Local::Multi | Local::Discard | Local::Watch | Local::Unwatch => {
-                self.transactions.transact(&mut self.core, session, id, local, request)
+                self.transactions.transact(&mut self.core, call, local)
             }
             Local::Exec => {
                 // The transaction may read or change hot keys.
                 self.cache.pass_cache(&self.core, session);
-                let flow = self.transactions.transact(&mut self.core, session, id, local, request);
+                let flow = self.transactions.transact(&mut self.core, call, local);
                 self.replay(session);
                 flow
             }
             Local::ClientTracking
             | Local::ClientCaching
             | Local::ClientTrackingInfo
-            | Local::ClientGetRedir => {
-                self.trackers.track(&mut self.core, session, id, local, request)
-            }
-            _ => local::run(&mut self.core, session, id, local, request),
+            | Local::ClientGetRedir => self.trackers.track(&mut self.core, call, local),
+            _ => local::run(&mut self.core, call, local),
         }
     }
 
@@ -173,50 +147,34 @@ impl Engine {
     /// Sends a request with one key, its first argument.
     #[cold]
     #[inline(never)]
-    fn forward_key(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        slot: u16,
-        request: &Request<'_>,
-    ) -> Flow {
+    fn forward_key(&mut self, call: Call<'_>, slot: u16) -> Flow {
+        let Call { session, id, request } = call;
         if self.core.routes.has_rules() {
-            return self.forward_placed(session, id, slot, request);
+            return self.forward_placed(call, slot);
         }
         if is_reserved(request.arg(1)) {
             return self.core.refuse_reserved(session, id);
         }
-        self.forward_one(session, id, slot, request)
+        self.forward_one(call, slot)
     }
 
     /// Sends a request with one key to the key's slot, unless the cache has the reply.
-    fn forward_one(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        slot: u16,
-        request: &Request<'_>,
-    ) -> Flow {
-        if id == ids::MOVE {
+    fn forward_one(&mut self, call: Call<'_>, slot: u16) -> Flow {
+        if call.id == ids::MOVE {
             // The key may be hot in the other database.
-            self.cache.pass_cache(&self.core, session);
+            self.cache.pass_cache(&self.core, call.session);
         }
         if self.cache.has_slot(slot)
-            && let Some(flow) = self.cache.read_hot_key(&mut self.core, session, id, slot, request)
+            && let Some(flow) = self.cache.read_hot_key(&mut self.core, call, slot)
         {
             return flow;
         }
-        self.core.forward(session, id, slot, request)
+        self.core.forward(call, slot)
     }
 
     /// [`Engine::forward_key`] when placement rules may put the key in another slot than its own.
-    fn forward_placed(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        own: u16,
-        request: &Request<'_>,
-    ) -> Flow {
+    fn forward_placed(&mut self, call: Call<'_>, own: u16) -> Flow {
+        let Call { session, id, request } = call;
         // A placement rule may match reserved keys too.
         if is_reserved(request.arg(1)) {
             return self.core.refuse_reserved(session, id);
@@ -226,16 +184,16 @@ impl Engine {
         if id == ids::MOVE {
             let slots = self.core.routes.slots_in(database, id, request, &[1]);
             match self.core.routes.locate(&slots) {
-                Location::At(_) => note_together(&mut self.core, session, id, request, &[1]),
+                Location::At(_) => note_together(&mut self.core, call, &[1]),
                 Location::Apart(..) => {
-                    return self.core.refuse_move(session, id, database, request);
+                    return self.core.refuse_move(call, database);
                 }
                 Location::Nowhere(slot, reason) => {
                     return self.core.no_route(session, id, slot, reason);
                 }
             }
         }
-        self.forward_one(session, id, placed.unwrap_or(own), request)
+        self.forward_one(call, placed.unwrap_or(own))
     }
 
     /// Handles a request that is not a valid call of a command in the table. A server may know the
@@ -267,8 +225,8 @@ impl Engine {
             Ok(Some(id)) => {
                 self.core.sessions[session].last_command = id;
                 match flags.are_ordinary() {
-                    true => self.dispatch_other(session, id, request),
-                    false => self.dispatch_special(session, id, request),
+                    true => self.dispatch_other(Call { session, id, request }),
+                    false => self.dispatch_special(Call { session, id, request }),
                 }
             }
         }

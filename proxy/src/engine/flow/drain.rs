@@ -9,8 +9,7 @@
 //! Some clients are never quiet. After half of the time, their new requests are no longer read.
 
 use crate::engine::Engine;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::Stall;
+use crate::engine::core::{Flags, Stall};
 use crate::engine::effect::Effect;
 use crate::ids::SessionId;
 use std::collections::VecDeque;

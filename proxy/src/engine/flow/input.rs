@@ -3,10 +3,8 @@
 
 use crate::clients::CutReason;
 use crate::engine::Engine;
-use crate::engine::core::Core;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::{Flow, Stall};
 use crate::engine::core::servers::apart::APART_BYTES_MIN;
+use crate::engine::core::{Core, Flags, Flow, Stall};
 use crate::engine::effect::Effect;
 use crate::ids::SessionId;
 use crate::resp::request::{self, Limits, Parsed, Progress, ProtocolError};

@@ -6,13 +6,9 @@
 
 use crate::command::{CommandId, Sort, ids};
 use crate::engine::Engine;
-use crate::engine::core::Core;
-use crate::engine::core::connections::session::Flow;
-use crate::engine::core::routing::keys::Location;
 use crate::engine::core::routing::lending;
+use crate::engine::core::{Call, Core, Flow, Location};
 use crate::engine::features::blocking;
-use crate::ids::SessionId;
-use crate::resp::Request;
 use crate::slots::SlotSet;
 
 /// Whether a request outside a transaction is served even if its keys are on several servers.
@@ -24,12 +20,8 @@ fn is_served_apart(id: CommandId, keys: &[u32]) -> bool {
 
 impl Engine {
     /// Sends a request whose keys must be on one server.
-    pub(super) fn forward_keys(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(super) fn forward_keys(&mut self, call: Call<'_>) -> Flow {
+        let Call { session, id, .. } = call;
         let known = self
             .blocking
             .continue_wait(&mut self.core, session, id)
@@ -38,8 +30,8 @@ impl Engine {
             return flow;
         }
         let mut keys = std::mem::take(&mut self.core.keys);
-        let flow = match self.core.find_keys(session, id, request, &mut keys) {
-            Ok(slots) => self.forward_slots(session, id, &slots, &keys, request),
+        let flow = match self.core.find_keys(call, &mut keys) {
+            Ok(slots) => self.forward_slots(call, &slots, &keys),
             Err(flow) => flow,
         };
         self.core.keys = keys;
@@ -51,24 +43,18 @@ impl Engine {
     }
 
     /// Sends a request with keys in these slots.
-    fn forward_slots(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        slots: &SlotSet,
-        keys: &[u32],
-        request: &Request<'_>,
-    ) -> Flow {
+    fn forward_slots(&mut self, call: Call<'_>, slots: &SlotSet, keys: &[u32]) -> Flow {
+        let Call { session, id, .. } = call;
         if matches!(id, ids::SORT | ids::SORT_RO)
-            && let Some(flow) = forward_sort(&mut self.core, session, id, slots, request)
+            && let Some(flow) = forward_sort(&mut self.core, call, slots)
         {
             return flow;
         }
         if let Some(slot) = slots.only() {
-            return self.core.forward(session, id, slot, request);
+            return self.core.forward(call, slot);
         }
         match self.core.routes.locate(slots) {
-            Location::At(_) => note_together(&mut self.core, session, id, request, keys),
+            Location::At(_) => note_together(&mut self.core, call, keys),
             Location::Nowhere(slot, reason) => {
                 return self.core.no_route(session, id, slot, reason);
             }
@@ -77,12 +63,10 @@ impl Engine {
                     true => None,
                     false => self
                         .blocking
-                        .take_apart(&mut self.core, session, id, *slots, keys, request)
-                        .or_else(|| self.core.lend_keys(session, id, keys, request)),
+                        .take_apart(&mut self.core, call, *slots, keys)
+                        .or_else(|| self.core.lend_keys(call, keys)),
                 };
-                return taken.unwrap_or_else(|| {
-                    self.core.refuse_apart(session, id, request, keys, (one, other))
-                });
+                return taken.unwrap_or_else(|| self.core.refuse_apart(call, keys, (one, other)));
             }
         }
         let spread = self.core.takes_several_connections(slots);
@@ -91,7 +75,7 @@ impl Engine {
         }
         self.core.reads_slots(session, slots);
         let first = slots.iter().next().unwrap_or(0);
-        let flow = self.core.forward(session, id, first, request);
+        let flow = self.core.forward(call, first);
         if spread && flow != Flow::Wait {
             self.core.wait_for_answer(session);
         }
@@ -102,18 +86,13 @@ impl Engine {
 /// Handles a SORT whose keys may be on several servers, including those that its patterns name.
 /// Returns `None` if one server has them all.
 #[inline(never)]
-fn forward_sort(
-    core: &mut Core,
-    session: SessionId,
-    id: CommandId,
-    slots: &SlotSet,
-    request: &Request<'_>,
-) -> Option<Flow> {
+fn forward_sort(core: &mut Core, call: Call<'_>, slots: &SlotSet) -> Option<Flow> {
+    let Call { session, id, request } = call;
     let database = core.sessions[session].database;
     let Some(sort) = Sort::parse(id, request) else {
         // The server reports the error before it uses any key.
         let slot = core.routes.slot(database, request.arg(1));
-        return Some(core.forward(session, id, slot, request));
+        return Some(core.forward(call, slot));
     };
     let pattern = core.routes.pattern_elsewhere(database, &sort);
     let other = pattern.or(sort.store)?;
@@ -139,13 +118,8 @@ fn forward_sort(
 
 /// Records a request with keys of several slots that runs because one server has them all.
 #[inline]
-pub(super) fn note_together(
-    core: &mut Core,
-    session: SessionId,
-    id: CommandId,
-    request: &Request<'_>,
-    keys: &[u32],
-) {
+pub(super) fn note_together(core: &mut Core, call: Call<'_>, keys: &[u32]) {
+    let Call { session, id, request } = call;
     if core.notes_cross_slots() && (!is_served_apart(id, keys) || core.would_lose_watch(session)) {
         let database = core.sessions[session].database;
         core.find_cross_slot(session, (id, request, database), keys);

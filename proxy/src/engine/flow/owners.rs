@@ -2,9 +2,8 @@
 
 use crate::clients::CutReason;
 use crate::engine::Engine;
-use crate::engine::core::connections::backend::Role;
-use crate::engine::core::connections::in_flight::{InFlight, Kind};
 use crate::engine::core::servers::lookout;
+use crate::engine::core::{InFlight, Kind, Role};
 use crate::engine::features::blocking;
 use crate::ids::BackendId;
 

@@ -3,13 +3,10 @@
 use crate::clients::CutReason;
 use crate::command::{self, CommandId, ids};
 use crate::engine::Engine;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Role, State};
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::in_flight::{InFlight, Kind, since_us};
-use crate::engine::core::connections::session::Stall;
+use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::servers::handshake::{REPLY_BYTES_MAX, drop_other_users};
 use crate::engine::core::servers::health::is_read_only_error;
+use crate::engine::core::{Core, Flags, InFlight, Kind, Role, Stall, State};
 use crate::engine::features::{cache, fanout};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::read;

@@ -6,10 +6,8 @@
 
 use crate::command::ids;
 use crate::engine::Engine;
-use crate::engine::core::connections::backend::{Backend, State};
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::in_flight::{InFlight, Kind, since_us};
-use crate::engine::core::connections::session::{Session, Stall};
+use crate::engine::core::connections::in_flight::since_us;
+use crate::engine::core::{Backend, Flags, InFlight, Kind, Session, Stall, State};
 use crate::ids::{BackendId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 

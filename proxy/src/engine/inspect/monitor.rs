@@ -7,9 +7,7 @@
 
 use crate::clients::{self, CutReason};
 use crate::command::{self, CommandId, ids, is_option};
-use crate::engine::core::Core;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::Flow;
+use crate::engine::core::{Call, Core, Flags, Flow};
 use crate::engine::effect::Effect;
 use crate::ids::SessionId;
 use crate::resp::Request;
@@ -137,14 +135,8 @@ impl Monitors {
     }
 
     /// Shows a request that has run.
-    pub(crate) fn show_to_monitors(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        database: u16,
-        id: CommandId,
-        request: &Request<'_>,
-    ) {
+    pub(crate) fn show_to_monitors(&mut self, core: &mut Core, call: Call<'_>, database: u16) {
+        let Call { session, id, request } = call;
         let hidden = command::Flags::of(&[command::Flags::ADMIN, command::Flags::SKIP_MONITOR]);
         let Some(target) = core.sessions.get(session) else { return };
         // A queued request was shown when it was queued.

@@ -3,10 +3,7 @@
 use crate::clients::{ClientInfo, CutReason};
 use crate::command::CommandId;
 use crate::engine::Engine;
-use crate::engine::core::connections::backend::Role;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::Stall;
-use crate::engine::core::{Core, Stats};
+use crate::engine::core::{Core, Flags, Role, Stall, Stats};
 use crate::ids::SessionId;
 use crate::stats::{BackendMetrics, BackendStats, CommandStats, ShardMetrics, ShardStats};
 

@@ -1,8 +1,7 @@
 //! The slow log of a shard.
 
 use crate::clients::SlowEntry;
-use crate::engine::core::Core;
-use crate::engine::core::connections::in_flight::{InFlight, Kind};
+use crate::engine::core::{Core, InFlight, Kind};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::request::strict_integer;
 use std::collections::VecDeque;

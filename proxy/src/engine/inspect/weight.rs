@@ -6,12 +6,8 @@
 
 use crate::clients::CutReason;
 use crate::engine::Engine;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Backend;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::in_flight::InFlight;
-use crate::engine::core::connections::session::Session;
 use crate::engine::core::routing::lending::Loan;
+use crate::engine::core::{Backend, Core, Flags, InFlight, Session};
 use crate::ids::{OfSession, SessionId, Table};
 use crate::messages::ClientsWeight;
 

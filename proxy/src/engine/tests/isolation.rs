@@ -17,7 +17,7 @@ fn rig(write_acks: u8) -> Rig {
 fn reports(rig: &mut Rig, lags: &[u32]) {
     let one = |(lag, port)| format!("slave0:ip=b,port={port},state=online,offset=1,lag={lag}\r\n");
     let info = format!("role:master\r\n{}", lags.iter().zip(1..).map(one).collect::<String>());
-    let entry = InFlight::check_role(rig.engine.core.now_us);
+    let entry = InFlight::new(crate::command::ids::INFO, Kind::Role, rig.engine.core.now_us);
     rig.engine.core.on_role(rig.backend("a:1", 0), &entry, bulk(&info).as_bytes());
     rig.engine.handle_events();
 }

@@ -5,16 +5,13 @@
 //! message that the key has changed. It is also never sent inside a reply that is being streamed.
 //! This adds no cost to replies, because waiting messages are kept in the session's reorder buffer.
 
-use super::flags::Flags;
 use super::in_flight::since_us;
-use super::session::{Flow, Stall};
 use crate::clients::CutReason;
 use crate::command::CommandId;
-use crate::engine::core::Core;
-use crate::engine::core::event::Event;
+use crate::engine::core::{Core, Event, Flags, Flow, Stall};
 use crate::engine::effect::Effect;
 use crate::ids::SessionId;
-use crate::resp::write;
+use crate::resp::encode;
 use crate::stats::CommandStats;
 use std::rc::Rc;
 
@@ -176,8 +173,7 @@ impl Core {
 
     /// Replies to a request of this session with an error.
     pub(crate) fn reply_error(&mut self, session: SessionId, text: &str) {
-        let mut reply = Vec::with_capacity(text.len() + 3);
-        write::error(&mut reply, text);
+        let reply = encode::error(text);
         self.count_error(&reply);
         self.reply(session, &reply);
     }

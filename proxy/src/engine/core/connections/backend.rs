@@ -5,14 +5,13 @@
 //! holds the data structures.
 
 use super::acting::Acting;
-use super::in_flight::{InFlight, Unconfirmed};
-use super::lane::Lane;
+use super::in_flight::Unconfirmed;
 use super::output::{Output, Pool, Segment};
+use crate::engine::core::{InFlight, Lane};
 use crate::engine::settings::Settings;
 use crate::ids::SessionId;
-use crate::resp::read;
 use crate::resp::reply::Scanner;
-use crate::resp::{Protocol, write};
+use crate::resp::{Protocol, read, write};
 use crate::slots::SlotSet;
 use crate::stats::{BackendMetrics, BackendState};
 use crate::topology::{Address, WriteAcks};

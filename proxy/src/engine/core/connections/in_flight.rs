@@ -82,14 +82,11 @@ pub(crate) struct InFlight {
     pub(crate) kind: Kind,
 }
 
-/// One constructor per [`Kind`]. `now_us` is the time on the engine's clock. A client's own request
-/// takes its place in the session's order, so it comes from
-/// [`Session::entry`](super::session::Session::entry). If it is an EXEC, the transaction then
-/// changes its kind.
 impl InFlight {
-    /// The backend sets the offset when it takes the request.
+    /// `now_us` is the time on the engine's clock. A client's own request takes its place in the
+    /// session's order, so it comes from [`Session::entry`](super::session::Session::entry).
     #[inline(always)]
-    pub(super) fn new(command: CommandId, kind: Kind, now_us: u64) -> Self {
+    pub(crate) fn new(command: CommandId, kind: Kind, now_us: u64) -> Self {
         Self { since_us: since_us(now_us), offset: 0, command, kind }
     }
 
@@ -102,93 +99,6 @@ impl InFlight {
         Self { command, kind: Kind::ExecPart { session, sequence, part }, ..*exec }
     }
 
-    #[inline]
-    pub(crate) fn part(command: CommandId, gather: u32, part: u16, now_us: u64) -> Self {
-        Self::new(command, Kind::Part { gather, part }, now_us)
-    }
-
-    pub(crate) fn queued(command: CommandId, session: SessionId, now_us: u64) -> Self {
-        Self::new(command, Kind::Queued { session }, now_us)
-    }
-
-    pub(crate) fn swallow(command: CommandId, now_us: u64) -> Self {
-        Self::new(command, Kind::Swallow, now_us)
-    }
-
-    pub(crate) fn of_several(
-        command: CommandId,
-        session: SessionId,
-        round: u32,
-        key: u16,
-        now_us: u64,
-    ) -> Self {
-        Self::new(command, Kind::OfSeveral { session, round, key }, now_us)
-    }
-
-    pub(crate) fn blocked(command: CommandId, session: SessionId, now_us: u64) -> Self {
-        Self::new(command, Kind::Blocked { session }, now_us)
-    }
-
-    pub(crate) fn stream_end(session: SessionId, now_us: u64) -> Self {
-        Self::new(ids::XINFO_STREAM, Kind::StreamEnd { session }, now_us)
-    }
-
-    pub(crate) fn unblock(waiting: BackendId, now_us: u64) -> Self {
-        Self::new(ids::CLIENT_UNBLOCK, Kind::Unblock { waiting }, now_us)
-    }
-
-    pub(crate) fn fan(
-        command: CommandId,
-        session: SessionId,
-        fan: u32,
-        part: u16,
-        now_us: u64,
-    ) -> Self {
-        Self::new(command, Kind::Fan { session, fan, part }, now_us)
-    }
-
-    pub(crate) fn acks(line: u32, part: u32, now_us: u64) -> Self {
-        Self::new(ids::WAIT, Kind::Acks { line, part }, now_us)
-    }
-
-    pub(crate) fn topic(topic: u32, now_us: u64) -> Self {
-        Self::new(ids::SUBSCRIBE, Kind::Topic { topic }, now_us)
-    }
-
-    pub(crate) fn flush(hold: u32, now_us: u64) -> Self {
-        Self::new(ids::SUBSCRIBE, Kind::Flush { hold }, now_us)
-    }
-
-    pub(crate) fn subscriber_ping(now_us: u64) -> Self {
-        Self::new(ids::SUBSCRIBE, Kind::Ping, now_us)
-    }
-
-    pub(crate) fn ping(now_us: u64) -> Self {
-        Self::new(ids::PING, Kind::Ping, now_us)
-    }
-
-    pub(crate) fn check_role(now_us: u64) -> Self {
-        Self::new(ids::INFO, Kind::Role, now_us)
-    }
-
-    pub(crate) fn learn(place: u32, now_us: u64) -> Self {
-        Self::new(ids::COMMAND_INFO, Kind::Learn { place }, now_us)
-    }
-
-    pub(crate) fn figures(command: CommandId, now_us: u64) -> Self {
-        Self::new(command, Kind::Figures, now_us)
-    }
-
-    pub(crate) fn weight(now_us: u64) -> Self {
-        Self::new(ids::MEMORY_USAGE, Kind::Weight, now_us)
-    }
-
-    pub(crate) fn cache(command: CommandId, now_us: u64) -> Self {
-        Self::new(command, Kind::Cache, now_us)
-    }
-}
-
-impl InFlight {
     /// Where its first byte is in everything ever written to its connection (wrapping).
     pub(crate) fn offset(&self) -> u32 {
         self.offset

@@ -1,11 +1,8 @@
 //! Opens and removes sessions, and hands output to the driver.
 
-use super::backend::State;
 use crate::engine::Segment;
-use crate::engine::core::Core;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::Session;
 use crate::engine::core::routing::split::SpareParts;
+use crate::engine::core::{Core, Flags, Session, State};
 use crate::ids::{BackendId, SessionId};
 use std::net::SocketAddr;
 

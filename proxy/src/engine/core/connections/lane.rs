@@ -6,8 +6,7 @@
 //! sessions with CLIENT NO-TOUCH. The common combinations have a row of shortcuts from slot to
 //! connection.
 
-use super::flags::Flags;
-use super::session::Session;
+use crate::engine::core::{Flags, Session};
 use crate::ids::SessionId;
 use crate::resp::Protocol;
 use crate::slots::SLOT_COUNT;

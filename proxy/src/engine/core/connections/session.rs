@@ -1,15 +1,14 @@
 //! One client's connection: its input, its requests in order and its output.
 
-use super::flags::Flags;
-use super::in_flight::{InFlight, Kind};
 use super::lane::Row;
 use super::output::{Output, Pool};
 use super::reorder::ReorderBuffer;
 use crate::command::{CommandId, ids};
 use crate::engine::core::servers::tracked::Tracked;
+use crate::engine::core::{Flags, InFlight, Kind};
 use crate::ids::SessionId;
-use crate::resp::Protocol;
 use crate::resp::request::Progress;
+use crate::resp::{Protocol, Request};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -472,6 +471,14 @@ fn release_pushes(reorder: &mut ReorderBuffer, output: &mut Output, pool: &mut P
     while let Some(push) = reorder.next_push(head) {
         output.write(pool, &push);
     }
+}
+
+/// A request of a session, and its command.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Call<'a> {
+    pub(crate) session: SessionId,
+    pub(crate) id: CommandId,
+    pub(crate) request: &'a Request<'a>,
 }
 
 /// Whether the session continues with its next request.

@@ -1,9 +1,7 @@
 //! Closes sessions that have been silent, or have not read their replies, for too long.
 
-use super::flags::Flags;
-use super::session::Stall;
 use crate::clients::CutReason;
-use crate::engine::core::Core;
+use crate::engine::core::{Core, Flags, Stall};
 
 /// How many times sessions are checked for timeouts within the shortest timeout.
 const SWEEPS_A_TIMEOUT: u64 = 8;

@@ -1,12 +1,8 @@
 //! Sends requests to the server that the topology names for them.
 
-use super::route::{Destination, NoRoute};
 use crate::command::{self, CommandId, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::lane::Lane;
-use crate::engine::core::connections::session::{Flow, Stall};
 use crate::engine::core::servers::requests::enlist;
-use crate::engine::core::servers::scripts::runs_script;
+use crate::engine::core::{Call, Core, Destination, Flow, Lane, NoRoute, Stall, runs_script};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Request;
 use crate::topology::{Group, GroupIndex, SlotState, Topology};
@@ -42,23 +38,16 @@ pub(crate) fn numbered(topology: &Topology, wanted: u16) -> Option<GroupIndex> {
 }
 
 impl Core {
-    pub(crate) fn forward(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        slot: u16,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(crate) fn forward(&mut self, call: Call<'_>, slot: u16) -> Flow {
+        let Call { session, id, request } = call;
         let lane = self.sessions[session].lane();
         let read_only = command::is_read_only(id);
         // SCRIPT LOAD reaches masters only, and this shard can load only scripts that it knows.
         let is_known = id != ids::EVALSHA_RO || self.scripts.has(request.arg(1));
         let replicas_too = is_known && self.may_read_replicas(session, read_only);
         match self.route(slot, lane, replicas_too) {
-            Destination::To(backend) if runs_script(id) => {
-                self.send_script(session, backend, id, request)
-            }
-            Destination::To(backend) => self.send(session, backend, id, request),
+            Destination::To(backend) if runs_script(id) => self.send_script(call, backend),
+            Destination::To(backend) => self.send(call, backend),
             Destination::Nowhere(reason) => self.no_route(session, id, slot, reason),
         }
     }
@@ -91,14 +80,10 @@ impl Core {
     }
 
     /// Sends a request that runs a script and declares no keys.
-    pub(super) fn run_keyless(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(super) fn run_keyless(&mut self, call: Call<'_>) -> Flow {
+        let Call { session, id, request } = call;
         match self.slot_of_keyless(self.sessions[session].database, request) {
-            Some(slot) => self.forward(session, id, slot, request),
+            Some(slot) => self.forward(call, slot),
             None => self.refuse_nowhere(session, id),
         }
     }

@@ -3,14 +3,10 @@
 //! If one master serves the slots of all keys, the request runs there unchanged, whatever the slots
 //! are. This is always so for a product with one group.
 
-use super::route::{NoRoute, is_reserved};
 use crate::command::{self, CommandId, FanOut, Pattern, Sort, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::session::Flow;
-use crate::engine::core::servers::scripts::runs_script;
 use crate::engine::core::servers::table::{Route, Routes};
+use crate::engine::core::{Call, Core, Flow, NoRoute, is_reserved, runs_script};
 use crate::ids::SessionId;
-use crate::resp::Request;
 use crate::slots::SlotSet;
 use codis_conventions::slots::hash_tag;
 
@@ -109,11 +105,10 @@ impl Core {
     /// is how the request was handled instead.
     pub(crate) fn find_keys(
         &mut self,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
+        call: Call<'_>,
         keys: &mut Vec<u32>,
     ) -> Result<SlotSet, Flow> {
+        let Call { session, id, request } = call;
         if let Some(text) = self.refusal(id) {
             return Err(self.reject(session, id, &text));
         }
@@ -123,7 +118,7 @@ impl Core {
         }
         if keys.is_empty() {
             if runs_script(id) {
-                return Err(self.run_keyless(session, id, request));
+                return Err(self.run_keyless(call));
             }
             let name = id.command().name;
             let text = match id.is_learned() {
@@ -143,12 +138,11 @@ impl Core {
     /// Refuses a request whose keys are on several servers. The slots are on two of them.
     pub(crate) fn refuse_apart(
         &mut self,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
+        call: Call<'_>,
         keys: &[u32],
         (one, other): (u16, u16),
     ) -> Flow {
+        let Call { session, id, request } = call;
         let database = self.sessions[session].database;
         let in_slot = |slot: u16| {
             let mut keys = keys.iter().copied();
@@ -174,13 +168,8 @@ impl Core {
     }
 
     /// Refuses a request because this MOVE would take its key to another server, and records that.
-    pub(crate) fn refuse_move(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        database: u16,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(crate) fn refuse_move(&mut self, call: Call<'_>, database: u16) -> Flow {
+        let Call { session, id, request } = call;
         let (key, to) = (request.arg(1), request.arg(2));
         self.note_cross_slot(session, (ids::MOVE, database), [Some(key), Some(to)], true);
         let databases = [database, command::database(to).unwrap_or(database)];

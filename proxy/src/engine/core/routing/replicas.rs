@@ -9,14 +9,8 @@
 //! another request. Otherwise the client gets the error. Only reads are ever sent twice, because
 //! they change nothing.
 
-use super::keys::Location;
-use super::route::Destination;
 use crate::command;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Body;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::in_flight::{InFlight, Kind};
-use crate::engine::core::servers::scripts::runs_script;
+use crate::engine::core::{Body, Core, Destination, Flags, InFlight, Kind, Location, runs_script};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Request;
 use crate::resp::request::{Parsed, Progress, parse};

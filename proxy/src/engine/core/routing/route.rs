@@ -1,12 +1,8 @@
 //! Maps a slot to the backend connection that gets its requests.
 
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::State;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::lane::Lane;
-use crate::engine::core::connections::session::Stall;
-use crate::engine::core::servers::server::{Server, ServerList};
+use crate::engine::core::servers::server::ServerList;
 use crate::engine::core::servers::table::Route;
+use crate::engine::core::{Core, Flags, Lane, Server, Stall, State};
 use crate::ids::{BackendId, SessionId};
 use crate::slots::SLOT_COUNT;
 use crate::topology::Topology;

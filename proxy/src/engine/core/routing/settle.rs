@@ -14,10 +14,8 @@
 //! They only change where the slot goes in the end. None of this is on the path of a request: marks
 //! are checked once per turn, and only while there are any.
 
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Backend, Role};
-use crate::engine::core::event::Event;
 use crate::engine::core::servers::table::Route;
+use crate::engine::core::{Backend, Core, Event, Role};
 use crate::engine::effect::Effect;
 use crate::ids::{Arena, BackendId, OfBackend};
 use crate::slots::{SLOT_COUNT, SlotSet};

@@ -3,16 +3,13 @@
 
 use crate::clients::CutReason;
 use crate::command::{CommandId, Split};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Body;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::gather::{Collect, Gather};
-use crate::engine::core::connections::in_flight::{InFlight, since_us};
-use crate::engine::core::connections::session::Flow;
-use crate::engine::core::routing::route::{Destination, is_reserved};
+use crate::engine::core::connections::in_flight::since_us;
+use crate::engine::core::{
+    Body, Call, Collect, Core, Destination, Flags, Flow, Gather, InFlight, Kind, is_reserved,
+};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::reply::{Scan, Scanner, short_element};
-use crate::resp::{Request, write};
+use crate::resp::write;
 use crate::slots;
 
 /// Parts of at least this many bytes are counted against the session's limit as they arrive.
@@ -205,13 +202,8 @@ fn integer(reply: &[u8]) -> i64 {
 impl Core {
     /// Runs MGET, MSET, DEL, UNLINK, EXISTS or TOUCH.
     #[inline(never)]
-    pub(crate) fn split(
-        &mut self,
-        session: SessionId,
-        command: CommandId,
-        split: Split,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(crate) fn split(&mut self, call: Call<'_>, split: Split) -> Flow {
+        let Call { session, id: command, request } = call;
         let stride = split.stride();
         if !split.fits(request) {
             let name = command.command().name;
@@ -219,25 +211,18 @@ impl Core {
             return self.reject(session, command, &text);
         }
         let mut plan = std::mem::take(&mut self.plan);
-        let flow = self.split_by(session, command, split, request, stride, &mut plan);
+        let flow = self.split_by(call, split, stride, &mut plan);
         self.plan = plan;
         flow
     }
 
-    fn split_by(
-        &mut self,
-        session: SessionId,
-        command: CommandId,
-        split: Split,
-        request: &Request<'_>,
-        stride: usize,
-        plan: &mut Plan,
-    ) -> Flow {
-        if let Err(flow) = self.plan(session, command, request, stride, plan) {
+    fn split_by(&mut self, call: Call<'_>, split: Split, stride: usize, plan: &mut Plan) -> Flow {
+        let Call { session, id: command, request } = call;
+        if let Err(flow) = self.plan(call, stride, plan) {
             return flow;
         }
         if let [backend] = plan.backends[..] {
-            return self.send(session, backend, command, request);
+            return self.send(call, backend);
         }
         for &backend in &plan.backends {
             if self.is_full(backend) {
@@ -267,7 +252,7 @@ impl Core {
             since_us: since_us(self.now_us),
             replies: Gather::new(plan.backends.len(), Joined { split, parts, sum: 0, error: None }),
         });
-        self.send_parts(session, gather as u32, command, request, stride, plan);
+        self.send_parts(call, gather as u32, stride, plan);
         Flow::Next
     }
 
@@ -294,14 +279,8 @@ impl Core {
     }
 
     /// Finds the backend of each key. Nothing is sent unless every key has one.
-    fn plan(
-        &mut self,
-        session: SessionId,
-        command: CommandId,
-        request: &Request<'_>,
-        stride: usize,
-        plan: &mut Plan,
-    ) -> Result<(), Flow> {
+    fn plan(&mut self, call: Call<'_>, stride: usize, plan: &mut Plan) -> Result<(), Flow> {
+        let Call { session, id: command, request } = call;
         let row = self.sessions[session].row;
         plan.backends.clear();
         plan.order.clear();
@@ -340,15 +319,8 @@ impl Core {
     }
 
     /// Writes all parts in one pass over the keys.
-    fn send_parts(
-        &mut self,
-        session: SessionId,
-        gather: u32,
-        command: CommandId,
-        request: &Request<'_>,
-        stride: usize,
-        plan: &mut Plan,
-    ) {
+    fn send_parts(&mut self, call: Call<'_>, gather: u32, stride: usize, plan: &mut Plan) {
+        let Call { session, id: command, request } = call;
         let has_caching = self.sessions[session].flags.contains(Flags::CACHING);
         plan.counts.clear();
         plan.counts.resize(plan.backends.len(), 0);
@@ -356,7 +328,8 @@ impl Core {
             plan.counts[usize::from(part)] += stride;
         }
         for (part, (&backend, &count)) in plan.backends.iter().zip(&plan.counts).enumerate() {
-            let entry = InFlight::part(command, gather, part as u16, self.now_us);
+            let entry =
+                InFlight::new(command, Kind::Part { gather, part: part as u16 }, self.now_us);
             if has_caching {
                 self.push_caching(session, backend);
             }

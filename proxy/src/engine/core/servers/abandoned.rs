@@ -14,14 +14,10 @@
 //! same address there, so after a restart the kill may hit another one.
 
 use crate::command::{ids, may_write};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Body, Role, State};
-use crate::engine::core::connections::in_flight::InFlight;
-use crate::engine::core::connections::lane::Lane;
-use crate::engine::core::connections::session::Flow;
+use crate::engine::core::{Core, Flow, InFlight, Kind, Lane, Role, State};
 use crate::engine::effect::Effect;
 use crate::ids::{BackendId, SessionId};
-use crate::resp::{read, write};
+use crate::resp::{encode, read, write};
 use codis_conventions::info;
 use std::net::SocketAddr;
 
@@ -73,11 +69,8 @@ impl Core {
 
     pub(crate) fn on_local_address(&mut self, backend: BackendId, address: SocketAddr) {
         let Some(target) = self.backends.get_mut(backend) else { return };
-        let mut request = Vec::new();
-        write::request(
-            &mut request,
-            &[b"CLIENT", b"KILL", b"ADDR", address.to_string().as_bytes()],
-        );
+        let request =
+            encode::request(&[b"CLIENT", b"KILL", b"ADDR", address.to_string().as_bytes()]);
         target.kill = Some(request);
     }
 
@@ -139,7 +132,7 @@ impl Core {
             kill.request.clone()
         });
         for request in unsent.collect::<Vec<_>>() {
-            self.push(backend, self.swallowed(ids::CLIENT_KILL), Body::Copy(&request));
+            self.ask(backend, ids::CLIENT_KILL, Kind::Swallow, &request);
         }
     }
 

@@ -11,12 +11,8 @@
 //! answered and every write has run. Then it is closed, and the server drops the rest.
 
 use crate::command::{self, CommandId};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Role;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::in_flight::{InFlight, Kind, since_us};
-use crate::engine::core::connections::lane::Lane;
-use crate::engine::core::connections::session::{Flow, Stall};
+use crate::engine::core::connections::in_flight::since_us;
+use crate::engine::core::{Core, Flags, Flow, InFlight, Kind, Lane, Role, Stall};
 use crate::ids::{BackendId, SessionId};
 use crate::slots::SlotSet;
 

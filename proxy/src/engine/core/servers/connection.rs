@@ -6,14 +6,13 @@
 //! replica. Requests that arrive while there is no connection also fail immediately. Requests wait
 //! for a connection only during the first attempt.
 
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Body, Role, State};
-use crate::engine::core::connections::in_flight::{InFlight, since_us};
-use crate::engine::core::connections::session::Stall;
-use crate::engine::core::event::{Event, Lost};
+use crate::command::ids;
+use crate::engine::core::connections::in_flight::since_us;
+use crate::engine::core::event::Lost;
+use crate::engine::core::{Core, Event, InFlight, Kind, Role, Stall, State};
 use crate::engine::effect::Effect;
 use crate::ids::BackendId;
-use crate::resp::write;
+use crate::resp::encode;
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
@@ -184,8 +183,7 @@ impl Core {
         } else {
             self.down_text(backend)
         };
-        let mut error = Vec::new();
-        write::error(&mut error, &text);
+        let error = encode::error(&text);
         let mut again = again.into_iter().peekable();
         requests.retain(|entry| {
             !again.next_if(|read| read.is_of(entry)).is_some_and(|read| self.ask_another(&read))
@@ -320,8 +318,7 @@ impl Core {
     }
 
     pub(super) fn ping(&mut self, backend: BackendId) {
-        let entry = InFlight::ping(self.now_us);
-        self.push(backend, entry, Body::Copy(b"*1\r\n$4\r\nPING\r\n"));
+        self.ask(backend, ids::PING, Kind::Ping, b"*1\r\n$4\r\nPING\r\n");
     }
 
     pub(crate) fn on_pong(&mut self, backend: BackendId, entry: &InFlight) {

@@ -15,12 +15,8 @@
 //! quarters of them, and some remain for the next address.
 
 use super::requests::down_text;
-use super::server::Server;
 use crate::command::ids;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Backend, Role, State};
-use crate::engine::core::connections::lane::Lane;
-use crate::engine::core::connections::session::Session;
+use crate::engine::core::{Backend, Core, Lane, Role, Server, Session, State};
 use crate::ids::{BackendId, SessionId};
 use crate::slots::SlotSet;
 use ahash::AHashMap;

@@ -22,22 +22,18 @@
 //! A server that runs a script refuses most of this. The connection on which scripts are killed
 //! only sends AUTH, which is always accepted.
 
-use crate::engine::core::Core;
 use crate::engine::core::connections::acting::Acting;
-use crate::engine::core::connections::backend::{
-    Backend, Greeted, Handshake, Refusal, Role, State,
-};
-use crate::engine::core::event::Event;
+use crate::engine::core::connections::backend::{Greeted, Handshake, Refusal};
+use crate::engine::core::{Backend, Core, Event, Role, State};
 use crate::ids::BackendId;
 use crate::resp::request::strict_integer;
 use crate::resp::{Protocol, write};
 use crate::stats::FENCED;
-use codis_conventions::connection;
 use codis_conventions::copies::FenceCopy;
 use codis_conventions::fence::{self, Fence};
-use codis_conventions::info;
 use codis_conventions::reserved::{FENCE_KEY, PREFIX};
 use codis_conventions::text::without_arguments;
+use codis_conventions::{connection, info};
 use std::sync::Arc;
 
 /// How large an incomplete reply to one of the proxy's own requests may be.

@@ -4,9 +4,7 @@
 //! the server reports once when a requested key has changed. Sessions that wait for keys on several
 //! servers share it with the cache for hot keys.
 
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Role;
-use crate::engine::core::connections::lane::Lane;
+use crate::engine::core::{Core, Lane, Role};
 use crate::ids::BackendId;
 use crate::resp::{Protocol, read, write};
 

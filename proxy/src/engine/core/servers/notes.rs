@@ -6,7 +6,7 @@
 //! them out.
 
 use crate::command::{CommandId, ids};
-use crate::resp::{Request, write};
+use crate::resp::{Request, encode};
 
 /// The prefix of notes.
 const START: &str = "__codis_subscribers__:";
@@ -59,9 +59,7 @@ fn notes_of(sharded: bool, channels: &[&[u8]]) -> Vec<u8> {
 pub(crate) fn ask_for_notes(id: CommandId, request: &Request<'_>) -> Vec<u8> {
     let sharded = id == ids::PUBSUB_SHARDNUMSUB;
     let channels: Vec<&[u8]> = (2..request.len()).map(|at| request.arg(at)).collect();
-    let mut bytes = Vec::new();
-    write::request(&mut bytes, &[b"PUBSUB", b"CHANNELS", &notes_of(sharded, &channels)]);
-    bytes
+    encode::request(&[b"PUBSUB", b"CHANNELS", &notes_of(sharded, &channels)])
 }
 
 #[cfg(test)]

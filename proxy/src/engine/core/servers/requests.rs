@@ -1,14 +1,11 @@
 //! Writes requests to the connections of servers.
 
 use crate::command::{CommandId, Route, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Body, State};
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::in_flight::InFlight;
-use crate::engine::core::connections::lane::Lane;
-use crate::engine::core::connections::session::{Flow, Session, Stall};
+use crate::engine::core::{
+    Body, Call, Core, Flags, Flow, InFlight, Kind, Lane, Session, Stall, State,
+};
 use crate::ids::{Arena, BackendId, OfSession, SessionId};
-use crate::resp::{Protocol, Request, write};
+use crate::resp::{Protocol, Request, encode};
 use crate::slots::SlotSet;
 
 pub(crate) const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
@@ -45,15 +42,10 @@ pub(crate) fn enlist(
 
 impl Core {
     /// Passes a request to a backend unchanged.
-    pub(crate) fn send(
-        &mut self,
-        session: SessionId,
-        backend: BackendId,
-        command: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(crate) fn send(&mut self, call: Call<'_>, backend: BackendId) -> Flow {
+        let Call { session, id: command, request } = call;
         match self.sessions[session].flags.contains(Flags::CACHING) {
-            true => self.send_slowly(session, backend, command, request),
+            true => self.send_slowly(call, backend),
             false => self.send_ordinary(session, backend, command, request),
         }
     }
@@ -73,7 +65,7 @@ impl Core {
             || !server.has_room(&self.settings)
             || request.buffer.is_some()
         {
-            return self.send_slowly(session, backend, command, request);
+            return self.send_slowly(Call { session, id: command, request }, backend);
         }
         let entry = self.sessions[session].entry(session, command, self.now_us);
         server.push_bytes(&mut self.pool, entry, request.bytes);
@@ -89,13 +81,8 @@ impl Core {
     /// [`Core::send`] when the request cannot simply be copied to a ready backend.
     #[cold]
     #[inline(never)]
-    fn send_slowly(
-        &mut self,
-        session: SessionId,
-        backend: BackendId,
-        command: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    fn send_slowly(&mut self, call: Call<'_>, backend: BackendId) -> Flow {
+        let Call { session, id: command, request } = call;
         if !self.backends[backend].takes_requests() {
             return self.refuse_down(session, command, backend);
         }
@@ -114,6 +101,11 @@ impl Core {
             None => self.push(backend, entry, Body::Copy(request.bytes)),
         }
         Flow::Next
+    }
+
+    /// Sends a request of the proxy. `kind` says what to do with its reply.
+    pub(crate) fn ask(&mut self, backend: BackendId, id: CommandId, kind: Kind, request: &[u8]) {
+        self.push(backend, InFlight::new(id, kind, self.now_us), Body::Copy(request));
     }
 
     pub(crate) fn push(&mut self, backend: BackendId, entry: InFlight, body: Body<'_>) {
@@ -213,16 +205,8 @@ impl Core {
     }
 
     /// Sends a request whose reply is ignored, unless it is an error.
-    pub(crate) fn push_swallowed(
-        &mut self,
-        backend: BackendId,
-        command: CommandId,
-        args: &[&[u8]],
-    ) {
-        let mut bytes = Vec::new();
-        write::request(&mut bytes, args);
-        let entry = self.swallowed(command);
-        self.push(backend, entry, Body::Copy(&bytes));
+    pub(crate) fn push_swallowed(&mut self, backend: BackendId, id: CommandId, args: &[&[u8]]) {
+        self.ask(backend, id, Kind::Swallow, &encode::request(args));
     }
 
     /// A new number for questions to several servers. It differs from those of all questions that
@@ -230,11 +214,6 @@ impl Core {
     pub(crate) fn new_round(&mut self) -> u32 {
         self.rounds = self.rounds.wrapping_add(1);
         self.rounds
-    }
-
-    /// The in-flight entry of a request whose reply is ignored.
-    pub(crate) fn swallowed(&self, command: CommandId) -> InFlight {
-        InFlight::swallow(command, self.now_us)
     }
 
     /// Handles the reply to a request whose reply is ignored.

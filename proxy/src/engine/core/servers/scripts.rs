@@ -10,10 +10,9 @@
 
 use super::apart::APART_BYTES_MIN;
 use crate::command::{CommandId, ids};
-use crate::engine::core::Core;
 use crate::engine::core::connections::backend::Digest;
-use crate::engine::core::connections::session::Flow;
-use crate::ids::{BackendId, SessionId};
+use crate::engine::core::{Call, Core, Flow};
+use crate::ids::BackendId;
 use crate::resp::Request;
 use ahash::AHashMap;
 use sha1::{Digest as _, Sha1};
@@ -96,13 +95,8 @@ impl Core {
     /// Sends a request that runs a script, if the session may run it on this connection. Whatever
     /// the server needs for that is sent first.
     #[cold]
-    pub(crate) fn send_script(
-        &mut self,
-        session: SessionId,
-        backend: BackendId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(crate) fn send_script(&mut self, call: Call<'_>, backend: BackendId) -> Flow {
+        let Call { session, id, request } = call;
         if let Some(flow) = self.refuse_script(session, id, backend) {
             return flow;
         }
@@ -112,7 +106,7 @@ impl Core {
         }
         let [backend] = own;
         self.before_script(backend, id, request);
-        self.send(session, backend, id, request)
+        self.send(call, backend)
     }
 
     /// Prepares a connection for a script call: loads the script if the server may not have it.

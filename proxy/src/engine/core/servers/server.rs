@@ -2,9 +2,7 @@
 
 use super::dedicated;
 use super::health::Health;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Backend, Role, State};
-use crate::engine::core::connections::lane::Lane;
+use crate::engine::core::{Backend, Core, Lane, Role, State};
 use crate::ids::BackendId;
 use crate::topology::{Address, WriteAcks};
 use ahash::AHashMap;

@@ -2,8 +2,8 @@
 //!
 //! This is data. [`crate::engine::core::routing`] fills it and decides by it.
 
-use super::server::Server;
 use crate::command::{self, CommandId, ids};
+use crate::engine::core::Server;
 use crate::engine::core::connections::lane::Row;
 use crate::ids::BackendId;
 use crate::resp::Request;

@@ -2,11 +2,7 @@
 //! session uses it. All requests of such a session go there.
 
 use crate::command::ids;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Role, State};
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::lane::Lane;
-use crate::engine::core::connections::session::Session;
+use crate::engine::core::{Core, Flags, Lane, Role, Session, State};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Protocol;
 use crate::slots::SlotSet;

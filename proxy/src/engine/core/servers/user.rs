@@ -15,12 +15,8 @@
 
 use super::scripts::SCRIPTS;
 use crate::command::{CommandId, ids};
-use crate::engine::core::Core;
 use crate::engine::core::connections::acting::Acting;
-use crate::engine::core::connections::backend::State;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::Flow;
-use crate::engine::core::event::Event;
+use crate::engine::core::{Core, Event, Flags, Flow, State};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::write;
 use crate::users::User;

@@ -8,14 +8,12 @@
 //! nothing is blocked, and is asked again.
 
 use super::{Blocked, Blocking, State, Waiting};
-use crate::engine::core::Core;
+use crate::command::ids;
 use crate::engine::core::connections::answers::UNBLOCKED;
-use crate::engine::core::connections::backend::Body;
-use crate::engine::core::connections::in_flight::{InFlight, Kind};
-use crate::engine::core::connections::lane::Lane;
+use crate::engine::core::{Core, Kind, Lane};
 use crate::engine::features::blocking::is_sent;
 use crate::ids::{BackendId, SessionId};
-use crate::resp::write;
+use crate::resp::{encode, write};
 use crate::slots::SlotSet;
 
 impl Blocking {
@@ -170,11 +168,9 @@ fn push_unblock(core: &mut Core, asked: BackendId, waiting: Waiting) {
     let Some(backend) = core.backends.get_mut(lease) else { return };
     backend.lease.unblocks += 1;
     let client = backend.client_id.to_string();
-    let mut bytes = Vec::new();
     // Also used if the client gets an error, because the proxy itself sends the error.
-    write::request(&mut bytes, &[b"CLIENT", b"UNBLOCK", client.as_bytes(), b"TIMEOUT"]);
-    let entry = InFlight::unblock(lease, core.now_us);
-    core.push(asked, entry, Body::Copy(&bytes));
+    let bytes = encode::request(&[b"CLIENT", b"UNBLOCK", client.as_bytes(), b"TIMEOUT"]);
+    core.ask(asked, ids::CLIENT_UNBLOCK, Kind::Unblock { waiting: lease }, &bytes);
 }
 
 /// Handles the loss of the connection on which CLIENT UNBLOCK was sent. The server may still

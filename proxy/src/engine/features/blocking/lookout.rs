@@ -15,8 +15,7 @@
 use super::Blocking;
 use super::several::reads_streams;
 use crate::command::CommandId;
-use crate::engine::core::Core;
-use crate::engine::core::connections::lane::Lane;
+use crate::engine::core::{Core, Lane};
 use crate::ids::{BackendId, SessionId};
 use ahash::AHashMap;
 use std::collections::{BTreeMap, BTreeSet};

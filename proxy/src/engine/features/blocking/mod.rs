@@ -21,16 +21,11 @@ mod arguments;
 mod carry;
 mod lookout;
 mod several;
-use crate::command::CommandId;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Body, State as Connection};
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::in_flight::InFlight;
-use crate::engine::core::connections::session::{Flow, Stall};
-use crate::engine::core::routing::keys::Location;
+use crate::command::{CommandId, ids};
+use crate::engine::core::{Call, Core, Flags, Flow, Kind, Location, Stall, State as Connection};
 use crate::engine::features::blocking::carry::nothing;
 use crate::ids::{BackendId, SessionId};
-use crate::resp::{Request, write};
+use crate::resp::{Request, encode};
 use crate::slots::SlotSet;
 use arguments::Arguments;
 pub(crate) use carry::on_unblock_lost;
@@ -115,13 +110,8 @@ impl Blocked {
 
 impl Blocking {
     /// Runs a request that may block. Returns `None` if this one does not.
-    pub(crate) fn block(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Option<Flow> {
+    pub(crate) fn block(&mut self, core: &mut Core, call: Call<'_>) -> Option<Flow> {
+        let Call { session, id, request } = call;
         let arguments = Arguments::of(id, request)?;
         if let Some(flow) = self.continue_wait(core, session, id) {
             return Some(flow);
@@ -130,14 +120,14 @@ impl Blocking {
             return Some(flow);
         }
         let mut keys = std::mem::take(&mut core.keys);
-        let flow = match core.find_keys(session, id, request, &mut keys) {
+        let flow = match core.find_keys(call, &mut keys) {
             Ok(slots) => match core.routes.locate(&slots) {
                 Location::At(server) => {
                     if core.notes_cross_slots() && !can_spread(core, session, id, &keys) {
                         let database = core.sessions[session].database;
                         core.find_cross_slot(session, (id, request, database), &keys);
                     }
-                    self.block_at(core, session, id, (server, slots), &arguments, request)
+                    self.block_at(core, call, (server, slots), &arguments)
                 }
                 Location::Nowhere(slot, reason) => {
                     // Those behind it in line need not wait for this slot.
@@ -148,7 +138,7 @@ impl Blocking {
                     let spread = Spread { id, keys: &keys, arguments: Some(&arguments), request };
                     match can_spread(core, session, id, &keys) {
                         true => self.block_apart(core, session, slots, &spread),
-                        false => core.refuse_apart(session, id, request, &keys, (one, other)),
+                        false => core.refuse_apart(call, &keys, (one, other)),
                     }
                 }
             },
@@ -166,12 +156,11 @@ impl Blocking {
     pub(crate) fn take_apart(
         &mut self,
         core: &mut Core,
-        session: SessionId,
-        id: CommandId,
+        call: Call<'_>,
         slots: SlotSet,
         keys: &[u32],
-        request: &Request<'_>,
     ) -> Option<Flow> {
+        let Call { session, id, request } = call;
         let spread = Spread { id, keys, arguments: None, request };
         Spread::is_served(id, keys).then(|| self.block_apart(core, session, slots, &spread))
     }
@@ -207,12 +196,11 @@ impl Blocking {
     fn block_at(
         &mut self,
         core: &mut Core,
-        session: SessionId,
-        id: CommandId,
+        call: Call<'_>,
         (server, slots): (u16, SlotSet),
         arguments: &Arguments,
-        request: &Request<'_>,
     ) -> Flow {
+        let Call { session, id, request } = call;
         self.begin_blocking(core, session, slots, Some(arguments));
         let released = self.leave_several(core, session);
         if self.is_over(core, session) {
@@ -233,7 +221,7 @@ impl Blocking {
         };
         match self.asks_for_ends(session, arguments) {
             true => self.ask_for_ends(core, session, lease, arguments, request),
-            false => self.send_blocking(core, session, id, lease, arguments, request),
+            false => self.send_blocking(core, call, lease, arguments),
         }
         let leaves = core.sessions[session].flags.intersects(Flags::EOF | Flags::LEAVING);
         if let Some(error) = released.or(leaves.then_some(false)) {
@@ -320,10 +308,8 @@ impl Blocking {
         request: &Request<'_>,
     ) {
         for &(key, _) in &arguments.from_end {
-            let mut bytes = Vec::new();
-            write::request(&mut bytes, &[b"XINFO", b"STREAM", request.arg(key as usize)]);
-            let entry = InFlight::stream_end(session, core.now_us);
-            core.push(lease, entry, Body::Copy(&bytes));
+            let bytes = encode::request(&[b"XINFO", b"STREAM", request.arg(key as usize)]);
+            core.ask(lease, ids::XINFO_STREAM, Kind::StreamEnd { session }, &bytes);
         }
         core.sessions[session].stall = Stall::Blocked;
         if let Some(blocked) = self.blocked(session) {
@@ -335,12 +321,11 @@ impl Blocking {
     fn send_blocking(
         &mut self,
         core: &mut Core,
-        session: SessionId,
-        id: CommandId,
+        call: Call<'_>,
         lease: BackendId,
         arguments: &Arguments,
-        request: &Request<'_>,
     ) {
+        let Call { session, id, request } = call;
         let now_us = core.now_us;
         let Some(blocked) = self.blocked(session) else { return };
         let left_us = blocked.deadline_us.filter(|_| blocked.carried);
@@ -350,12 +335,11 @@ impl Blocking {
         blocked.state = State::Waiting(Waiting { lease, leaves: false, released: None });
         core.sessions[session].stall = Stall::Blocked;
         let patience_us = arguments.timeout_us.unwrap_or(u64::MAX);
-        let entry = InFlight::blocked(id, session, core.now_us);
         if let Some(backend) = core.leased(lease) {
             backend.lease.patience_us = patience_us;
         }
         let bytes = rewritten.as_deref().unwrap_or(request.bytes);
-        core.push(lease, entry, Body::Copy(bytes));
+        core.ask(lease, id, Kind::Blocked { session }, bytes);
     }
 
     /// The session's blocking request, if it uses this connection.

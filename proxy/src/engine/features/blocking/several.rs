@@ -15,18 +15,11 @@
 use super::arguments::Arguments;
 use super::{Blocking, State};
 use crate::command::{CommandId, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Body;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::gather::Replies;
-use crate::engine::core::connections::in_flight::InFlight;
-use crate::engine::core::connections::lane::Lane;
-use crate::engine::core::connections::session::{Flow, Stall};
-use crate::engine::core::routing::keys::Location;
 use crate::engine::core::servers::requests::{EXEC, MULTI};
+use crate::engine::core::{Core, Flags, Flow, Kind, Lane, Location, Replies, Stall};
 use crate::engine::features::blocking::carry::nothing;
 use crate::ids::{BackendId, SessionId};
-use crate::resp::{Protocol, Request, read, write};
+use crate::resp::{Protocol, Request, encode, read, write};
 use crate::slots::SlotSet;
 
 /// The maximum number of keys of a request whose keys are on several servers.
@@ -114,9 +107,7 @@ impl Spread<'_> {
             true => args.push(end.map_or_else(|| self.request.arg(from), Vec::as_slice)),
             false => args.extend((first + count..self.request.len()).map(|i| self.request.arg(i))),
         }
-        let mut bytes = Vec::new();
-        write::request(&mut bytes, &args);
-        bytes
+        encode::request(&args)
     }
 }
 
@@ -380,29 +371,23 @@ impl Blocking {
             target.on_reply_in_parts(target.next);
         }
         for (place, backend) in places.iter().zip(backends) {
-            let ask =
-                |command| InFlight::of_several(command, session, round, *place as u16, core.now_us);
-            let mut bytes = Vec::new();
+            let (kind, key) =
+                (Kind::OfSeveral { session, round, key: *place as u16 }, spread.key(*place));
             match step {
                 Step::Looks => {
-                    write::request(&mut bytes, &[b"EXISTS", spread.key(*place)]);
-                    core.push(backend, ask(ids::EXISTS), Body::Copy(&bytes));
+                    core.ask(backend, ids::EXISTS, kind, &encode::request(&[b"EXISTS", key]))
                 }
                 Step::Ends => {
-                    write::request(&mut bytes, &[b"XINFO", b"STREAM", spread.key(*place)]);
-                    core.push(backend, ask(ids::XINFO_STREAM), Body::Copy(&bytes));
+                    let request = encode::request(&[b"XINFO", b"STREAM", key]);
+                    core.ask(backend, ids::XINFO_STREAM, kind, &request);
                 }
                 _ => {
-                    bytes = spread.of_one(*place, &ends);
-                    let exec = ask(spread.id);
                     if lane.tracker.is_some() {
                         core.push_caching(session, backend);
                     }
-                    let entry = core.swallowed(ids::MULTI);
-                    core.push(backend, entry, Body::Copy(MULTI));
-                    let entry = core.swallowed(spread.id);
-                    core.push(backend, entry, Body::Copy(&bytes));
-                    core.push(backend, exec, Body::Copy(EXEC));
+                    core.ask(backend, ids::MULTI, Kind::Swallow, MULTI);
+                    core.ask(backend, spread.id, Kind::Swallow, &spread.of_one(*place, &ends));
+                    core.ask(backend, spread.id, kind, EXEC);
                 }
             }
         }

@@ -4,7 +4,7 @@
 use super::read::{self, Read};
 use super::resp2::to_resp2;
 use crate::command::{CommandId, ids};
-use crate::engine::core::connections::session::{Session, Stall};
+use crate::engine::core::{Session, Stall};
 use crate::ids::{Arena, BackendId, OfBackend, OfSession, SessionId, Table};
 use crate::resp::Protocol;
 use crate::resp::request::strict_integer;

@@ -8,13 +8,10 @@ use super::Cache;
 use super::entries::{Asked, Fetch, REPLY_BYTES_MAX};
 use super::read::Read;
 use crate::command::{CommandId, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Body, State};
-use crate::engine::core::connections::in_flight::InFlight;
-use crate::engine::core::connections::session::Stall;
 use crate::engine::core::servers::table::Route;
+use crate::engine::core::{Core, Kind, Stall, State};
 use crate::ids::BackendId;
-use crate::resp::write;
+use crate::resp::{encode, write};
 
 impl Cache {
     /// The connection to fetch a hot key's replies on, if it is ready. It is made on first use.
@@ -79,8 +76,7 @@ impl Cache {
     }
 
     fn fetch(&mut self, core: &mut Core, source: BackendId, database: u16, read: &Read<'_>) {
-        let mut expiry = Vec::new();
-        write::request(&mut expiry, &[b"PTTL", read.key]);
+        let expiry = encode::request(&[b"PTTL", read.key]);
         self.ask_source(core, source, ids::PTTL, &expiry, Asked::Expiry);
         let fetch = Asked::Reply(Fetch::new(database, read));
         self.ask_source(core, source, read.command, &read.request(), fetch);
@@ -95,9 +91,8 @@ impl Cache {
         request: &[u8],
         asked: Asked,
     ) {
-        let entry = InFlight::cache(command, core.now_us);
         self.ask(source, asked, core.now_us);
-        core.push(source, entry, Body::Copy(request));
+        core.ask(source, command, Kind::Cache, request);
     }
 
     /// Handles the reply to a request of the cache. It is empty if it was too large.

@@ -32,14 +32,10 @@ pub(crate) use entries::Cache;
 pub(crate) use select::{READS_PER_S_MIN, Selected};
 
 use crate::command::{self, CommandId, Route, Split, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::{Flow, Session, Stall};
-use crate::engine::core::event::Event;
-use crate::engine::core::servers::scripts::runs_script;
 use crate::engine::core::servers::table;
+use crate::engine::core::{Call, Core, Event, Flags, Flow, Session, Stall, runs_script};
 use crate::ids::SessionId;
-use crate::resp::{Request, write};
+use crate::resp::write;
 use crate::slots::SLOT_COUNT;
 use entries::{Found, Times};
 pub(crate) use fetch::on_piece;
@@ -62,11 +58,10 @@ impl Cache {
     pub(crate) fn read_hot_key(
         &mut self,
         core: &mut Core,
-        session: SessionId,
-        id: CommandId,
+        call: Call<'_>,
         slot: u16,
-        request: &Request<'_>,
     ) -> Option<Flow> {
+        let Call { session, id, request } = call;
         let database = core.sessions[session].database;
         let read = if reads_master(core, session, slot) { Read::new(id, request) } else { None };
         let (Some(read), Some(times)) = (read, self.times(core, session)) else {
@@ -86,7 +81,7 @@ impl Cache {
                 let target = &mut core.sessions[session];
                 let sequence = target.sequence();
                 target.reply(&mut core.pool, sequence, reply.bytes(target.protocol));
-                self.count_hit(core, session, sequence, id, request);
+                self.count_hit(core, call, sequence);
                 core.after_output(session);
                 if is_due {
                     self.renew_reply(core, database, &read);
@@ -99,24 +94,19 @@ impl Cache {
     /// Handles a request that does not have exactly one key while there are hot keys. Returns
     /// `None` if it has to go to its servers.
     #[cold]
-    pub(crate) fn read_hot_keys(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Option<Flow> {
+    pub(crate) fn read_hot_keys(&mut self, core: &mut Core, call: Call<'_>) -> Option<Flow> {
+        let Call { session, id, .. } = call;
         let may_show = match id.command().route {
             // EXEC calls `pass_cache` when it runs.
             Route::Key | Route::Local(_) | Route::Publish | Route::Unsupported => false,
             Route::Split(Split::Mget) => {
-                return self.read_all(core, session, id, ids::GET, request);
+                return self.read_all(core, call, ids::GET);
             }
             Route::Split(_) if id == ids::EXISTS => {
-                return self.read_all(core, session, id, id, request);
+                return self.read_all(core, call, id);
             }
             Route::Split(_) | Route::Keys | Route::Blocking if !runs_script(id) => {
-                self.names_hot_key(core, session, id, request)
+                self.names_hot_key(core, call)
             }
             _ => true,
         };
@@ -127,14 +117,8 @@ impl Cache {
     }
 
     /// Answers MGET or EXISTS, if all keys are hot. `each` is the command for one key.
-    fn read_all(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        each: CommandId,
-        request: &Request<'_>,
-    ) -> Option<Flow> {
+    fn read_all(&mut self, core: &mut Core, call: Call<'_>, each: CommandId) -> Option<Flow> {
+        let Call { session, id, request } = call;
         let database = core.sessions[session].database;
         let keys = (1..request.len()).map(|place| request.arg(place));
         let hot = keys.clone().filter(|key| self.is_hot(database, key)).count();
@@ -174,19 +158,14 @@ impl Cache {
             found.clear();
             write::integer(&mut found, sum);
         }
-        self.count_hit(core, session, core.sessions[session].next, id, request);
+        self.count_hit(core, call, core.sessions[session].next);
         core.reply(session, &found);
         Some(Flow::Next)
     }
 
     /// Whether a request with several keys names a hot one, or may do so.
-    fn names_hot_key(
-        &self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> bool {
+    fn names_hot_key(&self, core: &mut Core, call: Call<'_>) -> bool {
+        let Call { session, id, request } = call;
         let database = core.sessions[session].database;
         let mut places = std::mem::take(&mut core.keys);
         places.clear();
@@ -213,14 +192,8 @@ impl Cache {
     }
 
     /// Counts a request that the cache has answered. Its time is that of its wait for the cache.
-    fn count_hit(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        sequence: u32,
-        id: CommandId,
-        request: &Request<'_>,
-    ) {
+    fn count_hit(&mut self, core: &mut Core, call: Call<'_>, sequence: u32) {
+        let Call { session, id, request } = call;
         self.hits += 1;
         let since_us = self.waited_since(session, sequence);
         let waited_us = since_us.map_or(0, |since_us| core.now_us - since_us);

@@ -7,9 +7,7 @@
 use super::Cache;
 use super::entries::{Balance, Entry};
 use crate::command::glob_matches_exactly;
-use crate::engine::core::Core;
-use crate::engine::core::connections::session::Stall;
-use crate::engine::core::routing::route::is_reserved;
+use crate::engine::core::{Core, Stall, is_reserved};
 use crate::engine::settings::HotKeySettings;
 use crate::slots::SlotSet;
 use crate::topology::Address;

@@ -20,17 +20,13 @@
 use super::writes::Unsure;
 use super::{FanOuts, Part, Work};
 use crate::command::{CommandId, ids};
-use crate::engine::core::Core;
 use crate::engine::core::connections::answers::UNBLOCKED;
-use crate::engine::core::connections::backend::Body;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::in_flight::InFlight;
-use crate::engine::core::connections::session::{Flow, Stall};
-use crate::engine::core::servers::server::{Server, WAITERS};
+use crate::engine::core::servers::server::WAITERS;
+use crate::engine::core::{Call, Core, Flags, Flow, Kind, Server, Stall};
 use crate::engine::features::fanout::writes::release_writes;
-use crate::ids::{BackendId, SessionId};
+use crate::ids::BackendId;
 use crate::resp::request::strict_integer;
-use crate::resp::{Request, read, write};
+use crate::resp::{Request, encode, read, write};
 use crate::topology::Address;
 use codis_conventions::reserved::{ACKS_KEY, COUNT_ACKS};
 use std::mem;
@@ -196,13 +192,8 @@ impl FanOuts {
 
 impl FanOuts {
     /// Runs `WAIT replicas timeout` or `WAITAOF local replicas timeout`.
-    pub(super) fn wait_for_acks(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(super) fn wait_for_acks(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
+        let Call { session, id, request } = call;
         let (wants, timeout_ms) = match Acks::read(id, request) {
             Ok(read) => read,
             Err(text) => return core.reject(session, id, text),
@@ -314,11 +305,11 @@ impl FanOuts {
             }
             Some(backend) => {
                 let text = core.down_text(backend);
-                self.fail_line(core, index, &super::error(&text));
+                self.fail_line(core, index, &encode::error(&text));
             }
             None => {
                 let text = format!("ERR {address} is no longer the master of a group");
-                self.fail_line(core, index, &super::error(&text));
+                self.fail_line(core, index, &encode::error(&text));
             }
         }
     }
@@ -364,10 +355,8 @@ impl FanOuts {
             true => &[b"EVAL", COUNT_ACKS.as_bytes(), b"1", ACKS_KEY.as_bytes()],
         };
         for (part, words) in (0..).zip([mark, question]).skip(usize::from(is_marked)) {
-            let mut bytes = Vec::new();
-            write::request(&mut bytes, words);
-            let entry = InFlight::acks(index, part, core.now_us);
-            core.push(backend, entry, Body::Copy(&bytes));
+            let bytes = encode::request(words);
+            core.ask(backend, ids::WAIT, Kind::Acks { line: index, part }, &bytes);
         }
     }
 
@@ -392,7 +381,7 @@ impl FanOuts {
         let unknown = reply.starts_with(b"-ERR unknown command");
         let acks = match failed {
             Some(error) => Err(error),
-            None if kind.is_some() && unknown => Err(super::error(&format!(
+            None if kind.is_some() && unknown => Err(encode::error(&format!(
                 "ERR WAITAOF needs Redis 7.2, and {} does not support it",
                 line.address
             ))),
@@ -433,7 +422,7 @@ impl FanOuts {
         }
         for waiting in refused {
             if let Who::Fan { fan, part } = waiting.who {
-                self.on_fan_part(core, fan, part, &super::error(UNBLOCKED));
+                self.on_fan_part(core, fan, part, &encode::error(UNBLOCKED));
             }
         }
         found
@@ -537,7 +526,7 @@ impl FanOuts {
     /// Fails all lines after a panic, because some questions may never have been sent.
     pub(crate) fn give_up_lines(&mut self, core: &mut Core) {
         let lines: Vec<u32> = self.lines.iter().map(|(index, _)| index as u32).collect();
-        let error = super::error("ERR internal error in the proxy, see its log");
+        let error = encode::error("ERR internal error in the proxy, see its log");
         lines.into_iter().for_each(|line| self.fail_line(core, line, &error));
     }
 

@@ -3,12 +3,11 @@
 use super::scan::{is_shown, scanned};
 use super::{FanOuts, Part, Work};
 use crate::command::CommandId;
-use crate::engine::core::Core;
-use crate::engine::core::connections::session::Flow;
 use crate::engine::core::routing::forward::numbered;
+use crate::engine::core::{Core, Flow};
 use crate::engine::features::fanout::{all_lanes, group_of};
 use crate::ids::SessionId;
-use crate::resp::{read, write};
+use crate::resp::{encode, read, write};
 use crate::topology::Topology;
 use codis_conventions::reserved::{COPY_KEY, KEPT_KEYS};
 
@@ -42,9 +41,7 @@ impl Sizes {
 
     /// The reply to DBSIZE.
     pub(super) fn total(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        write::integer(&mut out, self.groups.iter().map(|(_, size)| size).sum());
-        out
+        encode::integer(self.groups.iter().map(|(_, size)| size).sum())
     }
 }
 
@@ -120,9 +117,7 @@ impl FanOuts {
         for (group, backend) in lanes {
             self.put(core, fan, group, backend, b"*1\r\n$6\r\nDBSIZE\r\n");
             let mut ask = |words: &[&[u8]]| {
-                let mut bytes = Vec::new();
-                write::request(&mut bytes, words);
-                self.put(core, fan, group, backend, &bytes);
+                self.put(core, fan, group, backend, &encode::request(words));
             };
             ask(&[b"HVALS", COPY_KEY.as_bytes()]);
             if reserved {
@@ -195,9 +190,7 @@ impl FanOuts {
     ) -> Option<Vec<u8>> {
         let total: i64 = draw.sizes.groups.iter().map(|(_, size)| size).sum();
         if total <= 0 {
-            let mut out = Vec::new();
-            write::null(&mut out, self.fans[fan as usize].lane.protocol);
-            return Some(out);
+            return Some(encode::null(self.fans[fan as usize].lane.protocol));
         }
         let mut place = core.random.i64(0..total);
         let drawn = draw.sizes.groups.iter().find(|(_, size)| {
@@ -219,12 +212,12 @@ impl FanOuts {
     ) -> Option<Vec<u8>> {
         let master = core.masters().into_iter().find(|master| master.number == number);
         let Some(master) = master else {
-            return Some(super::error("ERR the groups changed in the meantime: try again"));
+            return Some(encode::error("ERR the groups changed in the meantime: try again"));
         };
         let lane = self.fans[fan as usize].lane;
         let backend = core.lane_to(master.server, lane);
         if !core.backends[backend].takes_requests() {
-            return Some(super::error(&core.down_text(backend)));
+            return Some(encode::error(&core.down_text(backend)));
         }
         self.fans[fan as usize].work = Work::Draw(Draw { step, ..draw });
         let mut bytes = Vec::new();

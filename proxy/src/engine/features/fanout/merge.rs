@@ -2,7 +2,7 @@
 
 use super::Part;
 use crate::engine::core::servers::notes::{is_note, read_note};
-use crate::resp::{Protocol, read, write};
+use crate::resp::{Protocol, encode, read, write};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The error of LATENCY GRAPH on a server that has no samples of the event.
@@ -72,9 +72,7 @@ impl Rule {
 }
 
 fn number(value: i64) -> Vec<u8> {
-    let mut out = Vec::new();
-    write::integer(&mut out, value);
-    out
+    encode::integer(value)
 }
 
 /// The numbers, if all replies are numbers.

@@ -30,20 +30,14 @@ mod writes;
 
 use crate::clients::CutReason;
 use crate::command::{CommandId, FanOut};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Body, Refusal};
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::gather::{Collect, Gather};
-use crate::engine::core::connections::in_flight::{InFlight, since_us};
-use crate::engine::core::connections::lane::Lane;
-use crate::engine::core::connections::session::{Flow, Stall};
+use crate::engine::core::connections::backend::Refusal;
+use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::routing::forward::Master;
-use crate::engine::core::routing::route::NoRoute;
 use crate::engine::core::servers::notes::ask_for_notes;
+use crate::engine::core::{Call, Collect, Core, Flags, Flow, Gather, Kind, Lane, NoRoute, Stall};
 use crate::engine::effect::Effect;
 use crate::engine::features::fanout::scripts::{on_script_loaded, on_scripts_exist};
 use crate::ids::{BackendId, SessionId};
-use crate::resp::{Request, write};
 use crate::topology::{Address, GroupIndex, Slot, SlotState, Topology};
 use cursor::Cursor;
 use history::History;
@@ -106,13 +100,6 @@ enum Work {
     ScriptLoad(Vec<u8>),
     ScriptExists(Vec<Vec<u8>>),
     Acks,
-}
-
-/// An error as a reply.
-fn error(text: &str) -> Vec<u8> {
-    let mut out = Vec::with_capacity(text.len() + 3);
-    write::error(&mut out, text);
-    out
 }
 
 impl Collect<&[u8]> for Vec<Part> {
@@ -178,14 +165,8 @@ impl FanOuts {
 
 impl FanOuts {
     /// Runs a command that concerns every server.
-    pub(crate) fn fan_out(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        what: FanOut,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(crate) fn fan_out(&mut self, core: &mut Core, call: Call<'_>, what: FanOut) -> Flow {
+        let Call { session, id, request } = call;
         if let Some(flow) = core.wait_until_quiet(session) {
             return flow;
         }
@@ -193,14 +174,14 @@ impl FanOuts {
             return core.no_route(session, id, slot, NoRoute::Parked);
         }
         match what {
-            FanOut::Scan => self.scan(core, session, id, request),
+            FanOut::Scan => self.scan(core, call),
             FanOut::Keys => {
                 let work = Work::Keys(Arc::clone(&core.routes.topology));
                 self.ask_all(core, session, id, work, &[request.bytes])
             }
             FanOut::DbSize => self.size(core, session, id, Work::Size(Sizes::default())),
             FanOut::RandomKey => self.size(core, session, id, Work::Draw(Draw::default())),
-            FanOut::FlushDb | FanOut::FlushAll => self.flush(core, session, id, what, request),
+            FanOut::FlushDb | FanOut::FlushAll => self.flush(core, call, what),
             FanOut::ScriptLoad => {
                 let work = Work::ScriptLoad(request.arg(2).to_vec());
                 self.ask_all(core, session, id, work, &[request.bytes])
@@ -215,8 +196,8 @@ impl FanOuts {
                 core.effects.push(Effect::Scripts { loaded: None });
                 self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[request.bytes])
             }
-            FanOut::Kill => self.ask_controllers(core, session, id, Rule::Kill, request),
-            FanOut::Running => self.ask_controllers(core, session, id, Rule::Running, request),
+            FanOut::Kill => self.ask_controllers(core, call, Rule::Kill),
+            FanOut::Running => self.ask_controllers(core, call, Rule::Running),
             FanOut::Alike => {
                 self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[request.bytes])
             }
@@ -242,11 +223,11 @@ impl FanOuts {
             FanOut::Most => {
                 self.ask_all(core, session, id, Work::Merge(Rule::Most), &[request.bytes])
             }
-            FanOut::First => ask_first(core, session, id, request),
-            FanOut::Single => ask_single(core, session, id, request),
-            FanOut::Acks => self.wait_for_acks(core, session, id, request),
-            FanOut::Server => self.on_server(core, session, id, request),
-            FanOut::Debug => self.debug(core, session, id, request),
+            FanOut::First => ask_first(core, call),
+            FanOut::Single => ask_single(core, call),
+            FanOut::Acks => self.wait_for_acks(core, call),
+            FanOut::Server => self.on_server(core, call),
+            FanOut::Debug => self.debug(core, call),
         }
     }
 
@@ -278,8 +259,12 @@ impl FanOuts {
     fn put(&mut self, core: &mut Core, fan: u32, group: u16, backend: BackendId, request: &[u8]) {
         let target = &mut self.fans[fan as usize];
         let part = target.expect(group);
-        let entry = InFlight::fan(target.command, target.session, fan, part, core.now_us);
-        core.push(backend, entry, Body::Copy(request));
+        core.ask(
+            backend,
+            target.command,
+            Kind::Fan { session: target.session, fan, part },
+            request,
+        );
     }
 
     /// Sends the same requests to all masters.
@@ -310,13 +295,8 @@ impl FanOuts {
     /// Runs PING if a server has recently reported that it is busy running a script. Redis then
     /// replies BUSY to PING, and so does the proxy if all masters are busy. Returns `None` if the
     /// proxy replies itself.
-    pub(crate) fn ping_busy(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Option<Flow> {
+    pub(crate) fn ping_busy(&mut self, core: &mut Core, call: Call<'_>) -> Option<Flow> {
+        let Call { session, id, request } = call;
         let since = core.now_us - core.busy_us?;
         let is_restricted = core.sessions[session].flags.contains(Flags::SUBSCRIBED_RESP2);
         if since > BUSY_US || is_restricted || request.len() > 2 {
@@ -466,15 +446,17 @@ fn all_lanes(
 
 /// Sends a request to the master of the group with the lowest number, because all masters would
 /// give the same reply.
-fn ask_first(core: &mut Core, session: SessionId, id: CommandId, request: &Request<'_>) -> Flow {
+fn ask_first(core: &mut Core, call: Call<'_>) -> Flow {
+    let Call { session, id, .. } = call;
     match core.first_lane(session) {
-        Some(backend) => core.send(session, backend, id, request),
+        Some(backend) => core.send(call, backend),
         None => core.refuse_nowhere(session, id),
     }
 }
 
 /// Sends a request whose replies cannot be combined, if there is only one group.
-fn ask_single(core: &mut Core, session: SessionId, id: CommandId, request: &Request<'_>) -> Flow {
+fn ask_single(core: &mut Core, call: Call<'_>) -> Flow {
+    let Call { session, id, .. } = call;
     if core.routes.topology.groups.len() > 1 {
         let command = id.command();
         let text = match command.why {
@@ -489,7 +471,7 @@ fn ask_single(core: &mut Core, session: SessionId, id: CommandId, request: &Requ
         return core.reject(session, id, &text);
     }
     core.note_one_group(session, id);
-    ask_first(core, session, id, request)
+    ask_first(core, call)
 }
 
 /// Replies immediately.

@@ -8,12 +8,10 @@
 use super::merge::Rule;
 use super::{FanOuts, Work};
 use crate::command::{self, CommandId, LookupError, is_option};
-use crate::engine::core::Core;
-use crate::engine::core::connections::session::Flow;
-use crate::engine::core::routing::route::is_reserved;
+use crate::engine::core::{Call, Core, Flow, is_reserved};
 use crate::engine::features::fanout::check;
 use crate::ids::SessionId;
-use crate::resp::{Request, write};
+use crate::resp::{Request, encode};
 
 /// Commands that any client may run on a named server.
 const OPEN: &[&str] = &[
@@ -66,13 +64,8 @@ const ADMIN: &[&str] = &[
 
 impl FanOuts {
     /// Runs `CODIS.SERVER host:port command [argument ...]`.
-    pub(super) fn on_server(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(super) fn on_server(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
+        let Call { session, id, request } = call;
         let Some(server) = core.routes.server_named(request.arg(1)) else {
             let text = format!(
                 "ERR no server of the topology has the address {}: see SLOTSMAPPING for the \
@@ -116,8 +109,7 @@ impl FanOuts {
         let lane = core.sessions[session].own_lane();
         let backend = core.lane_to(server, lane);
         let words: Vec<&[u8]> = (0..inner.len()).map(|i| inner.arg(i)).collect();
-        let mut bytes = Vec::new();
-        write::request(&mut bytes, &words);
+        let bytes = encode::request(&words);
         if let Err(flow) = check(core, session, id, &[backend]) {
             return flow;
         }
@@ -132,13 +124,8 @@ impl FanOuts {
 
     /// Runs `INFO host:port [section ...]` or `PING host:port`. Returns `None` if the argument does
     /// not name a server.
-    pub(crate) fn ask_named(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Option<Flow> {
+    pub(crate) fn ask_named(&mut self, core: &mut Core, call: Call<'_>) -> Option<Flow> {
+        let Call { session, id, request } = call;
         if request.len() < 2 {
             return None;
         }
@@ -153,13 +140,8 @@ impl FanOuts {
     }
 
     /// Runs DEBUG, if it is allowed: on the server of its key, or on all masters.
-    pub(super) fn debug(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(super) fn debug(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
+        let Call { session, id, request } = call;
         if !core.settings.config.backend_admin_commands {
             let text = "ERR DEBUG is refused: set backend_admin_commands, or connect to a server";
             return core.reject(session, id, text);
@@ -169,7 +151,7 @@ impl FanOuts {
                 return core.refuse_reserved(session, id);
             }
             let slot = core.routes.slot(core.sessions[session].database, request.arg(2));
-            return core.forward(session, id, slot, request);
+            return core.forward(call, slot);
         }
         self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[request.bytes])
     }

@@ -7,14 +7,10 @@
 
 use super::cursor::{Cursor, Pass};
 use super::{FanOuts, Work};
-use crate::command::CommandId;
-use crate::engine::core::Core;
-use crate::engine::core::connections::session::Flow;
 use crate::engine::core::routing::forward::Master;
-use crate::engine::core::routing::route::is_reserved;
+use crate::engine::core::{Call, Core, Flow, is_reserved};
 use crate::engine::features::fanout::{answer_now, check, group_of};
-use crate::ids::SessionId;
-use crate::resp::{Request, read, write};
+use crate::resp::{encode, read, write};
 use crate::slots::SLOT_COUNT;
 use crate::topology::{GroupIndex, SlotState, Topology};
 
@@ -47,13 +43,8 @@ fn page(next: u64, keys: &[&[u8]]) -> Vec<u8> {
 
 impl FanOuts {
     /// Runs `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
-    pub(super) fn scan(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(super) fn scan(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
+        let Call { session, id, request } = call;
         let epoch = core.routes.topology.epoch;
         let cursor = match decimal(request.arg(1)) {
             None => return core.reject(session, id, "ERR invalid cursor"),
@@ -166,7 +157,7 @@ impl FanOuts {
             return reply.to_vec();
         }
         let Some((next, keys)) = scanned(reply) else {
-            return super::error("ERR a server sent an invalid reply to SCAN");
+            return encode::error("ERR a server sent an invalid reply to SCAN");
         };
         let (topology, history) = (&core.routes.topology, &self.history);
         let group = group_of(core, cursor.group);
@@ -188,7 +179,7 @@ impl FanOuts {
         };
         match next.map_or(Some(0), Cursor::encode) {
             Some(next) => page(next, &keys),
-            None => super::error(
+            None => encode::error(
                 "ERR the cursor of the server does not fit into the proxy's: it has more than 2^31 \
                  keys",
             ),

@@ -3,24 +3,16 @@
 
 use super::merge::Rule;
 use super::{FanOuts, Part, Work};
-use crate::command::CommandId;
-use crate::engine::core::Core;
-use crate::engine::core::connections::session::Flow;
+use crate::engine::core::{Call, Core, Flow};
 use crate::engine::effect::Effect;
 use crate::engine::features::fanout::check;
-use crate::ids::{BackendId, SessionId};
-use crate::resp::{Protocol, Request, read, write};
+use crate::ids::BackendId;
+use crate::resp::{Protocol, read, write};
 
 impl FanOuts {
     /// Sends a request to all masters, on connections on which no scripts run.
-    pub(super) fn ask_controllers(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        rule: Rule,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(super) fn ask_controllers(&mut self, core: &mut Core, call: Call<'_>, rule: Rule) -> Flow {
+        let Call { session, id, request } = call;
         let masters = core.masters();
         if masters.is_empty() {
             return core.refuse_nowhere(session, id);

@@ -14,11 +14,10 @@
 use super::FanOuts;
 use crate::clients::CutReason;
 use crate::command::{self, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Backend;
-use crate::engine::core::connections::in_flight::{InFlight, Kind, Unconfirmed};
-use crate::engine::core::event::Event;
+use crate::engine::core::connections::in_flight::Unconfirmed;
+use crate::engine::core::{Backend, Core, Event, InFlight, Kind};
 use crate::ids::BackendId;
+use crate::resp::encode;
 
 /// Replies of at least this many bytes are counted against their session's limit while they are
 /// held back.
@@ -60,7 +59,7 @@ pub(crate) fn must_confirm(source: &Backend, entry: &InFlight, reply: &[u8]) -> 
 
 /// The error reply to a write that has run, if its master cannot be asked about its replicas.
 pub(crate) fn unconfirmed_error(master: &str, reason: &str) -> Vec<u8> {
-    super::error(&format!(
+    encode::error(&format!(
         "NOREPLICAS The write is on the master {master}, and its replicas may not have it: {}",
         reason.trim_start_matches('-').trim_end()
     ))
@@ -121,7 +120,7 @@ fn unsure_text(core: &mut Core, backend: BackendId, why: &Unsure) -> Vec<u8> {
                 "NOREPLICAS The write is on the master {address} only, or on too few replicas: \
                  {have} of {wanted} confirmed it within write_acks_timeout"
             );
-            super::error(&text)
+            encode::error(&text)
         }
         Unsure::Unknown(words) => unconfirmed_error(&address, &String::from_utf8_lossy(words)),
     }
@@ -137,7 +136,7 @@ mod tests {
     #[test]
     fn a_pop_from_several_servers_that_took_nothing_is_not_a_write() {
         let session = SessionId::from_bits(1 << 32).expect("an id");
-        let entry = InFlight::of_several(ids::EXEC, session, 0, 0, 0);
+        let entry = InFlight::new(ids::EXEC, Kind::OfSeveral { session, round: 0, key: 0 }, 0);
         for (reply, is_write) in [
             ("*1\r\n*-1\r\n", false),
             ("*1\r\n_\r\n", false),
@@ -151,7 +150,7 @@ mod tests {
     #[test]
     fn a_part_of_a_transaction_counts_as_a_write_if_any_of_its_commands_writes() {
         let session = SessionId::from_bits(1 << 32).expect("an id");
-        let exec = InFlight::swallow(ids::EXEC, 0);
+        let exec = InFlight::new(ids::EXEC, Kind::Swallow, 0);
         let entry = |commands: &[CommandId]| {
             let command = command_of_exec(commands.iter().copied());
             InFlight::exec_part(command, (session, 0, 0), &exec)

@@ -2,12 +2,11 @@
 
 use super::topic::{SubscriptionState, Topic, TopicAtServer};
 use super::{PubSub, message};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Body, State};
-use crate::engine::core::connections::in_flight::{InFlight, Kind};
+use crate::command::ids;
+use crate::engine::core::{Core, Kind, State};
 use crate::engine::features::pubsub::servers::subscriber;
 use crate::ids::BackendId;
-use crate::resp::write;
+use crate::resp::encode;
 use std::rc::Rc;
 
 /// A request whose reply comes behind all messages that the server has sent before.
@@ -42,9 +41,12 @@ impl PubSub {
         let command =
             if word == SubscriptionState::Leaving { form.unsubscribe() } else { form.subscribe() };
         place.word = word;
-        let mut request = Vec::with_capacity(name.len() + 48);
-        write::request(&mut request, &[command, &name]);
-        core.push(backend, InFlight::topic(topic, core.now_us), Body::Copy(&request));
+        core.ask(
+            backend,
+            ids::SUBSCRIBE,
+            Kind::Topic { topic },
+            &encode::request(&[command, &name]),
+        );
     }
 
     /// Whether the server at this address has confirmed all of its subscriptions.
@@ -191,7 +193,7 @@ impl PubSub {
         if is_open && group_has_left(core, backend) && !self.is_idle() {
             // The connection stays open until the reply has come, behind everything that was
             // published there.
-            return core.push(backend, InFlight::subscriber_ping(core.now_us), Body::Copy(PING));
+            return core.ask(backend, ids::SUBSCRIBE, Kind::Ping, PING);
         }
         self.end_holds_of(core, backend);
     }

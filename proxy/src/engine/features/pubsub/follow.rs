@@ -7,8 +7,7 @@
 
 use super::PubSub;
 use super::topic::Topic;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Backend, Role};
+use crate::engine::core::{Backend, Core, Role};
 use crate::engine::features::pubsub::feed::servers_of;
 use crate::ids::BackendId;
 use crate::slots::SLOT_COUNT;

@@ -10,9 +10,8 @@ use super::PubSub;
 use super::feed::PING;
 use super::message::{self, Message};
 use super::topic::is_of_keyspace;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Body, Role, State};
-use crate::engine::core::connections::in_flight::InFlight;
+use crate::command::ids;
+use crate::engine::core::{Core, Kind, Role, State};
 use crate::engine::features::pubsub::feed::group_has_left;
 use crate::ids::BackendId;
 use crate::slots;
@@ -140,7 +139,7 @@ impl PubSub {
         self.holds.next = number.wrapping_add(1);
         self.holds.by_slot.extend(slots.iter().map(|slot| (*slot, number)));
         self.holds.holds.insert(number, Hold { backend, slots });
-        core.push(backend, InFlight::flush(number, core.now_us), Body::Copy(PING));
+        core.ask(backend, ids::SUBSCRIBE, Kind::Flush { hold: number }, PING);
     }
 
     /// Ends a hold and delivers its messages, if it has not ended before.

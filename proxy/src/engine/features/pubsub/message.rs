@@ -3,8 +3,7 @@
 use super::topic::{SubscriptionState, is_of_keyspace};
 use super::{Form, PubSub};
 use crate::clients::CutReason;
-use crate::engine::core::Core;
-use crate::engine::core::routing::route::is_reserved;
+use crate::engine::core::{Core, is_reserved};
 use crate::engine::features::pubsub::feed::group_has_left;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Protocol;

@@ -1,9 +1,7 @@
 //! The servers on which topics are subscribed, and the connection to each.
 
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Role;
-use crate::engine::core::connections::lane::Lane;
 use crate::engine::core::servers::table::Routes;
+use crate::engine::core::{Core, Lane, Role};
 use crate::ids::BackendId;
 use crate::topology::{Address, SlotState};
 

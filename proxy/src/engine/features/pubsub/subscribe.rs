@@ -10,13 +10,11 @@ use super::subscriptions::{Pending, Subscriptions};
 use super::topic::SubscriptionState;
 use super::{Form, PubSub};
 use crate::command::{CommandId, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::Flow;
 use crate::engine::core::servers::apart::APART_BYTES_MIN;
+use crate::engine::core::{Call, Core, Flags, Flow};
 use crate::engine::features::pubsub::feed::servers_of;
 use crate::ids::SessionId;
-use crate::resp::{Protocol, Request, write};
+use crate::resp::{Protocol, Request, encode, write};
 use std::collections::BTreeSet;
 
 /// The commands that a subscribed RESP2 session may run.
@@ -72,14 +70,8 @@ impl PubSub {
     }
 
     /// SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE.
-    pub(crate) fn subscribe(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        form: Form,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(crate) fn subscribe(&mut self, core: &mut Core, call: Call<'_>, form: Form) -> Flow {
+        let Call { session, id, request } = call;
         // A server might close the connection that all subscribers share, and would do so again on
         // each retry.
         if (1..request.len()).any(|arg| request.arg(arg).len() >= APART_BYTES_MIN) {
@@ -227,14 +219,8 @@ impl PubSub {
     }
 
     /// UNSUBSCRIBE, PUNSUBSCRIBE or SUNSUBSCRIBE. Without names, it ends all subscriptions.
-    pub(crate) fn unsubscribe(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        form: Form,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(crate) fn unsubscribe(&mut self, core: &mut Core, call: Call<'_>, form: Form) -> Flow {
+        let Call { session, id, request } = call;
         if let Some(flow) = core.wait_until_quiet(session) {
             return flow;
         }
@@ -312,9 +298,7 @@ fn reply_element(core: &mut Core, session: SessionId, element: &[u8]) {
 }
 
 fn reply_error_element(core: &mut Core, session: SessionId, text: &str) {
-    let mut reply = Vec::new();
-    write::error(&mut reply, text);
-    reply_element(core, session, &reply);
+    reply_element(core, session, &encode::error(text));
 }
 
 /// Refuses a command that a subscribed RESP2 session may not run.

@@ -4,9 +4,7 @@
 use super::invalidation::without_reserved;
 use super::{Trackers, Tracking};
 use crate::command::ids;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Backend, Body, Role, State};
-use crate::engine::core::servers::server::Server;
+use crate::engine::core::{Backend, Core, Kind, Role, Server, State};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Protocol;
 
@@ -133,8 +131,7 @@ pub(super) fn send_options(core: &mut Core, session: SessionId, request: &[u8]) 
         let Some(target) = core.backends.get_mut(backend) else { continue };
         target.handshake.tracking.clone_from(&greeting);
         if matches!(target.state, State::Ready | State::Handshake(_)) {
-            let entry = core.swallowed(ids::CLIENT_TRACKING);
-            core.push(backend, entry, Body::Copy(request));
+            core.ask(backend, ids::CLIENT_TRACKING, Kind::Swallow, request);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Prepares a server's invalidation messages for clients.
 
-use crate::engine::core::routing::route::is_reserved;
+use crate::engine::core::is_reserved;
 use crate::resp::{read, write};
 use std::borrow::Cow;
 

@@ -17,13 +17,11 @@ mod invalidation;
 mod options;
 mod redirect;
 use crate::command::{CommandId, Local};
-use crate::engine::core::Core;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::{Flow, Stall};
 use crate::engine::core::servers::tracked::Tracked;
+use crate::engine::core::{Call, Core, Flags, Flow, Stall};
 use crate::engine::features::tracking::connections::{may_open_connections, send_options};
 use crate::ids::SessionId;
-use crate::resp::{Protocol, Request, write};
+use crate::resp::{Protocol, Request, encode, write};
 use crate::slots::SlotSet;
 use ahash::AHashMap;
 pub(crate) use connections::retire_lost_trackers;
@@ -74,23 +72,16 @@ impl Tracking {
 
 impl Trackers {
     /// Runs the four tracking commands.
-    pub(crate) fn track(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        local: Local,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(crate) fn track(&mut self, core: &mut Core, call: Call<'_>, local: Local) -> Flow {
+        let Call { session, id, request } = call;
         match local {
-            Local::ClientTracking => self.client_tracking(core, session, id, request),
+            Local::ClientTracking => self.client_tracking(core, call),
             Local::ClientCaching => {
                 let answer = self.client_caching(core, session, request);
                 core.answer(session, id, answer)
             }
             Local::ClientGetRedir => {
-                let mut answer = Vec::new();
-                write::integer(&mut answer, redirected(self.tracking(session)));
+                let answer = encode::integer(redirected(self.tracking(session)));
                 core.answer(session, id, Ok(answer))
             }
             _ => {
@@ -108,13 +99,8 @@ impl Trackers {
         self.sessions.get_mut(&session)
     }
 
-    fn client_tracking(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    fn client_tracking(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
+        let Call { session, id, request } = call;
         if self.tracking(session).is_some_and(|tracking| tracking.opening) {
             return self.finish_opening(core, session, id);
         }

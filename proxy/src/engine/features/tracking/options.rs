@@ -1,7 +1,7 @@
 //! The options of CLIENT TRACKING, with the rules and error texts of Redis.
 
 use crate::resp::request::strict_integer;
-use crate::resp::{Request, write};
+use crate::resp::{Request, encode};
 
 const SYNTAX: &str = "ERR syntax error";
 pub(super) const NO_CLIENT: &str = "ERR The client ID you want redirect to does not exist";
@@ -146,9 +146,7 @@ impl Options {
         for prefix in self.prefixes.iter().filter(|prefix| !prefix.is_empty()) {
             args.extend([&b"PREFIX"[..], prefix]);
         }
-        let mut request = Vec::new();
-        write::request(&mut request, &args);
-        request
+        encode::request(&args)
     }
 }
 

@@ -10,11 +10,7 @@
 //! The target may be on another shard. Its messages then go through the control thread.
 
 use super::Trackers;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Backend, Role, State};
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::lane::Lane;
-use crate::engine::core::connections::session::{Session, Stall};
+use crate::engine::core::{Backend, Core, Flags, Lane, Role, Session, Stall, State};
 use crate::engine::effect::Effect;
 use crate::ids::{BackendId, SessionId};
 use crate::messages::Question;

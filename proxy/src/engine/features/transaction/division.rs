@@ -4,15 +4,9 @@ use super::exec::elements;
 use super::{Item, Queued, Transaction, Transactions, concerns_all};
 use crate::command::{self, CommandId, FanOut, Route, Split, ids};
 use crate::config;
-use crate::engine::core::Core;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::gather::Collect;
-use crate::engine::core::connections::session::Flow;
-use crate::engine::core::routing::keys::Location;
 use crate::engine::core::routing::lending::{self, Plan, Requests};
-use crate::engine::core::routing::route::NoRoute;
 use crate::engine::core::routing::split::Joined;
-use crate::engine::core::servers::scripts::runs_script;
+use crate::engine::core::{Call, Collect, Core, Flags, Flow, Location, NoRoute, runs_script};
 use crate::engine::features::transaction::{slots_of, slots_of_queued};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{Request, read, write};
@@ -446,7 +440,7 @@ pub(super) fn refuse_queue(
         if command == ids::MOVE && refused.is_none() {
             let slots = core.routes.slots_in(database, command, request, &keys);
             if matches!(core.routes.locate(&slots), Location::Apart(..)) {
-                refused = Some(core.refuse_move(session, id, database, request));
+                refused = Some(core.refuse_move(Call { session, id, request }, database));
             }
         }
         for key in keys {

@@ -3,16 +3,11 @@
 use super::{Item, Queued, Replay, Step, Transaction, Transactions};
 use crate::command::{CommandId, ids};
 use crate::config;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Body;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::in_flight::Kind;
-use crate::engine::core::connections::session::{Flow, Stall};
-use crate::engine::core::routing::keys::Location;
-use crate::engine::core::routing::route::Destination;
 use crate::engine::core::servers::health::command_of_exec;
 use crate::engine::core::servers::requests::{EXEC, MULTI};
-use crate::engine::core::servers::scripts::runs_script;
+use crate::engine::core::{
+    Body, Core, Destination, Flags, Flow, Kind, Location, Stall, runs_script,
+};
 use crate::engine::features::transaction::division::{refuse_queue, restricts_scripts};
 use crate::engine::features::transaction::queue::{refusal_of_queue, refuse_queued_sort};
 use crate::engine::features::transaction::{deny, slots_of};
@@ -226,16 +221,14 @@ impl Transactions {
         let database = core.sessions[session].database;
         load_queued_scripts(core, backend, &transaction);
         core.push_caching(session, backend);
-        let entry = core.swallowed(ids::MULTI);
-        core.push(backend, entry, Body::Copy(MULTI));
+        core.ask(backend, ids::MULTI, Kind::Swallow, MULTI);
         let mut start = 0;
         let mut moves = false;
         for queued in &transaction.queue {
             match *queued {
                 Queued::Server { command, end } => {
-                    let entry = core.swallowed(command);
                     let bytes = &transaction.bytes[start..end];
-                    core.push(backend, entry, Body::Copy(bytes));
+                    core.ask(backend, command, Kind::Swallow, bytes);
                     core.command_stats(command).calls += 1;
                     start = end;
                 }

@@ -27,12 +27,9 @@ mod parts;
 mod queue;
 mod watch;
 use crate::command::{self, CommandId, Local, Route, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::{Elements, Flow};
+use crate::engine::core::connections::session::Elements;
 use crate::engine::core::routing::forward::FIRST_ARGUMENT;
-use crate::engine::core::routing::keys::Location;
-use crate::engine::core::servers::scripts::runs_script;
+use crate::engine::core::{Call, Core, Flags, Flow, Location, runs_script};
 use crate::engine::features::transaction::parts::leave_parts;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Request;
@@ -207,19 +204,13 @@ impl Transaction {
 
 impl Transactions {
     /// Runs the five transaction commands.
-    pub(crate) fn transact(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        local: Local,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(crate) fn transact(&mut self, core: &mut Core, call: Call<'_>, local: Local) -> Flow {
+        let Call { session, id, .. } = call;
         match local {
             Local::Multi => self.multi(core, session, id),
             Local::Exec => self.exec(core, session, id),
             Local::Discard => self.discard(core, session, id),
-            Local::Watch => self.watch(core, session, id, request),
+            Local::Watch => self.watch(core, call),
             _ => self.unwatch(core, session, id),
         }
     }

@@ -23,18 +23,13 @@ use super::division::{Indivisible, Runner, Share, join};
 use super::exec::elements;
 use super::{Queued, Transaction, Transactions};
 use crate::command::{CommandId, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Body;
-use crate::engine::core::connections::gather::Replies;
-use crate::engine::core::connections::in_flight::{InFlight, Kind};
-use crate::engine::core::connections::session::{Flow, Stall};
-use crate::engine::core::routing::keys::Location;
 use crate::engine::core::servers::health::command_of_exec;
 use crate::engine::core::servers::requests::{EXEC, MULTI};
+use crate::engine::core::{Body, Core, Flow, InFlight, Kind, Location, Replies, Stall};
 use crate::engine::features::transaction::division::{divide, refuse_queue, server_at, shares};
 use crate::engine::features::transaction::exec::{exec_nothing, load_queued_scripts};
 use crate::ids::{BackendId, SessionId};
-use crate::resp::{read, write};
+use crate::resp::{encode, read};
 use crate::slots::SlotSet;
 use crate::topology::Address;
 use codis_state::placement::Placement;
@@ -414,16 +409,16 @@ fn queue_share(core: &mut Core, session: SessionId, lease: BackendId, share: &Sh
     let database = core.sessions[session].database;
     core.select_on(lease, database);
     core.push_caching(session, lease);
-    let now_us = core.now_us;
-    let entry = |command, is_last| match is_last {
-        true => InFlight::queued(command, session, now_us),
-        false => InFlight::swallow(command, now_us),
-    };
-    core.push(lease, entry(ids::MULTI, share.requests.is_empty()), Body::Copy(MULTI));
+    let kind = |is_last| if is_last { Kind::Queued { session } } else { Kind::Swallow };
+    core.ask(lease, ids::MULTI, kind(share.requests.is_empty()), MULTI);
     let mut start = 0;
     for (place, (command, end)) in share.requests.iter().enumerate() {
-        let entry = entry(*command, place + 1 == share.requests.len());
-        core.push(lease, entry, Body::Copy(&share.bytes[start..*end]));
+        core.ask(
+            lease,
+            *command,
+            kind(place + 1 == share.requests.len()),
+            &share.bytes[start..*end],
+        );
         start = *end;
     }
     let target = &mut core.backends[lease];
@@ -469,9 +464,7 @@ fn release_guarded(
                     "ERR backend {address}: connection lost before it ran its part of the \
                      transaction"
                 );
-                let mut error = Vec::new();
-                write::error(&mut error, &text);
-                lost.push((*part, error));
+                lost.push((*part, encode::error(&text)));
                 continue;
             }
             (true, true) => {

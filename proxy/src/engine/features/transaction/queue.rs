@@ -2,14 +2,9 @@
 
 use super::{Item, Queued, Transaction, Transactions, concerns_all};
 use crate::command::{self, CommandId, FanOut, Flags, Local, Route, Sort, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::flags::Flags as SessionFlags;
-use crate::engine::core::connections::session::Flow;
-use crate::engine::core::routing::route::is_reserved;
 use crate::engine::core::servers::flush::flush_request;
-use crate::engine::core::servers::scripts::runs_script;
+use crate::engine::core::{Call, Core, Flags as SessionFlags, Flow, is_reserved, runs_script};
 use crate::ids::SessionId;
-use crate::resp::Request;
 use crate::resp::request::strict_integer;
 use crate::slots;
 
@@ -24,13 +19,8 @@ impl Transaction {
 
 impl Transactions {
     /// Queues a request after MULTI. Returns `None` if the request has to run immediately.
-    pub(crate) fn queue(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Option<Flow> {
+    pub(crate) fn queue(&mut self, core: &mut Core, call: Call<'_>) -> Option<Flow> {
+        let Call { session, id, .. } = call;
         let command = id.command();
         match command.route {
             Route::Local(
@@ -54,14 +44,14 @@ impl Transactions {
         }
         Some(match command.route {
             Route::Key | Route::Keys | Route::Split(_) | Route::Blocking => {
-                self.queue_by_keys(core, session, id, request)
+                self.queue_by_keys(core, call)
             }
-            Route::Local(Local::Select) => self.queue_select(core, session, id, request),
+            Route::Local(Local::Select) => self.queue_select(core, call),
             Route::FanOut(what) if command.flags.any(Flags::WRITE) => {
-                self.queue_fan_out(core, session, id, what, request)
+                self.queue_fan_out(core, call, what)
             }
             Route::Local(_) | Route::Publish | Route::FanOut(_) | Route::Unsupported => {
-                self.queue_after(core, session, id, request)
+                self.queue_after(core, call)
             }
         })
     }
@@ -91,19 +81,13 @@ impl Transactions {
         Flow::Next
     }
 
-    fn queue_by_keys(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    fn queue_by_keys(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
         let mut keys = std::mem::take(&mut core.keys);
         keys.clear();
-        let flow = match command::keys(id, request, &mut keys) {
-            Ok(()) => self.queue_keys(core, session, id, &keys, request),
+        let flow = match command::keys(call.id, call.request, &mut keys) {
+            Ok(()) => self.queue_keys(core, call, &keys),
             // It fails when it runs, as it would on a server.
-            Err(_) => self.queue_after(core, session, id, request),
+            Err(_) => self.queue_after(core, call),
         };
         core.keys = keys;
         flow
@@ -111,20 +95,14 @@ impl Transactions {
 
     /// Queues a request with these keys. EXEC checks whether one server has them all, because slots
     /// may move until then.
-    fn queue_keys(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        keys: &[u32],
-        request: &Request<'_>,
-    ) -> Flow {
+    fn queue_keys(&mut self, core: &mut Core, call: Call<'_>, keys: &[u32]) -> Flow {
+        let Call { session, id, request } = call;
         let args = || keys.iter().map(|key| request.arg(*key as usize));
         if args().any(is_reserved) {
             return core.refuse_reserved(session, id);
         }
         if keys.is_empty() && !runs_script(id) {
-            return self.queue_after(core, session, id, request);
+            return self.queue_after(core, call);
         }
         let held = request.bytes.len();
         self.enqueue_request(core, session, id, held, |transaction| {
@@ -135,14 +113,8 @@ impl Transactions {
     }
 
     /// Queues a write that concerns every server.
-    fn queue_fan_out(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        what: FanOut,
-        request: &Request<'_>,
-    ) -> Flow {
+    fn queue_fan_out(&mut self, core: &mut Core, call: Call<'_>, what: FanOut) -> Flow {
+        let Call { session, id, request } = call;
         // Servers run a transaction with the permissions of such a user, who may not see the
         // reserved keys.
         let acts = core.sessions[session].flags.contains(SessionFlags::ACTS);
@@ -157,7 +129,7 @@ impl Transactions {
                 transaction.late = Some(id);
             }
             // With a wrong syntax it fails when it runs.
-            return self.queue_after(core, session, id, request);
+            return self.queue_after(core, call);
         };
         self.enqueue_request(core, session, id, bytes.len(), |transaction| {
             transaction.has_keyless = true;
@@ -165,19 +137,14 @@ impl Transactions {
         })
     }
 
-    fn queue_select(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    fn queue_select(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
+        let Call { session, id, request } = call;
         let databases = core.settings.databases;
         let database = strict_integer(request.arg(1))
             .and_then(|number| u16::try_from(number).ok())
             .filter(|number| *number < databases);
         // An invalid number is refused when the request runs.
-        let Some(database) = database else { return self.queue_after(core, session, id, request) };
+        let Some(database) = database else { return self.queue_after(core, call) };
         self.enqueue_request(core, session, id, 0, |transaction| {
             transaction.database = database;
             transaction.queue.push(Queued::Select { database });
@@ -185,13 +152,8 @@ impl Transactions {
     }
 
     /// Queues a request that runs after the server has answered.
-    fn queue_after(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    fn queue_after(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
+        let Call { session, id, request } = call;
         self.enqueue_request(core, session, id, request.bytes.len(), |transaction| {
             transaction.queue.push(Queued::After(request.bytes.to_vec()));
         })

@@ -7,16 +7,11 @@
 
 use super::Transactions;
 use crate::command::{CommandId, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Body;
-use crate::engine::core::connections::flags::Flags;
-use crate::engine::core::connections::session::{Flow, Stall, WatchState};
-use crate::engine::core::routing::keys::Location;
-use crate::engine::core::routing::route::is_reserved;
+use crate::engine::core::connections::session::WatchState;
 use crate::engine::core::routing::settle::serving;
+use crate::engine::core::{Body, Call, Core, Flags, Flow, Location, Stall, is_reserved};
 use crate::engine::features::transaction::{confirm, deny};
 use crate::ids::{BackendId, SessionId};
-use crate::resp::Request;
 use crate::slots::SlotSet;
 use crate::topology::Topology;
 
@@ -29,13 +24,8 @@ pub(super) struct Watch {
 }
 
 impl Transactions {
-    pub(super) fn watch(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
+    pub(super) fn watch(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
+        let Call { session, id, request } = call;
         if core.sessions[session].flags.contains(Flags::MULTI) {
             return deny(core, session, id, "ERR WATCH inside MULTI is not allowed");
         }
@@ -59,14 +49,14 @@ impl Transactions {
         let lease = match core.routes.locate(&slots) {
             Location::At(server) => {
                 if slots.only().is_none() && core.notes_cross_slots() {
-                    note_watch(core, session, id, request);
+                    note_watch(core, call);
                 }
                 self.watching(core, session, slots, server)
             }
             Location::Nowhere(slot, reason) => return core.no_route(session, id, slot, reason),
             Location::Apart(one, other) => {
                 let keys: Vec<u32> = (1..request.len() as u32).collect();
-                return core.refuse_apart(session, id, request, &keys, (one, other));
+                return core.refuse_apart(call, &keys, (one, other));
             }
         };
         let lease = match lease {
@@ -191,7 +181,8 @@ impl Transactions {
 
 /// Records that a session watches keys of several slots that are now on one server.
 #[cold]
-fn note_watch(core: &mut Core, session: SessionId, id: CommandId, request: &Request<'_>) {
+fn note_watch(core: &mut Core, call: Call<'_>) {
+    let Call { session, id, request } = call;
     let database = core.sessions[session].database;
     let slot = |place: usize| core.routes.slot(database, request.arg(place));
     let other = (2..request.len()).find(|place| slot(*place) != slot(1));

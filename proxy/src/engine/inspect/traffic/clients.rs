@@ -4,7 +4,7 @@
 //! found soon. Their counters then give exact rates.
 
 use super::LIST_MAX;
-use crate::engine::core::connections::session::Session;
+use crate::engine::core::Session;
 use crate::ids::{Arena, OfSession, SessionId};
 use std::cmp::Reverse;
 

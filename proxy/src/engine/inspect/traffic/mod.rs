@@ -12,16 +12,13 @@ mod clients;
 mod keys;
 mod writers;
 
-use crate::command::{self, CommandId};
+use crate::command::{self, CommandId, ids};
 use crate::engine::Settings;
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Backend, Body, Role, State};
-use crate::engine::core::connections::in_flight::{InFlight, Kind};
-use crate::engine::core::connections::lane::Lane;
+use crate::engine::core::{Backend, Core, InFlight, Kind, Lane, Role, State};
 use crate::engine::features::cache::{Cache, READS_PER_S_MIN, Selected};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::request::{self, Limits, Parsed, Progress};
-use crate::resp::{Request, read, write};
+use crate::resp::{Request, encode, read};
 use crate::topology::Address;
 use ahash::AHashMap;
 use clients::BusyClients;
@@ -268,12 +265,10 @@ impl Traffic {
             return;
         }
         let server = Address::clone(&target.address);
-        let mut bytes = Vec::new();
-        write::request(&mut bytes, &[b"MEMORY", b"USAGE", &key.name]);
-        let entry = InFlight::weight(core.now_us);
+        let bytes = encode::request(&[b"MEMORY", b"USAGE", &key.name]);
         self.weighing = Some((key, server));
         self.weigh_us = core.now_us + WEIGH_US;
-        core.push(backend, entry, Body::Copy(&bytes));
+        core.ask(backend, ids::MEMORY_USAGE, Kind::Weight, &bytes);
     }
 
     /// The connection was lost before the reply to MEMORY USAGE.

@@ -18,15 +18,10 @@
 mod sort;
 
 use crate::command::{self, CommandId, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Body;
-use crate::engine::core::connections::gather::Replies;
-use crate::engine::core::connections::in_flight::InFlight;
-use crate::engine::core::connections::session::{Flow, Stall};
-use crate::engine::core::routing::route::NoRoute;
 use crate::engine::core::servers::requests::{EXEC, MULTI};
+use crate::engine::core::{Call, Core, Flow, Kind, NoRoute, Replies, Stall};
 use crate::ids::{BackendId, SessionId};
-use crate::resp::{Request, read, write};
+use crate::resp::{Request, encode, read};
 use codis_conventions::reserved::LENT_PREFIX;
 use sort::Sorting;
 
@@ -149,17 +144,11 @@ fn too_large(bytes: u64) -> String {
     format!("{bytes} bytes would have to be sent from one to the other, more than {LENT_BYTES_MAX}")
 }
 
-fn encode(args: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    write::request(&mut bytes, args);
-    bytes
-}
-
 /// The request that removes these keys.
 fn removal(names: &[Vec<u8>]) -> (CommandId, Vec<u8>) {
     let mut words: Vec<&[u8]> = vec![b"DEL"];
     words.extend(names.iter().map(Vec::as_slice));
-    (ids::DEL, encode(&words))
+    (ids::DEL, encode::request(&words))
 }
 
 /// The command's reply, among the replies to all requests of [`Plan::run`]. If a value could not be
@@ -201,7 +190,7 @@ struct Lent {
 impl Lent {
     fn ask(&self, command: CommandId, words: &[&[u8]]) -> Question {
         let (server, slot) = self.at;
-        let request = encode(&[words, &[self.key.as_slice()]].concat());
+        let request = encode::request(&[words, &[self.key.as_slice()]].concat());
         Question { server, slot, requests: vec![(command, request)] }
     }
 }
@@ -262,7 +251,7 @@ impl Plan {
             };
             let ttl = ttl_ms.to_string();
             let words = [&b"RESTORE"[..], &name, ttl.as_bytes(), value, b"REPLACE"];
-            Some((ids::RESTORE, encode(&words)))
+            Some((ids::RESTORE, encode::request(&words)))
         });
         there.collect()
     }
@@ -399,13 +388,8 @@ impl Core {
     }
 
     /// Runs a request whose keys are on different servers, if it can be served in this way.
-    pub(crate) fn lend_keys(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        keys: &[u32],
-        request: &Request<'_>,
-    ) -> Option<Flow> {
+    pub(crate) fn lend_keys(&mut self, call: Call<'_>, keys: &[u32]) -> Option<Flow> {
+        let Call { session, id, request } = call;
         let database = self.sessions[session].database;
         let epoch = self.routes.topology.epoch;
         let loan = self.loans.get_mut(&session).filter(|loan| loan.epoch == epoch);
@@ -511,7 +495,7 @@ impl Core {
         for (lent, name) in lent.iter().zip(&names) {
             words[keys[lent.place] as usize] = name;
         }
-        let (request, writes) = (encode(&words), written.is_some());
+        let (request, writes) = (encode::request(&words), written.is_some());
         Some(Ok(Plan {
             id,
             request,
@@ -570,13 +554,8 @@ impl Core {
             }
             let last = question.requests.len() - 1;
             for (at, (command, bytes)) in question.requests.into_iter().enumerate() {
-                let entry = match at == last {
-                    true => {
-                        InFlight::of_several(command, session, round, place as u16, self.now_us)
-                    }
-                    false => self.swallowed(command),
-                };
-                self.push(backend, entry, Body::Copy(&bytes));
+                let kind = Kind::OfSeveral { session, round, key: place as u16 };
+                self.ask(backend, command, if at == last { kind } else { Kind::Swallow }, &bytes);
             }
         }
         Flow::Wait

@@ -12,14 +12,12 @@
 //!
 //! Servers do all comparing, so numbers and collation are treated as on a single server.
 
-use super::{LENT_BYTES_MAX, Question, Requests, Step, encode, of_transaction, too_large};
+use super::{LENT_BYTES_MAX, Question, Requests, Step, of_transaction, too_large};
 use crate::command::{By, CommandId, Pattern, Sort, ids};
-use crate::engine::core::Core;
-use crate::engine::core::connections::session::Flow;
-use crate::engine::core::routing::route::{NoRoute, is_reserved};
 use crate::engine::core::servers::requests::{EXEC, MULTI};
+use crate::engine::core::{Core, Flow, NoRoute, is_reserved};
 use crate::ids::SessionId;
-use crate::resp::read;
+use crate::resp::{encode, read};
 use crate::slots::SlotSet;
 use ahash::AHashSet;
 use codis_conventions::reserved::LENT_PREFIX;
@@ -104,14 +102,14 @@ fn read_elements(sort: &Sort<'_>, spare: usize) -> Requests {
         words.extend(&sort.order);
     }
     if has_weights || sort.store.is_none() {
-        return vec![(ids::SORT_RO, encode(&words))];
+        return vec![(ids::SORT_RO, encode::request(&words))];
     }
     // With STORE, Redis compares without a locale, and sorts a set even if BY says otherwise.
     words.extend([&b"STORE"[..], &list]);
     let requests = vec![
-        (ids::SORT, encode(&words)),
-        (ids::LRANGE, encode(&[b"LRANGE", &list, b"0", b"-1"])),
-        (ids::DEL, encode(&[b"DEL", &list])),
+        (ids::SORT, encode::request(&words)),
+        (ids::LRANGE, encode::request(&[b"LRANGE", &list, b"0", b"-1"])),
+        (ids::DEL, encode::request(&[b"DEL", &list])),
     ];
     transaction(requests, ids::SORT_RO)
 }
@@ -128,10 +126,10 @@ fn elements_of(sort: &Sort<'_>, reply: Vec<u8>) -> Result<Vec<Vec<u8>>, Stop> {
 /// The request for a value, or for its size.
 fn read_value(step: Step, key: &[u8], field: Option<&[u8]>) -> (CommandId, Vec<u8>) {
     match (step, field) {
-        (Step::Sizes, None) => (ids::STRLEN, encode(&[b"STRLEN", key])),
-        (Step::Sizes, Some(field)) => (ids::HSTRLEN, encode(&[b"HSTRLEN", key, field])),
-        (_, None) => (ids::GET, encode(&[b"GET", key])),
-        (_, Some(field)) => (ids::HGET, encode(&[b"HGET", key, field])),
+        (Step::Sizes, None) => (ids::STRLEN, encode::request(&[b"STRLEN", key])),
+        (Step::Sizes, Some(field)) => (ids::HSTRLEN, encode::request(&[b"HSTRLEN", key, field])),
+        (_, None) => (ids::GET, encode::request(&[b"GET", key])),
+        (_, Some(field)) => (ids::HGET, encode::request(&[b"HGET", key, field])),
     }
 }
 
@@ -234,7 +232,7 @@ impl Sorting {
         if !self.elements.is_empty() {
             let mut words = vec![&b"RPUSH"[..], &list];
             words.extend(self.elements.iter().map(Vec::as_slice));
-            requests.push((ids::RPUSH, encode(&words)));
+            requests.push((ids::RPUSH, encode::request(&words)));
         }
         let found = self.each_value().filter_map(|(pattern, element, value)| {
             value.map(|value| (value_name(pattern, element), value))
@@ -243,12 +241,12 @@ impl Sorting {
         if !found.is_empty() {
             let mut words = vec![&b"MSET"[..]];
             words.extend(found.iter().flat_map(|(name, value)| [name.as_slice(), *value]));
-            requests.push((ids::MSET, encode(&words)));
+            requests.push((ids::MSET, encode::request(&words)));
         }
         requests.push((ids::SORT, sort_copies(sort)));
         let mut removal = vec![&b"DEL"[..], &list];
         removal.extend(found.iter().map(|(name, _)| name.as_slice()));
-        requests.push((ids::DEL, encode(&removal)));
+        requests.push((ids::DEL, encode::request(&removal)));
         transaction(requests, if sort.store.is_some() { ids::SORT } else { ids::SORT_RO })
     }
 }
@@ -275,7 +273,7 @@ fn sort_copies(sort: &Sort<'_>) -> Vec<u8> {
     if let Some(store) = sort.store {
         words.extend([b"STORE", store]);
     }
-    encode(&words)
+    encode::request(&words)
 }
 
 impl Core {

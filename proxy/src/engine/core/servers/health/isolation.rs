@@ -9,9 +9,7 @@
 //! master is isolated. Its reads are refused too, because they could miss acknowledged writes.
 
 use super::report::{Listed, Report};
-use crate::engine::core::Core;
-use crate::engine::core::event::Event;
-use crate::engine::core::servers::server::Server;
+use crate::engine::core::{Core, Event, Server};
 use crate::slots::SLOT_COUNT;
 use crate::stats::{IsolatedMaster, LostReplica};
 

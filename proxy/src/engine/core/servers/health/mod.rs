@@ -23,10 +23,10 @@ mod silence;
 pub(crate) use renew::is_read_only_error;
 pub(crate) use silence::command_of_exec;
 
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Backend, Body, Role};
-use crate::engine::core::connections::in_flight::{InFlight, since_us};
+use crate::command::ids;
+use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::servers::abandoned::Abandoned;
+use crate::engine::core::{Backend, Core, InFlight, Kind, Role};
 use crate::ids::BackendId;
 use codis_service::lag::Offsets;
 use isolation::Isolation;
@@ -95,8 +95,7 @@ impl Core {
             return server.health.check_us;
         }
         server.health.check_us = now_us + period_us;
-        let entry = InFlight::check_role(now_us);
-        self.push(backend, entry, Body::Copy(b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n"));
+        self.ask(backend, ids::INFO, Kind::Role, b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n");
         now_us + period_us
     }
 

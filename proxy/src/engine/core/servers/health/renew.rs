@@ -6,9 +6,7 @@
 //! still leads to a replica, the topology is wrong or late. The next attempt then comes after a
 //! growing pause.
 
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::Role;
-use crate::engine::core::event::Event;
+use crate::engine::core::{Core, Event, Role};
 use crate::ids::BackendId;
 use codis_service::backoff::Backoff;
 use memchr::memmem::find;

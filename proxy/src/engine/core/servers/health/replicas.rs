@@ -1,8 +1,7 @@
 //! Masters that have fewer replicas than `write_acks` requires. They get no writes.
 
 use super::report::Replicas;
-use crate::engine::core::Core;
-use crate::engine::core::connections::flags::Flags;
+use crate::engine::core::{Core, Flags};
 use crate::topology::WriteAcks;
 
 impl Core {

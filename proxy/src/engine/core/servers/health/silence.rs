@@ -14,12 +14,10 @@
 //! is waiting for it.
 
 use crate::command::{self, CommandId, Flags, ids, may_write};
-use crate::engine::core::Core;
-use crate::engine::core::connections::backend::{Backend, Refusal, Role, State};
-use crate::engine::core::connections::in_flight::{InFlight, Kind, since_us};
+use crate::engine::core::connections::backend::Refusal;
+use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::servers::handshake;
-use crate::engine::core::servers::scripts::runs_script;
-use crate::engine::core::servers::server::Server;
+use crate::engine::core::{Backend, Core, InFlight, Kind, Role, Server, State, runs_script};
 use crate::engine::effect::Effect;
 use crate::ids::BackendId;
 use crate::stats::MasterSilence;
