@@ -1,7 +1,7 @@
 # `make` alone lists the targets.
 .DEFAULT_GOAL := help
 .PHONY: help run test lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-instructions \
-	soak fleet clients fuzz proto commands settings metrics interfaces package fixtures
+	soak fleet clients fuzz proto commands settings problems metrics interfaces package fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
 BOUND := exec setpriv --pdeathsig TERM --
@@ -30,6 +30,9 @@ commands: ## Regenerate the command table and docs/reference/commands.md from th
 
 settings: ## Regenerate the tables of docs/reference/proxy-settings.md from proxy/src/config/settings.rs
 	CODIS_WRITE_SETTINGS=1 cargo test --locked -q -p codis-proxy --lib the_page_says_what_the_table_of_settings
+
+problems: ## Regenerate the table of docs/reference/problems.md from meta/problems/src/catalogue.rs
+	CODIS_WRITE_PROBLEMS=1 cargo test --locked -q -p codis-problems --test catalogue
 
 metrics: ## Regenerate docs/reference/metrics.md from what the programs export
 	cargo build --locked -q --workspace --bins

@@ -47,6 +47,8 @@ packages! {
     member "codis.member.v1";
     /// Package `codis.admin.v1`: the operator's calls.
     admin "codis.admin.v1";
+    /// Package `codis.problem.v1`: what operators are told, as codes with arguments.
+    problem "codis.problem.v1";
 }
 
 impl admin::v1::ChangeRequest {

@@ -9,7 +9,8 @@ use std::path::Path;
 use std::{env, fs};
 
 /// Every file that is compiled; they find each other from this crate's root.
-const FILES: [&str; 6] = [
+const FILES: [&str; 7] = [
+    "codis/problem/v1/problem.proto",
     "codis/meta/v1/topology.proto",
     "codis/meta/v1/state.proto",
     "codis/meta/v1/command.proto",

@@ -1,10 +1,11 @@
 //! What proxies, the metadata group and imports agree on, besides their messages: the slot of a
 //! key, the keys that are reserved on servers, the fence there, ids of groups and tokens of
-//! proxies, how proxies name their connections to servers, how INFO is read, and how messages
-//! write numbers and commands.
+//! proxies, how proxies name their connections to servers, the classes of their errors, how INFO is
+//! read, and how messages write numbers and commands.
 
 pub mod connection;
 pub mod copies;
+pub mod errors;
 pub mod fence;
 pub mod identity;
 pub mod info;

@@ -7,6 +7,7 @@ use crate::large;
 use crate::wire::Pipeline;
 use crate::{ImportError, OnConflict, Shared};
 use codis_client::Value;
+use codis_conventions::errors::ErrorClass;
 use codis_replication::payload;
 use codis_replication::rdb::{Flavour, Kind};
 use std::sync::atomic::Ordering::Relaxed;
@@ -102,7 +103,7 @@ enum Fate {
 }
 
 fn fate(error: &str) -> Fate {
-    const LATER: [&str; 12] = [
+    const LATER: [&str; 10] = [
         "OOM ",
         "LOADING ",
         "MASTERDOWN ",
@@ -112,26 +113,19 @@ fn fate(error: &str) -> Fate {
         "MISCONF ",
         "NOREPLICAS ",
         "BUSY ",
-        // The proxy's own errors: a server that is down, or a slot that is locked or offline.
-        "ERR backend ",
-        "ERR slot ",
         "ERR max number of clients",
     ];
     if error.starts_with("BUSYKEY") {
         Fate::Conflict
     } else if error.contains("DUMP payload version") || error.contains("Bad data format") {
         Fate::Encoding
-    } else if LATER.iter().any(|beginning| error.starts_with(beginning)) {
+    } else if ErrorClass::of(error).is_some()
+        || LATER.iter().any(|beginning| error.starts_with(beginning))
+    {
         Fate::Later
     } else {
         Fate::Refused
     }
-}
-
-/// Whether a proxy cannot say if a refused write has run: it was not confirmed by replicas, or the
-/// connection to its server was lost.
-fn may_have_run(error: &str) -> bool {
-    error.starts_with("NOREPLICAS The write is on the master") || error.contains("may have run")
 }
 
 /// The first of these replies that is an error which a retry may not get.
@@ -257,7 +251,7 @@ async fn restore(
             };
             match fate(&error) {
                 Fate::Later => {
-                    is_lost |= may_have_run(&error);
+                    is_lost |= ErrorClass::of(&error).is_some_and(ErrorClass::may_have_run);
                     why = error;
                     again.push(item);
                 }

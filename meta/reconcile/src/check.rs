@@ -1,5 +1,7 @@
 //! Checks of a server before it is added to a group.
 
+use codis_conventions::shell::word;
+use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
 use codis_state::identity;
 
@@ -17,13 +19,34 @@ use super::server::{Marks, Masters, Seen, Servers};
 const DATABASES: u32 = 16;
 
 /// A server that can be added to its group.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Fit {
     /// Hints for the operator.
-    pub notes: Vec<String>,
+    pub notes: Vec<Problem>,
     /// The run id of its process. Empty if the server was not checked, because the state already
     /// has the answer.
     pub run_id: String,
+}
+
+/// Why a server cannot be added.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Unfit {
+    /// The reason, and what to do.
+    pub why: String,
+    /// The same with its code, if `status` reports it for servers of groups too.
+    pub problem: Option<Box<Problem>>,
+}
+
+impl From<String> for Unfit {
+    fn from(why: String) -> Self {
+        Self { why, problem: None }
+    }
+}
+
+impl From<Problem> for Unfit {
+    fn from(problem: Problem) -> Self {
+        Self { why: problem.text.clone(), problem: Some(Box::new(problem)) }
+    }
 }
 
 /// The part of the state that concerns the server's new group.
@@ -37,7 +60,7 @@ pub(super) async fn new_server<M: Member>(
     context: &Context<M, RedisServers>,
     gid: u32,
     addr: &str,
-) -> Result<Fit, String> {
+) -> Result<Fit, Unfit> {
     let address = addr.to_owned();
     let place = context.member.read_linearizable(move |state| place(state, gid, &address)).await;
     let place = place.map_err(|lost| format!("{lost}: try again"))?;
@@ -49,29 +72,23 @@ pub(super) async fn new_server<M: Member>(
     let unreachable = |error| format!("{error}: correct the address or start the server first");
     let of_commands = context.servers.check_commands(addr).await.map_err(unreachable)??;
     let seen = context.servers.look(addr).await.map_err(unreachable)?;
-    refuse_unfit(addr, &seen)?;
+    refuse_unfit(addr, gid, &seen)?;
     refuse_known(context, addr, &seen).await?;
     let databases = context.servers.databases(addr).await.map_err(|error| error.to_string())?;
     let notes = match master {
-        None => first(addr, &seen, databases, epoch),
-        Some(master) => further(context, addr, &seen, databases, &master).await,
+        None => first(addr, gid, &seen, databases, epoch)?,
+        Some(master) => further(context, addr, &seen, databases, &master).await?,
     };
-    let remarks = remarks(addr, &seen.facts).into_iter().map(|remark| remark.sentence);
-    let notes = notes?.into_iter().chain(remarks).chain(of_commands).chain(rewrite(addr, &seen));
-    let notes = notes.collect();
+    let notes = notes.into_iter().chain(remarks(addr, gid, &seen.facts)).chain(of_commands);
+    let notes = notes.chain(rewrite(addr, &seen)).collect();
     Ok(Fit { notes, run_id: seen.info("run_id").to_owned() })
 }
 
 /// The note for a replica whose file is going to be rewritten, see
 /// [`config_file`](super::redis::config_file).
-fn rewrite(addr: &str, seen: &Seen) -> Option<String> {
+fn rewrite(server: &str, seen: &Seen) -> Option<Problem> {
     let file = seen.info("config_file");
-    (!seen.is_master() && !file.is_empty()).then(|| {
-        format!(
-            "{addr} already follows a master, so the leader keeps its master and its login up to \
-             date in {file}, with CONFIG REWRITE"
-        )
-    })
+    (!seen.is_master() && !file.is_empty()).then(|| problem!(FileWillBeRewritten { server, file }))
 }
 
 /// `None` if the group does not exist, or the server is already in a group.
@@ -84,12 +101,12 @@ fn place(state: &pb::State, gid: u32, addr: &str) -> Option<NewGroup> {
     Some(NewGroup { master: master.map(|server| server.address.clone()), epoch: state.epoch })
 }
 
-fn refuse_unfit(addr: &str, seen: &Seen) -> Result<(), String> {
+fn refuse_unfit(addr: &str, gid: u32, seen: &Seen) -> Result<(), Unfit> {
     kind::refuse_unsupported(addr, seen)?;
     if seen.info("loading") == "1" || seen.marks.is_none() {
-        return Err(format!("{addr} is still loading its data: add it when it has finished"));
+        return Err(format!("{addr} is still loading its data: add it when it has finished").into());
     }
-    seen.without_client(addr).map_or(Ok(()), Err)
+    seen.without_client(addr, gid).map_or(Ok(()), |problem| Err(problem.into()))
 }
 
 /// Refuses a server that is already in a group under another address. All known servers are polled
@@ -109,28 +126,26 @@ async fn refuse_known<M: Member, S: Masters>(
 
 fn first(
     addr: &str,
+    gid: u32,
     seen: &Seen,
     databases: Option<u32>,
     epoch: u64,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<Problem>, Unfit> {
     if !seen.is_master() {
         let of = &seen.facts.master_addr;
         return Err(format!(
             "{addr} is a replica of {of}, and the first server of a group must be a master: add \
              {of} first, or make {addr} a master with REPLICAOF NO ONE"
-        ));
+        )
+        .into());
     }
-    if let Some(why) = foreign(addr, seen.marks.unwrap_or_default(), epoch) {
-        return Err(why);
+    if let Some(problem) = foreign(addr, gid, seen.marks.unwrap_or_default(), epoch) {
+        return Err(problem.into());
     }
-    let mut notes: Vec<String> = kind::note_of_age(addr, seen).into_iter().collect();
-    if let Some(count) = databases.filter(|count| *count < DATABASES) {
-        notes.push(format!(
-            "{addr} has only {count} databases: clients cannot SELECT those above {}",
-            count.saturating_sub(1)
-        ));
-    }
-    Ok(notes)
+    let few =
+        |count: u32| problem!(FewDatabases { server: addr, count, last: count.saturating_sub(1) });
+    let few = databases.filter(|count| *count < DATABASES).map(few);
+    Ok(kind::note_of_age(addr, seen).into_iter().chain(few).collect())
 }
 
 async fn further<M: Member, S: Servers>(
@@ -139,7 +154,7 @@ async fn further<M: Member, S: Servers>(
     seen: &Seen,
     databases: Option<u32>,
     master: &str,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<Problem>, String> {
     // The master may be down, which may be the reason why a server is added.
     let of = context.servers.look(master).await.ok();
     let unreadable = |of: &Seen| kind::unreadable((addr, &seen.facts), (master, &of.facts));
@@ -148,12 +163,7 @@ async fn further<M: Member, S: Servers>(
     }
     refuse_fewer_databases(context, addr, databases, master).await?;
     let is_newer = of.as_ref().is_some_and(|of| !kind::can_follow(&of.facts, &seen.facts));
-    let newer = is_newer.then(|| {
-        format!(
-            "{addr} runs a newer release than {master}, which could not follow it after a \
-             failover: upgrade the other servers of the group soon"
-        )
-    });
+    let newer = is_newer.then(|| problem!(ServerNewer { server: addr, master }));
     Ok(role_notes(addr, seen, (master, of.as_ref()))?.into_iter().chain(newer).collect())
 }
 
@@ -162,14 +172,11 @@ fn role_notes(
     addr: &str,
     seen: &Seen,
     (master, of): (&str, Option<&Seen>),
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<Problem>, String> {
+    let quoted = word(addr);
     if seen.is_master() {
         let keys = seen.keys_of_clients();
-        return Ok(vec![format!(
-            "{addr} is a master with {keys} keys of its own: `codis-admin group sync --addr \
-             {typed}` makes it a replica of {master}, which replaces its data",
-            typed = codis_conventions::shell::word(addr)
-        )]);
+        return Ok(vec![problem!(NewReplicaIsMaster { server: addr, keys, quoted, master })]);
     }
     let linked = of.is_some_and(|of| seen.is_linked_to(of));
     if linked {
@@ -182,11 +189,7 @@ fn role_notes(
              master first with REPLICAOF NO ONE, or let it follow that master"
         ));
     }
-    Ok(vec![format!(
-        "{addr} follows {master}, but its link is down: `codis-admin group sync --addr {typed}` \
-         sets it up again",
-        typed = codis_conventions::shell::word(addr)
-    )])
+    Ok(vec![problem!(NewReplicaDisconnected { server: addr, master, quoted })])
 }
 
 /// A replica with fewer databases than its master would fail at the first key of a database that it

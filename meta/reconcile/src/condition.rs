@@ -1,6 +1,9 @@
-//! Problems of a server that answers: it is loading its data, refuses writes, or lags.
+//! Problems of one server: it is silent, loads its data, refuses writes, lags, or is set up badly.
 
+use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::ServerFacts;
+
+use crate::server::ServerError;
 
 /// A replica with a higher lag than this is reported, in milliseconds. The proxies'
 /// `replica_lag_max` has the same default.
@@ -72,118 +75,103 @@ pub fn is_serving(master: &ServerFacts) -> bool {
     master.error.is_empty() && !Finding::NotAdmitted.holds(master)
 }
 
-/// A line of the status about a server's setup.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Remark {
-    /// Whether it fails `status --check`.
-    pub is_problem: bool,
-    /// What was found, and what to do.
-    pub sentence: String,
-}
-
-/// What the status says about the setup of the server at `address`.
+/// What the status says about the setup of a server.
 #[must_use]
-pub fn remarks(address: &str, facts: &ServerFacts) -> Vec<Remark> {
+pub fn remarks(server: &str, group: u32, facts: &ServerFacts) -> Vec<Problem> {
     let has = |finding: Finding| finding.holds(facts);
-    let unprotected = "replicas are not protected from a restarted master";
-    let evicted = "eviction or a flush removes its fence for up to a second";
-    let login = "it needs masterauth in its configuration file if the servers have a password";
-    let lacks = match (has(Finding::NoUsers), has(Finding::NoConfig)) {
-        (false, false) => None,
-        (true, false) => Some(format!("ACL (Redis 6.0 or newer): {evicted}, and {unprotected}")),
-        (false, true) => Some(format!("CONFIG: {unprotected}, and {login}")),
-        (true, true) => Some(format!("ACL and CONFIG: {evicted}, {unprotected}, and {login}")),
-    };
-    let overridden = "ignores its requirepass, because its default user has another password or \
-                      none: remove the line `user default` from its configuration and restart it, \
-                      or make both the same";
-    let outdated = "is a master, but its configuration file could not be rewritten, and may make \
-                    it follow its former master after a restart: remove `replicaof` there";
-    let rewritten = "has had its configuration file rewritten by the leader. The line `user \
-                     default` there overrides requirepass: remove it when you change the password";
     let all = [
-        (true, has(Finding::PasswordOverridden).then(|| overridden.to_owned())),
-        (false, lacks.map(|lacks| format!("lacks a guarantee, because it does not allow {lacks}"))),
-        (false, has(Finding::FileOutdated).then(|| outdated.to_owned())),
-        (false, has(Finding::FileRewritten).then(|| rewritten.to_owned())),
+        has(Finding::PasswordOverridden).then(|| problem!(PasswordOverridden { server, group })),
+        match (has(Finding::NoUsers), has(Finding::NoConfig)) {
+            (false, false) => None,
+            (true, false) => Some(problem!(AclMissing { server, group })),
+            (false, true) => Some(problem!(ConfigMissing { server, group })),
+            (true, true) => Some(problem!(AclAndConfigMissing { server, group })),
+        },
+        has(Finding::FileOutdated).then(|| problem!(FileOutdated { server, group })),
+        has(Finding::FileRewritten).then(|| problem!(FileRewritten { server, group })),
     ];
-    let remark = |(is_problem, what): (bool, Option<String>)| {
-        Some(Remark { is_problem, sentence: format!("{address} {}", what?) })
-    };
-    all.into_iter().filter_map(remark).collect()
+    all.into_iter().flatten().collect()
 }
 
 /// The problem of a server that closes a proxy's connection because of one client's large reply, or
 /// because of large messages. All other clients lose their requests or their messages on that
 /// connection too.
-pub(super) fn limits_replies(address: &str, facts: &ServerFacts) -> Option<String> {
+pub(super) fn limits_replies(server: &str, group: u32, facts: &ServerFacts) -> Option<Problem> {
     let setting = |name: &str| facts.info.get(name).map_or("", String::as_str);
     let is_limited = |class: &str, enough: u64| {
         let words = setting(REPLIES_MAX).split(' ').skip_while(|word| *word != class);
         let mut limits = words.skip(1).take(2).filter_map(|bytes| bytes.parse::<u64>().ok());
         limits.any(|bytes| bytes != 0 && bytes < enough)
     };
-    let (requests, messages) = (("replies", "requests"), ("messages", "subscriptions"));
-    let (name, off, (large, shared)) = if is_limited("normal", u64::MAX) {
-        (REPLIES_MAX, "normal 0 0 0", requests)
+    if is_limited("normal", u64::MAX) {
+        Some(problem!(RepliesLimited {
+            server,
+            group,
+            setting: REPLIES_MAX,
+            value: "normal 0 0 0"
+        }))
     } else if !["", "0"].contains(&setting(CLIENTS_MAX)) {
-        (CLIENTS_MAX, "0", requests)
+        Some(problem!(RepliesLimited { server, group, setting: CLIENTS_MAX, value: 0 }))
     } else if is_limited("pubsub", SUBSCRIBERS_BYTES)
         && !setting(REPLIES_MAX).contains(SUBSCRIBERS_DEFAULT)
     {
-        (REPLIES_MAX, SUBSCRIBERS_MAX, messages)
+        let (setting, value) = (REPLIES_MAX, SUBSCRIBERS_MAX);
+        Some(problem!(MessagesLimited { server, group, setting, value }))
     } else {
-        return None;
-    };
-    Some(format!(
-        "{address} closes connections with large {large} ({name}), on which proxies have the \
-         {shared} of many clients: set {name} to \"{off}\" there, and limit clients at the proxies \
-         (session_output_hard, maxmemory_clients)"
-    ))
+        None
+    }
 }
 
-/// The problem, phrased to follow the server's name in a sentence. Empty if there is none. Whether
-/// the server has the right role is checked elsewhere.
-pub(super) fn trouble(facts: &ServerFacts) -> String {
+/// The problem of a server whose poll has failed.
+pub(super) fn failure(role: &str, server: &str, group: u32, error: &ServerError) -> Problem {
+    match error {
+        ServerError::Silent { why, .. } => {
+            problem!(ServerSilent { role, server, group, reason: why })
+        }
+        ServerError::Refused { what, why, .. } => {
+            problem!(ServerRefuses { role, server, group, command: what, reason: why })
+        }
+        ServerError::Outranked { .. } => {
+            problem!(ServerRefuses { role, server, group, command: "a poll", reason: error })
+        }
+    }
+}
+
+/// The problem of a server that answers. Whether it has the right role is checked elsewhere.
+pub(super) fn trouble(
+    role: &str,
+    server: &str,
+    group: u32,
+    facts: &ServerFacts,
+) -> Option<Problem> {
     let info = |name: &str| facts.info.get(name).map_or("", String::as_str);
     let number = |name: &str| info(name).parse::<u64>().unwrap_or(0);
     if info("loading") == "1" {
         let percent = info("loading_loaded_perc").split('.').next().unwrap_or_default();
         let percent = if percent.is_empty() { "0" } else { percent };
-        return format!("is loading its data ({percent} %) and answers no requests");
+        return Some(problem!(ServerLoading { role, server, group, percent }));
     }
     if facts.role != "master" {
-        let (ms, bytes) = (facts.lag_ms, facts.lag_bytes);
-        return match ms > LAG_MS_MAX {
-            true => format!("is {} s and {bytes} bytes behind its master", ms / 1000),
-            false => String::new(),
-        };
+        let (seconds, bytes) = (facts.lag_ms / 1000, facts.lag_bytes);
+        let lags = || problem!(ReplicaLags { role, server, group, seconds, bytes });
+        return (facts.lag_ms > LAG_MS_MAX).then(lags);
     }
     let (used, max) = (facts.used_memory_bytes, facts.max_memory_bytes);
     // Like Redis, do not count the buffers for replicas and the AOF.
     let counted = used.saturating_sub(number("mem_not_counted_for_evict"));
     if max > 0 && counted > max && info("maxmemory_policy") == "noeviction" {
-        return format!(
-            "refuses writes (OOM): it uses {counted} bytes, its maxmemory is {max} and its policy \
-             noeviction"
-        );
+        return Some(problem!(ServerOutOfMemory { role, server, group, used: counted, max }));
     }
-    let (good, wanted) = (number("min_slaves_good_slaves"), number("min-replicas-to-write"));
-    if good < wanted {
-        return format!(
-            "refuses writes (NOREPLICAS): {good} replicas keep up, min-replicas-to-write is \
-             {wanted}"
-        );
+    let (count, wanted) = (number("min_slaves_good_slaves"), number("min-replicas-to-write"));
+    if count < wanted {
+        return Some(problem!(ServerLacksReplicas { role, server, group, count, wanted }));
     }
     if info("aof_enabled") == "1" && info("aof_last_write_status") == "err" {
-        return "refuses writes (MISCONF): it cannot write its append-only file; see its log"
-            .into();
+        return Some(problem!(ServerAofFailed { role, server, group }));
     }
     let stops = info("stop-writes-on-bgsave-error") != "no" && info("save") != "\"\"";
-    if info("rdb_last_bgsave_status") == "err" && stops {
-        return "refuses writes (MISCONF): its last snapshot failed; see its log".into();
-    }
-    String::new()
+    (info("rdb_last_bgsave_status") == "err" && stops)
+        .then(|| problem!(ServerSnapshotFailed { role, server, group }))
 }
 
 #[cfg(test)]
@@ -210,13 +198,17 @@ mod tests {
         ] {
             let mut facts = ServerFacts::default();
             facts.info.insert(name.to_owned(), value.to_owned());
-            let said = limits_replies("a:1", &facts);
-            assert_eq!(said.is_some_and(|said| said.contains(name)), is_said, "{value}");
+            let said = limits_replies("a:1", 1, &facts);
+            assert_eq!(said.is_some_and(|said| said.text.contains(name)), is_said, "{value}");
         }
     }
 
     #[test]
     fn a_degraded_server_is_distinguished_from_a_healthy_one() {
+        let trouble = |facts: &ServerFacts| {
+            let problem = trouble("master", "a:1", 1, facts);
+            problem.as_ref().map(codis_problems::predicate).unwrap_or_default()
+        };
         let full = "role:master used_memory:120 maxmemory:100 maxmemory_policy:noeviction";
         for (info, words) in [
             ("role:master loading:1 loading_loaded_perc:41.75", "is loading its data (41 %)"),

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use codis_conventions::connection::process_v1;
+use codis_problems::problem;
 use codis_proto::meta::v1 as pb;
 use codis_state::barrier;
 use codis_state::version::V1;
@@ -172,11 +173,8 @@ pub(super) async fn run<M: Member, S: Servers>(context: &Context<M, S>) {
             Ok(()) => backoff.reset(),
             Err(FenceError::Lost(_)) => sleep(PAUSE_MIN).await,
             Err(FenceError::Failed(why)) => {
-                let sentence = format!(
-                    "proxies removed by force are not shut out yet ({tokens}): {why}. Retrying. A \
-                     master that is gone for good must be replaced, or removed from its group"
-                );
-                context.troubles.set(About::Fence, Some(sentence));
+                let problem = problem!(ProxiesNotFenced { proxies: tokens, reason: why });
+                context.troubles.set(About::Fence, Some(problem));
                 sleep(backoff.failed()).await;
             }
         }

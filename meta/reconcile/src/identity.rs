@@ -43,7 +43,7 @@ pub(super) async fn ensure_single<M: Member, S: Masters>(
         let found = twins.iter().find(|twins| twins.servers.iter().any(|(_, one)| *one == own));
         let mut servers = state.groups.values().flat_map(|group| &group.servers);
         let record = servers.find(|server| server.address == own).cloned();
-        found.map_or(Ok(record), |twins| Err(Doubt::Twin(twins.to_string())))
+        found.map_or(Ok(record), |twins| Err(Doubt::Twin(twins.problem().text)))
     });
     record.await?
 }

@@ -21,6 +21,7 @@ pub(super) fn parse(text: &str) -> ServerFacts {
     ServerFacts {
         unix_ms: unix_ms(),
         error: String::new(),
+        problem: None,
         version: kind::version(&info).to_owned(),
         master_addr: if follows {
             address::join(text("master_host"), text("master_port"))

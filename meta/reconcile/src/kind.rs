@@ -14,6 +14,7 @@
 use codis_replication::rdb::{Release, SHARED_VERSION_MAX, VALKEY_VERSION_MIN, Vendor};
 use std::collections::BTreeMap;
 
+use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::ServerFacts;
 
 use super::server::Seen;
@@ -85,15 +86,10 @@ fn refuse_old(addr: &str, seen: &Seen) -> Result<(), String> {
 }
 
 /// A warning about a server that is older than all others.
-pub(super) fn note_of_age(addr: &str, seen: &Seen) -> Option<String> {
+pub(super) fn note_of_age(server: &str, seen: &Seen) -> Option<Problem> {
     let version = &seen.facts.version;
     let old = release(version).is_none_or(|release| release < VERSION_MIN);
-    old.then(|| {
-        format!(
-            "{addr} is a Codis server based on Redis {version}: newer commands fail there, and \
-             keys can move to it only from servers as old as it is"
-        )
-    })
+    old.then(|| problem!(ServerOld { server, version }))
 }
 
 /// The program that a server runs.
@@ -248,7 +244,7 @@ mod tests {
             );
         }
         let old = Seen { facts: parse("redis_version:3.2.11"), codis: true, ..Seen::default() };
-        assert!(note_of_age("a:1", &old).is_some_and(|note| note.contains("3.2.11")));
+        assert!(note_of_age("a:1", &old).is_some_and(|note| note.text.contains("3.2.11")));
         let new = Seen { facts: parse("redis_version:7.0.0"), ..Seen::default() };
         assert_eq!(note_of_age("a:1", &new), None);
     }

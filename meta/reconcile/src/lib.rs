@@ -51,6 +51,7 @@ mod work;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use codis_problems::Problem;
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
 use codis_state::placement::Placement;
@@ -65,8 +66,8 @@ use redis::servers::RedisServers;
 use redis::{Net, Sockets};
 use troubles::Troubles;
 
-pub use check::Fit;
-pub use condition::{FINDINGS, Remark, is_serving, remarks};
+pub use check::{Fit, Unfit};
+pub use condition::{FINDINGS, is_serving, remarks};
 pub use member::{Lost, Member};
 pub use redis::{ServerDialer, TlsSettings};
 pub use sentinels::{SentinelSeen, masters_named_by};
@@ -174,7 +175,7 @@ impl DriveHandle {
     ///
     /// # Errors
     /// The server cannot be added. The message says why and what to do.
-    pub async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit, String> {
+    pub async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit, Unfit> {
         check::new_server(&self.running.context, gid, addr).await
     }
 
@@ -296,15 +297,15 @@ impl DriveHandle {
         sentinels::forget(&self.running.context, sentinel).await
     }
 
-    /// What the driver cannot do or finds wrong, one sentence each.
+    /// What the driver cannot do or finds wrong.
     #[must_use]
-    pub fn troubles(&self) -> Vec<String> {
+    pub fn troubles(&self) -> Vec<Problem> {
         self.running.context.troubles.all()
     }
 
-    /// What has happened to the servers within the last hour, one sentence each.
+    /// What has happened to the servers within the last hour.
     #[must_use]
-    pub fn news(&self) -> Vec<String> {
+    pub fn news(&self) -> Vec<Problem> {
         self.running.context.troubles.news()
     }
 }

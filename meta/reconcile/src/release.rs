@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use codis_conventions::reserved::{KEPT_KEYS, PREFIX, RESERVED_KEYS};
 use codis_conventions::text::count;
+use codis_problems::{Notes as _, problem};
 use codis_proto::admin::v1::{self as api, ReleasedServer, ServerFacts};
 use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
@@ -169,8 +170,7 @@ async fn undo(servers: &RedisServers, all: &mut [Server], force: bool) {
         servers.forget(&server.report.addr);
         let has_others = server.info("connected_slaves").parse().is_ok_and(|n: usize| n > replicas);
         if has_others {
-            let note = "it had other replicas: release those that were in a group with --addr";
-            server.report.notes.push(note.to_owned());
+            server.report.note(problem!(ReleasedHasOtherReplicas { server: server.report.addr }));
         }
     }
 }
@@ -216,9 +216,14 @@ async fn clean(
                 connection.calls(&[set(name, found)]).await?;
                 report.changes.push(format!("set {name} back to \"{found}\""));
             }
-            true if is_limit => report.notes.push(format!(
-                "{name} stays \"{wanted}\": it is from its file, or from an older release of Codis"
-            )),
+            true if is_limit => {
+                let server = &report.addr;
+                report.note(problem!(ReleasedKeepsSetting {
+                    server,
+                    setting: name,
+                    value: wanted
+                }));
+            }
             _ => {}
         }
     }
@@ -240,8 +245,8 @@ async fn clean(
         }
     }
     if !copies.is_master && !copies.has_file {
-        let note = "it has no configuration file: start it with --replicaof to make it follow";
-        report.notes.push(format!("{note} {} after a restart", report.master_addr));
+        report
+            .note(problem!(ReleasedHasNoFile { server: report.addr, master: report.master_addr }));
     }
     if server.rewrites { rewrite(connection, servers, server).await } else { Ok(()) }
 }
@@ -262,10 +267,7 @@ async fn rewrite(
         )));
     }
     server.report.changes.push(format!("saved its role and its login in {file}"));
-    server.report.notes.push(format!(
-        "Redis has also saved a line `user default` in {file}, unless it has an aclfile. That line \
-         overrides requirepass: remove it when you change the password"
-    ));
+    server.report.note(problem!(ReleasedFileHasUser { server: server.report.addr, file }));
     Ok(())
 }
 
@@ -282,13 +284,14 @@ async fn check_link(servers: &RedisServers, replica: &mut Server, cleaned: &[Str
         if let Ok(Ok([info, keys])) = ask.await.map(<[_; 2]>::try_from) {
             let (facts, has_keys) = (info::parse(&info.into_text()), keys.integer() != Some(0));
             if facts.sync_in_progress {
-                return report
-                    .notes
-                    .push(format!("it is copying the data of {}", facts.master_addr));
+                let (server, master) = (&report.addr, facts.master_addr);
+                return report.note(problem!(ReleasedIsCopying { server, master }));
             }
             if facts.master_link_up && !(has_keys && is_cleaned) {
-                let stay = "it keeps the reserved keys for as long as its master has them";
-                return report.notes.extend(has_keys.then(|| stay.to_owned()));
+                if has_keys {
+                    report.note(problem!(ReleasedKeepsKeys { server: report.addr }));
+                }
+                return;
             }
         }
         sleep(LOOK_EVERY).await;

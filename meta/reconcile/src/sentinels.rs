@@ -18,6 +18,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use codis_problems::problem;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::settings::{self, Setting};
@@ -253,7 +254,8 @@ async fn round<M: Member>(
         let names = answer.as_ref().map(BTreeMap::keys).into_iter().flatten();
         let masters = names.filter(|name| wanted.is_own(name)).cloned().collect();
         let trouble = answer.as_ref().err().cloned().unwrap_or_default();
-        shown.insert(address.clone(), api::Sentinel { addr: address.clone(), masters, trouble });
+        let sentinel = api::Sentinel { addr: address.clone(), masters, trouble, problem: None };
+        shown.insert(address.clone(), sentinel);
     }
     for group in wanted.groups.iter().filter(|group| !group.promoting) {
         if follow_switch(context, wanted, group, &answers).await? {
@@ -285,10 +287,9 @@ async fn round<M: Member>(
         }
     }
     context.troubles.retain_sentinels(|address| shown.contains_key(address));
-    for (address, sentinel) in &shown {
-        let sentence = format!("the sentinel {address} is out of sync: {}", sentinel.trouble);
-        let sentence = (!sentinel.trouble.is_empty()).then_some(sentence);
-        context.troubles.set(About::Sentinel(address.clone()), sentence);
+    for (sentinel, api::Sentinel { trouble: reason, problem, .. }) in &mut shown {
+        *problem = (!reason.is_empty()).then(|| problem!(SentinelOutOfSync { sentinel, reason }));
+        context.troubles.set(About::Sentinel(sentinel.clone()), problem.clone());
     }
     show(context, shown);
     Ok(())

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 
 use codis_conventions::connection;
+use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::ServerFacts;
 
 /// The numbers under the reserved keys of a server. They never decrease.
@@ -46,13 +47,8 @@ pub struct Seen {
 impl Seen {
     /// The problem of a server on which proxies cannot name their connections and the leader cannot
     /// kill them.
-    pub(super) fn without_client(&self, address: &str) -> Option<String> {
-        let answer = self.no_client.as_ref()?;
-        Some(format!(
-            "{address} answers CLIENT with an error ({answer}), which proxies and this group need: \
-             take `rename-command CLIENT` out of its configuration, or allow the command to the \
-             default user, and restart it"
-        ))
+    pub(super) fn without_client(&self, server: &str, group: u32) -> Option<Problem> {
+        Some(problem!(ClientCommandMissing { server, group, reason: self.no_client.as_ref()? }))
     }
 
     /// A field of INFO; empty if it is missing.

@@ -190,9 +190,10 @@ async fn follow<M: Member, S: Masters>(
     };
     // Barriers may have written newer fences since the state was read.
     let now = context.member.read_linearizable(|state| state.epoch).await?;
-    let of_others = foreign(master, held, now);
-    if let Some(why) = of_others.or_else(|| foreign(address, seen.marks.unwrap_or_default(), now)) {
-        return Ok(Err(Objection::Refuse(why)));
+    let of_others = foreign(master, group.id, held, now);
+    let marks = seen.marks.unwrap_or_default();
+    if let Some(problem) = of_others.or_else(|| foreign(address, group.id, marks, now)) {
+        return Ok(Err(Objection::Refuse(problem.text)));
     }
     let followed = async {
         if !server.has_followed && server.deposed.is_none() && seen.is_master() {

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use codis_problems::Problem;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long news are shown.
 const NEWS_FOR: Duration = Duration::from_secs(3600);
 
-/// The subject of a problem. Each subject has one message at a time.
+/// The subject of a problem. Each subject has one problem at a time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum About {
     /// Proxies that were removed by force and could not be shut out.
@@ -32,50 +33,50 @@ pub(super) enum About {
 /// The current problems.
 #[derive(Debug, Default)]
 pub(super) struct Troubles {
-    sentences: Mutex<BTreeMap<About, String>>,
+    problems: Mutex<BTreeMap<About, Problem>>,
     /// The latest event of each group that is over, but that operators must hear of.
-    news: Mutex<BTreeMap<u32, (Instant, String)>>,
+    news: Mutex<BTreeMap<u32, (Instant, Problem)>>,
 }
 
 impl Troubles {
     /// Sets the problem of `about`; `None` if there is none. A new problem is logged, but not one
     /// of which only the numbers have changed.
-    pub(super) fn set(&self, about: About, sentence: Option<String>) {
-        let mut sentences = self.sentences.lock();
-        match sentence {
+    pub(super) fn set(&self, about: About, problem: Option<Problem>) {
+        let mut problems = self.problems.lock();
+        match problem {
             None => {
                 if let (Some(was), About::Server(address) | About::Condition(address)) =
-                    (sentences.remove(&about), &about)
+                    (problems.remove(&about), &about)
                 {
-                    tracing::info!("{address} has recovered; the problem was: {was}");
+                    tracing::info!("{address} has recovered; the problem was: {}", was.text);
                 }
             }
-            Some(sentence) => {
-                if !sentences.get(&about).is_some_and(|known| is_alike(known, &sentence)) {
-                    tracing::warn!("{sentence}");
+            Some(problem) => {
+                if !problems.get(&about).is_some_and(|known| is_alike(&known.text, &problem.text)) {
+                    tracing::warn!("{}", problem.text);
                 }
-                sentences.insert(about, sentence);
+                problems.insert(about, problem);
             }
         }
     }
 
     /// Logs an event of a group, and keeps it for [`NEWS_FOR`].
-    pub(super) fn announce(&self, group: u32, sentence: String) {
-        tracing::warn!("{sentence}");
+    pub(super) fn announce(&self, group: u32, problem: Problem) {
+        tracing::warn!("{}", problem.text);
         let mut news = self.news.lock();
-        news.insert(group, (Instant::now(), sentence));
+        news.insert(group, (Instant::now(), problem));
     }
 
-    pub(super) fn news(&self) -> Vec<String> {
+    pub(super) fn news(&self) -> Vec<Problem> {
         let mut news = self.news.lock();
         news.retain(|_, (at, _)| at.elapsed() < NEWS_FOR);
-        news.values().map(|(_, sentence)| sentence.clone()).collect()
+        news.values().map(|(_, problem)| problem.clone()).collect()
     }
 
     /// Removes the servers that are not `known`.
     pub(super) fn retain_servers(&self, known: impl Fn(&str) -> bool) {
-        let mut sentences = self.sentences.lock();
-        sentences.retain(|about, _| match about {
+        let mut problems = self.problems.lock();
+        problems.retain(|about, _| match about {
             About::Server(address)
             | About::Condition(address)
             | About::Script(address)
@@ -86,18 +87,19 @@ impl Troubles {
 
     /// Removes the sentinels that are not `known`.
     pub(super) fn retain_sentinels(&self, known: impl Fn(&str) -> bool) {
-        let mut sentences = self.sentences.lock();
-        sentences.retain(|about, _| !matches!(about, About::Sentinel(address) if !known(address)));
+        let mut problems = self.problems.lock();
+        problems.retain(|about, _| !matches!(about, About::Sentinel(address) if !known(address)));
     }
 
     pub(super) fn clear(&self) {
-        self.sentences.lock().clear();
+        self.problems.lock().clear();
     }
 
-    /// All problems.
-    pub(super) fn all(&self) -> Vec<String> {
-        let sentences = self.sentences.lock();
-        sentences.values().cloned().collect()
+    /// All problems but the conditions, which the facts of servers have.
+    pub(super) fn all(&self) -> Vec<Problem> {
+        let problems = self.problems.lock();
+        let shown = problems.iter().filter(|(about, _)| !matches!(about, About::Condition(_)));
+        shown.map(|(_, problem)| problem.clone()).collect()
     }
 }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use codis_conventions::connection;
 use codis_conventions::copies::ADMITTED;
 use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, MOVER_KEY, ORDER_KEY, TICK_KEY, WAIT_KEY};
+use codis_problems::Problem;
 use tokio::time::Instant;
 
 use super::marks::{self, COPIED, Held, TAKE_OVER, raise_marks, write_marks};
@@ -53,7 +54,7 @@ impl RedisServers {
     pub(super) async fn check_commands(
         &self,
         address: &str,
-    ) -> Result<Result<Vec<String>, String>, ServerError> {
+    ) -> Result<Result<Vec<Problem>, String>, ServerError> {
         let checked = async {
             let mut connection = self.connect(address).await?;
             let word = replicaof(&mut connection).await?;

@@ -1,5 +1,7 @@
 //! All changes: the rule of each one, its sentence for the history, and who may request it.
 
+use std::collections::BTreeSet;
+
 use super::placement::shown;
 use super::refusal::Refusal;
 use super::text::ranges;
@@ -7,6 +9,7 @@ use super::{
     actions, barrier, groups, hours, identity, members, placement_rules, product, promotion,
     proxies, restore, sentinels, settings, slots, sync,
 };
+use codis_problems::{Phrase, phrase};
 use codis_proto::meta::v1 as pb;
 use pb::SlotStep;
 use pb::command::Change;
@@ -93,128 +96,128 @@ pub fn is_for_operators(change: &Change) -> bool {
     )
 }
 
-/// Describes an accepted change in a sentence, for the history: "group 1 is created".
-///
-/// The web page shows it in English, unless its `sentences.js` has a translation.
+/// Describes an accepted change, for the history: "group 1 is created".
 #[must_use]
-pub fn describe(change: &Change) -> String {
+pub fn describe(change: &Change) -> Phrase {
     match change {
-        Change::ProductCreate(it) => format!("the product {} is created", it.name),
-        Change::GroupCreate(it) => format!("group {} is created", it.group),
-        Change::GroupRemove(it) => format!("group {} is removed", it.group),
-        Change::ServerAdd(it) => format!("{} is added to group {}", it.address, it.group),
-        Change::ServerRemove(it) => format!("{} was removed from group {}", it.address, it.group),
-        Change::ServerSetReplicaReads(it) => {
-            let word = if it.enabled { "may" } else { "may not" };
-            format!("{} {word} serve reads as a replica", it.address)
+        Change::ProductCreate(it) => phrase!(ProductCreated { name: it.name }),
+        Change::GroupCreate(it) => phrase!(GroupCreated { group: it.group }),
+        Change::GroupRemove(it) => phrase!(GroupRemoved { group: it.group }),
+        Change::ServerAdd(it) => phrase!(ServerAdded { server: it.address, group: it.group }),
+        Change::ServerRemove(it) => phrase!(ServerRemoved { server: it.address, group: it.group }),
+        Change::ServerSetReplicaReads(it) => match it.enabled {
+            true => phrase!(ReadsAllowed { server: it.address }),
+            false => phrase!(ReadsForbidden { server: it.address }),
+        },
+        Change::GroupSetWriteAcks(it) => match it.replicas {
+            Some(0) => phrase!(AcksOff { group: it.group }),
+            Some(count) => phrase!(AcksSet { group: it.group, count }),
+            None => phrase!(AcksDefault { group: it.group }),
+        },
+        Change::SlotsAssign(it) => {
+            let pb::SlotRange { first, last } = it.slots.unwrap_or_default();
+            phrase!(SlotsAssigned { first, last, group: it.group })
         }
-        Change::GroupSetWriteAcks(it) => {
-            let when = match it.replicas {
-                Some(0) => "as soon as the master has them".to_owned(),
-                Some(replicas) => format!("when {replicas} replicas have them"),
-                None => "according to the setting write_acks".to_owned(),
-            };
-            format!("writes to group {} are acknowledged {when}", it.group)
+        Change::SlotsOffline(it) => {
+            let pb::SlotRange { first, last } = it.slots.unwrap_or_default();
+            phrase!(SlotsUnassigned { first, last })
         }
-        Change::SlotsAssign(it) => format!("{} are on group {}", slots_of(it.slots), it.group),
-        Change::SlotsOffline(it) => format!("{} are offline", slots_of(it.slots)),
-        Change::SlotActionCreate(it) => {
-            let (mut targets, slots) = match &it.moves[..] {
-                [] if it.count > 0 => {
-                    (vec![it.target], format!("{} slots of group {}", it.count, it.from))
-                }
-                [] => (vec![it.target], slots_of(it.slots)),
-                moves => {
-                    let slots = ranges(moves.iter().map(|one| one.slot));
-                    (moves.iter().map(|one| one.target).collect(), format!("slots {slots}"))
-                }
-            };
-            targets.sort_unstable();
-            targets.dedup();
-            let targets: Vec<String> = targets.iter().map(u32::to_string).collect();
-            format!("{slots} will move to group {}", targets.join(", "))
+        Change::SlotActionCreate(it) => queued(it),
+        Change::SlotActionCancel(it) => {
+            let pb::SlotRange { first, last } = it.slots.unwrap_or_default();
+            phrase!(MovesCancelled { first, last })
         }
-        Change::SlotActionCancel(it) => format!("moves of {} are cancelled", slots_of(it.slots)),
         Change::SlotActionAdvance(it) => {
             let slots = ranges(it.slots.iter().copied());
+            let step = step_name(it.step().as_str_name(), "SLOT_STEP_");
             match it.step() {
-                SlotStep::GiveUp => format!("moves of slots {slots} were abandoned: {}", it.reason),
-                step => format!("slots {slots}: {}", step_name(step.as_str_name(), "SLOT_STEP_")),
+                SlotStep::GiveUp => phrase!(MovesGivenUp { slots, reason: it.reason }),
+                _ => phrase!(MovesAdvanced { slots, step }),
             }
         }
-        Change::SlotsSwept(it) => format!("group {} has no old copies of moved slots", it.group),
+        Change::SlotsSwept(it) => phrase!(SlotsSwept { group: it.group }),
         Change::PlacementEdit(it) => match (rules(&it.remove), rules(&it.add)) {
-            (None, None) => "a change of placement rules is cancelled".to_owned(),
-            (None, Some(added)) => format!("placement rules are added for {added}"),
-            (Some(removed), None) => format!("placement rules are removed for {removed}"),
-            (Some(removed), Some(added)) => {
-                format!("placement rules are changed from {removed} to {added}")
-            }
+            (None, None) => phrase!(RulesCancelled {}),
+            (None, Some(added)) => phrase!(RulesAdded { added }),
+            (Some(removed), None) => phrase!(RulesRemoved { removed }),
+            (Some(removed), Some(added)) => phrase!(RulesChanged { removed, added }),
         },
         Change::PlacementAdvance(it) => {
-            let step = step_name(it.step().as_str_name(), "PLACEMENT_STEP_");
-            format!("placement rules: {step}")
+            phrase!(RulesAdvanced { step: step_name(it.step().as_str_name(), "PLACEMENT_STEP_") })
         }
-        Change::PlacementSwept(it) => {
-            format!("group {} has no keys of past placement rules", it.group)
-        }
+        Change::PlacementSwept(it) => phrase!(RulesSwept { group: it.group }),
         Change::GroupPromoteBegin(it) => {
-            format!("group {}: {} will become its master", it.group, it.target)
+            phrase!(PromotionBegun { group: it.group, server: it.target })
         }
         Change::GroupFailover(it) => {
-            format!("group {}: {} replaces its master: {}", it.group, it.target, it.reason)
+            phrase!(FailoverBegun { group: it.group, server: it.target, reason: it.reason })
         }
         Change::GroupPromoteAdvance(it) => {
             let step = step_name(it.step().as_str_name(), "PROMOTE_STEP_");
-            format!("group {}: the change of its master is {step}", it.group)
+            phrase!(PromotionAdvanced { group: it.group, step })
         }
         Change::GroupPromoteAbort(it) => {
-            format!("group {}: the change of its master was abandoned: {}", it.group, it.reason)
+            phrase!(PromotionAborted { group: it.group, reason: it.reason })
         }
-        Change::GroupPromoteFinish(it) => {
-            format!("group {}: the change of its master is over", it.group)
-        }
-        Change::GroupSyncBegin(it) => format!("{} will be synced", it.address),
-        Change::GroupSyncAdvance(it) => format!("{} is being synced", it.address),
-        Change::GroupSyncFinish(it) if it.failure.is_empty() => format!("{} is synced", it.address),
-        Change::GroupSyncFinish(it) => format!("{} is not synced: {}", it.address, it.failure),
-        Change::ServersSeen(it) => seen(it),
+        Change::GroupPromoteFinish(it) => phrase!(PromotionFinished { group: it.group }),
+        Change::GroupSyncBegin(it) => phrase!(SyncQueued { server: it.address }),
+        Change::GroupSyncAdvance(it) => phrase!(SyncBegun { server: it.address }),
+        Change::GroupSyncFinish(it) => match it.failure.as_str() {
+            "" => phrase!(SyncFinished { server: it.address }),
+            reason => phrase!(SyncFailed { server: it.address, reason }),
+        },
+        Change::ServersSeen(it) => phrase!(ServersSeen { facts: seen(it) }),
         Change::ProxyRegister(it) => {
-            format!("the proxy at {} has registered as {}", it.proxy_addr, it.token)
+            phrase!(ProxyRegistered { address: it.proxy_addr, proxy: it.token })
         }
-        Change::ProxyOnline(it) => format!("proxy {} is connected again", it.token),
-        Change::ProxyOffline(it) if it.stopped => format!("proxy {} has stopped", it.token),
-        Change::ProxyOffline(it) => format!("proxy {} is lost", it.token),
-        Change::ProxyRemove(it) => format!("proxy {} is removed", it.token),
+        Change::ProxyOnline(it) => phrase!(ProxyConnected { proxy: it.token }),
+        Change::ProxyOffline(it) if it.stopped => phrase!(ProxyStopped { proxy: it.token }),
+        Change::ProxyOffline(it) => phrase!(ProxyLost { proxy: it.token }),
+        Change::ProxyRemove(it) => phrase!(ProxyRemoved { proxy: it.token }),
         Change::ProxyAck(it) => {
             let one = |(token, acked): (&String, &pb::proxy_ack::Acked)| {
                 format!("{token} has applied epoch {}", acked.epoch)
             };
-            it.proxies.iter().map(one).collect::<Vec<_>>().join(", ")
+            phrase!(ProxiesAcknowledged { epochs: listed(it.proxies.iter().map(one)) })
         }
-        Change::FenceAdvance(it) if it.masters.is_empty() => {
-            format!("removed proxies are shut out of every master: {}", it.tokens.join(", "))
-        }
-        Change::FenceAdvance(it) => {
-            let masters: Vec<&str> = it.masters.values().map(String::as_str).collect();
-            format!("no proxy older than epoch {} uses {}", it.epoch, masters.join(", "))
-        }
-        Change::SentinelAdd(it) => format!("the sentinel {} monitors the masters", it.address),
-        Change::SentinelRemove(it) => format!("the sentinel {} is removed", it.address),
+        Change::FenceAdvance(it) => match it.masters.is_empty() {
+            true => phrase!(ProxiesFenced { proxies: listed(&it.tokens) }),
+            false => phrase!(FenceRaised { epoch: it.epoch, masters: listed(it.masters.values()) }),
+        },
+        Change::SentinelAdd(it) => phrase!(SentinelAdded { sentinel: it.address }),
+        Change::SentinelRemove(it) => phrase!(SentinelRemoved { sentinel: it.address }),
         Change::SettingsSet(it) => {
             let one = |(name, value): (&String, &String)| match value.as_str() {
                 "" => format!("{name} = default"),
                 value => format!("{name} = {value}"),
             };
-            format!("settings: {}", it.values.iter().map(one).collect::<Vec<_>>().join(", "))
+            phrase!(SettingsSet { values: listed(it.values.iter().map(one)) })
         }
-        Change::MemberStarted(it) => format!("member {} has started", it.id),
-        Change::MemberChange(it) if it.address.is_empty() => format!("member {} is removed", it.id),
-        Change::MemberChange(it) => format!("member {} is added at {}", it.id, it.address),
-        Change::HourPassed(it) => format!("{} hours have passed", it.hours),
-        Change::VersionRaise(_) => "the upgrade is complete".to_owned(),
-        Change::StateRestore(_) => "a backup is restored".to_owned(),
+        Change::MemberStarted(it) => phrase!(MemberStarted { member: it.id }),
+        Change::MemberChange(it) => match it.address.as_str() {
+            "" => phrase!(MemberRemoved { member: it.id }),
+            address => phrase!(MemberAdded { member: it.id, address }),
+        },
+        Change::HourPassed(it) => phrase!(HoursPassed { hours: it.hours }),
+        Change::VersionRaise(_) => phrase!(VersionRaised {}),
+        Change::StateRestore(_) => phrase!(BackupRestored {}),
     }
+}
+
+fn queued(it: &pb::SlotActionCreate) -> Phrase {
+    let (pb::SlotRange { first, last }, target) = (it.slots.unwrap_or_default(), it.target);
+    match &it.moves[..] {
+        [] if it.count > 0 => phrase!(CountQueued { count: it.count, group: it.from, target }),
+        [] => phrase!(RangeQueued { first, last, target }),
+        moves => {
+            let targets = listed(moves.iter().map(|one| one.target).collect::<BTreeSet<_>>());
+            phrase!(PlanQueued { slots: ranges(moves.iter().map(|one| one.slot)), targets })
+        }
+    }
+}
+
+fn listed(items: impl IntoIterator<Item: ToString>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }
 
 fn seen(it: &pb::ServersSeen) -> String {
@@ -225,10 +228,8 @@ fn seen(it: &pb::ServersSeen) -> String {
         ("far behind its master", in_step(false).map(|(server, _)| server).collect()),
         ("back, and left unchanged", it.kept.keys().collect()),
     ];
-    let said = lists.iter().filter(|(_, servers)| !servers.is_empty()).map(|(what, servers)| {
-        let servers: Vec<&str> = servers.iter().map(|server| server.as_str()).collect();
-        format!("{what}: {}", servers.join(", "))
-    });
+    let said = lists.iter().filter(|(_, servers)| !servers.is_empty());
+    let said = said.map(|(what, servers)| format!("{what}: {}", listed(servers)));
     let mut said: Vec<String> = said.collect();
     if !it.guarded.is_empty() {
         said.push(format!(
@@ -239,15 +240,9 @@ fn seen(it: &pb::ServersSeen) -> String {
     said.join("; ")
 }
 
-fn slots_of(range: Option<pb::SlotRange>) -> String {
-    let range = range.unwrap_or_default();
-    format!("slots {} to {}", range.first, range.last)
-}
-
 /// The keys that placement rules apply to; `None` without rules.
 fn rules(rules: &[pb::PlacementRule]) -> Option<String> {
-    let keys = rules.iter().map(shown).collect::<Vec<_>>().join(", ");
-    (!rules.is_empty()).then_some(keys)
+    (!rules.is_empty()).then(|| listed(rules.iter().map(shown)))
 }
 
 fn step_name(name: &str, prefix: &str) -> String {
@@ -260,7 +255,8 @@ mod tests {
 
     #[test]
     fn a_plan_of_moves_is_described_by_its_slots_and_targets() {
-        let describe = |change| describe(&Change::SlotActionCreate(change));
+        let describe =
+            |change| codis_problems::english(&describe(&Change::SlotActionCreate(change)));
         let moves = [(7, 3), (5, 2), (6, 3)];
         let moves = moves.map(|(slot, target)| pb::SlotMove { slot, from: 1, target }).to_vec();
         let plan = pb::SlotActionCreate { moves, ..Default::default() };

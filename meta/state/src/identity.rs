@@ -7,11 +7,11 @@
 //! servers have the same run id, no operation starts in their groups that could delete keys.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use super::limits::NAME_BYTES_MAX;
 use super::refusal::Refusal;
 use super::{groups, text};
+use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 
@@ -28,17 +28,12 @@ impl Twins<'_> {
     pub fn concern(&self, group: u32) -> bool {
         self.servers.iter().any(|(of, _)| *of == group)
     }
-}
 
-impl fmt::Display for Twins<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [(group, address), (other_group, other)] = self.servers;
-        write!(
-            f,
-            "{address} of group {group} and {other} of group {other_group} lead to one server: \
-             slots cannot move, and no server can be synced or promoted there. Correct the host \
-             names, or remove the wrong address from its group (`codis-admin group del`)"
-        )
+    /// What operators are told.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        let [(group, server), (other_group, other)] = self.servers;
+        problem!(ServerTwice { server, group, other, other_group })
     }
 }
 
@@ -68,7 +63,7 @@ pub(super) fn refuse_twins(data: &pb::State, groups: &BTreeSet<u32>) -> Result<(
     let found = found.iter().find(|twins| groups.iter().any(|group| twins.concern(*group)));
     match found {
         None => Ok(()),
-        Some(twins) => Err(Refusal::new(Code::ServerTwice, twins.to_string())),
+        Some(twins) => Err(Refusal::new(Code::ServerTwice, twins.problem().text)),
     }
 }
 
@@ -79,7 +74,7 @@ pub(super) fn refuse_twin(data: &pb::State, address: &str) -> Result<(), Refusal
     let is_target = |twins: &&Twins<'_>| twins.servers.iter().any(|(_, one)| *one == address);
     match twins.iter().find(is_target) {
         None => Ok(()),
-        Some(twins) => Err(Refusal::new(Code::ServerTwice, twins.to_string())),
+        Some(twins) => Err(Refusal::new(Code::ServerTwice, twins.problem().text)),
     }
 }
 

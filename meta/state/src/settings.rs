@@ -6,6 +6,7 @@
 use super::limits::{TEXT_BYTES_MAX, WRITE_ACKS_MAX};
 use super::refusal::Refusal;
 use super::{text as texts, version};
+use codis_problems::{Phrase, english, phrase};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use std::collections::BTreeMap;
@@ -183,21 +184,33 @@ impl Values {
     /// Describes the valid values, for messages.
     #[must_use]
     pub fn describe(&self) -> String {
+        english(&self.phrase())
+    }
+
+    /// The same, for translations.
+    #[must_use]
+    pub fn phrase(&self) -> Phrase {
+        let size = |bytes| with_unit(bytes, &SIZE_UNITS);
+        let time = |micros| with_unit(micros, &TIME_UNITS);
+        match *self {
+            Self::Number(min, max) => phrase!(Numbers { min, max }),
+            Self::Size(min, max) => phrase!(Sizes { min: size(min), max: size(max) }),
+            Self::Time(min, max) => phrase!(Times { min: time(min), max: time(max) }),
+            Self::Text => phrase!(Texts { bytes: TEXT_BYTES_MAX }),
+            Self::Flag | Self::Choice(_) => {
+                let (last, others) = self.choices().split_last().unwrap_or((&"", &[]));
+                phrase!(Choices { others: others.join(" or "), last })
+            }
+        }
+    }
+
+    /// All valid values, if they are a few words.
+    #[must_use]
+    pub fn choices(&self) -> &'static [&'static str] {
         match self {
-            Self::Number(min, max) => format!("a whole number from {min} to {max}"),
-            Self::Size(min, max) => format!(
-                "a size from {} to {}",
-                with_unit(*min, &SIZE_UNITS),
-                with_unit(*max, &SIZE_UNITS)
-            ),
-            Self::Time(min, max) => format!(
-                "a time from {} to {}",
-                with_unit(*min, &TIME_UNITS),
-                with_unit(*max, &TIME_UNITS)
-            ),
-            Self::Flag => "true or false".into(),
-            Self::Choice(words) => words.join(" or "),
-            Self::Text => format!("a text of at most {TEXT_BYTES_MAX} bytes"),
+            Self::Flag => &["true", "false"],
+            Self::Choice(words) => words,
+            _ => &[],
         }
     }
 
@@ -217,8 +230,7 @@ impl Values {
                 let micros = parse_unit(text, &TIME_UNITS, SECOND)?;
                 (*min..=*max).contains(&micros).then(|| with_unit(micros, &TIME_UNITS))
             }
-            Self::Flag => ["true", "false"].contains(&text).then(|| text.into()),
-            Self::Choice(words) => words.contains(&text).then(|| text.into()),
+            Self::Flag | Self::Choice(_) => self.choices().contains(&text).then(|| text.into()),
             Self::Text => {
                 texts::check_text("setting", text, TEXT_BYTES_MAX).is_ok().then(|| text.into())
             }

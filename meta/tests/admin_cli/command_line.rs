@@ -65,6 +65,7 @@ fn an_error_in_json_names_the_violated_rule() {
     let error: serde_json::Value = serde_json::from_str(&ended.stderr).expect("JSON");
     let expected = serde_json::json!({
         "error": "there is no group 9", "code": "NOT_FOUND", "refusal": "GROUP_UNKNOWN",
+        "problem": null,
     });
     assert_eq!(error, expected);
 }
@@ -202,8 +203,9 @@ fn a_change_waits_for_the_proxies_unless_told_not_to() {
     assert_eq!(fake.held().wait_ms, Some(2000));
     let ended = at(&served.address, "--json group create --gid 2 --no-wait").done();
     assert_eq!(fake.held().wait_ms, Some(0));
-    let expected =
-        serde_json::json!({ "index": 2, "epoch": 2, "proxies_waiting": ["aa"], "notes": [] });
+    let expected = serde_json::json!({
+        "index": 2, "epoch": 2, "proxies_waiting": ["aa"], "notes": [], "problems": [],
+    });
     assert_eq!(ended.json(), expected);
 }
 

@@ -184,6 +184,7 @@ fn suggest(fake: &Fake) {
         remedy: "codis-admin placement add --keys 'my:*' --tag 'my'".into(),
         requests: vec![request],
         relocations: Vec::new(),
+        phrase: None,
     };
     fake.held().suggestions.suggestions = vec![one];
 }

@@ -26,11 +26,17 @@ const PROMISED: &str = "tests/interfaces/promised.txt";
 fn no_promised_item_is_removed_or_changes_its_type() {
     let built = Path::new(env!("CARGO_BIN_EXE_codis-meta"));
     let other = env::var_os("CODIS_INTERFACES_OF").filter(|folder| !folder.is_empty());
+    let is_this_build = other.is_none();
     let programs = Programs::beside(other.map_or(built.into(), |of| PathBuf::from(of).join("any")));
     let mut promised = List::parse(&fs::read_to_string(PROMISED).expect("the list can be read"));
 
     let mut found = List::default();
     flags::observe(&programs, &mut found);
+    // Most problems appear only during faults, so their codes are taken from the catalogue.
+    for entry in codis_problems::catalogue::ENTRIES.iter().filter(|_| is_this_build) {
+        found.add(format!("problem {}", entry.code), list::ANY);
+        entry.arguments.iter().for_each(|name| found.add(format!("problem {}", entry.code), name));
+    }
     let product = Product::start(&programs);
     grpc::observe(&product, &mut found);
     admin::settings(&product, &promised, &mut found);

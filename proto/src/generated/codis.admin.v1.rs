@@ -26,7 +26,7 @@ pub struct Call {
     pub operator: ::prost::alloc::string::String,
 }
 /// The reply to a successful change.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Changed {
     /// The index of the change in the log.
     #[prost(uint64, tag = "1")]
@@ -40,6 +40,9 @@ pub struct Changed {
     /// Notes for the operator; may be empty.
     #[prost(string, repeated, tag = "4")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The notes, with their codes.
+    #[prost(message, repeated, tag = "5")]
+    pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeRequest {
@@ -92,6 +95,9 @@ pub struct Status {
     /// Not set by leaders before cluster version 3.
     #[prost(message, optional, tag = "13")]
     pub upgrade: ::core::option::Option<Upgrade>,
+    /// The warnings, with their codes.
+    #[prost(message, repeated, tag = "14")]
+    pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
 }
 /// How far an upgrade has come. It is complete when the two versions are equal.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -141,6 +147,8 @@ pub mod watch_event {
         /// The change as a sentence: "group 1 is created".
         #[prost(string, tag = "4")]
         pub text: ::prost::alloc::string::String,
+        #[prost(message, optional, tag = "5")]
+        pub phrase: ::core::option::Option<super::super::super::problem::v1::Phrase>,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Event {
@@ -214,6 +222,9 @@ pub struct Server {
     /// Set while the server must still become a replica after a failover.
     #[prost(message, optional, tag = "7")]
     pub deposed: ::core::option::Option<super::super::meta::v1::Deposed>,
+    /// Why the server is not as it should be; not set if it is.
+    #[prost(message, optional, tag = "8")]
+    pub problem: ::core::option::Option<super::super::problem::v1::Problem>,
 }
 /// What a server reports about itself.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -265,6 +276,9 @@ pub struct ServerFacts {
     /// a sentence that begins with the server's address.
     #[prost(string, tag = "17")]
     pub trouble: ::prost::alloc::string::String,
+    /// The error or else the trouble, with its code.
+    #[prost(message, optional, tag = "18")]
+    pub problem: ::core::option::Option<super::super::problem::v1::Problem>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddServerRequest {
@@ -286,7 +300,7 @@ pub struct Sentinels {
     #[prost(message, repeated, tag = "1")]
     pub sentinels: ::prost::alloc::vec::Vec<Sentinel>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Sentinel {
     #[prost(string, tag = "1")]
     pub addr: ::prost::alloc::string::String,
@@ -296,6 +310,8 @@ pub struct Sentinel {
     /// Why the sentinel does not watch what it should; empty if it does.
     #[prost(string, tag = "3")]
     pub trouble: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub problem: ::core::option::Option<super::super::problem::v1::Problem>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddSentinelRequest {
@@ -385,7 +401,7 @@ pub struct Released {
     #[prost(bool, tag = "2")]
     pub done: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReleasedServer {
     #[prost(string, tag = "1")]
     pub addr: ::prost::alloc::string::String,
@@ -401,6 +417,9 @@ pub struct ReleasedServer {
     /// Why the server is not released, or not completely.
     #[prost(string, tag = "5")]
     pub error: ::prost::alloc::string::String,
+    /// The notes, with their codes.
+    #[prost(message, repeated, tag = "6")]
+    pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SyncProgress {
@@ -530,6 +549,9 @@ pub struct PlacementSuggestions {
     /// What the suggestions do not cover, one sentence each.
     #[prost(string, repeated, tag = "2")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The notes, with their codes.
+    #[prost(message, repeated, tag = "3")]
+    pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlacementSuggestion {
@@ -545,6 +567,9 @@ pub struct PlacementSuggestion {
     /// An estimate of the keys that the rules would move to other groups.
     #[prost(message, repeated, tag = "4")]
     pub relocations: ::prost::alloc::vec::Vec<Relocation>,
+    /// The remedy, for translations.
+    #[prost(message, optional, tag = "5")]
+    pub phrase: ::core::option::Option<super::super::problem::v1::Phrase>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Relocation {
@@ -571,6 +596,12 @@ pub struct MovesChecked {
     /// moves.
     #[prost(string, repeated, tag = "4")]
     pub no_room: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The notes, with their codes.
+    #[prost(message, repeated, tag = "5")]
+    pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+    /// The entries of `room` and `no_room`, with their codes.
+    #[prost(message, repeated, tag = "6")]
+    pub capacity: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetMovesRequest {}
@@ -609,6 +640,9 @@ pub struct Moves {
     /// For each target that had no room for the keys, until slots have moved there: what to do.
     #[prost(string, repeated, tag = "12")]
     pub full: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The entries of `kept`, `full` and `evicting`, with their codes.
+    #[prost(message, repeated, tag = "13")]
+    pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
 }
 /// Old copies that are still needed: the servers of the source must keep running.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -638,7 +672,7 @@ pub struct Move {
     pub action: ::core::option::Option<super::super::meta::v1::SlotAction>,
 }
 /// A group that slots move away from, and the progress of its migrator.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MoveSource {
     #[prost(uint32, tag = "1")]
     pub gid: u32,
@@ -672,6 +706,8 @@ pub struct MoveSource {
     /// Why the migrator cannot continue; empty if it can.
     #[prost(string, tag = "12")]
     pub trouble: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "13")]
+    pub problem: ::core::option::Option<super::super::problem::v1::Problem>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RebalanceRequest {
@@ -739,6 +775,9 @@ pub struct RebalancePlan {
     /// Notes for the operator.
     #[prost(string, repeated, tag = "4")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The notes, with their codes.
+    #[prost(message, repeated, tag = "5")]
+    pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlannedMove {
@@ -811,11 +850,14 @@ pub struct RestartProxyRequest {
     #[prost(fixed64, tag = "2")]
     pub process: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProxyDone {
     /// Notes for the operator, one sentence each.
     #[prost(string, repeated, tag = "1")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The notes, with their codes.
+    #[prost(message, repeated, tag = "2")]
+    pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindProxiesRequest {}
@@ -932,7 +974,7 @@ pub struct Settings {
     #[prost(message, repeated, tag = "1")]
     pub settings: ::prost::alloc::vec::Vec<Setting>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Setting {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -945,6 +987,12 @@ pub struct Setting {
     pub values: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub about: ::prost::alloc::string::String,
+    /// `values`, for translations.
+    #[prost(message, optional, tag = "6")]
+    pub phrase: ::core::option::Option<super::super::problem::v1::Phrase>,
+    /// All valid values, if they are a few words.
+    #[prost(string, repeated, tag = "7")]
+    pub choices: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetSettingsRequest {

@@ -249,7 +249,7 @@ pub struct Stopping {
     pub succeeded: bool,
 }
 /// The outcome of an order.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Done {
     #[prost(uint64, tag = "1")]
     pub number: u64,
@@ -259,6 +259,9 @@ pub struct Done {
     /// Why the order failed; empty if it succeeded.
     #[prost(string, tag = "3")]
     pub error: ::prost::alloc::string::String,
+    /// The notes, with their codes. Proxies of release 91a07b94 leave it empty.
+    #[prost(message, repeated, tag = "4")]
+    pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberMessage {

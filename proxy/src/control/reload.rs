@@ -8,6 +8,7 @@
 use super::state::State;
 use crate::config::{Loaded, ProxyConfig};
 use crate::tls;
+use codis_problems::{Problem, problem};
 use codis_service::tls::{TlsError, Written, written};
 use parking_lot::Mutex;
 use std::path::PathBuf;
@@ -82,21 +83,19 @@ pub(super) enum ReloadError {
     Tls(#[from] TlsError),
 }
 
-/// Reloads settings, users and certificates. Returns notes for the operator, one sentence each.
-pub(super) fn reload(state: &State) -> Result<Vec<String>, ReloadError> {
+/// Reloads settings, users and certificates. Returns notes for the operator.
+pub(super) fn reload(state: &State) -> Result<Vec<Problem>, ReloadError> {
     state.source.note_settings();
     let loaded = (state.source.read)().map_err(ReloadError::Settings)?;
     let renewed =
         state.change_config(|config| Ok::<_, ReloadError>(config.renew(&loaded.config)))?;
-    let mut notes = loaded.warnings;
+    let remarks = loaded.warnings.iter().map(|remark| problem!(ProxyRemark { remark }));
+    let mut notes: Vec<Problem> = remarks.collect();
     if !renewed.changed.is_empty() {
-        notes.push(format!("changed: {}", renewed.changed.join(", ")));
+        notes.push(problem!(SettingsChanged { settings: renewed.changed.join(", ") }));
     }
     if !renewed.fixed.is_empty() {
-        notes.push(format!(
-            "needs a restart (codis-admin proxy restart): {}",
-            renewed.fixed.join(", ")
-        ));
+        notes.push(problem!(SettingsNeedRestart { settings: renewed.fixed.join(", ") }));
     }
     Ok(notes)
 }
@@ -106,7 +105,7 @@ pub(super) fn reload_and_log(state: &State) {
     match reload(state) {
         Ok(notes) => {
             info!("reloaded the settings");
-            notes.iter().for_each(|note| info!("{note}"));
+            notes.iter().for_each(|note| info!("{}", note.text));
         }
         Err(error) => error!("the settings stay as they were: {error}"),
     }

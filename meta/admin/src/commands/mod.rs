@@ -142,7 +142,7 @@ impl Session {
         force: bool,
         wait: Wait,
     ) -> Result<(), Failure> {
-        let what = describe(&change);
+        let what = codis_problems::english(&describe(&change));
         let request =
             api::ChangeRequest { force, ..api::ChangeRequest::new(self.change(wait), change) };
         let changed = self.client.call(request, async |api, q| api.change(q).await).await?;

@@ -7,6 +7,7 @@ use crate::output::{self, MoveBar};
 use crate::{Failure, output::Progress};
 use clap::{Args, ValueEnum};
 use codis_conventions::text::count;
+use codis_problems::{Code, Notes as _, problem};
 use codis_proto::admin::v1 as api;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -219,7 +220,10 @@ impl Session {
             let request = api::MigrateSlotsRequest { moves, ..Default::default() };
             let checked = self.check(&request).await?;
             let parted = parted(&checked);
-            plan.notes.extend(checked.room.into_iter().chain(checked.notes).chain(parted));
+            plan.notes.extend(checked.room.into_iter().chain(checked.notes));
+            let room = checked.capacity.into_iter().filter(|it| Code::RoomEnough.is_of(it));
+            plan.problems.extend(room.chain(checked.problems));
+            plan = plan.with_notes(parted.map(|details| problem!(PlanBreaksRequests { details })));
             no_room = checked.no_room;
         }
         let is_run = consent.confirm && !plan.moves.is_empty();

@@ -65,7 +65,8 @@ pub(crate) fn advice(args: impl IntoIterator<Item = OsString>) -> Option<String>
             arg.strip_prefix(flag).is_some_and(|rest| rest.is_empty() || rest.starts_with('='))
         })
     };
-    let renamed = FLAGS.iter().find(|(flag, _)| typed(flag)).map(|(flag, command)| {
+    let found = FLAGS.iter().find(|(flag, _)| typed(flag));
+    let renamed = found.map(|(flag, command)| {
         format!("{flag} is a flag of Codis's codis-admin. Here it is: codis-admin {command}")
     });
     let gone = || {
@@ -74,9 +75,9 @@ pub(crate) fn advice(args: impl IntoIterator<Item = OsString>) -> Option<String>
         })
     };
     // --dashboard only gave the address, so any other flag is more useful for the hint.
-    match renamed {
-        Some(advice) if !advice.starts_with("--dashboard ") => Some(advice),
-        dashboard => gone().or(dashboard),
+    match found {
+        Some((flag, _)) if *flag != "--dashboard" => renamed,
+        _ => gone().or(renamed),
     }
 }
 

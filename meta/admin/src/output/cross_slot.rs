@@ -82,6 +82,7 @@ mod tests {
         let found = api::PlacementSuggestions {
             suggestions: vec![of(vec![request.clone()])],
             notes: vec!["b:1 does not answer: its keys are not included".into()],
+            ..Default::default()
         };
         let shown = suggestions(&found);
         let lines: Vec<&str> = shown.lines().collect();

@@ -128,6 +128,12 @@ pub(crate) fn complain(failure: &Failure, json: bool) {
         Failure::Call(error) => (error.code(), error.rule()),
         Failure::Said(_) => ("FAILED".to_owned(), None),
     };
-    let error = serde_json::json!({ "error": failure.to_string(), "code": code, "refusal": rule });
+    let problem = match failure {
+        Failure::Call(error) => error.problem().as_ref().map(json::of_problem),
+        Failure::Said(_) => None,
+    };
+    let error = serde_json::json!({
+        "error": failure.to_string(), "code": code, "refusal": rule, "problem": problem,
+    });
     eprintln!("{error}");
 }

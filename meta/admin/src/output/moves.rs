@@ -3,6 +3,7 @@
 use super::tables::{bytes, table};
 use api::rebalance_request::By;
 use codis_conventions::text::count;
+use codis_problems::{Code, Problem, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use codis_state::ranges;
@@ -66,13 +67,13 @@ pub(crate) fn moves(moves: &api::Moves) -> String {
     for source in moves.sources.iter().filter(|source| !source.trouble.is_empty()) {
         parts.push(format!("group {} is waiting: {}", source.gid, source.trouble));
     }
-    let waits = |why: &&String| {
-        moves.sources.iter().any(|it| !it.trouble.is_empty() && why.ends_with(&it.trouble))
-    };
-    parts.extend(moves.full.iter().filter(|why| !waits(why)).cloned());
+    let waits = moves.sources.iter().map(|source| &source.trouble);
+    let told: Vec<&String> = waits.chain(moves.unsafe_moves.iter().map(|it| &it.reason)).collect();
+    let is_new = |it: &&Problem| it.arguments.get("reason").is_none_or(|why| !told.contains(&why));
+    let new = |code: Code| texts(moves.problems.iter().filter(|it| code.is_of(it)).filter(is_new));
+    parts.extend(new(Code::TargetFull));
     parts.extend(moves.unsafe_moves.iter().map(unsafe_move));
-    let is_told = |why: &&String| moves.unsafe_moves.iter().any(|one| why.ends_with(&one.reason));
-    parts.extend(moves.kept.iter().filter(|why| !is_told(why)).cloned());
+    parts.extend(new(Code::OldCopiesKept));
     parts.push(format!(
         "moved under this leader: {}, {} and {}, slowest barrier {}",
         count(moves.slots_done, "slot"),

@@ -147,6 +147,8 @@ pub(crate) fn members(members: &api::Members) -> String {
     format!("{led}, entry {} is committed\n{table}", members.commit_index)
 }
 
+const SYNC: &str = ": sync it";
+
 /// The groups with their servers.
 fn servers(groups: &[api::Group]) -> String {
     if groups.is_empty() {
@@ -160,15 +162,12 @@ fn servers(groups: &[api::Group]) -> String {
         }
         let master = group.servers.first().map(|master| master.addr.as_str());
         let facts = group.servers.first().and_then(|master| master.facts.as_ref());
-        let has_master = facts.is_some_and(codis_reconcile::is_serving);
+        // Without its master, a replica may have the only copy of the data.
+        let advice = if facts.is_some_and(codis_reconcile::is_serving) { SYNC } else { "" };
         for (place, server) in group.servers.iter().enumerate() {
             let first = |text: u32| if place == 0 { text.to_string() } else { String::new() };
             let facts = server.facts.clone().unwrap_or_default();
-            let (mut state, good) = server_state(server, master.filter(|_| place > 0));
-            // Without its master, a replica may have the only copy of the data.
-            if let Some(alone) = state.strip_suffix(": sync it").filter(|_| !has_master) {
-                state = alone.to_owned();
-            }
+            let (state, good) = server_state(server, master.filter(|_| place > 0), advice);
             let mut name = server.addr.clone();
             if !server.datacenter.is_empty() {
                 name.push_str(&format!(" ({})", server.datacenter));
@@ -213,8 +212,8 @@ pub(crate) fn groups(groups: &[api::Group]) -> String {
 }
 
 /// The state of a server, and whether it is as expected. `master` is the server that it should
-/// follow.
-fn server_state(server: &api::Server, master: Option<&str>) -> (String, bool) {
+/// follow, and `advice` says how.
+fn server_state(server: &api::Server, master: Option<&str>, advice: &str) -> (String, bool) {
     if let Some(sync) = &server.sync {
         return (
             if sync.running { "being synced" } else { "waiting to be synced" }.to_owned(),
@@ -222,7 +221,10 @@ fn server_state(server: &api::Server, master: Option<&str>) -> (String, bool) {
         );
     }
     if !server.sync_failure.is_empty() {
-        return (format!("not synced: {}", server.sync_failure), false);
+        // No sync of a kept server has failed. Its text says that it is not synced, and why.
+        let is_kept = server.deposed.as_ref().is_some_and(|deposed| deposed.kept);
+        let lead = if is_kept { "" } else { "not synced: " };
+        return (format!("{lead}{}", server.sync_failure), false);
     }
     if server.deposed.is_some() {
         return ("will become a replica when it answers".to_owned(), false);
@@ -236,11 +238,11 @@ fn server_state(server: &api::Server, master: Option<&str>) -> (String, bool) {
             trouble => (trouble.to_owned(), false),
         },
         Some(facts) if is_master => (format!("is a replica of {}", facts.master_addr), false),
-        Some(facts) if facts.role == "master" => ("is not a replica: sync it".to_owned(), false),
+        Some(facts) if facts.role == "master" => (format!("is not a replica{advice}"), false),
         Some(facts)
             if master.is_some_and(|master| !facts.master_addr.eq_ignore_ascii_case(master)) =>
         {
-            (format!("follows {}: sync it", facts.master_addr), false)
+            (format!("follows {}{advice}", facts.master_addr), false)
         }
         Some(facts) if facts.master_link_up => match facts.trouble.as_str() {
             "" if facts.lag_ms < 1000 => ("ok".to_owned(), true),
@@ -392,6 +394,18 @@ mod tests {
     }
 
     #[test]
+    fn a_server_is_called_not_synced_once() {
+        for (kept, why, expected) in [
+            (true, "it is not synced: it has 3 writes", "it is not synced: it has 3 writes"),
+            (false, "no room", "not synced: no room"),
+        ] {
+            let deposed = Some(meta::Deposed { kept, ..Default::default() });
+            let server = api::Server { deposed, sync_failure: why.into(), ..Default::default() };
+            assert_eq!(server_state(&server, Some("a:1"), SYNC), (expected.to_owned(), false));
+        }
+    }
+
+    #[test]
     fn groups_whose_writes_wait_for_replicas_are_named() {
         let group = |gid, write_acks| api::Group { gid, write_acks, ..Default::default() };
         let shown = groups(&[group(1, 0), group(2, 1)]);
@@ -426,12 +440,12 @@ mod tests {
         };
         let server = api::Server { facts: Some(facts), ..Default::default() };
         let expected = ("no connection to 10.0.0.1:6379".to_owned(), false);
-        assert_eq!(server_state(&server, Some("10.0.0.1:6379")), expected);
+        assert_eq!(server_state(&server, Some("10.0.0.1:6379"), SYNC), expected);
         let expected = ("follows 10.0.0.1:6379: sync it".to_owned(), false);
-        assert_eq!(server_state(&server, Some("10.0.0.2:6379")), expected);
+        assert_eq!(server_state(&server, Some("10.0.0.2:6379"), SYNC), expected);
         let deposed = Some(meta::Deposed::default());
         let expected = ("will become a replica when it answers".to_owned(), false);
-        assert_eq!(server_state(&api::Server { deposed, ..server }, Some("a:1")), expected);
+        assert_eq!(server_state(&api::Server { deposed, ..server }, Some("a:1"), SYNC), expected);
     }
 
     #[test]
@@ -453,7 +467,7 @@ mod tests {
         ] {
             let server = api::Server { facts: Some(facts), ..Default::default() };
             let master = (!is_master).then_some("a:1");
-            assert_eq!(server_state(&server, master), (expected.to_owned(), good));
+            assert_eq!(server_state(&server, master, SYNC), (expected.to_owned(), good));
         }
     }
 

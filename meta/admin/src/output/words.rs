@@ -48,7 +48,7 @@ pub(crate) fn left(addr: &str, found: &api::TakenOver) -> String {
 pub(crate) fn released(released: &api::Released) -> String {
     let mut text = String::new();
     for server in &released.servers {
-        let api::ReleasedServer { addr, master_addr, changes, notes, error } = server;
+        let api::ReleasedServer { addr, master_addr, changes, notes, error, .. } = server;
         let state = match (error.is_empty(), master_addr.is_empty()) {
             (false, _) => "is not completely released".to_owned(),
             (true, true) => "is released, and is a master".to_owned(),
@@ -193,7 +193,13 @@ mod tests {
         let time_unix_ms = 1_700_000_000_123;
         let command = Command { client: 1, time_unix_ms, ..Default::default() };
         let text = "group 4 is created".to_owned();
-        let change = api::watch_event::Change { index: 9, epoch: 2, command: Some(command), text };
+        let change = api::watch_event::Change {
+            index: 9,
+            epoch: 2,
+            command: Some(command),
+            text,
+            phrase: None,
+        };
         let event_ = api::WatchEvent { event: Some(api::watch_event::Event::Change(change)) };
         assert_eq!(
             event(&event_),

@@ -57,6 +57,13 @@ impl ClientError {
         let (Self::Refused(status) | Self::RefusedAgain(status)) = self else { return None };
         status.metadata().get(RULE_KEY)?.to_str().ok()
     }
+
+    /// The problem for which the call was refused, if the member has named one.
+    #[must_use]
+    pub fn problem(&self) -> Option<codis_problems::Problem> {
+        let (Self::Refused(status) | Self::RefusedAgain(status)) = self else { return None };
+        codis_problems::attached(status)
+    }
 }
 
 /// The last error of each member that was tried.

@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use codis_problems::Problem;
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
 
 use crate::server::Servers;
 use codis_reconcile::moves::{Memory, Verdicts};
-use codis_reconcile::{DriveHandle, Fit, KeySample, Lost, SentinelSeen, SlotWeight};
+use codis_reconcile::{DriveHandle, Fit, KeySample, Lost, SentinelSeen, SlotWeight, Unfit};
 
 #[tonic::async_trait]
 impl Servers for DriveHandle {
-    async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit, String> {
+    async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit, Unfit> {
         DriveHandle::check_new_server(self, gid, addr).await
     }
 
@@ -72,11 +73,11 @@ impl Servers for DriveHandle {
         DriveHandle::forget_masters(self, sentinel).await
     }
 
-    fn troubles(&self) -> Vec<String> {
+    fn troubles(&self) -> Vec<Problem> {
         DriveHandle::troubles(self)
     }
 
-    fn news(&self) -> Vec<String> {
+    fn news(&self) -> Vec<Problem> {
         DriveHandle::news(self)
     }
 }

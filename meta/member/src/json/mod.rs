@@ -6,6 +6,7 @@ mod deprecated;
 
 use std::sync::LazyLock;
 
+use codis_problems::Problem;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage as _, SerializeOptions};
 use serde_json::Value;
@@ -40,6 +41,22 @@ pub fn of<M: Message>(name: &str, message: &M) -> Result<Value, JsonError> {
     let description = descriptions().get_message_by_name(name);
     let description = description.ok_or_else(|| JsonError::Unknown(name.to_owned()))?;
     of_dynamic(&DynamicMessage::decode(description, message.encode_to_vec().as_slice())?)
+}
+
+/// A problem as JSON.
+#[must_use]
+pub fn of_problem(problem: &Problem) -> Value {
+    of("codis.problem.v1.Problem", problem).expect("a problem has only texts, numbers and enums")
+}
+
+/// The body of an HTTP reply that is refused because of a problem.
+pub(crate) fn error(problem: &Problem) -> Value {
+    serde_json::json!({ "error": problem.text, "problem": of_problem(problem) })
+}
+
+/// The problem for which a call has failed; null if its status has none.
+pub(crate) fn attached(status: &tonic::Status) -> Value {
+    codis_problems::attached(status).as_ref().map_or(Value::Null, of_problem)
 }
 
 /// A dynamic message, which carries its own descriptor, as JSON.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
 use parking_lot::Mutex;
 use pb::command::Change;
@@ -46,19 +47,15 @@ impl Failover {
         self.steps.last().is_some_and(|(step, _)| ["ended", "aborted"].contains(step))
     }
 
-    /// What happened and when, as a sentence.
-    fn words(&self, group: u32) -> String {
+    /// What happened and when.
+    fn problem(&self, group: u32) -> Problem {
         let began = self.steps.first().map_or(0, |(_, at)| *at);
         let after =
             |(step, at): &(&str, u64)| format!("{step} after {} ms", at.saturating_sub(began));
         let steps: Vec<String> = self.steps.iter().skip(1).map(after).collect();
         let steps = if steps.is_empty() { "still running".to_owned() } else { steps.join(", ") };
-        format!(
-            "the failover of group {group} to {} began at {} ({steps}). Its old master: {}",
-            self.target,
-            time_text(began),
-            self.reason
-        )
+        let (successor, time) = (&self.target, time_text(began));
+        problem!(Failover { group, successor, time, steps, reason: self.reason })
     }
 }
 
@@ -118,11 +115,11 @@ impl Counters {
         latest.iter().map(|(group, failover)| (*group, failover.steps.clone())).collect()
     }
 
-    /// The failovers of the last hour, one sentence each.
-    pub(super) fn news(&self) -> Vec<String> {
+    /// The failovers of the last hour.
+    pub(super) fn news(&self) -> Vec<Problem> {
         let latest = self.latest.lock();
         let news = latest.iter().filter(|(_, failover)| failover.heard.elapsed() < NEWS);
-        news.map(|(group, failover)| failover.words(*group)).collect()
+        news.map(|(group, failover)| failover.problem(*group)).collect()
     }
 }
 
@@ -148,14 +145,14 @@ mod tests {
         assert!(counters.news().is_empty(), "a planned promotion");
         let began = pb::GroupFailover { group: 7, target, reason, ..Default::default() };
         happens(1_000, Change::GroupFailover(began));
-        let words = counters.news().pop().expect("a failover");
+        let words = counters.news().pop().expect("a failover").text;
         assert!(words.contains("group 7 to b:2 began at 1970-01-01T00:00:01Z (still"), "{words}");
         happens(1_020, step(pb::PromoteStep::Prepared));
         happens(1_050, step(pb::PromoteStep::Finished));
         let end = pb::GroupPromoteFinish { group: 7, epoch: 1, ..Default::default() };
         happens(1_300, Change::GroupPromoteFinish(end));
         happens(9_000, step(pb::PromoteStep::Prepared));
-        let words = counters.news().pop().expect("a failover");
+        let words = counters.news().pop().expect("a failover").text;
         let steps = "(prepared after 20 ms, switched after 50 ms, ended after 300 ms). ";
         assert!(words.ends_with(&format!("{steps}Its old master: it is down")), "{words}");
         assert_eq!(counters.steps()[&7].len(), 4);

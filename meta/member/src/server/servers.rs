@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use codis_problems::Problem;
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
 
 use codis_reconcile::moves::{Memory, Verdicts};
-use codis_reconcile::{Fit, KeySample, Lost, SentinelSeen, SlotWeight};
+use codis_reconcile::{Fit, KeySample, Lost, SentinelSeen, SlotWeight, Unfit};
 
 /// The Redis servers, as the leader talks to them.
 #[tonic::async_trait]
@@ -16,7 +17,7 @@ pub trait Servers: Send + Sync + 'static {
     ///
     /// # Errors
     /// Why it may not.
-    async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit, String>;
+    async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit, Unfit>;
 
     /// Queries every server now, and records in the state what has to be recorded there.
     ///
@@ -102,12 +103,11 @@ pub trait Servers: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Problems with the servers: what failed there, or is not as it should be. One sentence per
-    /// problem.
-    fn troubles(&self) -> Vec<String>;
+    /// Problems with the servers: what failed there, or is not as it should be.
+    fn troubles(&self) -> Vec<Problem>;
 
-    /// Recent events that need no remedy, such as the restart of a master. One sentence per event.
-    fn news(&self) -> Vec<String> {
+    /// Recent events that need no remedy, such as the restart of a master.
+    fn news(&self) -> Vec<Problem> {
         Vec::new()
     }
 }

@@ -23,6 +23,7 @@ use super::votes;
 use crate::auth::{Guard, Token};
 use crate::config::HttpCompat;
 use crate::transport::{Hall, MemberService, Peers};
+use codis_problems::{problem, unavailable};
 use codis_raft::node::Node;
 
 /// What this member's pages show about it.
@@ -173,9 +174,7 @@ impl Services {
     pub(crate) fn begun(&self) -> Result<Arc<Serving>, Status> {
         match &*self.stage.borrow() {
             Stage::Begun(serving) => Ok(Arc::clone(serving)),
-            Stage::Starting(what) => {
-                Err(Status::unavailable(format!("this member is starting: {what}")))
-            }
+            Stage::Starting(reason) => Err(unavailable(&problem!(MemberStarting { reason }))),
             Stage::Stopping => Err(stopping()),
         }
     }

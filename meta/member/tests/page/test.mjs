@@ -374,6 +374,31 @@ async function callMember(page, method, body) {
   assert.equal(refusal, '', method);
 }
 
+/** Problems and the history are translated by their codes. Other texts stay as they are. */
+async function translate(browser, [member]) {
+  const page = await open(browser, member, { locale: 'zh-CN' });
+  const warning = (text) => page.locator('.health li', { hasText: text });
+  const slots = await fetch(`http://${member}/api/admin/ListSlots`, {
+    method: 'POST', headers: { 'Content-Type': 'application/json' },
+  });
+  const gid = (await slots.json()).slots[7].group;
+  await callMember(page, 'OfflineSlots', { beg: 7, end: 7 });
+  await warning('1 个槽位不在任何组上，第一个是 7').getByRole('button', { name: '分配' }).waitFor();
+  await callMember(page, 'AssignSlots', { beg: 7, end: 7, gid });
+  await page.evaluate(() => { location.hash = '#/history'; });
+  await page.getByText(`槽位 7–7 已分配到组 ${gid}`).waitFor();
+
+  const old = { epoch: 1, severe: ['<b>from 91a07b94</b>'], notes: ['a note'] };
+  const newer = { ...old, problems: [{ code: 'New', remedy: 99, text: '<b>from later</b>' }] };
+  for (const [live, text] of [[old, old.severe[0]], [newer, newer.problems[0].text]]) {
+    const body = `event: full\ndata: ${JSON.stringify(live)}\n\n`;
+    await page.route('**/api/live', (route) => route.fulfill({ body }));
+    await page.goto(`http://${member}/`);
+    await page.locator('.health li.bad', { hasText: text }).waitFor();
+  }
+  await page.close();
+}
+
 /**
  * What the page offers when something is wrong: the buttons beside warnings, and dialogs that ask
  * first.
@@ -661,6 +686,7 @@ async function test(browser) {
     await step('a replica becomes the master', () => promote(page, cluster));
     await step('a setting is saved, and the history names who did it', () => saveSetting(page));
     await step('a hot key and a busy client are shown', () => findHotKey(page, cluster));
+    await step('problems are translated', () => translate(browser, cluster.members));
     await step('nothing keeps anybody out, in light and dark and on a phone', async () => {
       await checkAccess(page, 'light');
       const dark = await open(browser, cluster.members[0], {

@@ -1,5 +1,6 @@
 //! The status for operators.
 
+use codis_problems::{problem, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_proto::meta::v1::command::Change;
@@ -40,11 +41,13 @@ async fn the_status_warns_of_problems() {
     member.make_group(1, &["a:1"]).await;
     let error = "connection refused".to_owned();
     member.servers.show("a:1", api::ServerFacts { error, ..Default::default() });
-    *member.servers.troubles.lock() = vec!["p cannot be shut out".to_owned()];
-    let warnings = status(&member).await.warnings;
+    let fence = problem!(ProxiesNotFenced { proxies: "p", reason: "a:1 does not answer" });
+    *member.servers.troubles.lock() = vec![fence.clone()];
+    let api::Status { warnings, problems, severe_warnings, .. } = status(&member).await;
     assert!(warnings[0].contains("1024 slots belong to no group"), "{warnings:?}");
     assert!(warnings[1].contains("a:1 of group 1 does not answer"), "{warnings:?}");
-    assert_eq!(warnings[2], "p cannot be shut out");
+    assert_eq!(problems[2], fence);
+    assert_eq!((texts(&problems), severe_warnings), (warnings, 3));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,6 @@
 //! Calls that make a single change: their effects, and how they are refused.
 
+use codis_problems::problem;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_proto::meta::v1::command::Change;
@@ -45,9 +46,10 @@ async fn groups_servers_and_slots_are_created_and_removed() {
         addr: addr.into(),
         datacenter: "east".into(),
     };
-    *member.servers.notes.lock() = vec!["it is a bit old".to_owned()];
+    let old = problem!(ServerOld { server: "host-a:1", version: "3.2" });
+    *member.servers.notes.lock() = vec![old.clone()];
     let added = admin.add_server(add("Host-A:1")).await.expect("added").into_inner();
-    assert_eq!(added.notes, ["it is a bit old"]);
+    assert_eq!((added.notes, added.problems), (vec![old.text.clone()], vec![old]));
     admin.add_server(add("host-b:1")).await.expect("added");
     let reads = pb::ServerSetReplicaReads { group: 1, address: "host-b:1".into(), enabled: true };
     admin.change(request(Change::ServerSetReplicaReads(reads))).await.expect("set");

@@ -9,6 +9,7 @@ use codis_member::auth::Token;
 use codis_member::config::HttpCompat;
 use codis_member::server::{self, About, Parts, Servers, Services, Tls};
 use codis_member::transport::{Dialer, Hall, Me, Peers};
+use codis_problems::Problem;
 use codis_proto::admin::v1 as api;
 use codis_proto::admin::v1::admin_client::AdminClient;
 use codis_proto::link::v1::link_client::LinkClient;
@@ -16,7 +17,7 @@ use codis_proto::meta::v1 as pb;
 use codis_raft::node::{Node, NodeConfig, Stopper};
 use codis_raft::{Config, DiskStore, Founding, Identity};
 use codis_reconcile::moves::Memory;
-use codis_reconcile::{Fit, KeySample, Lost, SentinelSeen, SlotWeight};
+use codis_reconcile::{Fit, KeySample, Lost, SentinelSeen, SlotWeight, Unfit};
 use codis_state::State;
 use codis_testbed::{PATIENCE, free_port};
 use parking_lot::Mutex;
@@ -41,11 +42,11 @@ const GROUP: u64 = 77;
 pub(crate) struct FakeServers {
     /// Why new servers are refused, if they are.
     pub(crate) refusal: Mutex<Option<String>>,
-    pub(crate) notes: Mutex<Vec<String>>,
+    pub(crate) notes: Mutex<Vec<Problem>>,
     pub(crate) facts: Mutex<Arc<BTreeMap<String, api::ServerFacts>>>,
     /// What the servers report when they are asked, if it differs from `facts`.
     pub(crate) answers: Mutex<Option<Arc<BTreeMap<String, api::ServerFacts>>>>,
-    pub(crate) troubles: Mutex<Vec<String>>,
+    pub(crate) troubles: Mutex<Vec<Problem>>,
     /// The masters on which the fence was written.
     pub(crate) prepared: Mutex<Vec<String>>,
     pub(crate) moves: Mutex<api::Moves>,
@@ -61,9 +62,9 @@ pub(crate) struct FakeServers {
 
 #[tonic::async_trait]
 impl Servers for FakeServers {
-    async fn check_new_server(&self, _gid: u32, _addr: &str) -> Result<Fit, String> {
+    async fn check_new_server(&self, _gid: u32, _addr: &str) -> Result<Fit, Unfit> {
         match self.refusal.lock().clone() {
-            Some(why) => Err(why),
+            Some(why) => Err(why.into()),
             None => {
                 let notes = self.notes.lock().clone();
                 Ok(Fit { notes, ..Fit::default() })
@@ -121,7 +122,7 @@ impl Servers for FakeServers {
         seen.get(addr).cloned().ok_or_else(|| format!("{addr} does not answer"))
     }
 
-    fn troubles(&self) -> Vec<String> {
+    fn troubles(&self) -> Vec<Problem> {
         self.troubles.lock().clone()
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
 use pb::command::Change;
@@ -29,7 +30,7 @@ const STEP_DOWN_EVERY: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone)]
 pub(crate) enum Action {
     /// Sets or clears a problem that `status` shows.
-    Report(About, Option<String>),
+    Report(About, Option<Problem>),
     Log(String),
     Remember(Note),
     /// Lets replicas and proxies use the master in its current run.
@@ -89,7 +90,7 @@ pub(crate) async fn run<M: Member, S: Masters>(
     actions.reverse();
     while let Some(action) = actions.pop() {
         match action {
-            Action::Report(about, sentence) => context.troubles.set(about, sentence),
+            Action::Report(about, problem) => context.troubles.set(about, problem),
             Action::Log(sentence) => tracing::warn!("{sentence}"),
             Action::Remember(note) => outcome.notes.push(note),
             Action::Admit(admission) => {
@@ -101,10 +102,11 @@ pub(crate) async fn run<M: Member, S: Masters>(
                 }
             }
             Action::Renew(marks) => {
-                let master = &group.master.address;
-                let error = context.servers.raise(master, marks).await.err();
-                let problem = error.map(|error| format!("cannot renew the fence: {error}"));
-                context.troubles.set(About::Server(master.clone()), problem);
+                let (server, group) = (&group.master.address, group.id);
+                let error = context.servers.raise(server, marks).await.err();
+                let problem =
+                    error.map(|reason| problem!(FenceNotRenewed { server, group, reason }));
+                context.troubles.set(About::Server(server.clone()), problem);
             }
             Action::CutOff => outcome.uncut = Some(cut_off(context, group, HURRY).await),
             Action::FailOver { successor, cut_off, reason } => {
@@ -132,7 +134,7 @@ pub(crate) async fn run<M: Member, S: Masters>(
                 let seen = pb::ServersSeen { kept: [(address, why)].into(), ..Default::default() };
                 record(context, Change::ServersSeen(seen)).await?;
             }
-            Action::EndScript(address) => end_script(context, address).await,
+            Action::EndScript(address) => end_script(context, group.id, address).await,
             Action::Protect { address, run_id, link } => {
                 outcome.notes.extend(protect(context, group.id, (address, run_id), link).await);
             }
@@ -211,7 +213,9 @@ async fn admit_master<M: Member, S: Masters>(
     // A former leader must not admit a master that the current leader is about to replace.
     let Some(Group { id, fence, .. }) = unchanged(context, group).await? else { return Ok(None) };
     let admitted = admit(context, admission, id, fence).await;
-    let problem = |error| format!("clients cannot use the master of group {id} yet: {error}");
+    let problem = |reason: &ServerError| {
+        problem!(MasterNotAdmitted { server: admission.address(), group: id, reason })
+    };
     context.troubles.set(About::Master(id), admitted.as_ref().err().map(problem));
     Ok(admitted.ok().map(|()| Note::Admitted(Box::new(admission.seen().clone()))))
 }
@@ -227,15 +231,13 @@ async fn fail_over<M: Member, S: Masters>(
     let Successor { address: target, data: (tick, acks), donor } = successor;
     let (id, master) = (group.id, &group.master.address);
     let said = format!("group {id}: {target} replaces its master {master}: {reason}");
+    let twice = problem!(SuccessorTwice { server: master, group: id, successor: target, reason });
     let (sync_steps, donor) = (group.sync_steps, donor.unwrap_or_default());
     let change =
         pb::GroupFailover { group: id, target, reason, tick, cut_off, acks, sync_steps, donor };
     match context.member.step(Change::GroupFailover(change), now.epoch).await? {
         Ok(_) => tracing::warn!("{said}"),
-        Err(pb::RefusalCode::ServerTwice) => {
-            let why = "but that server has another address in the groups too: see the warnings";
-            context.troubles.set(About::Master(id), Some(format!("{said}; {why}")));
-        }
+        Err(pb::RefusalCode::ServerTwice) => context.troubles.set(About::Master(id), Some(twice)),
         // The group has changed meanwhile, and is checked again.
         Err(_) => {}
     }
@@ -254,16 +256,13 @@ async fn step_down<M: Member, S>(context: &Context<M, S>) {
 }
 
 /// The script's client has been told that the server is lost.
-async fn end_script<M, S: Masters>(context: &Context<M, S>, address: String) {
+async fn end_script<M, S: Masters>(context: &Context<M, S>, group: u32, address: String) {
     let stays = match context.servers.end_script(&address).await {
         Ok(()) => {
             tracing::warn!("ended the script that {address} ran when it was replaced");
             None
         }
-        Err(error) => Some(format!(
-            "{address} cannot follow its successor, because it still runs the script for which it \
-             was replaced ({error}). Send it SHUTDOWN NOSAVE, and start it again"
-        )),
+        Err(reason) => Some(problem!(ScriptRunning { server: address, group, reason })),
     };
     context.troubles.set(About::Script(address), stays);
 }
@@ -278,12 +277,7 @@ async fn protect<M, S: Masters>(
         Ok(link) => context.servers.protect(&address, &link).await.ok()?,
         Err(why) => Some(why),
     };
-    let sentence = why.as_ref().map(|why| {
-        format!(
-            "{address} of group {group} is not protected: if its master is restarted without its \
-             data, it copies that ({why})"
-        )
-    });
-    context.troubles.set(About::Unprotected(address.clone()), sentence);
+    let problem = |reason: &String| problem!(ReplicaUnprotected { server: address, group, reason });
+    context.troubles.set(About::Unprotected(address.clone()), why.as_ref().map(problem));
     Some(Note::Protected { address, run_id, failed: why.is_some() })
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
+use codis_problems::{Problem, problem, texts};
 use codis_proto::admin::v1 as api;
 use parking_lot::Mutex;
 
@@ -26,7 +27,7 @@ struct Figures {
     bytes_moved: u64,
     slowest_barrier: Duration,
     /// Why groups keep their old copies.
-    kept: BTreeMap<u32, String>,
+    kept: BTreeMap<u32, Problem>,
     verdicts: Verdicts,
     keys_evicted: u64,
     /// By the run id of a target.
@@ -48,7 +49,7 @@ struct Source {
     /// The addresses of its targets that have evicted keys.
     evicting: BTreeSet<String>,
     /// Why targets had no room, by group. It outlasts the next attempt, which may fail too.
-    full: BTreeMap<u32, String>,
+    full: BTreeMap<u32, Problem>,
 }
 
 /// The result of one step.
@@ -97,12 +98,12 @@ impl Board {
     }
 
     /// Why a group keeps the old copies of moved keys; `None` if nothing is wrong.
-    pub(super) fn keeps(&self, group: u32, why: Option<String>) {
+    pub(super) fn keeps(&self, group: u32, why: Option<Problem>) {
         let kept = &mut self.figures.lock().kept;
         match why {
             Some(why) if kept.get(&group) == Some(&why) => {}
             Some(why) => {
-                tracing::warn!("{why}");
+                tracing::warn!("{}", why.text);
                 kept.insert(group, why);
             }
             None => drop(kept.remove(&group)),
@@ -121,9 +122,9 @@ impl Board {
     }
 
     /// A target had no room for the keys of `group`.
-    pub(super) fn full(&self, group: u32, target: u32, why: &str) {
-        let why = format!("the move from group {group} to group {target} is retried: {why}");
-        self.with(group, |source| drop(source.full.insert(target, why)));
+    pub(super) fn full(&self, group: u32, target: u32, reason: &str) {
+        let problem = problem!(TargetFull { group, target, reason });
+        self.with(group, |source| drop(source.full.insert(target, problem)));
     }
 
     /// Forgets the full targets of `group` for which `is_so` is false.
@@ -200,16 +201,19 @@ impl Board {
         let mut figures = self.figures.lock();
         let evicting = figures.sources.values().flat_map(|source| source.evicting.clone());
         let evicting: BTreeSet<String> = evicting.collect();
+        let full = || figures.sources.values().flat_map(|source| source.full.values());
+        let evicts = evicting.iter().map(|server| problem!(TargetEvicts { server }));
         api::Moves {
+            problems: figures.kept.values().chain(full()).cloned().chain(evicts).collect(),
             evicting: evicting.into_iter().collect(),
-            full: figures.sources.values().flat_map(|it| it.full.values().cloned()).collect(),
+            full: texts(full()),
             keys_evicted: figures.keys_evicted,
             sources: figures.sources.values_mut().map(|source| source.show(now)).collect(),
             slots_done: figures.slots_done,
             keys_moved: figures.keys_moved,
             bytes_moved: figures.bytes_moved,
             slowest_barrier_us: micros(figures.slowest_barrier),
-            kept: figures.kept.values().cloned().collect(),
+            kept: texts(figures.kept.values()),
             ..api::Moves::default()
         }
     }
@@ -226,7 +230,9 @@ impl Source {
     fn show(&mut self, now: Duration) -> api::MoveSource {
         self.forget(now);
         let steps = || self.recent.iter().map(|(_, step)| step);
+        let (group, reason) = (self.shown.gid, &self.shown.trouble);
         api::MoveSource {
+            problem: (!reason.is_empty()).then(|| problem!(SourceWaits { group, reason })),
             keys_a_second: steps().map(|step| step.keys).sum(),
             bytes_a_second: steps().map(|step| step.bytes).sum(),
             longest_step_us: micros(steps().map(|step| step.took).max().unwrap_or_default()),

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
 use codis_state::identity;
 use parking_lot::Mutex;
@@ -53,7 +54,7 @@ pub(super) struct Findings {
     /// Some copies are not covered. There may be no obstacle: their owner may still be saving.
     pub(super) is_partial: bool,
     /// Why evidence is missing, and what to do.
-    pub(super) obstacle: Option<String>,
+    pub(super) obstacle: Option<Problem>,
     /// One for each owner.
     pub(super) verdicts: Vec<Finding>,
     /// Why the group with the old copies could not be asked.
@@ -244,8 +245,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 Some(Safety::Safe) => found.evidence.slots.extend(&owner.slots),
                 _ => found.is_partial = true,
             }
-            let keeps =
-                |why| format!("group {} keeps old copies of moved keys: {why}", holder.group);
+            let keeps = |reason: String| problem!(OldCopiesKept { group: holder.group, reason });
             found.obstacle = found.obstacle.or(obstacle.map(keeps));
             let Owner { group: owner, slots, receipts, .. } = owner;
             found.verdicts.push(Finding { owner, slots, receipts, safety });

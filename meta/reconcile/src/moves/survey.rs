@@ -155,7 +155,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         if !found.is_partial {
             return Ok(found.evidence);
         }
-        Err(Trouble::Unfit(found.obstacle.unwrap_or_else(|| {
+        Err(Trouble::Unfit(found.obstacle.map(|problem| problem.text).unwrap_or_else(|| {
             format!("group {group} keeps old copies of the keys until their owner has saved them")
         })))
     }

@@ -1,5 +1,7 @@
 //! The commands that a server must neither rename nor forbid.
 
+use codis_problems::{Problem, problem};
+
 use super::{CallError, CallResult, Client, Request, Value, request};
 
 const ALWAYS: &str = "proxies and the leader need";
@@ -34,15 +36,14 @@ const NEEDED: [(&str, &str, &str); 21] = [
 
 /// The commands without which a guarantee is lost. CONFIG and ACL are reported for as long as they
 /// are missing, see [`crate::condition`].
-const WANTED: [(&str, &str, &str); 3] = [
-    (
-        "WAIT",
-        "0 0",
-        "writes fail with write_acks, and slots move only with migration_durability=none",
-    ),
-    ("BGSAVE", "", "slots cannot move to it from a server that persists its data"),
-    ("SCRIPT KILL", "", "nobody can end a script that runs for too long"),
+const WANTED: [(&str, &str, Lack); 3] = [
+    ("WAIT", "0 0", |server| problem!(WaitMissing { server })),
+    ("BGSAVE", "", |server| problem!(BgsaveMissing { server })),
+    ("SCRIPT KILL", "", |server| problem!(ScriptKillMissing { server })),
 ];
+
+/// Makes the problem of the server that lacks a command.
+type Lack = fn(&str) -> Problem;
 
 const KEY: &str = codis_conventions::reserved::FENCE_KEY;
 
@@ -69,7 +70,7 @@ pub(crate) async fn check(
     mut connection: Client,
     address: &str,
     replicaof: &str,
-) -> CallResult<Result<Vec<String>, String>> {
+) -> CallResult<Result<Vec<Problem>, String>> {
     // From Redis 7.0 on, a transaction refuses PSYNC before it checks the permission.
     let dry = connection.ask(&[request(&["ACL", "DRYRUN", "default", "PSYNC", "?", "-1"])]).await?;
     if dry.first().and_then(Value::text).is_some_and(|said| said.contains("no permissions")) {
@@ -83,11 +84,12 @@ pub(crate) async fn check(
     if let Some(Value::Error(why)) = replies.last() {
         return Err(CallError::Refused(why.clone()));
     }
-    let probe = |(command, arguments, _): &(&str, &str, &str)| -> Request {
-        let command = if *command == "REPLICAOF" { replicaof } else { command };
+    let probe = |(command, arguments): (&str, &str)| -> Request {
+        let command = if command == "REPLICAOF" { replicaof } else { command };
         request(&command.split(' ').chain(arguments.split_whitespace()).collect::<Vec<_>>())
     };
-    let probes: Vec<Request> = NEEDED.iter().chain(&WANTED).map(probe).collect();
+    let all = NEEDED.map(|it| (it.0, it.1)).into_iter().chain(WANTED.map(|it| (it.0, it.1)));
+    let probes: Vec<Request> = all.map(probe).collect();
     let replies = connection.ask(&probes).await?;
     let (needed, wanted) = replies.split_at(NEEDED.len());
     if let Some(place) = needed.iter().position(is_missing) {
@@ -95,8 +97,5 @@ pub(crate) async fn check(
         return Ok(Err(refusal(address, (command, who))));
     }
     let lacking = WANTED.iter().zip(wanted).filter(|(_, reply)| is_missing(reply));
-    let note = |((command, _, effect), _): (&(&str, &str, &str), &Value)| {
-        format!("{address} has renamed or forbidden {command}: {effect}")
-    };
-    Ok(Ok(lacking.map(note).collect()))
+    Ok(Ok(lacking.map(|((.., lack), _)| lack(address)).collect()))
 }

@@ -14,14 +14,15 @@ fn redis_with(args: &[&str]) -> Redis {
 
 async fn refusal(drive: &DriveHandle, gid: u32, server: &Redis) -> String {
     let address = server.address();
-    let refusal = drive.check_new_server(gid, &address).await.expect_err("it is refused");
+    let refusal = drive.check_new_server(gid, &address).await.expect_err("it is refused").why;
     assert!(refusal.contains(&address), "{refusal}");
     refusal
 }
 
 /// The notes on a server that can be added.
 async fn notes_on(drive: &DriveHandle, server: &Redis) -> Vec<String> {
-    drive.check_new_server(1, &server.address()).await.expect("it will do").notes
+    let fit = drive.check_new_server(1, &server.address()).await.expect("it will do");
+    codis_problems::texts(&fit.notes)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,7 +118,7 @@ async fn one_server_under_two_addresses_is_detected() {
             master.restart();
         }
         for gid in [1, 2] {
-            let refusal = drive.check_new_server(gid, &alias).await.expect_err("it is refused");
+            let refusal = drive.check_new_server(gid, &alias).await.expect_err("it is refused").why;
             assert!(refusal.contains("the same server as"), "{refusal}");
         }
     }

@@ -1,5 +1,6 @@
 //! What the leader does to the configuration files of real servers.
 
+use codis_problems::Severity;
 use codis_testbed::{Client, Redis, RedisOptions, Value};
 
 use super::fixture::{Meta, is_linked, is_master, until};
@@ -74,7 +75,7 @@ async fn a_file_that_names_a_master_is_kept_up_to_date_until_it_names_none() {
     is_saved(&three).await;
     until("the operator is told", async || {
         let facts = drive.facts().get(&two.address()).cloned().unwrap_or_default();
-        remarks("", &facts).iter().any(|remark| remark.sentence.contains("file rewritten"))
+        remarks("", 1, &facts).iter().any(|remark| remark.text.contains("file rewritten"))
     })
     .await;
     promote(&meta, &two, &[&one, &three]).await;
@@ -121,8 +122,8 @@ async fn an_open_master_is_closed_only_with_the_password_of_the_product() {
     let master = with_file("user default on nopass ~* &* +@all\nrequirepass secret");
     let address = master.address();
     let seen = RedisServers::new(String::new()).look(&address).await.expect("it is open");
-    let [remark] = &remarks(&address, &seen.facts)[..] else { panic!("not one remark") };
-    assert!(remark.is_problem && remark.sentence.contains("ignores its requirepass"));
+    let [remark] = &remarks(&address, 1, &seen.facts)[..] else { panic!("not one remark") };
+    assert!(remark.severity() == Severity::Risk && remark.text.contains("ignores its requirepass"));
     assert!(!format!("{seen:?}").contains("secret"));
     assert!(RedisServers::new("other".to_owned()).look(&address).await.is_err());
     assert!(!requires_password(&master));
@@ -134,7 +135,11 @@ async fn an_open_master_is_closed_only_with_the_password_of_the_product() {
 async fn a_former_password_that_overrides_requirepass_is_a_problem() {
     let server = with_file("user default on >former ~* &* +@all\nrequirepass secret");
     let seen = RedisServers::new("former".to_owned()).look(&server.address()).await;
-    assert!(remarks("", &seen.expect("it answers").facts).iter().any(|remark| remark.is_problem));
+    assert!(
+        remarks("", 1, &seen.expect("it answers").facts)
+            .iter()
+            .any(|remark| remark.severity() == Severity::Risk)
+    );
     let refused = RedisServers::new("secret".to_owned()).look(&server.address()).await;
     assert!(refused.is_err_and(|error| error.to_string().contains("`user default`")));
 }

@@ -1,6 +1,7 @@
 //! The copies of marks on real servers.
 
 use codis_conventions::reserved::{FENCE_KEY, MOVER_KEY, ORDER_KEY, PREFIX};
+use codis_problems::Severity;
 use codis_testbed::{Redis, RedisOptions, Value, eventually};
 
 use super::fixture::{is_master, number_at, redis, replicate};
@@ -138,7 +139,10 @@ async fn a_server_without_acl_works_with_its_keys_and_the_lack_is_noted() {
         admit(&RedisServers::new(String::new()), &server).await;
         let seen = look(&server).await;
         assert_eq!((seen.marks, seen.let_in), (Some(MARKS), true));
-        let [remark] = &remarks("a:1", &seen.facts)[..] else { panic!("not one remark") };
-        assert!(!remark.is_problem && remark.sentence.contains("does not allow ACL"), "{remark:?}");
+        let [remark] = &remarks("a:1", 1, &seen.facts)[..] else { panic!("not one remark") };
+        assert!(
+            remark.severity() == Severity::Note && remark.text.contains("does not allow ACL"),
+            "{remark:?}"
+        );
     }
 }

@@ -15,7 +15,8 @@ use crate::{DriveHandle, is_serving};
 
 /// Waits until the leader reports a problem with these words.
 async fn reports(drive: &DriveHandle, words: &str) {
-    until(words, async || drive.troubles().iter().any(|problem| problem.contains(words))).await;
+    until(words, async || drive.troubles().iter().any(|problem| problem.text.contains(words)))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -34,7 +35,10 @@ async fn a_master_that_lost_its_data_waits_for_a_silent_replica_until_that_is_re
     meta.ok(Change::ServerRemove(pb::ServerRemove { group: 1, address: replica.address() })).await;
     until("it is admitted", is_admitted).await;
     until("the loss is announced", async || {
-        serves() && drive.news().concat().ends_with("all of the group's data is lost")
+        serves()
+            && codis_problems::texts(&drive.news())
+                .concat()
+                .ends_with("all of the group's data is lost")
     })
     .await;
 }
@@ -62,7 +66,7 @@ async fn a_master_that_only_a_proxy_cannot_reach_is_reported() {
     until("it is reported", async || {
         drive.heard("cut off", vec![silence.clone()]);
         drive.heard("connected", Vec::new());
-        drive.troubles().iter().any(|problem| problem.contains("but not 1 of the 2 proxies"))
+        drive.troubles().iter().any(|problem| problem.text.contains("but not 1 of the 2 proxies"))
     })
     .await;
     until("that ends with the reports", async || drive.troubles().is_empty()).await;
@@ -85,7 +89,7 @@ async fn an_older_replica_gets_the_last_writes_of_a_newer_one_and_becomes_the_ma
     let meta = Meta::with_group(&[&master.address(), &old.address()]).await;
     let drive = meta.drive("");
     let fit = drive.check_new_server(1, &new.address()).await.expect("it can follow");
-    assert!(fit.notes.iter().any(|note| note.contains("runs a newer release")), "{fit:?}");
+    assert!(fit.notes.iter().any(|note| note.text.contains("runs a newer release")), "{fit:?}");
     let added = pb::ServerAdd { group: 1, address: new.address(), ..Default::default() };
     meta.ok(Change::ServerAdd(added)).await;
     whole(&meta, &old).await;

@@ -417,7 +417,7 @@ async fn a_replica_is_protected_once_its_own_user_is_removed() {
     assert_eq!(replica.client().run("CONFIG SET masteruser default"), Value::ok());
     let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
     let drive = meta.drive("");
-    let is_told = || drive.troubles().iter().any(|why| why.contains("is not protected"));
+    let is_told = || drive.troubles().iter().any(|why| why.text.contains("is not protected"));
     until("the reason is told", async || is_told()).await;
     assert_eq!(replica.client().run("CONFIG SET masteruser \"\""), Value::ok());
     whole(&meta, &replica).await;

@@ -50,7 +50,9 @@ async fn a_master_that_does_not_answer_is_named_until_the_proxy_is_shut_out_ther
     let drive = meta.drive("");
     let epoch = remove_by_force(&meta, "gone").await;
     let address = two.address();
-    let named = |sentence: &String| sentence.contains("gone") && sentence.contains(&address);
+    let named = |problem: &codis_problems::Problem| {
+        problem.text.contains("gone") && problem.text.contains(&address)
+    };
     until("the trouble is told", async || drive.troubles().iter().any(named)).await;
     assert!(meta.state().await.leaving.contains_key("gone"));
     two.restart();

@@ -47,7 +47,8 @@ impl Admin for Fake {
         let command = meta::Command { change: Some(change), ..meta::Command::default() };
         let index = self.calls("watch") as u64;
         let text = "group 7 is created".to_owned();
-        let change = pb::watch_event::Change { index, epoch: 2, command: Some(command), text };
+        let change =
+            pb::watch_event::Change { index, epoch: 2, command: Some(command), text, phrase: None };
         let event = pb::WatchEvent { event: Some(pb::watch_event::Event::Change(change)) };
         Ok(events(vec![Ok(event), Err(Status::unavailable("the member leads no more"))]))
     }

@@ -128,6 +128,7 @@ impl Fake {
                     run(&mut held, &request)?;
                     held.ran += 1;
                     let changed = pb::Changed {
+                        problems: Vec::new(),
                         index: held.ran as u64,
                         epoch: held.ran as u64,
                         proxies_waiting: held.proxies_waiting.clone(),

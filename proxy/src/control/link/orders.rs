@@ -2,6 +2,7 @@
 
 use crate::control::reload;
 use crate::control::state::State;
+use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::link::v1 as wire;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -17,18 +18,17 @@ pub(super) async fn obey(
     while let Some(order) = orders.recv().await {
         let (state, done) = (Arc::clone(&state), done.clone());
         tokio::spawn(async move {
-            let outcome = carry_out(&state, order.what).await;
-            let (notes, error) = match outcome {
-                Ok(notes) => (notes, String::new()),
-                Err(error) => (Vec::new(), error),
-            };
+            let empty = wire::Done { number: order.number, ..Default::default() };
             // The link may have ended in the meantime.
-            let _ = done.send(wire::Done { number: order.number, notes, error });
+            let _ = done.send(match carry_out(&state, order.what).await {
+                Ok(notes) => empty.with_notes(notes),
+                Err(error) => wire::Done { error, ..empty },
+            });
         });
     }
 }
 
-async fn carry_out(state: &State, what: Option<What>) -> Result<Vec<String>, String> {
+async fn carry_out(state: &State, what: Option<What>) -> Result<Vec<Problem>, String> {
     match what {
         Some(What::Reload(_)) => {
             info!("reloading the settings for an operator");
@@ -40,7 +40,7 @@ async fn carry_out(state: &State, what: Option<What>) -> Result<Vec<String>, Str
         Some(What::Restart(_)) => {
             info!("replacing this process for an operator");
             let successor = state.restart().await?;
-            Ok(vec![format!("process {} serves now, as proxy {}", successor.pid, successor.token)])
+            Ok(vec![problem!(ProxyReplaced { pid: successor.pid, proxy: successor.token })])
         }
         None => Err("this release of the proxy does not support this: upgrade it by hand".into()),
     }

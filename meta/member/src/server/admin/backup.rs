@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use codis_problems::{Notes as _, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use pb::command::Change;
@@ -60,13 +61,9 @@ pub(super) async fn restore(
     let change = Change::StateRestore(pb::StateRestore { backup: Some(backup.into_state()?) });
     let call = api::Call { id, ..api::Call::default() };
     let outcome = change::make(serving, &call, change, deadline).await?;
-    let mut changed = change::changed(&outcome);
     let minutes = unix_ms().saturating_sub(taken_unix_ms) / 60_000;
-    changed.notes = vec![
-        format!("the backup was taken {minutes} minutes ago: later changes are lost"),
-        "every proxy is listed as lost until it registers again".to_owned(),
-    ];
-    Ok(changed)
+    let notes = [problem!(BackupAge { minutes }), problem!(BackupLostProxies {})];
+    Ok(change::changed(&outcome).with_notes(notes))
 }
 
 /// All bytes of a backup, and the request id of the change if there is one.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use codis_problems::{Notes as _, english, phrase, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::CrossSlot;
 use codis_proto::meta::v1 as pb;
@@ -34,10 +35,10 @@ pub(super) async fn suggest(
     }
     let (mut samples, mut notes) = (Vec::new(), Vec::new());
     let asked = owners.masters.values().map(async |master| serving.servers.sample(master).await);
-    for answer in join_all(asked).await {
+    for (server, answer) in owners.masters.values().zip(join_all(asked).await) {
         match answer {
             Ok(of_server) => samples.extend(of_server),
-            Err(why) => notes.push(format!("{why}: its keys are not included")),
+            Err(reason) => notes.push(problem!(KeysNotSampled { server, reason })),
         }
     }
     let shown = suggestions.into_iter().map(|one| {
@@ -46,39 +47,33 @@ pub(super) async fn suggest(
         Ok(api::PlacementSuggestion { relocations, ..show(&one, &refused) })
     });
     let suggestions = shown.collect::<Result<_, Status>>()?;
-    Ok(api::PlacementSuggestions { suggestions, notes })
+    Ok(api::PlacementSuggestions { suggestions, ..Default::default() }.with_notes(notes))
 }
 
 fn show(
     Suggestion { advice, requests }: &Suggestion,
     all: &[CrossSlot],
 ) -> api::PlacementSuggestion {
-    let command = |arguments| format!("codis-admin placement add {arguments}");
-    let remedy = match advice {
-        Advice::Program(_) | Advice::Rule(_) => advice.arguments().map(command),
-        Advice::Database(_) if requests.iter().all(|place| all[*place].database == 0) => {
-            Some(format!(
-                "the names of these keys have nothing in common: give the program its own \
-                 database, as in redis://proxy/1, whose keys are all in one slot: {}",
-                command("--db 1 --tag one".to_owned())
-            ))
-        }
-        Advice::Database(_) => advice.arguments().map(command),
+    let add = |arguments: &str| format!("codis-admin placement add {arguments}");
+    let command = match advice {
         Advice::Removal(commands) => Some(commands.clone()),
-        Advice::OneGroup => Some(
-            "these requests need all data on one server, and no rule helps: stop sending them, or \
-             keep one group"
-                .to_owned(),
-        ),
-        Advice::Names => None,
+        Advice::Program(_) | Advice::Rule(_) | Advice::Database(_) => {
+            advice.arguments().as_deref().map(add)
+        }
+        Advice::OneGroup | Advice::Names => None,
+    };
+    let phrase = match (advice, command) {
+        (Advice::Database(_), _) if requests.iter().all(|place| all[*place].database == 0) => {
+            phrase!(UseDatabase { command: add("--db 1 --tag one") })
+        }
+        (Advice::OneGroup, _) => phrase!(UseOneGroup {}),
+        (_, Some(command)) => phrase!(RunCommand { command }),
+        (_, None) => phrase!(UseOneTag {}),
     };
     api::PlacementSuggestion {
         rules: advice.rules().to_vec(),
-        remedy: remedy.unwrap_or_else(|| {
-            "these keys have their own hash tags, which take precedence over rules: give them the \
-             same hash tag"
-                .to_owned()
-        }),
+        remedy: english(&phrase),
+        phrase: Some(phrase),
         requests: requests.iter().map(|place| all[*place].clone()).collect(),
         relocations: Vec::new(),
     }
@@ -149,12 +144,18 @@ pub(super) async fn check_moves(
     let givers = givers(&owners, &before, &after);
     let (notes, verdicts) =
         join(misplaced::notes(serving, &owners.rules, &givers), moves.judge(serving)).await;
-    let mut checked = api::MovesChecked { refused, notes: notes?, ..Default::default() };
+    let mut checked = api::MovesChecked { refused, ..Default::default() }.with_notes(notes?);
     for verdict in verdicts {
         match verdict {
-            Capacity::Fits(text) => checked.room.push(text),
-            Capacity::Warning(text) => checked.notes.push(text),
-            Capacity::NoRoom(text) => checked.no_room.push(text),
+            Capacity::Warning(problem) => checked.note(problem),
+            Capacity::Fits(problem) => {
+                checked.room.push(problem.text.clone());
+                checked.capacity.push(problem);
+            }
+            Capacity::NoRoom(problem) => {
+                checked.no_room.push(problem.text.clone());
+                checked.capacity.push(problem);
+            }
         }
     }
     Ok(checked)

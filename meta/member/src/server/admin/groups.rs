@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use codis_problems::{Notes as _, attach, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::limits::GROUP_SERVERS_MAX;
@@ -12,7 +13,7 @@ use tonic::{Request, Status};
 use super::{change, view};
 use crate::server::refused;
 use crate::server::serving::Serving;
-use codis_reconcile::Fit;
+use codis_reconcile::{Fit, Unfit};
 
 pub(super) async fn list(
     serving: &Serving,
@@ -40,8 +41,9 @@ pub(super) async fn add_server(
     let (gid, addr) = (request.get_ref().gid, request.get_ref().addr.clone());
     let address = server_address(&addr).map_err(refused::by_rule)?;
     let checked = serving.servers.check_new_server(gid, &address).await;
-    let Fit { notes, run_id } = checked.map_err(|why| {
-        not_fit(serving, format!("{address} cannot be added to group {gid}: {why}"))
+    let Fit { notes, run_id } = checked.map_err(|Unfit { why, problem }| {
+        let status = not_fit(serving, format!("{address} cannot be added to group {gid}: {why}"));
+        problem.iter().fold(status, |status, problem| attach(status, problem))
     })?;
     let (metadata, _, request) = request.into_parts();
     let api::AddServerRequest { call, gid: group, addr, datacenter } = request;
@@ -49,7 +51,7 @@ pub(super) async fn add_server(
     let replica_reads = false;
     let add = pb::ServerAdd { group, address: addr, datacenter, replica_reads, run_id };
     let mut changed = change::with(serving, &metadata, call, Change::ServerAdd(add)).await?;
-    changed.notes.extend(notes);
+    changed = changed.with_notes(notes);
     let first = address.clone();
     let is_master = move |state: &State| {
         let group = state.data().groups.get(&gid);
@@ -60,7 +62,7 @@ pub(super) async fn add_server(
     if serving.node.read_stale(is_master).await?
         && let Err(why) = serving.servers.prepare_master(&address).await
     {
-        changed.notes.push(why);
+        changed.note(problem!(NewMasterNotFenced { server: address, group, reason: why }));
     }
     Ok(changed)
 }

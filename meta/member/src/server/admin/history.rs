@@ -1,6 +1,7 @@
 //! The history of changes: who changed what.
 
 use api::watch_event;
+use codis_problems::english;
 use codis_proto::admin::v1 as api;
 use codis_state::changes::describe;
 use tonic::{Request, Status};
@@ -19,6 +20,7 @@ pub(super) async fn list(
 /// An accepted change as operators see it.
 pub(super) fn shown(accepted: &Accepted) -> watch_event::Change {
     let Accepted { index, epoch, command } = accepted.clone();
-    let text = command.change.as_ref().map(describe).unwrap_or_default();
-    watch_event::Change { index, epoch, command: Some(command), text }
+    let phrase = command.change.as_ref().map(describe);
+    let text = phrase.as_ref().map(english).unwrap_or_default();
+    watch_event::Change { index, epoch, command: Some(command), text, phrase }
 }

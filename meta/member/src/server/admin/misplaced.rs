@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use codis_problems::{Problem, problem};
 use codis_proto::link::v1::CrossSlot;
 use codis_proto::meta::v1 as pb;
 use codis_state::placement::{self, Placement};
@@ -55,7 +56,7 @@ pub(super) async fn notes(
     serving: &Serving,
     rules: &[pb::PlacementRule],
     masters: &BTreeMap<u32, String>,
-) -> Result<Vec<String>, Status> {
+) -> Result<Vec<Problem>, Status> {
     let before = serving.node.read_stale(|state| Places::of(state.data())).await?;
     let asked = masters
         .values()
@@ -90,24 +91,18 @@ pub(super) async fn notes(
 }
 
 /// Names misplaced keys, and the additional rules that would keep others like them together.
-fn note(address: &str, rules: &[pb::PlacementRule], found: &[CrossSlot]) -> Result<String, String> {
+fn note(server: &str, rules: &[pb::PlacementRule], found: &[CrossSlot]) -> Result<Problem, String> {
     let named = found.iter().flat_map(|one| one.keys.iter().map(|key| shown(one.database, key)));
-    let named = named.collect::<Vec<_>>().join(", ");
-    let mut note = format!(
-        "{address} has keys that are not in the slots of its group, for example {named}: scripts \
-         have written them without declaring them, or their slots were assigned to another group. \
-         They stay where they are"
-    );
+    let keys = named.collect::<Vec<_>>().join(", ");
     let suggestions = placement::suggest(rules, found)?;
     let complete = suggestions.iter().filter(|one| !one.advice.rules().is_empty());
     let commands: Vec<String> = complete
         .filter_map(|one| Some(format!("codis-admin placement add {}", one.advice.arguments()?)))
         .collect();
-    if !commands.is_empty() {
-        note.push_str(". If scripts use them, keep them together with a placement rule: ");
-        note.push_str(&commands.join("; "));
-    }
-    Ok(note)
+    Ok(match commands.is_empty() {
+        true => problem!(KeysMisplaced { server, keys }),
+        false => problem!(KeysNeedRule { server, keys, commands: commands.join("; ") }),
+    })
 }
 
 fn shown(database: u32, key: &[u8]) -> String {
@@ -152,7 +147,7 @@ mod tests {
     fn a_note_names_a_key_and_the_rule_for_others_like_it() {
         let found = |key: &str| CrossSlot { keys: vec![key.into()], ..CrossSlot::default() };
         let of = |rules: &[pb::PlacementRule], key: &str| {
-            note("10.0.0.1:6379", rules, &[found(key)]).expect("the rules are good")
+            note("10.0.0.1:6379", rules, &[found(key)]).expect("the rules are good").text
         };
         let shown = of(&[], "dramatiq:default.msgs");
         assert!(shown.contains("for example \"dramatiq:default.msgs\" (database 0): "), "{shown}");

@@ -23,6 +23,7 @@ mod owners;
 mod placement;
 mod plain;
 mod plan;
+mod problems;
 mod promote;
 mod proxies;
 pub(crate) mod rebalance;
@@ -34,7 +35,6 @@ pub(crate) mod status;
 pub(crate) mod sync;
 mod view;
 pub(crate) mod waiting;
-mod warnings;
 mod watch;
 
 use std::pin::Pin;

@@ -1,5 +1,6 @@
 //! Moves of slots to other groups.
 
+use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::State;
@@ -26,9 +27,8 @@ pub(super) async fn migrate(
     {
         return Err(groups::not_fit(serving, why));
     }
-    let mut changed = change::one(serving, request).await?;
-    changed.notes = serving.node.read_stale(|state| notes(state.data())).await?;
-    Ok(changed)
+    let changed = change::one(serving, request).await?;
+    Ok(changed.with_notes(serving.node.read_stale(|state| notes(state.data())).await?))
 }
 
 /// The queue of moves, with the leader's progress figures.
@@ -42,23 +42,21 @@ pub(super) async fn list(
 }
 
 /// The length of the queue, and what holds it up.
-fn notes(data: &pb::State) -> Vec<String> {
+fn notes(data: &pb::State) -> Vec<Problem> {
     let phases = data.slots.iter().filter_map(|slot| slot.action.as_ref()?.phase.as_ref());
     let (waiting, moving): (Vec<&Phase>, Vec<&Phase>) =
         phases.partition(|phase| matches!(phase, Phase::Pending(_)));
     let (waiting, moving) = (waiting.len(), moving.len());
-    let mut notes = vec![format!("{waiting} slots are waiting to move, {moving} are moving")];
+    let mut notes = vec![problem!(MovesQueued { waiting, moving })];
     if settings::flag(data, Setting::MigrationDisabled) {
-        notes.push("moves are paused: resume them (migration_disabled = false)".to_owned());
+        notes.push(problem!(QueuePaused {}));
     }
     notes.extend(promotions(data));
     notes
 }
 
-/// One sentence for each group whose master is being changed.
-pub(super) fn promotions(data: &pb::State) -> impl Iterator<Item = String> + '_ {
+/// One note for each group whose master is being changed.
+pub(super) fn promotions(data: &pb::State) -> impl Iterator<Item = Problem> + '_ {
     let promoting = data.groups.values().filter(|group| group.promotion.is_some());
-    promoting.map(|group| {
-        format!("the master of group {} is being changed: its slots will move after that", group.id)
-    })
+    promoting.map(|group| problem!(QueueAwaitsPromotion { group: group.id }))
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use codis_problems::{Notes as _, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::server_address;
@@ -61,11 +62,12 @@ pub(super) async fn promote(
         }
     };
     let standing = serving.node.standing().borrow().clone();
-    let notes = not_following
-        .into_iter()
-        .map(|(server, why)| format!("{server} does not follow the new master: {why}"));
-    let (index, epoch, notes) = (standing.applied, standing.epoch, notes.collect());
-    Ok(api::Changed { index, epoch, notes, ..api::Changed::default() })
+    let note = |(server, reason): (String, String)| {
+        problem!(SuccessorNotFollowed { server, group: gid, reason })
+    };
+    let changed =
+        api::Changed { index: standing.applied, epoch: standing.epoch, ..Default::default() };
+    Ok(changed.with_notes(not_following.into_iter().map(note)))
 }
 
 /// Waits until it makes no sense to wait longer for a promotion: at the deadline, or when the

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use codis_problems::{Notes as _, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::order::What;
 use codis_proto::link::v1::{Reload, Restart};
@@ -44,10 +45,7 @@ pub(super) async fn remove(
     let mut changed = change::one(serving, request).await?;
     let key = token.clone();
     if serving.node.read_stale(move |state| state.data().leaving.contains_key(&key)).await? {
-        changed.notes.push(format!(
-            "proxy {token} may still run: it is being shut out of every server, and is listed as \
-             leaving until then"
-        ));
+        changed.note(problem!(ProxyLeaving { proxy: token }));
     }
     Ok(changed)
 }
@@ -59,7 +57,7 @@ pub(super) async fn reload(
 ) -> Result<api::ProxyDone, Status> {
     let token = request.into_inner().token;
     let notes = serving.links.order(&token, What::Reload(Reload {}), RELOAD_TIMEOUT).await?;
-    Ok(api::ProxyDone { notes })
+    Ok(api::ProxyDone::default().with_notes(notes))
 }
 
 /// Makes a proxy replace itself with a new process.
@@ -69,12 +67,12 @@ pub(super) async fn restart(
 ) -> Result<api::ProxyDone, Status> {
     let request = request.into_inner();
     if let Some(successor) = successor(serving, &request).await? {
-        let note = format!("process {} serves now, as proxy {}", successor.pid, successor.token);
-        return Ok(api::ProxyDone { notes: vec![note] });
+        let note = problem!(ProxyReplaced { pid: successor.pid, proxy: successor.token });
+        return Ok(api::ProxyDone::default().with_notes([note]));
     }
     let order = What::Restart(Restart {});
     let notes = serving.links.order(&request.token, order, RESTART_TIMEOUT).await?;
-    Ok(api::ProxyDone { notes })
+    Ok(api::ProxyDone::default().with_notes(notes))
 }
 
 /// Returns the proxy if its process has been replaced since the caller looked.

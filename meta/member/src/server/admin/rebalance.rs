@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::rebalance_request::By;
+use codis_problems::{Problem, problem, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
@@ -22,7 +23,7 @@ struct Look {
     /// The master of each group that has one.
     masters: BTreeMap<u32, String>,
     slots: Vec<pb::Slot>,
-    notes: Vec<String>,
+    notes: Vec<Problem>,
 }
 
 /// The weights of the slots, by group.
@@ -57,7 +58,8 @@ pub(super) async fn plan(
         epoch: look.epoch,
         shares: shares(&groups, &slots, &moves),
         moves: moves.iter().map(planned).collect(),
-        notes: look.notes,
+        notes: texts(&look.notes),
+        problems: look.notes,
     })
 }
 
@@ -111,21 +113,18 @@ fn look(data: &pb::State, drained: u32) -> Result<Look, Refusal> {
 }
 
 /// What the plan does not cover.
-fn notes(data: &pb::State, drained: u32) -> impl Iterator<Item = String> + use<> {
+fn notes(data: &pb::State, drained: u32) -> impl Iterator<Item = Problem> + use<> {
     let count = |wanted: &dyn Fn(&&pb::Slot) -> bool| data.slots.iter().filter(wanted).count();
     let offline = count(&|slot| slot.group == 0);
     let moving = count(&|slot| slot.action.is_some());
     let coming = count(&|slot| slot.action.as_ref().is_some_and(|one| one.target == drained));
     [
-        (offline, format!("{offline} slots are offline and not part of the plan")),
-        (moving, format!("{moving} slots are already moving, and count for their target group")),
-        (
-            coming,
-            format!("{coming} of them are moving to group {drained}: cancel these moves first"),
-        ),
+        (offline, problem!(PlanOmitsOffline { count: offline })),
+        (moving, problem!(PlanCountsMoving { count: moving })),
+        (coming, problem!(PlanDrainsTarget { count: coming, group: drained })),
     ]
     .into_iter()
-    .filter_map(|(count, sentence)| (count > 0).then_some(sentence))
+    .filter_map(|(count, note)| (count > 0).then_some(note))
 }
 
 /// Scans the master of every group that has keys in slots.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use codis_conventions::text::bytes;
+use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
 use futures_util::future::{join, join_all};
 
@@ -13,13 +14,13 @@ use codis_reconcile::moves::{Evicts, Memory};
 /// How many keys per database are measured. Larger databases are estimated from them.
 const SAMPLE_KEYS: u64 = 20_000;
 
-/// What the moves mean for a target, with a sentence for the operator.
-#[derive(Debug, PartialEq, Eq)]
+/// What the moves mean for a target, with a note for the operator.
+#[derive(Debug)]
 pub(super) enum Capacity {
-    Fits(String),
+    Fits(Problem),
     /// It will evict keys, or too little is known.
-    Warning(String),
-    NoRoom(String),
+    Warning(Problem),
+    NoRoom(Problem),
 }
 
 /// A group that gets new moves.
@@ -76,7 +77,7 @@ impl Moves {
     pub(super) async fn refusal(&self, serving: &Serving) -> Option<String> {
         let verdicts = self.judge_unless(serving, |memory, fits| fits || memory.can_evict()).await;
         verdicts.into_iter().find_map(|verdict| match verdict {
-            Capacity::NoRoom(why) => Some(why),
+            Capacity::NoRoom(problem) => Some(problem.text),
             Capacity::Fits(_) | Capacity::Warning(_) => None,
         })
     }
@@ -105,15 +106,15 @@ impl Moves {
         )
         .await;
         let judged = open.map(|(group, target)| {
-            let master = self.masters.get(group).map_or("", String::as_str);
-            let name = format!("group {group} ({master})");
+            let server = self.masters.get(group).map_or("", String::as_str);
             let verdict = need(target, &weights, &memories).and_then(|(needed, expiring)| {
                 let freed = answer(&copies, *group).map_or(0, |all| sum(all, &target.copies));
-                verdict(&name, answer(&memories, *group)?, needed.saturating_sub(freed), expiring)
+                let needed = needed.saturating_sub(freed);
+                verdict((*group, server), answer(&memories, *group)?, needed, expiring)
             });
-            verdict.unwrap_or_else(|why| {
-                Capacity::Warning(format!("it is unknown whether the keys fit into {name}: {why}"))
-            })
+            let unknown =
+                |reason: String| Capacity::Warning(problem!(RoomUnknown { group, server, reason }));
+            verdict.unwrap_or_else(unknown)
         });
         judged.collect()
     }
@@ -152,23 +153,26 @@ fn need(
     Ok((needed, expiring))
 }
 
-fn verdict(name: &str, memory: &Memory, needed: u64, expiring: bool) -> Result<Capacity, String> {
+fn verdict(
+    (group, server): (u32, &str),
+    memory: &Memory,
+    needed: u64,
+    expiring: bool,
+) -> Result<Capacity, String> {
     let memory = Memory { has_expiring: memory.has_expiring || expiring, ..*memory };
     let room = memory.room_bytes().ok_or("it does not report its memory in INFO")?;
-    let facts = format!("{name} gets about {}, and has room for {}", bytes(needed), bytes(room));
-    if needed <= room {
-        return Ok(Capacity::Fits(facts));
-    }
-    if memory.can_evict() {
-        let keys = if memory.evicts == Evicts::Any { "keys" } else { "keys with a time to live" };
-        return Ok(Capacity::Warning(format!(
-            "{facts}: it will evict {keys}, including its own. To keep them, raise its maxmemory"
-        )));
-    }
-    let remedy = if memory.max_bytes.is_some() { "raise its maxmemory" } else { "add memory" };
-    Ok(Capacity::NoRoom(format!(
-        "the keys do not fit: {facts}. Move fewer slots there, add a group, or {remedy}"
-    )))
+    let (fits, needed, room) = (needed <= room, bytes(needed), bytes(room));
+    Ok(if fits {
+        Capacity::Fits(problem!(RoomEnough { group, server, needed, room }))
+    } else if memory.can_evict() && memory.evicts == Evicts::Any {
+        Capacity::Warning(problem!(RoomByEviction { group, server, needed, room }))
+    } else if memory.can_evict() {
+        Capacity::Warning(problem!(RoomByEvictionOfExpiring { group, server, needed, room }))
+    } else if memory.max_bytes.is_some() {
+        Capacity::NoRoom(problem!(NoRoomInMaxmemory { group, server, needed, room }))
+    } else {
+        Capacity::NoRoom(problem!(NoRoomInMachine { group, server, needed, room }))
+    })
 }
 
 #[cfg(test)]
@@ -180,15 +184,18 @@ mod tests {
         let of = |evicts, needed, expiring| {
             let (max_bytes, used_bytes) = (Some(1000), Some(250));
             let memory = Memory { max_bytes, used_bytes, evicts, ..Memory::default() };
-            verdict("it", &memory, needed, expiring).expect("its memory is known")
+            verdict((2, "b:1"), &memory, needed, expiring).expect("its memory is known")
         };
-        let fits = Capacity::Fits("it gets about 500 B, and has room for 500 B".into());
-        assert_eq!(of(Evicts::Nothing, 500, true), fits);
+        let fits = "group 2 (b:1) gets about 500 B, and has room for 500 B";
+        assert!(matches!(of(Evicts::Nothing, 500, true), Capacity::Fits(it) if it.text == fits));
         assert!(matches!(of(Evicts::Nothing, 501, true), Capacity::NoRoom(_)));
         assert!(matches!(of(Evicts::Expiring, 800, false), Capacity::NoRoom(_)));
         assert!(matches!(of(Evicts::Expiring, 800, true), Capacity::Warning(_)));
         assert!(matches!(of(Evicts::Any, 800, false), Capacity::Warning(_)));
-        assert!(verdict("it", &Memory::default(), 0, false).is_err(), "unknown is not enough");
+        assert!(
+            verdict((2, "b:1"), &Memory::default(), 0, false).is_err(),
+            "unknown is not enough"
+        );
     }
 
     #[test]

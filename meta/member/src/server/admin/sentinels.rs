@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use codis_problems::{Notes as _, problem};
 use codis_proto::admin::v1 as api;
 use codis_state::canonical_address;
 use tokio::time::sleep;
@@ -21,10 +22,12 @@ pub(super) async fn list(
 ) -> Result<api::Sentinels, Status> {
     let known = serving.servers.sentinels();
     let sentinels = serving.node.read(move |state| {
+        let reason = "it has not been checked yet";
         let unknown = |addr: &String| api::Sentinel {
             addr: addr.clone(),
             masters: Vec::new(),
-            trouble: "it has not been checked yet".to_owned(),
+            trouble: reason.to_owned(),
+            problem: Some(problem!(SentinelOutOfSync { sentinel: addr, reason })),
         };
         let one = |addr: &String| known.get(addr).cloned().unwrap_or_else(|| unknown(addr));
         state.data().sentinels.keys().map(one).collect()
@@ -53,10 +56,7 @@ pub(super) async fn remove(
     let address = canonical_address(&request.get_ref().addr).map_err(refused::by_rule)?;
     let mut changed = change::one(serving, request).await?;
     if let Err(why) = serving.servers.forget_masters(&address).await {
-        changed.notes.push(format!(
-            "{address} could not be told to forget the masters, and may still fail them over: \
-             {why}. If it is running, stop it"
-        ));
+        changed.note(problem!(SentinelRemembers { sentinel: address, reason: why }));
     }
     Ok(changed)
 }

@@ -72,5 +72,7 @@ fn setting(data: &pb::State, spec: &Spec) -> api::Setting {
         default: spec.default.to_owned(),
         values: spec.values.describe(),
         about: spec.about.to_owned(),
+        phrase: Some(spec.values.phrase()),
+        choices: spec.values.choices().iter().map(|word| (*word).to_owned()).collect(),
     }
 }

@@ -1,5 +1,6 @@
 //! Which group has which slot, and the placement rules.
 
+use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
@@ -50,10 +51,7 @@ pub(super) async fn assign(
     let deadline = deadline::of_change(request.metadata());
     let (note, removed) = keep_in_place(serving, &request).await?;
     match change::one(serving, request).await {
-        Ok(mut changed) => {
-            changed.notes.extend(note);
-            Ok(changed)
-        }
+        Ok(changed) => Ok(changed.with_notes(note)),
         Err(refused) if !removed.is_empty() && !may_have_run(&refused) => {
             // A refused call changes nothing.
             let again = pb::PlacementEdit { add: removed, ..Default::default() };
@@ -75,7 +73,7 @@ fn may_have_run(status: &Status) -> bool {
 async fn keep_in_place(
     serving: &Serving,
     request: &Request<api::AssignSlotsRequest>,
-) -> Result<(Option<String>, Vec<pb::PlacementRule>), Status> {
+) -> Result<(Option<Problem>, Vec<pb::PlacementRule>), Status> {
     let deadline = deadline::of_change(request.metadata());
     let request = request.get_ref();
     let owners = serving.node.read(|state| KeyOwners::of(state.data())).await?;
@@ -93,22 +91,14 @@ async fn keep_in_place(
         let remove = pb::PlacementEdit { remove: owners.rules.clone(), ..Default::default() };
         change::make(serving, &api::Call::default(), Change::PlacementEdit(remove), deadline)
             .await?;
-        let note = "the servers already have keys, stored in the slots of their names. So the default \
-                    placement rules of new products were removed. `codis-admin placement add` adds \
-                    rules and moves the keys accordingly";
-        return Ok((Some(note.to_owned()), owners.rules));
+        return Ok((Some(problem!(DefaultRulesRemoved {})), owners.rules));
     }
     match owners.misplaced(request, &samples).map_err(Status::internal)? {
         None => Ok((None, Vec::new())),
-        Some((key, false)) => Ok((
-            Some(format!(
-                "group {} has keys in slots that belong to other groups, so clients will not find \
-             them; one is \"{}\". `codis-admin import` moves keys to where they belong",
-                request.gid,
-                key.escape_ascii()
-            )),
-            Vec::new(),
-        )),
+        Some((key, false)) => {
+            let note = problem!(KeysUnreachable { group: request.gid, key: key.escape_ascii() });
+            Ok((Some(note), Vec::new()))
+        }
         Some((key, true)) => Err(Status::failed_precondition(format!(
             "group {} has keys that clients would not find, because placement rules map them to \
              another group; one is \"{}\". Assign the slots to an empty server, and copy the keys \

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use codis_problems::{Severity, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_state::identity;
 use tonic::{Request, Status};
 
-use super::{groups, members, view, warnings};
+use super::{groups, members, problems, view};
 use crate::server::live::INFO_FIELDS;
 use crate::server::serving::Serving;
 
@@ -38,7 +38,7 @@ async fn of(
 ) -> Result<api::Status, Status> {
     let (verdicts, moves) = (serving.servers.verdicts(), serving.servers.moves());
     let upgrade = Arc::clone(&serving.upgrade);
-    let (mut status, data, (twins, rules)) = serving
+    let (mut status, data, found) = serving
         .node
         .read(move |state| {
             let data = state.data();
@@ -57,20 +57,18 @@ async fn of(
             };
             // The slots include them already.
             status.moves.iter_mut().for_each(|moves| moves.moves.clear());
-            // What the warnings need in addition.
+            // What the list of members needs in addition.
             let rest =
                 pb::State { members_seen: data.members_seen.clone(), ..pb::State::default() };
-            let twins = identity::twins(data).into_iter().map(|twins| twins.to_string());
-            let twins = twins.chain(warnings::undone_moves(state)).collect();
-            let change = data.placement.as_ref().and_then(|placement| placement.change.as_ref());
-            let rules = change.map(|change| change.failure.clone()).filter(|why| !why.is_empty());
-            (status, rest, (twins, rules))
+            (status, rest, problems::of_state(state))
         })
         .await?;
     let member = serving.node.status().await?;
     status.members = Some(members::members(&member, &members::versions(&data)));
-    let news = [serving.counters.news(), serving.servers.news()].concat();
-    let found = warnings::of(&status, twins, serving.servers.troubles(), rules, news);
-    (status.warnings, status.severe_warnings) = (found.sentences, found.severe);
+    let found = [serving.counters.news(), serving.servers.news(), found].concat();
+    status.problems = problems::of(&status, found, serving.servers.troubles());
+    status.warnings = texts(&status.problems);
+    let severe = status.problems.iter().filter(|problem| problem.severity() < Severity::Note);
+    status.severe_warnings = u32::try_from(severe.count()).unwrap_or(u32::MAX);
     Ok(status)
 }

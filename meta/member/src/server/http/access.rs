@@ -14,6 +14,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use codis_problems::{Problem, problem};
 
 use crate::auth::Guard;
 use crate::server::accept;
@@ -111,12 +112,12 @@ fn has_session(guard: &Guard, headers: &HeaderMap, now: u64) -> bool {
 }
 
 /// The reply to a refused request.
-struct Stranger(StatusCode, String);
+struct Stranger(StatusCode, Box<Problem>);
 
 impl IntoResponse for Stranger {
     fn into_response(self) -> Response {
-        let Self(status, error) = self;
-        (status, axum::Json(serde_json::json!({ "error": error }))).into_response()
+        let Self(status, problem) = self;
+        (status, axum::Json(crate::json::error(&problem))).into_response()
     }
 }
 
@@ -139,8 +140,8 @@ pub(super) async fn with_password(
     next: Next,
 ) -> Response {
     if !is_allowed(&services, &request) {
-        let error = "the product's password (product_auth) is required".to_owned();
-        return Stranger(StatusCode::UNAUTHORIZED, error).into_response();
+        return Stranger(StatusCode::UNAUTHORIZED, problem!(PasswordMissing {}).into())
+            .into_response();
     }
     // An open page sends nothing while it only shows data. It must not be disconnected like a
     // silent stranger.
@@ -168,27 +169,19 @@ fn check_site(guard: &Guard, request: &Request) -> Result<(), Stranger> {
         (None, None) => true,
     };
     if !is_same {
-        let error = "this request came from a page of another site: open the page of this member"
-            .to_owned();
-        return Err(Stranger(StatusCode::FORBIDDEN, error));
+        return Err(Stranger(StatusCode::FORBIDDEN, problem!(OtherSite {}).into()));
     }
     // Forms and images of other sites can send requests without a preflight, but never with this
     // content type.
     let is_json =
         text(header::CONTENT_TYPE).is_some_and(|kind| kind.starts_with("application/json"));
     if request.method() != Method::GET && !is_json {
-        let error =
-            "the body must be JSON, with the header Content-Type: application/json".to_owned();
-        return Err(Stranger(StatusCode::UNSUPPORTED_MEDIA_TYPE, error));
+        return Err(Stranger(StatusCode::UNSUPPORTED_MEDIA_TYPE, problem!(BodyNotJson {}).into()));
     }
     // DNS rebinding: anyone can point a domain of theirs at this address, and their page then
     // counts as the same site.
     if guard.is_open() && !is_encrypted(request) && !is_plain_host(host) {
-        let error = format!(
-            "without a password this page works only with an IP address or localhost, not with \
-             {host}: set product_auth"
-        );
-        return Err(Stranger(StatusCode::FORBIDDEN, error));
+        return Err(Stranger(StatusCode::FORBIDDEN, problem!(HostNeedsPassword { host }).into()));
     }
     Ok(())
 }

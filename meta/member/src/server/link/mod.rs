@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use codis_problems::{Problem, problem};
 use codis_proto::link::v1::{
     CrossSlot, Former, MemberMessage, ProxyMessage, Stats, member_message, order, proxy_message,
 };
@@ -140,7 +141,7 @@ impl Links {
         token: &str,
         what: order::What,
         patience: Duration,
-    ) -> Result<Vec<String>, Status> {
+    ) -> Result<Vec<Problem>, Status> {
         let away = || {
             let message = format!("proxy {token} is not connected: see codis-admin proxy list");
             Status::failed_precondition(message)
@@ -169,7 +170,11 @@ impl Links {
             }
         };
         match outcome.error.as_str() {
-            "" => Ok(outcome.notes),
+            // Release 91a07b94 sends only texts.
+            "" if outcome.problems.is_empty() => {
+                Ok(outcome.notes.iter().map(|remark| problem!(ProxyRemark { remark })).collect())
+            }
+            "" => Ok(outcome.problems),
             error => Err(Status::failed_precondition(format!("proxy {token}: {error}"))),
         }
     }

@@ -46,6 +46,8 @@ pub(super) fn of(status: &api::Status, meter: &Meter) -> Value {
         ("cluster", json!(format!("{:016x}", status.cluster))),
         ("version", json!(env!("CARGO_PKG_VERSION"))),
         ("epoch", json!(status.epoch)),
+        ("problems", status.problems.iter().map(crate::json::of_problem).collect()),
+        // The same as texts, which pages of release 91a07b94 read.
         ("severe", json!(status.warnings[..severe.min(status.warnings.len())])),
         ("notes", json!(status.warnings[severe.min(status.warnings.len())..])),
         ("load", json!(hour::sample(&meter.all(), clients, masters))),
@@ -327,11 +329,13 @@ mod tests {
             groups: Some(api::Groups { groups: vec![group] }),
             warnings: vec!["bad".into(), "so so".into()],
             severe_warnings: 1,
+            problems: vec![codis_problems::problem!(NoProxy {})],
             ..api::Status::default()
         };
         let document = of(&status, &Meter::default());
         assert_eq!(document["groups"]["3"], json!({"order": ["a:1"], "servers": {"a:1": {}}}));
         assert_eq!((&document["severe"], &document["notes"]), (&json!(["bad"]), &json!(["so so"])));
+        assert_eq!(document["problems"][0]["remedy"], "REMEDY_LIST_PROXIES");
         assert!(!document.to_string().contains("null"));
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
+use codis_problems::{problem, unavailable};
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::service::Interceptor as _;
@@ -38,7 +39,7 @@ pub(super) async fn ask(
     let leader = node.standing().borrow().leader;
     let channel = peers.channel_of(leader).filter(|_| leader != 0 && leader != node.id());
     let Some(channel) = channel else {
-        return Err(Status::unavailable("no leader is known: an election is under way"));
+        return Err(unavailable(&problem!(NoLeader {})));
     };
     let failed =
         |why: String| Status::unavailable(format!("member {leader} is the leader, but {why}"));

@@ -32,6 +32,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
+use crate::json;
 use crate::load::Meter;
 use crate::server::link::Links;
 use crate::server::servers::Servers;
@@ -307,7 +308,7 @@ impl Latest {
         let started = Instant::now();
         let (mut document, trouble) = match made {
             Ok(document) => (document, None),
-            Err(status) => (Value::clone(&self.frame.document), Some(status.message().to_owned())),
+            Err(status) => (Value::clone(&self.frame.document), Some(status)),
         };
         if !document.is_object() {
             document = Value::Object(serde_json::Map::new());
@@ -317,7 +318,10 @@ impl Latest {
         let is_well = trouble.is_none();
         if let Some(trouble) = trouble {
             // The document still has the data from before the failure.
-            document["trouble"] = trouble.into();
+            document["trouble"] = trouble.message().into();
+            // A list, because a document has no null.
+            let problem = codis_problems::attached(&trouble);
+            document["trouble_problems"] = problem.iter().map(json::of_problem).collect();
         }
         let has_readers = self.made.elapsed() < PERIOD_MAX + PERIOD;
         self.frame = Arc::new(Frame::after(&self.frame, document));
@@ -374,6 +378,7 @@ impl Latest {
         let mut document = Value::clone(&self.frame.document);
         if let Some(fields) = document.as_object_mut() {
             fields.remove("trouble");
+            fields.remove("trouble_problems");
         }
         patch::apply(&mut document, told.document);
         Ok(document)

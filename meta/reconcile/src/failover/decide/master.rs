@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use codis_conventions::shell::word;
+use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::ServerFacts;
 
 use super::candidate::{Candidate, Data, candidates};
@@ -38,10 +40,13 @@ pub(crate) fn decide(inputs: Inputs<'_>, health: Health) -> Decided<Vec<Action>>
     }
 }
 
-/// Reports a problem of the master. `rest` continues the sentence that names it.
-fn report(inputs: Inputs<'_>, rest: &str) -> Action {
-    let (address, id) = (&inputs.group.master.address, inputs.group.id);
-    Action::Report(About::Master(id), Some(format!("the master {address} of group {id}{rest}")))
+/// The action that reports a problem of the master. It adds the arguments `server` and `group`.
+macro_rules! report {
+    ($inputs:ident, $code:ident { $($arguments:tt)* }) => {{
+        let (address, id) = (&$inputs.group.master.address, $inputs.group.id);
+        let problem = problem!($code { server: address, group: id, $($arguments)* });
+        Action::Report(About::Master(id), Some(problem))
+    }};
 }
 
 /// The master serves the leader. Reports proxies that it does not serve.
@@ -51,12 +56,7 @@ fn answers(inputs: Inputs<'_>) -> Decided<Action> {
     if cut_off == 0 || votes.busy {
         return Ok(Action::Report(About::Master(inputs.group.id), None));
     }
-    let rest = format!(
-        ": it answers the leader, but not {cut_off} of the {all} proxies that use it, whose \
-         clients get errors. Check the network, the password and `maxclients`; the logs of the \
-         proxies have the reason"
-    );
-    Ok(report(inputs, &rest))
+    Ok(report!(inputs, MasterCutOffFromProxies { count: cut_off, total: all }))
 }
 
 /// Runs `rule` on an election among `candidates`.
@@ -79,8 +79,7 @@ fn unreachable(inputs: Inputs<'_>, refused: bool) -> Decided<Vec<Action>> {
     match group.authority() {
         Authority::Leader => {}
         Authority::Sentinels if !group.after.is_zero() && silent >= group.after => {
-            let waits = ": it does not answer, and its sentinels have not replaced it yet";
-            return Ok(vec![report(inputs, waits)]);
+            return Ok(vec![report!(inputs, MasterAwaitsSentinels {})]);
         }
         Authority::Operator if silent >= OUTSIDE_AFTER => return follow_outside(inputs),
         Authority::Sentinels | Authority::Operator => return Ok(Vec::new()),
@@ -102,14 +101,10 @@ fn unreachable(inputs: Inputs<'_>, refused: bool) -> Decided<Vec<Action>> {
         Liveness::Wait => Ok(Vec::new()),
         Liveness::Down(reason) => fail_over(inputs, reason),
         Liveness::Busy(reason) | Liveness::NoWord(reason) => {
-            Ok(vec![report(inputs, &format!(": {reason}"))])
+            Ok(vec![report!(inputs, MasterSuspected { reason })])
         }
         Liveness::LeaderAlone(reason) => {
-            let rest = format!(
-                ": {reason}. Nothing is changed, because the fault is in this member's network; \
-                 another member should lead"
-            );
-            Ok(vec![report(inputs, &rest), Action::StepDown])
+            Ok(vec![report!(inputs, MasterCutOffFromLeader { reason }), Action::StepDown])
         }
     }
 }
@@ -133,7 +128,7 @@ fn fail_over(inputs: Inputs<'_>, reason: String) -> Decided<Vec<Action>> {
     }
     Ok(vec![match elect(inputs, &candidates, |election| election.choose()) {
         Ok(successor) => replace(inputs, successor, reason),
-        Err(why) => report(inputs, &format!(" is down: {reason}; {why}")),
+        Err(obstacle) => report!(inputs, MasterDown { reason, obstacle }),
     }])
 }
 
@@ -188,60 +183,45 @@ fn restarted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
     let Inputs { group, memory, facts } = inputs;
     let candidates = candidates(group, facts)?;
     let waited = elapsed(memory.master.waits, facts.now);
-    let id = group.id;
     let successor = match elect(inputs, &candidates, |it| gate::restart(it, master, waited)) {
         Restart::Admit(admission) => return Ok(vec![Action::Admit(admission)]),
         Restart::Replace(successor) => successor,
-        Restart::Wait(why) => {
-            let rest = format!(
-                " was restarted, and serves no clients yet: a replica may have more data ({why}). \
-                 Start it if it is down. Or continue with a replica's data by `codis-admin group \
-                 promote --gid {id} --addr A --force`, or with the master's by removing that replica \
-                 with `group del`"
-            );
-            return Ok(vec![Action::Remember(Note::Waits), report(inputs, &rest)]);
+        Restart::Wait(reason) => {
+            let report = report!(inputs, MasterAwaitsReplica { reason });
+            return Ok(vec![Action::Remember(Note::Waits), report]);
         }
     };
     let (best, (tick, acks)) = (&successor.address, successor.data);
     let holder = successor.donor.as_ref().unwrap_or(best);
-    let less = format!(
-        "it was restarted with less data than {holder} has: it has the writes up to tick {}.{}, \
-         {holder} up to {tick}.{acks}",
-        master.tick, master.acks
-    );
+    let outdated = Action::Remember(Note::Outdated(tick));
+    let (tick, holder_tick) =
+        (format!("{}.{}", master.tick, master.acks), format!("{tick}.{acks}"));
     if group.after.is_zero() {
-        let rest = format!(
-            ": {less}. No client can use it, and no replica copies it. `codis-admin group promote \
-             --gid {id} --addr {typed} --force` continues with the data of {holder}; to continue \
-             without it, remove the replicas from the group",
-            typed = codis_conventions::shell::word(holder)
-        );
-        return Ok(vec![Action::Remember(Note::Outdated(tick)), report(inputs, &rest)]);
+        let quoted = word(holder);
+        let report = report!(inputs, MasterOutdated { holder, tick, holder_tick, quoted });
+        return Ok(vec![outdated, report]);
     }
-    Ok(vec![Action::Remember(Note::Outdated(tick)), replace(inputs, successor, less)])
+    let less = format!(
+        "it was restarted with less data than {holder} has: it has the writes up to tick {tick}, \
+         {holder} up to {holder_tick}"
+    );
+    Ok(vec![outdated, replace(inputs, successor, less)])
 }
 
 /// What a master that is admitted has lost. `None` unless it was restarted since it was `known`.
-pub(crate) fn describe_restart(group: &Group, known: &Master, seen: &Seen) -> Option<String> {
+pub(crate) fn describe_restart(group: &Group, known: &Master, seen: &Seen) -> Option<Problem> {
     if ["", seen.info("run_id")].contains(&known.run_id.as_str()) {
         return None;
     }
-    let lost = match known.last.age_of(seen) {
-        _ if seen.tick == 0 && !seen.has_lost_tick() => {
-            "all of the group's data is lost".to_owned()
-        }
-        Age::Current => "the writes of its last second may be lost".to_owned(),
-        Age::Unknown | Age::Undated => "the age of its data is unknown".to_owned(),
+    let (server, group) = (&group.master.address, group.id);
+    Some(match known.last.age_of(seen) {
+        _ if seen.tick == 0 && !seen.has_lost_tick() => problem!(RestartLostAll { server, group }),
+        Age::Current => problem!(RestartLostLastSecond { server, group }),
+        Age::Unknown | Age::Undated => problem!(RestartLossUnknown { server, group }),
         Age::Second | Age::Recent | Age::Old => {
-            let seconds = known.last.tick - seen.tick;
-            format!("the writes of its last {seconds} s or more are lost")
+            problem!(RestartLostSeconds { server, group, seconds: known.last.tick - seen.tick })
         }
-    };
-    let (address, id) = (&group.master.address, group.id);
-    Some(format!(
-        "the master {address} of group {id} was restarted, and stays the master because no \
-         replica has more data: {lost}"
-    ))
+    })
 }
 
 /// Why the master's address leads to a server of another group, if it does: the name or the address

@@ -4,6 +4,8 @@
 //! are out of date. There are two exceptions. While a group's master is being changed, an order has
 //! another meaning, see `promotion`. After a master was restarted, its data is compared first.
 
+use codis_conventions::shell::word;
+use codis_problems::{Problem, problem, role};
 use codis_proto::meta::v1 as pb;
 
 use crate::condition;
@@ -21,8 +23,7 @@ pub(crate) fn decide(group: &Group, server: &pb::Server, facts: &Facts) -> Decid
     let seen = match facts.server(address)? {
         Ok(seen) => seen,
         Err(error) => {
-            let role = if is_master { "master" } else { "replica" };
-            return Ok(vec![report(Some(format!("the {role} of group {id}: {error}")))]);
+            return Ok(vec![report(Some(condition::failure(role(is_master), address, id, error)))]);
         }
     };
     let is_changing = group.promotion.is_some()
@@ -38,57 +39,37 @@ pub(crate) fn decide(group: &Group, server: &pb::Server, facts: &Facts) -> Decid
     let (None, Some(marks)) = (&problem, seen.marks) else { return Ok(vec![report(problem)]) };
     if marks.fence.max(marks.order) > group.epoch {
         // They are of another metadata group, or the state has moved on since the poll began.
-        return Ok(vec![report(foreign(address, marks, facts.epoch()?))]);
+        return Ok(vec![report(foreign(address, id, marks, facts.epoch()?))]);
     }
     // Only a missing order is written: a newer one than needed would outrank changes in progress.
     let order = if marks.order == 0 { group.epoch } else { 0 };
     if seen.let_in && (marks.fence < group.fence || order > 0) {
         return Ok(vec![Action::Renew(Marks { fence: group.fence, order })]);
     }
-    let limits = || condition::limits_replies(address, &seen.facts);
-    Ok(vec![report(seen.without_client(address).or_else(limits))])
+    let limits = || condition::limits_replies(address, id, &seen.facts);
+    Ok(vec![report(seen.without_client(address, id).or_else(limits))])
 }
 
-fn of_replica(group: u32, address: &str, seen: &Seen) -> Option<String> {
-    if !seen.is_master() {
-        return seen.without_client(address);
+fn of_replica(group: u32, server: &str, seen: &Seen) -> Option<Problem> {
+    match seen.is_master() {
+        true => Some(problem!(ReplicaFollowsNobody { server, group, quoted: word(server) })),
+        false => seen.without_client(server, group),
     }
-    Some(format!(
-        "{address} of group {group} follows no master: make sure that the group's master has all \
-         data, then `codis-admin group sync --addr {typed}` makes it a replica, which replaces \
-         its data",
-        typed = codis_conventions::shell::word(address)
-    ))
 }
 
-fn of_master(group: &Group, seen: &Seen) -> Option<String> {
-    let (address, id) = (&group.master.address, group.id);
-    if seen.is_of_another(id) && group.master.restarted {
-        return Some(format!(
-            "{address} is the master of group {id}, but leads to a server of group {}: correct the \
-             host name, or remove the address from group {id}",
-            seen.group
-        ));
+fn of_master(group: &Group, seen: &Seen) -> Option<Problem> {
+    let (server, restarted, group) = (&group.master.address, group.master.restarted, group.id);
+    if seen.is_of_another(group) && restarted {
+        return Some(problem!(MasterOfAnotherGroup { server, group, other_group: seen.group }));
     }
-    let of = &seen.facts.master_addr;
-    (!seen.is_master()).then(|| {
-        format!(
-            "{address} is the master of group {id}, but follows {of}: make it a master again with \
-             REPLICAOF NO ONE"
-        )
-    })
+    let follows = &seen.facts.master_addr;
+    (!seen.is_master()).then(|| problem!(MasterDemoted { server, group, follows }))
 }
 
 /// The problem of a server whose marks are newer than this state, which is at `epoch`.
-pub(crate) fn foreign(address: &str, marks: Marks, epoch: u64) -> Option<String> {
+pub(crate) fn foreign(server: &str, group: u32, marks: Marks, epoch: u64) -> Option<Problem> {
     let Marks { fence, order } = marks;
     (fence.max(order) > epoch).then(|| {
-        format!(
-            "{address} holds a fence of epoch {fence} and an order of {order}, this group is at \
-             epoch {epoch}: they are of another metadata group, and shut out proxies and changes \
-             of this one. If that group does not use the server any more, `codis-admin group \
-             take-over --addr {typed}` shows what it has left, and clears it",
-            typed = codis_conventions::shell::word(address)
-        )
+        problem!(ForeignMarks { server, group, fence, order, epoch, quoted: word(server) })
     })
 }

@@ -340,7 +340,8 @@ fn a_replaced_master_counts_only_if_the_data_of_its_successor_is_gone() {
 fn the_log_says_what_an_admitted_master_has_lost() {
     let mut known = Memory::new(tokio::time::Instant::now()).master;
     (known.run_id, known.last) = ("before".to_owned(), Last::at(100));
-    let said = |seen: Seen| describe_restart(&Group::default(), &known, &seen).unwrap_or_default();
+    let said =
+        |seen: Seen| describe_restart(&Group::default(), &known, &seen).unwrap_or_default().text;
     for (tick, info, words) in [
         (0, "", "all of the group's data is lost"),
         (0, "db0:keys=9", "age of its data is unknown"),

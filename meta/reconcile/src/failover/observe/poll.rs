@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use codis_problems::{predicate, role};
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use futures_util::StreamExt;
@@ -113,11 +114,11 @@ async fn round<M: Member, S: Masters>(
     rounds.lags.measure(began, &places, &mut facts);
     for (group, address, is_master) in places {
         let Some(facts) = facts.get_mut(&address) else { continue };
-        facts.trouble = condition::trouble(facts);
-        let role = if is_master { "master" } else { "replica" };
-        let is_of_now = facts.error.is_empty() && !facts.trouble.is_empty();
-        let sentence = format!("the {role} {address} of group {group} {}", facts.trouble);
-        context.troubles.set(About::Condition(address), is_of_now.then_some(sentence));
+        let problem = condition::trouble(role(is_master), &address, group, facts);
+        facts.trouble = problem.as_ref().map(predicate).unwrap_or_default();
+        let problem = problem.filter(|_| facts.error.is_empty());
+        facts.problem = facts.problem.take().or_else(|| problem.clone());
+        context.troubles.set(About::Condition(address), problem);
     }
     let run_ids = new_runs(&known, &facts);
     let in_step = rounds.steps.changes(&steps);
@@ -167,7 +168,9 @@ async fn poll<M: Member, S: Masters>(
     let polled = match &answer {
         Ok(seen) => ServerFacts { keys: seen.keys_of_clients(), ..seen.facts.clone() },
         Err(error) => {
-            ServerFacts { error: error.to_string(), ..before.cloned().unwrap_or_default() }
+            let role = role(*address == group.master.address);
+            let problem = Some(condition::failure(role, address, group.id, error));
+            ServerFacts { error: error.to_string(), problem, ..before.cloned().unwrap_or_default() }
         }
     };
     let step = step(group, server, &answer);

@@ -10,6 +10,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use codis_problems::{catalogue, phrases};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use sha2::{Digest, Sha256};
@@ -27,7 +28,7 @@ macro_rules! scripts {
 
 /// The name and content of each script, in the order in which they run.
 const SCRIPTS: &[(&str, &str)] = &scripts! {
-    "live.js" "api.js" "dom.js" "chinese.js" "sentences.js" "words.js" "format.js" "dialogs.js"
+    "live.js" "api.js" "dom.js" "chinese.js" "words.js" "format.js" "dialogs.js"
     "charts.js" "slots.js" "groups.js" "overview.js" "proxies.js" "members.js" "settings.js"
     "history.js" "main.js"
 };
@@ -59,11 +60,19 @@ impl Asset {
 }
 
 static PAGE: LazyLock<Asset> = LazyLock::new(|| {
-    let text = FRAME.replace("/* app.css */", STYLES).replace("/* scripts */", &joined(SCRIPTS));
+    let scripts = codes() + &joined(SCRIPTS);
+    let text = FRAME.replace("/* app.css */", STYLES).replace("/* scripts */", &scripts);
     Asset::new("text/html; charset=utf-8", text.into())
 });
 
 static IMAGE: LazyLock<Asset> = LazyLock::new(|| Asset::new("image/svg+xml", ICON.into()));
+
+/// The Chinese text of every code, for `words.js`. Members send the English ones.
+fn codes() -> String {
+    let problems = catalogue::ENTRIES.iter().map(|entry| (entry.code, entry.chinese));
+    let phrases = phrases::ENTRIES.iter().map(|entry| (entry.code, entry.chinese));
+    format!("const CODES = {};\n", problems.chain(phrases).collect::<serde_json::Value>())
+}
 
 /// The scripts as one.
 fn joined(scripts: &[(&str, &str)]) -> String {
@@ -190,6 +199,15 @@ mod tests {
         assert!(names.len() > 100, "they are found");
         assert_eq!(PAGE.text.matches("</script").count(), 2, "no script ends early");
         assert_eq!(PAGE.policy.matches("sha256-").count(), 3);
+    }
+
+    #[test]
+    fn the_page_has_a_button_for_every_remedy() {
+        let overview = include_str!("assets/overview.js");
+        for (_, _, remedy) in catalogue::ENTRIES.iter().map(|entry| entry.class) {
+            let has_button = overview.contains(&format!("\n  {}: ", remedy.as_str_name()));
+            assert_eq!(has_button, remedy != codis_problems::Remedy::None, "{remedy:?}");
+        }
     }
 
     /// The texts that a script passes to `t`, which translates them.

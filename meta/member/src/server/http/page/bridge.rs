@@ -1,8 +1,8 @@
 //! `POST /api/admin/{method}`: the operators' gRPC service for scripts.
 //!
 //! Request and reply are JSON, with the field names of admin.proto. A streamed reply has one line
-//! per message. The service itself does all checks. An error is `{"error", "code", "refusal"}`, as
-//! printed by `codis-admin --json`.
+//! per message. The service itself does all checks. An error is `{"error", "code", "refusal",
+//! "problem"}`, as printed by `codis-admin --json`.
 
 use std::convert::Infallible;
 
@@ -22,7 +22,7 @@ use tonic::{Code, Status, Streaming};
 
 use super::super::access;
 use crate::client::ClientError;
-use crate::json::{descriptions, of_dynamic};
+use crate::json::{attached, descriptions, of_dynamic};
 use crate::server::admin::AdminService;
 use crate::server::serving::Services;
 use crate::server::{ANSWER_BYTES_MAX, REQUEST_BYTES_MAX};
@@ -171,9 +171,11 @@ fn error(status: Status) -> (StatusCode, Value) {
         Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
+    let problem = attached(&status);
     let refused = ClientError::Refused(Box::new(status));
     let error = json!({
         "error": refused.to_string(), "code": refused.code(), "refusal": refused.rule(),
+        "problem": problem,
     });
     (nearest, error)
 }

@@ -5,6 +5,7 @@ use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use codis_problems::{Problem, problem};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -25,7 +26,8 @@ pub(super) async fn open(State(services): State<Services>, request: Request) -> 
     let (from, encrypted) = (access::from(request.extensions()), access::is_encrypted(&request));
     let body = to_bytes(request.into_body(), BODY_BYTES_MAX).await.unwrap_or_default();
     let Ok(form) = serde_json::from_slice::<Form>(&body) else {
-        return refused(StatusCode::BAD_REQUEST, "the body must be {\"password\": \"...\"}");
+        let error = json!({ "error": "the body must be {\"password\": \"...\"}" });
+        return (StatusCode::BAD_REQUEST, Json(error)).into_response();
     };
     let guard = services.guard();
     match services.tries().judge(&guard, form.password.as_bytes(), from) {
@@ -33,13 +35,10 @@ pub(super) async fn open(State(services): State<Services>, request: Request) -> 
             let cookie = access::open_session(&guard, access::hour(&services), encrypted);
             (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response()
         }
-        PasswordCheck::Wrong => {
-            refused(StatusCode::UNAUTHORIZED, "this is not the product's password")
+        PasswordCheck::Wrong => refused(StatusCode::UNAUTHORIZED, &problem!(WrongPassword {})),
+        PasswordCheck::TooMany => {
+            refused(StatusCode::TOO_MANY_REQUESTS, &problem!(TooManyPasswords {}))
         }
-        PasswordCheck::TooMany => refused(
-            StatusCode::TOO_MANY_REQUESTS,
-            "too many wrong passwords came from this address: wait a minute",
-        ),
     }
 }
 
@@ -49,6 +48,6 @@ pub(super) async fn close(State(services): State<Services>, request: Request) ->
     (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response()
 }
 
-fn refused(status: StatusCode, error: &str) -> Response {
-    (status, Json(json!({ "error": error }))).into_response()
+fn refused(status: StatusCode, problem: &Problem) -> Response {
+    (status, Json(crate::json::error(problem))).into_response()
 }

@@ -14,6 +14,7 @@ use futures_util::stream::unfold;
 use tonic::Status;
 
 use super::assets::takes_gzip;
+use crate::json::attached;
 use crate::server::admin;
 use crate::server::live::{Event, Frame, GZIP_HEAD};
 use crate::server::serving::{Services, Serving};
@@ -109,6 +110,6 @@ pub(super) async fn hour(State(services): State<Services>, Path(after): Path<u64
 }
 
 fn refused(status: &Status) -> Response {
-    let error = serde_json::json!({ "error": status.message() });
+    let error = serde_json::json!({ "error": status.message(), "problem": attached(status) });
     (StatusCode::SERVICE_UNAVAILABLE, Json(error)).into_response()
 }

@@ -2,9 +2,9 @@
 
 /** The error of a call that was refused or got no reply. */
 export class Refused extends Error {
-  constructor({ error, code, refusal }, status) {
+  constructor({ error, code, refusal, problem }, status) {
     super(error);
-    Object.assign(this, { code, refusal, status });
+    Object.assign(this, { code, refusal, problem, status });
   }
 }
 

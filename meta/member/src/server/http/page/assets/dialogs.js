@@ -2,7 +2,7 @@
 
 import { Refused } from './api.js';
 import { h, update } from './dom.js';
-import { refused, said, t } from './words.js';
+import { notesOf, refused, said, t } from './words.js';
 
 /** How long a notification is shown. */
 const TOLD_MS = 8000;
@@ -29,7 +29,7 @@ export function report(text, changed = {}) {
   const waiting = changed.proxies_waiting?.length
     ? [t('{0} proxies have not applied it yet.', changed.proxies_waiting.length)]
     : [];
-  return [text, ...(changed.notes ?? []).map((note) => said(note).text), ...waiting].join(' ');
+  return [text, ...notesOf(changed).map((note) => said(note)), ...waiting].join(' ');
 }
 
 /** The text of an error. */

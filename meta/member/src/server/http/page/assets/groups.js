@@ -108,7 +108,7 @@ function addServer(gid) {
           { gid: Number(gid), addr: addr.trim(), datacenter });
         return report(t('{0} is a server of group {1}.', addr, gid), changed);
       } catch (error) {
-        if (error.message.includes('take-over')) takeOver(addr.trim());
+        if (error.problem?.remedy === 'REMEDY_TAKE_OVER') takeOver(addr.trim());
         throw error;
       }
     },

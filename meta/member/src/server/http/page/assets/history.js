@@ -19,10 +19,10 @@ const withNames = (text) => text.replace(/\b[0-9a-f]{32}\b/g, (token) => {
   return addr && !text.includes(addr) ? addr : token.slice(0, 8);
 });
 
-function entry({ index, command, text }) {
+function entry({ index, command, text, phrase }) {
   const kind = Object.keys(command).find((name) =>
       command[name] !== null && typeof command[name] === 'object');
-  const what = withNames(said(text).text);
+  const what = withNames(said(phrase, text));
   const isOperator = !['product_create', 'proxy_register', 'proxy_online',
     'proxy_offline'].includes(kind);
   const who = command.operator

@@ -6,7 +6,8 @@
 // has runs of slots with the same state: [first, last, group], and for moving slots [..., target,
 // phase], with phase 1 for waiting, 2 for copying and 3 for changing hands. `changes` is the index
 // of the newest change in the history. With `part`, the details of groups and proxies are still on
-// their way: groups have only their `order`.
+// their way: groups have only their `order`. `problems` are those of problem.proto; a leader of
+// release 91a07b94 sends only their texts, in `severe` and `notes`.
 
 /** The current document. */
 export let product = {};
@@ -14,8 +15,8 @@ export let product = {};
 /** The state of the stream: `opening`, `open`, `lost`, or `password` if one is required. */
 export let stream = 'opening';
 
-/** Why the member refuses the stream, if it gives a reason. */
-export let refusal = '';
+/** Why the member refuses the stream, if it gives a reason: `{ error, problem }`. */
+export let refusal = {};
 
 /** The stream is reopened if nothing arrives for this long. */
 const SILENCE_MS = 15_000;
@@ -80,7 +81,7 @@ async function read() {
     heard();
     const answer = await request;
     if (answer.status === 401) return 'password';
-    refusal = answer.ok ? '' : (await answer.json().catch(() => ({}))).error ?? '';
+    refusal = answer.ok ? {} : await answer.json().catch(() => ({}));
     if (!answer.ok) return 'lost';
     const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let text = ''; ;) {

@@ -101,9 +101,12 @@ function outage() {
       others().map(([id, member]) =>
           [' ', h('a', { href: pageAt(member) }, t('Switch to member {0}', id))]));
   }
-  return product.trouble && h('p', { class: 'outage', role: 'alert' }, said(product.trouble).text,
+  return product.trouble && h('p', { class: 'outage', role: 'alert' }, whyOutdated(),
     ' ', t('The page shows old data.'));
 }
+
+/** Why the member has no current data, if that is so. */
+const whyOutdated = () => product.trouble && said(product.trouble_problems?.[0], product.trouble);
 
 function passwordForm() {
   const alert = h('p', { class: 'alert', role: 'alert' });
@@ -147,8 +150,8 @@ function draw() {
   }
   const isNew = drawnView !== name;
   drawnView = name;
-  const why = refusal || product.trouble;
-  const nothing = why ? said(why).text
+  const why = refusal.error ? said(refusal.problem, refusal.error) : whyOutdated();
+  const nothing = why ? why
     : stream === 'lost' ? t('This member does not respond yet.')
     : t('Loading…');
   const waits = product.epoch === undefined || (product.part && name !== 'overview');

@@ -7,21 +7,32 @@ import { bytes, count, micros, whole } from './format.js';
 import { openGroup, openServer } from './groups.js';
 import { groups, product } from './live.js';
 import { assignSlots, movesPanel, setPaused } from './slots.js';
-import { said, t } from './words.js';
+import { notesOf, said, t } from './words.js';
 
-/** The remedies named in `sentences.js`: the text of the button, and its action. */
+const showServer = ({ gid, server }) => [t('Show server'), () => openServer(String(gid), server)];
+const showView = (name) => () => [t('Show'), () => { location.hash = `#/${name}`; }];
+const PLACEMENT_LIST = 'codis-admin placement list';
+
+/** For each remedy of problem.proto: the text of its button and its action, from the subject. */
 const STEPS = {
-  server: (gid, addr) => [t('Show server'), () => openServer(gid, addr)],
-  group: (gid) => [t('Show group'), () => openGroup(gid)],
-  assign: () => [t('Assign them'), assignSlots],
-  resume: () => [t('Resume moves'), () => setPaused(false)],
-  copy: (command) => [t('Copy: {0}', command), () => copy(command)],
-  view: (name) => [t('Show'), () => { location.hash = `#/${name}`; }],
+  REMEDY_CHECK_SERVER: showServer,
+  REMEDY_SYNC_SERVER: showServer,
+  REMEDY_TAKE_OVER: showServer,
+  REMEDY_CHECK_GROUP: ({ gid }) => [t('Show group'), () => openGroup(String(gid))],
+  REMEDY_ASSIGN_SLOTS: () => [t('Assign them'), assignSlots],
+  REMEDY_RESUME_MOVES: () => [t('Resume moves'), () => setPaused(false)],
+  REMEDY_LIST_PLACEMENT: () => [t('Copy: {0}', PLACEMENT_LIST), () => copy(PLACEMENT_LIST)],
+  REMEDY_LIST_GROUPS: showView('groups'),
+  REMEDY_LIST_SLOTS: showView('slots'),
+  REMEDY_LIST_PROXIES: showView('proxies'),
+  REMEDY_RESTART_PROXY: showView('proxies'),
+  REMEDY_LIST_MEMBERS: showView('members'),
+  REMEDY_LIST_SENTINELS: showView('members'),
 };
 
-function warning(sentence, severe) {
-  const { text, step } = said(sentence);
-  const [label, run] = step ? STEPS[step[0]](...step.slice(1)) : [];
+function warning(problem, severe) {
+  const text = said(problem);
+  const [label, run] = STEPS[problem.remedy]?.(problem.subject) ?? [];
   return h('li', { class: severe ? 'bad' : 'warn' },
     h('span', { class: 'sign', 'aria-hidden': 'true' }, severe ? '▲' : '●'),
     h('span', { class: 'grow' },
@@ -42,7 +53,7 @@ function health(redraw) {
   const tone = severe.length ? 'bad' : notes.length ? 'warn' : 'good';
   const servers = groups().reduce((sum, [, group]) => sum + (group.order?.length ?? 0), 0);
   const members = Object.keys(product.members?.list ?? {}).length;
-  const all = [...severe.map((one) => [one, true]), ...notes.map((one) => [one, false])];
+  const all = notesOf({ problems: product.problems, notes: [...severe, ...notes] });
   const drawn = drawsAll ? all : all.slice(0, WARNINGS_MAX);
   return h('section', { class: `panel health ${tone}`, 'aria-live': 'polite' },
     h('div', { class: 'row' },
@@ -53,7 +64,7 @@ function health(redraw) {
         [t('Proxies'), product.proxy_count ?? 0], [t('Members'), members],
       ].map(([name, number]) => `${name} ${whole(number)}`).join(' · '))),
     all.length > 0
-      && h('ul', { class: 'warnings' }, drawn.map(([one, isSevere]) => warning(one, isSevere))),
+      && h('ul', { class: 'warnings' }, drawn.map((one, at) => warning(one, at < severe.length))),
     drawn.length < all.length && h('button', { onclick: () => { drawsAll = true; redraw(); } },
       t('Show all {0}', whole(all.length))));
 }

@@ -37,7 +37,7 @@ function settingRow(setting, redraw) {
     redraw();
   };
   const id = `setting-${setting.name}`;
-  const words = setting.values.match(/^[\w-]+( or [\w-]+)+$/) && setting.values.split(' or ');
+  const words = setting.choices.length > 0 && setting.choices;
   const common = { id, name: setting.name, 'aria-describedby': `${id}-about` };
   return h('li', { class: setting.name in typed ? 'typed' : '', 'data-key': setting.name },
     h('label', { for: id }, setting.name),
@@ -46,7 +46,7 @@ function settingRow(setting, redraw) {
         words.map((word) => h('option', { value: word, selected: word === value }, word)))
       : h('input', { ...common, value, oninput: type, autocomplete: 'off', spellcheck: 'false' }),
     h('p', { id: `${id}-about` }, t(setting.about),
-      h('span', { class: 'soft small block' }, said(setting.values).text,
+      h('span', { class: 'soft small block' }, said(setting.phrase, setting.values),
       setting.value !== setting.default
         && ` · ${t('default: {0}', setting.default || t('empty'))}`)));
 }

@@ -6,7 +6,7 @@ import { ask, reason, report, tell } from './dialogs.js';
 import { h } from './dom.js';
 import { bytes, count, micros, ranges, span, whole } from './format.js';
 import { groups, product, slots } from './live.js';
-import { said, t } from './words.js';
+import { notesOf, said, t } from './words.js';
 
 const SLOTS = 1024;
 /** The number of group colours, and of marks on them. Further groups reuse both. */
@@ -150,7 +150,7 @@ export function movesPanel(brief = false) {
       bar(part, t('Moved from group {0}', gid)),
       h('p', { class: 'soft small' },
         t('{0} of {1} keys', whole(one.keys_moved), whole(one.keys_total)), rate && ` · ${rate}`),
-      one.trouble && h('p', { class: 'bad small' }, t('Waiting: {0}', said(one.trouble).text)));
+      one.trouble && h('p', { class: 'bad small' }, t('Waiting: {0}', one.trouble)));
   };
   const cancel = () => ask({
     title: t('Cancel all moves'), action: t('Cancel moves'), danger: true,
@@ -196,7 +196,7 @@ async function look(made, redraw) {
   try {
     const checked = await askMember('CheckMoves', { moves: mine.moves });
     mine.refused = checked.refused;
-    mine.notes = [...mine.notes, ...(checked.notes || [])];
+    mine.notes = [...mine.notes, ...notesOf(checked)];
   } catch (error) {
     mine.error = reason(error);
   }
@@ -228,7 +228,7 @@ export async function rebalance(by, drain, redraw) {
       before: by === 'slots' ? share.slots_before : share.weight_before,
       after: by === 'slots' ? share.slots_after : share.weight_after,
     }));
-    await look({ title, unit: by, moves: made.moves, shares, notes: made.notes }, redraw);
+    await look({ title, unit: by, moves: made.moves, shares, notes: notesOf(made) }, redraw);
   } catch (error) {
     plan = { title, error: reason(error) };
     redraw();
@@ -271,12 +271,12 @@ function planPanel(redraw) {
         keys: t('Keys before and after'),
       }[unit]), h('tbody', {},
       shares.filter((share) => share.before !== share.after || shares.length < 12).map(row)))),
-    notes.map((note) => h('p', { class: 'warn small' }, said(note).text)),
+    notes.map((note) => h('p', { class: 'warn small' }, said(note))),
     refused.length > 0 && h('div', { class: 'warn' },
       h('p', {}, t('These client requests work now, but would be refused after the moves:')),
       h('ul', {}, refused.map((one) => h('li', {},
         h('code', {}, one.requests.map((request) => request.command.toUpperCase()).join(', ')),
-        ` – ${said(one.remedy).text}`)))),
+        ` – ${said(one.phrase, one.remedy)}`)))),
     error && h('p', { class: 'alert', role: 'alert' }, error),
     moves.length > 0 && h('p', { class: 'soft small' },
       t('Clients keep working while keys are copied. When slots switch over, requests wait for a few milliseconds.')),

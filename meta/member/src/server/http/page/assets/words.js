@@ -1,8 +1,7 @@
 // Translations. English texts are written where they are used. `chinese.js` has their Chinese
-// translations, and `sentences.js` those of sentences from members.
+// translations, and `CODES`, which `assets.rs` makes from `meta/problems`, those of members' texts.
 
-import { chinese } from './chinese.js';
-import { REFUSALS, SENTENCES } from './sentences.js';
+import { chinese, REFUSALS } from './chinese.js';
 
 const KEY = 'codis-language';
 
@@ -23,33 +22,22 @@ export function t(text, ...values) {
   return place(language === 'zh' ? (chinese[text] ?? text) : text, values);
 }
 
-const HOLES = { '{}': '([^]*?)', '{role}': '(master|replica)' };
-
-const patterns = SENTENCES.map(([english, ...rest]) => {
-  const parts = english.split(/(\{(?:role)?\})/);
-  const expression = parts.map((part) =>
-      HOLES[part] ?? part.replace(/[.*+?^${}()|[\]\\]/g, '\\$&')).join('');
-  return [new RegExp(`^${expression}$`), ...rest];
-});
-
-/** Translates a sentence from a member, and finds a remedy: `{ text, step }`. */
-export function said(sentence) {
-  for (const [pattern, inChinese, step] of patterns) {
-    const found = sentence.match(pattern);
-    if (!found) continue;
-    const values = found.slice(1);
-    const known = step
-      && [step[0], ...step.slice(1).map((one) => (typeof one === 'number' ? values[one] : one))];
-    if (language !== 'zh') return { text: sentence, step: known };
-    return { text: place(inChinese, values.map((value) => chinese[value] ?? said(value).text)),
-      step: known };
-  }
-  return { text: sentence };
+/**
+ * A problem or a phrase of a member, in the page's language. It stays `english` if the member sent
+ * no code, as release 91a07b94 does, or one that this page does not know.
+ */
+export function said(coded, english = coded.text) {
+  const text = language === 'zh' && CODES[coded?.code];
+  const value = (_, name) => (name === 'role' ? t(coded.arguments.role) : coded.arguments[name]);
+  return text ? text.replace(/\{(\w+)\}/g, value) : english;
 }
 
+/** The notes of a reply, as problems. */
+export const notesOf = ({ problems, notes = [] }) =>
+  (problems?.length ? problems : notes.map((text) => ({ text })));
+
 /** The text of a refused call: in Chinese the reason, followed by the member's own words. */
-export function refused({ message, refusal }) {
-  const { text } = said(message);
-  const why = language === 'zh' && text === message && REFUSALS[refusal];
-  return why ? `${why}（${message}）` : text;
+export function refused({ message, refusal, problem }) {
+  const why = language === 'zh' && REFUSALS[refusal];
+  return why ? `${why}（${message}）` : said(problem, message);
 }

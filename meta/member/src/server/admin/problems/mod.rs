@@ -1,0 +1,299 @@
+//! The rules that find the problems of `status` in the state and in the facts of servers.
+//! `meta/problems` has their severities and texts.
+
+use std::collections::HashSet;
+
+use codis_problems::{Code, Effect, Problem, Severity, problem, role};
+use codis_proto::admin::v1 as api;
+use codis_proto::meta::v1 as pb;
+use codis_reconcile::{is_serving, remarks};
+use codis_state::{State, UndoneMove, actions, identity, ranges, version};
+use pb::Presence;
+
+use crate::clock::time_text;
+
+/// How many names a problem lists at most.
+const SHOWN_MAX: usize = 5;
+
+/// How many servers of each severity get a problem of their own. If a data center is down, the
+/// other problems must still be visible.
+const SERVERS_MAX: usize = 20;
+
+/// The leader's problems that add nothing to a problem that [`diagnose`] has found with the same
+/// server.
+const REDUNDANT: [Code; 7] = [
+    Code::ServerSilent,
+    Code::ServerRefuses,
+    Code::MasterDemoted,
+    Code::MasterNotAdmitted,
+    Code::FenceNotRenewed,
+    Code::ReplicaFollowsNobody,
+    Code::ReplicaUnprotected,
+];
+
+/// All problems of a status, the most severe first. `found` are those that are known already, and
+/// `troubles` those of the leader with servers.
+pub(super) fn of(
+    status: &api::Status,
+    mut found: Vec<Problem>,
+    mut troubles: Vec<Problem>,
+) -> Vec<Problem> {
+    let servers = || groups(status).flat_map(|it| it.servers.iter().map(|one| (it.gid, one)));
+    let diagnosed = servers().filter_map(|(_, server)| server.problem.as_ref());
+    let remarks =
+        servers().filter_map(|(gid, it)| Some(remarks(&it.addr, gid, it.facts.as_ref()?)));
+    found.extend(shortened(diagnosed.clone().cloned().chain(remarks.flatten()).collect()));
+    groups(status).for_each(|one| group(one, &mut found));
+
+    let diagnosed: HashSet<&str> = diagnosed.map(server_of).collect();
+    troubles.retain(|one| {
+        !(diagnosed.contains(server_of(one)) && REDUNDANT.iter().any(|code| code.is_of(one)))
+    });
+    let masters = groups(status).filter(|it| it.slots > 0).filter_map(|it| it.servers.first());
+    let masters: HashSet<&str> = masters.map(|master| master.addr.as_str()).collect();
+    troubles.iter_mut().for_each(|one| weigh(one, masters.contains(server_of(one))));
+    found.extend(shortened(troubles));
+
+    slots(status, &mut found);
+    found.extend(migrating(status));
+    found.extend(status.members.iter().flat_map(|all| &all.members).filter_map(member));
+    proxies(status, &mut found);
+    found.extend(status.upgrade.as_ref().and_then(upgrade));
+    // The sort is stable: within one severity, the order above remains.
+    found.sort_by_key(Problem::severity);
+    found
+}
+
+/// The problems that only the state shows.
+pub(super) fn of_state(state: &State) -> Vec<Problem> {
+    let data = state.data();
+    let change = data.placement.as_ref().and_then(|placement| placement.change.as_ref());
+    let failed = change.filter(|change| !change.failure.is_empty());
+    let rules = failed.map(|change| problem!(PlacementPending { reason: change.failure }));
+    let twins = identity::twins(data).into_iter().map(|twins| twins.problem());
+    // The moves that release 91a07b94 has forgotten, until the slots are on their targets again.
+    let is_open = |undone: &&UndoneMove| data.slots[undone.slot as usize].group != undone.moved_to;
+    let slots = ranges(state.undone_moves().iter().filter(is_open).map(|undone| undone.slot));
+    let undone = (!slots.is_empty()).then(|| problem!(MovesUndone { slots }));
+    rules.into_iter().chain(twins).chain(undone).collect()
+}
+
+fn groups(status: &api::Status) -> impl Iterator<Item = &api::Group> + Clone {
+    status.groups.iter().flat_map(|groups| &groups.groups)
+}
+
+fn server_of(problem: &Problem) -> &str {
+    problem.subject.as_ref().map_or("", |subject| &subject.server)
+}
+
+/// A server that fails requests is an outage if it is a master with slots, and else has no effect.
+fn weigh(problem: &mut Problem, is_master_with_slots: bool) {
+    let fails = matches!(problem.effect(), Effect::Errors | Effect::WriteErrors | Effect::Unknown);
+    if fails && is_master_with_slots {
+        problem.set_severity(Severity::Outage);
+    } else if fails && !server_of(problem).is_empty() {
+        problem.set_effect(Effect::None);
+    }
+}
+
+/// The first problems of each severity, and the number of the others.
+fn shortened(mut all: Vec<Problem>) -> Vec<Problem> {
+    all.sort_by_key(Problem::severity);
+    let mut kept = Vec::new();
+    for same in all.chunk_by(|one, other| one.severity == other.severity) {
+        kept.extend_from_slice(&same[..same.len().min(SERVERS_MAX)]);
+        if same.len() > SERVERS_MAX {
+            let more = problem!(MoreServers { count: same.len() - SERVERS_MAX });
+            kept.push(Problem { severity: same[0].severity, ..more });
+        }
+    }
+    kept
+}
+
+/// Sets the problem of each server of a group that is not as it should be.
+pub(super) fn diagnose(group: &mut api::Group) {
+    for place in 0..group.servers.len() {
+        let master = (place > 0).then(|| &group.servers[0]);
+        let mut problem = server(group.gid, &group.servers[place], master);
+        problem.iter_mut().for_each(|problem| weigh(problem, place == 0 && group.slots > 0));
+        group.out_of_sync |= problem.is_some();
+        group.servers[place].problem = problem;
+    }
+}
+
+/// The problem of a server that should follow `wanted`, or be the master.
+fn server(group: u32, it: &api::Server, wanted: Option<&api::Server>) -> Option<Problem> {
+    let (role, server) = (role(wanted.is_none()), &it.addr);
+    // It may have answered, and be unable to follow.
+    if let (Some(deposed), Some(wanted)) = (&it.deposed, wanted)
+        && it.sync_failure.is_empty()
+        && it.sync.is_none()
+    {
+        let (master, time, reason) = (&wanted.addr, time_text(deposed.unix_ms), &deposed.reason);
+        return Some(problem!(ReplicaDeposed { server, group, master, time, reason }));
+    }
+    let Some(facts) = &it.facts else {
+        return Some(problem!(ServerUnchecked { role, server, group }));
+    };
+    if !facts.error.is_empty() {
+        let silent = || problem!(ServerSilent { role, server, group, reason: facts.error });
+        return Some(facts.problem.clone().unwrap_or_else(silent));
+    }
+    let (follows, is_master) = (&facts.master_addr, facts.role == "master");
+    let Some(wanted) = wanted else {
+        let is_replica = || Some(problem!(MasterIsReplica { server, group, follows }));
+        return if is_master { facts.problem.clone() } else { is_replica() };
+    };
+    let (master, reason) = (&wanted.addr, &it.sync_failure);
+    // Unless the master serves, this server may have the only copy of the data: advise no sync.
+    let serves = wanted.facts.as_ref().filter(|facts| facts.error.is_empty()).map(is_serving);
+    let strays = !follows.eq_ignore_ascii_case(master);
+    Some(match serves {
+        _ if is_master && !reason.is_empty() => {
+            problem!(ReplicaIsMasterAndUnsynced { server, group, master, reason })
+        }
+        Some(true) if is_master => problem!(ReplicaIsMaster { server, group, master }),
+        Some(_) if is_master => problem!(ReplicaIsMasterWhileMasterWaits { server, group, master }),
+        None if is_master => problem!(ReplicaIsMasterWhileMasterSilent { server, group, master }),
+        Some(true) if strays => problem!(ReplicaStrays { server, group, follows, master }),
+        Some(_) if strays => {
+            problem!(ReplicaStraysWhileMasterWaits { server, group, follows, master })
+        }
+        None if strays => {
+            problem!(ReplicaStraysWhileMasterSilent { server, group, follows, master })
+        }
+        _ if !facts.master_link_up => problem!(ReplicaDisconnected { server, group }),
+        _ if !reason.is_empty() => problem!(ReplicaUnsynced { server, group, reason }),
+        _ => facts.problem.clone()?,
+    })
+}
+
+fn group(it: &api::Group, found: &mut Vec<Problem>) {
+    let replicas = it.servers.iter().skip(1).filter_map(|server| server.facts.as_ref());
+    let linked =
+        replicas.filter(|it| it.error.is_empty() && it.role == "slave" && it.master_link_up);
+    let (group, count, wanted) = (it.gid, linked.count(), it.write_acks as usize);
+    if count < wanted && it.slots > 0 {
+        found.push(problem!(WriteAcksUnmet { group, count, wanted }));
+    }
+    if let Some(promotion) = &it.promotion {
+        found.push(problem!(PromotionRunning { group, successor: promotion.target }));
+    }
+    if !it.promotion_failure.is_empty() {
+        let time = match it.promotion_failure_unix_ms {
+            // Cluster version 1 does not record it.
+            0 => "an unknown time".to_owned(),
+            unix_ms => time_text(unix_ms),
+        };
+        found.push(problem!(PromotionFailed { group, time, reason: it.promotion_failure }));
+    }
+}
+
+fn slots(status: &api::Status, found: &mut Vec<Problem>) {
+    let slots = status.slots.iter().flat_map(|slots| (0u32..).zip(&slots.slots));
+    let offline = slots.clone().filter(|(_, slot)| slot.group == 0);
+    if let Some((first, _)) = offline.clone().next() {
+        found.push(problem!(SlotsOffline { count: offline.count(), first }));
+    }
+    let given_up = slots.clone().filter(|(_, slot)| !slot.given_up.is_empty());
+    if let Some((first, slot)) = given_up.clone().next() {
+        let (count, reason) = (given_up.count(), &slot.given_up);
+        found.push(problem!(MovesAbandoned { count, first, reason }));
+    }
+    let of_moves = status.moves.as_ref().map_or(&[][..], |moves| &moves.problems);
+    // A full target has a problem of its own. The state has a shortened copy of its reason.
+    let full = of_moves.iter().filter(|problem| Code::TargetFull.is_of(problem));
+    let reasons = full.filter_map(|problem| problem.arguments.get("reason"));
+    let reasons: Vec<String> = reasons.map(|reason| codis_state::reason(reason)).collect();
+    let failures = slots.filter_map(|(id, slot)| Some((id, &slot.action.as_ref()?.failure)));
+    let failed = failures.clone().filter(|(_, why)| !why.is_empty() && !reasons.contains(why));
+    if let Some((first, reason)) = failed.clone().next() {
+        found.push(problem!(MovesFailed { count: failed.count(), first, reason }));
+    }
+    let by_code = of_moves.chunk_by(|one, other| one.code == other.code);
+    found.extend(by_code.flat_map(|same| same.iter().take(SERVERS_MAX)).cloned());
+    let count = failures.count();
+    if count > 0 && status.moves.as_ref().is_some_and(|moves| moves.paused) {
+        found.push(problem!(MovesPaused { count }));
+    }
+}
+
+/// The slots that proxies of this release cannot serve, because their keys are on two groups.
+fn migrating(status: &api::Status) -> Option<Problem> {
+    let slots = (0..).zip(&status.slots.as_ref()?.slots);
+    let slots = slots.filter(|(_, slot)| actions::migrating_since(slot).is_some());
+    let (slots, older) =
+        (ranges(slots.map(|(number, _)| number)), &status.upgrade.as_ref()?.proxies);
+    let mut proxies = status.proxies.as_ref()?.proxies.iter().filter_map(|one| one.model.as_ref());
+    let is_new =
+        |proxy: &pb::Proxy| proxy.presence() == Presence::Online && !older.contains(&proxy.token);
+    (!slots.is_empty() && proxies.any(is_new)).then(|| problem!(UpgradeAwaitsMove { slots }))
+}
+
+/// What is left of an upgrade.
+fn upgrade(upgrade: &api::Upgrade) -> Option<Problem> {
+    let members: Vec<String> = upgrade.members.iter().map(u64::to_string).collect();
+    let listed = |what: &str, names: &[String]| {
+        let more = if names.len() > SHOWN_MAX { ", ..." } else { "" };
+        let names = &names[..names.len().min(SHOWN_MAX)];
+        (!names.is_empty()).then(|| format!("{what} {}{more}", names.join(", ")))
+    };
+    let older = [listed("member", &members), listed("proxy", &upgrade.proxies)];
+    let older = older.into_iter().flatten().collect::<Vec<_>>().join("; ");
+    let (version, wanted) = (upgrade.cluster_version, upgrade.version_max);
+    (!older.is_empty()).then(|| match version {
+        version::V1 => problem!(UpgradeBlocksOperations { version, wanted, older }),
+        _ => problem!(UpgradeUnfinished { version, wanted, older }),
+    })
+}
+
+fn member(it: &api::Member) -> Option<Problem> {
+    if !it.fault.is_empty() {
+        Some(problem!(MemberFaulty { member: it.id, reason: it.fault }))
+    } else if !it.active {
+        Some(problem!(MemberSilent { member: it.id, address: it.addr }))
+    } else {
+        (it.role == "learner").then(|| problem!(MemberLearning { member: it.id }))
+    }
+}
+
+fn proxies(status: &api::Status, found: &mut Vec<Problem>) {
+    let Some(proxies) = &status.proxies else { return };
+    let models = || proxies.proxies.iter().filter_map(|proxy| proxy.model.as_ref());
+    // People know a proxy by its address, and commands by its token.
+    let name = |model: &pb::Proxy| match model.proxy_addr.as_str() {
+        "" => model.token.clone(),
+        address => format!("{address} ({})", model.token),
+    };
+    let names = |wanted: &dyn Fn(&&pb::Proxy) -> bool| -> Vec<String> {
+        models().filter(|model| wanted(model)).map(name).collect()
+    };
+    let has_slots = groups(status).any(|group| group.slots > 0);
+    if has_slots && models().all(|model| model.presence() == Presence::Stopped) {
+        found.push(problem!(NoProxy {}));
+    }
+    let lost = names(&|model| model.presence() == Presence::Lost);
+    if !lost.is_empty() {
+        found.push(problem!(ProxiesLost { proxies: some_of(&lost) }));
+    }
+    let behind =
+        names(&|model| model.presence() == Presence::Online && model.acked_epoch < status.epoch);
+    if !behind.is_empty() {
+        found.push(problem!(ProxiesBehind { epoch: status.epoch, proxies: some_of(&behind) }));
+    }
+    if !proxies.leaving.is_empty() {
+        found.push(problem!(ProxiesLeaving { proxies: some_of(&proxies.leaving) }));
+    }
+}
+
+/// The first names of a list, and how many more there are.
+fn some_of(names: &[String]) -> String {
+    let shown = names[..names.len().min(SHOWN_MAX)].join(", ");
+    match names.len().saturating_sub(SHOWN_MAX) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,229 @@
+use codis_problems::{Remedy, texts};
+
+use super::*;
+
+/// The problems of a status whose servers have not been diagnosed yet.
+fn of(mut status: api::Status, found: Vec<Problem>, troubles: Vec<Problem>) -> Vec<Problem> {
+    status.groups.iter_mut().flat_map(|all| &mut all.groups).for_each(diagnose);
+    super::of(&status, found, troubles)
+}
+
+fn silent(role: &str, server: &str) -> Problem {
+    problem!(ServerSilent { role, server, group: 1, reason: "refused" })
+}
+
+fn sound() -> api::Status {
+    let facts = api::ServerFacts { role: "master".into(), ..Default::default() };
+    let server = api::Server { addr: "a:1".into(), facts: Some(facts), ..Default::default() };
+    let group = api::Group { gid: 1, servers: vec![server], slots: 1024, ..Default::default() };
+    let slot = pb::Slot { group: 1, ..Default::default() };
+    let model = pb::Proxy { token: "p".into(), acked_epoch: 7, ..Default::default() };
+    let proxy = api::Proxy { model: Some(model), ..Default::default() };
+    let member = api::Member { id: 1, active: true, role: "leader".into(), ..Default::default() };
+    api::Status {
+        epoch: 7,
+        groups: Some(api::Groups { groups: vec![group] }),
+        slots: Some(api::Slots { epoch: 7, slots: vec![slot; 1024] }),
+        proxies: Some(api::Proxies { proxies: vec![proxy], leaving: vec![] }),
+        members: Some(api::Members { members: vec![member], ..Default::default() }),
+        ..Default::default()
+    }
+}
+
+#[test]
+fn a_healthy_product_causes_no_warning() {
+    assert_eq!(of(sound(), Vec::new(), Vec::new()), []);
+}
+
+#[test]
+fn each_problem_is_a_warning_and_outages_come_first() {
+    let mut status = sound();
+    status.epoch = 8;
+    if let Some(members) = &mut status.members {
+        members.members[0].active = false;
+    }
+    if let Some(slots) = &mut status.slots {
+        slots.slots[5].group = 0;
+        let failure = "no room".to_owned();
+        slots.slots[6].action = Some(pb::SlotAction { failure, ..Default::default() });
+        slots.slots[7].given_up = "the target is gone".into();
+    }
+    status.moves = Some(api::Moves { paused: true, ..Default::default() });
+    if let Some(proxies) = &mut status.proxies {
+        let lost =
+            pb::Proxy { token: "l".into(), presence: Presence::Lost.into(), ..Default::default() };
+        proxies.proxies.push(api::Proxy { model: Some(lost), ..Default::default() });
+        proxies.leaving.push("f".into());
+    }
+    if let Some(groups) = &mut status.groups {
+        groups.groups[0].servers[0].facts = None;
+        groups.groups[0].promotion_failure = "it was slow".into();
+        groups.groups[0].promotion_failure_unix_ms = 1000;
+        groups.groups[0].write_acks = 1;
+    }
+    let found = vec![
+        problem!(PlacementPending { reason: "b:2 has no room" }),
+        problem!(ServerTwice { server: "a:1", group: 1, other: "b:2", other_group: 2 }),
+    ];
+    let fence = problem!(ProxiesNotFenced { proxies: "f", reason: "the fence cannot be written" });
+    let problems = of(status, found, vec![fence, silent("master", "a:1")]);
+    let severe = problems.iter().filter(|problem| problem.severity() < Severity::Note).count();
+    let warnings = texts(&problems);
+    for (place, words) in [
+        (0, "master a:1 of group 1 has not been checked"),
+        (1, "accepts no writes: 0 replicas follow its master, but write_acks requires 1"),
+        (2, "1 slots belong to no group, the first is 5"),
+        (3, "lead to one server"),
+        (4, "the fence cannot be written"),
+        (5, "member 1 at"),
+        (6, "not connected to the group but may still be serving clients: l"),
+        (7, "not shut out of every server yet: f"),
+        (8, "placement rules are not in force yet: b:2 has no room"),
+        (9, "failed at 1970-01-01T00:00:01Z and was rolled back: it was slow"),
+        (10, "were abandoned, the first is slot 7: the target is gone"),
+        (11, "the first is 6: no room"),
+        (12, "1 slots are to move, but moves are paused"),
+        (13, "have not applied epoch 8 yet: p"),
+    ] {
+        assert!(warnings[place].contains(words), "{place}: {}", warnings[place]);
+    }
+    assert_eq!((warnings.len(), severe), (14, 8));
+}
+
+#[test]
+fn a_silent_server_is_reported_once_and_is_an_outage_only_as_a_master() {
+    let mut status = sound();
+    let server = |role, addr: &str| {
+        let (error, problem) = ("refused".into(), Some(silent(role, addr)));
+        let facts = Some(api::ServerFacts { error, problem, ..Default::default() });
+        api::Server { addr: addr.into(), facts, ..Default::default() }
+    };
+    if let Some(groups) = &mut status.groups {
+        groups.groups[0].servers = vec![server("master", "a:1"), server("replica", "b:1")];
+    }
+    let down = problem!(MasterDown { server: "a:1", group: 1, reason: "no", obstacle: "b:1 too" });
+    let troubles = vec![down, silent("master", "a:1"), silent("replica", "b:1")];
+    let found = of(status, Vec::new(), troubles);
+    let found = found.iter().map(|it| (&*it.code, server_of(it), it.severity(), it.effect()));
+    let expected = [
+        ("ServerSilent", "a:1", Severity::Outage, Effect::Errors),
+        ("MasterDown", "a:1", Severity::Outage, Effect::Errors),
+        ("ServerSilent", "b:1", Severity::Risk, Effect::None),
+    ];
+    assert_eq!(found.collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn a_full_target_has_one_warning_during_an_attempt_and_between_two() {
+    let full = problem!(TargetFull { group: 1, target: 2, reason: "b:1 has no room" });
+    for failure in ["", "b:1 has no room"].map(str::to_owned) {
+        let mut status = sound();
+        status.moves = Some(api::Moves { problems: vec![full.clone()], ..Default::default() });
+        if let Some(slots) = &mut status.slots {
+            slots.slots[6].action = Some(pb::SlotAction { failure, ..Default::default() });
+        }
+        let expected = "the move from group 1 to group 2 is retried: b:1 has no room";
+        assert_eq!(texts(&of(status, Vec::new(), Vec::new())), [expected]);
+    }
+}
+
+#[test]
+fn a_lost_data_center_does_not_hide_other_warnings() {
+    let mut status = sound();
+    if let Some(groups) = &mut status.groups {
+        let server = |number| api::Server { addr: format!("r:{number}"), ..api::Server::default() };
+        groups.groups[0].servers.extend((0..500).map(server));
+    }
+    let troubles = (0..500).map(|number| silent("replica", &format!("r:{number}"))).collect();
+    let found = of(status, Vec::new(), troubles);
+    assert_eq!(found.len(), SERVERS_MAX + 1);
+    assert!(found.iter().all(|problem| problem.severity() == Severity::Risk));
+    let last = found.last().expect("there are some");
+    assert_eq!(last.text, "480 more servers have problems: see codis-admin group list");
+}
+
+#[test]
+fn long_lists_are_shortened() {
+    let names = ["1", "2", "3", "4", "5", "6", "7"].map(str::to_owned);
+    assert_eq!(some_of(&names), "1, 2, 3, 4, 5 and 2 more");
+}
+
+fn server(facts: Option<api::ServerFacts>) -> api::Server {
+    api::Server { addr: "b:2".to_owned(), facts, ..api::Server::default() }
+}
+
+fn facts(role: &str, master_addr: &str, master_link_up: bool) -> api::ServerFacts {
+    let (role, master_addr) = (role.to_owned(), master_addr.to_owned());
+    api::ServerFacts { role, master_addr, master_link_up, ..api::ServerFacts::default() }
+}
+
+fn loading(role: &str) -> api::Server {
+    let problem = Some(problem!(ServerLoading { role, server: "b:2", group: 1, percent: 5 }));
+    server(Some(api::ServerFacts { problem, ..facts(role, "a:1", true) }))
+}
+
+#[test]
+fn a_healthy_server_causes_no_warning() {
+    assert_eq!(complaint(&server(Some(facts("master", "", false))), None), None);
+    assert_eq!(complaint(&server(Some(facts("slave", "A:1", true))), Some("a:1")), None);
+}
+
+#[test]
+fn every_problem_of_a_server_is_reported() {
+    let silent = api::ServerFacts { error: "refused".to_owned(), ..facts("slave", "a:1", true) };
+    let mut unsynced = server(Some(facts("slave", "a:1", true)));
+    unsynced.sync_failure = "no room".to_owned();
+    let mut replaced = server(Some(facts("master", "", false)));
+    replaced.deposed = Some(pb::Deposed::default());
+    let mut too_old = replaced.clone();
+    too_old.sync_failure = "too old".to_owned();
+    for (server, master, words) in [
+        (server(None), None, "not been checked"),
+        (replaced, Some("a:1"), "will become a replica of a:1"),
+        (too_old, Some("a:1"), "should follow a:1: too old"),
+        (server(Some(silent)), Some("a:1"), "does not answer (refused)"),
+        (server(Some(facts("slave", "c:3", true))), None, "follows c:3, but should be a master"),
+        (server(Some(facts("master", "", false))), Some("a:1"), "should follow a:1"),
+        (
+            server(Some(facts("slave", "c:3", true))),
+            Some("a:1"),
+            "follows c:3, but should follow a:1",
+        ),
+        (
+            server(Some(facts("slave", "a:1", false))),
+            Some("a:1"),
+            "lost the connection to its master",
+        ),
+        (unsynced, Some("a:1"), "could not be synced (no room)"),
+        (loading("master"), None, "is loading its data"),
+        (loading("slave"), Some("a:1"), "is loading its data"),
+    ] {
+        let said = complaint(&server, master).expect(words).text;
+        assert!(said.contains(words), "{said}");
+    }
+}
+
+/// The problem of a server that should follow a master which serves, or be the master.
+fn complaint(it: &api::Server, master: Option<&str>) -> Option<Problem> {
+    let master = master
+        .map(|addr| api::Server { addr: addr.into(), ..server(Some(facts("master", "", false))) });
+    super::server(1, it, master.as_ref())
+}
+
+#[test]
+fn a_sync_is_advised_only_while_the_master_serves() {
+    let serves = facts("master", "", false);
+    let info = [(codis_reconcile::FINDINGS.to_owned(), "not-admitted".to_owned())].into();
+    for (master, end) in [
+        (serves.clone(), "b:2: sync it"),
+        (api::ServerFacts { info, ..serves.clone() }, "b:2, which serves no clients yet"),
+        (api::ServerFacts { error: "no".into(), ..serves }, "b:2, which does not answer"),
+    ] {
+        let master = server(Some(master));
+        for it in [facts("master", "", false), facts("slave", "c:3", true)] {
+            let problem = super::server(1, &server(Some(it)), Some(&master)).expect(end);
+            assert!(problem.text.ends_with(end), "{problem:?}");
+            assert_eq!(problem.remedy() == Remedy::SyncServer, end.ends_with("sync it"));
+        }
+    }
+}

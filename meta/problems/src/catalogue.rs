@@ -1,0 +1,500 @@
+//! Every problem: code, arguments, severity, effect on clients, remedy, English and Chinese text.
+//!
+//! The arguments `group`, `server`, `sentinel`, `member` and `proxy` are the subject. Only they may
+//! be missing in the texts. Codes and arguments are public: add them, but never rename them.
+//!
+//! The effect of a server's risk is that of a master with slots. `status` makes it an outage there,
+//! and gives it no effect on other servers.
+
+use crate::{Effect, Remedy, Severity};
+
+table! { (Severity, Effect, Remedy);
+    // A server differs from the state.
+    ServerUnchecked { role, server, group } Risk Unknown CheckServer
+        "{role} {server} of group {group} has not been checked yet"
+        "组 {group} 的{role} {server} 尚未被查询";
+    ServerSilent { role, server, group, reason } Risk Errors CheckServer
+        "{role} {server} of group {group} does not answer ({reason})"
+        "组 {group} 的{role} {server} 没有响应（{reason}）";
+    ServerRefuses { role, server, group, command, reason } Risk Errors CheckServer
+        "{role} {server} of group {group} answered {command} with an error: {reason}"
+        "组 {group} 的{role} {server} 对 {command} 返回了错误：{reason}";
+    MasterIsReplica { server, group, follows } Risk Errors CheckServer
+        "master {server} of group {group} follows {follows}, but should be a master"
+        "组 {group} 的主节点 {server} 正在跟随 {follows}，但它应当是主节点";
+    ReplicaDeposed { server, group, master, time, reason } Risk None CheckServer
+        "replica {server} of group {group} will become a replica of {master} as soon as it answers; it was replaced \
+         at {time}: {reason}"
+        "组 {group} 的从节点 {server} 恢复响应后会成为 {master} 的从节点；它于 {time} 被替换，原因：{reason}";
+    ReplicaIsMaster { server, group, master } Risk None SyncServer
+        "replica {server} of group {group} is a master, but should follow {master}: sync it"
+        "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}：请同步";
+    ReplicaIsMasterAndUnsynced { server, group, master, reason } Risk None CheckServer
+        "replica {server} of group {group} is a master, but should follow {master}: {reason}"
+        "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}：{reason}";
+    ReplicaIsMasterWhileMasterWaits { server, group, master } Risk None CheckServer
+        "replica {server} of group {group} is a master, but should follow {master}, which serves no clients yet"
+        "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}，而后者尚未为客户端服务";
+    ReplicaIsMasterWhileMasterSilent { server, group, master } Risk None CheckServer
+        "replica {server} of group {group} is a master, but should follow {master}, which does not answer"
+        "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}，而后者没有响应";
+    ReplicaStrays { server, group, follows, master } Risk None SyncServer
+        "replica {server} of group {group} follows {follows}, but should follow {master}: sync it"
+        "组 {group} 的从节点 {server} 正在跟随 {follows}，但应当跟随 {master}：请同步";
+    ReplicaStraysWhileMasterWaits { server, group, follows, master } Risk None CheckServer
+        "replica {server} of group {group} follows {follows}, but should follow {master}, which serves no clients yet"
+        "组 {group} 的从节点 {server} 正在跟随 {follows}，但应当跟随 {master}，而后者尚未为客户端服务";
+    ReplicaStraysWhileMasterSilent { server, group, follows, master } Risk None CheckServer
+        "replica {server} of group {group} follows {follows}, but should follow {master}, which does not answer"
+        "组 {group} 的从节点 {server} 正在跟随 {follows}，但应当跟随 {master}，而后者没有响应";
+    ReplicaDisconnected { server, group } Risk None CheckServer
+        "replica {server} of group {group} has lost the connection to its master"
+        "组 {group} 的从节点 {server} 与主节点失去连接";
+    ReplicaUnsynced { server, group, reason } Risk None CheckServer
+        "replica {server} of group {group} could not be synced ({reason})"
+        "组 {group} 的从节点 {server} 同步失败（{reason}）";
+    MoreServers { count } Risk Unknown ListGroups
+        "{count} more servers have problems: see codis-admin group list"
+        "另有 {count} 台服务器存在问题：请查看组列表";
+
+    // A server answers, but is degraded.
+    ServerLoading { role, server, group, percent } Risk Errors CheckServer
+        "{role} {server} of group {group} is loading its data ({percent} %) and answers no requests"
+        "组 {group} 的{role} {server} 正在加载数据（{percent} %），不响应请求";
+    ReplicaLags { role, server, group, seconds, bytes } Risk None CheckServer
+        "{role} {server} of group {group} is {seconds} s and {bytes} bytes behind its master"
+        "组 {group} 的{role} {server} 落后主节点 {seconds} 秒、{bytes} 字节";
+    ServerOutOfMemory { role, server, group, used, max } Risk WriteErrors CheckServer
+        "{role} {server} of group {group} refuses writes (OOM): it uses {used} bytes, its maxmemory is {max} and its \
+         policy noeviction"
+        "组 {group} 的{role} {server} 拒绝写入（OOM）：已用 {used} 字节，maxmemory 为 {max}，策略为 noeviction";
+    ServerLacksReplicas { role, server, group, count, wanted } Risk WriteErrors CheckServer
+        "{role} {server} of group {group} refuses writes (NOREPLICAS): {count} replicas keep up, \
+         min-replicas-to-write is {wanted}"
+        "组 {group} 的{role} {server} 拒绝写入（NOREPLICAS）：{count} 个从节点跟得上，\
+         而 min-replicas-to-write 为 {wanted}";
+    ServerAofFailed { role, server, group } Risk WriteErrors CheckServer
+        "{role} {server} of group {group} refuses writes (MISCONF): it cannot write its append-only file; see its log"
+        "组 {group} 的{role} {server} 拒绝写入（MISCONF）：无法写入 AOF 文件，请查看其日志";
+    ServerSnapshotFailed { role, server, group } Risk WriteErrors CheckServer
+        "{role} {server} of group {group} refuses writes (MISCONF): its last snapshot failed; see its log"
+        "组 {group} 的{role} {server} 拒绝写入（MISCONF）：上一次快照失败，请查看其日志";
+
+    // The setup of a server.
+    PasswordOverridden { server, group } Risk None CheckServer
+        "{server} ignores its requirepass, because its default user has another password or none: remove the line \
+         `user default` from its configuration and restart it, or make both the same"
+        "{server} 忽略了 requirepass，因为其默认用户的密码不同或没有密码：请从配置中删除 `user default` 一行并重启，\
+         或将两者设为相同";
+    AclMissing { server, group } Note None CheckServer
+        "{server} lacks a guarantee, because it does not allow ACL (Redis 6.0 or newer): eviction or a flush removes \
+         its fence for up to a second, and replicas are not protected from a restarted master"
+        "{server} 不允许 ACL（需要 Redis 6.0 或更新版本），因此缺少保障：淘汰或清空会使其屏障消失最多一秒，\
+         且主节点重启时从节点不受保护";
+    ConfigMissing { server, group } Note None CheckServer
+        "{server} lacks a guarantee, because it does not allow CONFIG: replicas are not protected from a restarted \
+         master, and it needs masterauth in its configuration file if the servers have a password"
+        "{server} 不允许 CONFIG，因此缺少保障：主节点重启时从节点不受保护；\
+         如果服务器设有密码，其配置文件中需要 masterauth";
+    AclAndConfigMissing { server, group } Note None CheckServer
+        "{server} lacks a guarantee, because it does not allow ACL and CONFIG: eviction or a flush removes its fence \
+         for up to a second, replicas are not protected from a restarted master, and it needs masterauth in its \
+         configuration file if the servers have a password"
+        "{server} 不允许 ACL 和 CONFIG，因此缺少保障：淘汰或清空会使其屏障消失最多一秒；主节点重启时从节点不受保护；\
+         如果服务器设有密码，其配置文件中需要 masterauth";
+    FileOutdated { server, group } Note None CheckServer
+        "{server} is a master, but its configuration file could not be rewritten, and may make it follow its former \
+         master after a restart: remove `replicaof` there"
+        "{server} 是主节点，但其配置文件未能改写，重启后可能跟随原主节点：请删除其中的 `replicaof`";
+    FileRewritten { server, group } Note None CheckServer
+        "{server} has had its configuration file rewritten by the leader. The line `user default` there overrides \
+         requirepass: remove it when you change the password"
+        "{server} 的配置文件已被领导者改写。其中的 `user default` 一行优先于 requirepass：修改密码时请删除该行";
+    RepliesLimited { server, group, setting, value } Risk None CheckServer
+        "{server} closes connections with large replies ({setting}), on which proxies have the requests of many \
+         clients: set {setting} to \"{value}\" there, and limit clients at the proxies (session_output_hard, \
+         maxmemory_clients)"
+        "{server} 会关闭回复过大的连接（{setting}），而代理在这些连接上承载许多客户端的请求：请将其 {setting} 设为 \
+         \"{value}\"，并在代理上限制客户端（session_output_hard、maxmemory_clients）";
+    MessagesLimited { server, group, setting, value } Risk None CheckServer
+        "{server} closes connections with large messages ({setting}), on which proxies have the subscriptions of many \
+         clients: set {setting} to \"{value}\" there, and limit clients at the proxies (session_output_hard, \
+         maxmemory_clients)"
+        "{server} 会关闭消息过大的连接（{setting}），而代理在这些连接上承载许多客户端的订阅：请将其 {setting} 设为 \
+         \"{value}\"，并在代理上限制客户端（session_output_hard、maxmemory_clients）";
+    ClientCommandMissing { server, group, reason } Risk Errors CheckServer
+        "{server} answers CLIENT with an error ({reason}), which proxies and this group need: take `rename-command \
+         CLIENT` out of its configuration, or allow the command to the default user, and restart it"
+        "{server} 对 CLIENT 返回了错误（{reason}），而代理和元数据组需要此命令：请从配置中删除 \
+         `rename-command CLIENT`，或允许默认用户使用此命令，然后重启";
+    ForeignMarks { server, group, fence, order, epoch, quoted } Risk Errors TakeOver
+        "{server} holds a fence of epoch {fence} and an order of {order}, this group is at epoch {epoch}: they are of \
+         another metadata group, and shut out proxies and changes of this one. If that group does not use the server \
+         any more, `codis-admin group take-over --addr {quoted}` shows what it has left, and clears it"
+        "{server} 上的屏障版本为 {fence}、指令版本为 {order}，而本元数据组的版本为 {epoch}：它们属于另一个元数据组，\
+         会拒绝本组的代理和变更。如果那个组已不再使用此服务器，\
+         `codis-admin group take-over --addr {quoted}` 可查看并清除其遗留内容";
+    ServerTwice { server, group, other, other_group } Risk None CheckServer
+        "{server} of group {group} and {other} of group {other_group} lead to one server: slots cannot move, and no \
+         server can be synced or promoted there. Correct the host names, or remove the wrong address from its group \
+         (`codis-admin group del`)"
+        "组 {group} 的 {server} 与组 {other_group} 的 {other} 指向同一台服务器：槽位无法迁移，也无法同步或提升服务器。\
+         请更正主机名，或将错误的地址移出其组（`codis-admin group del`）";
+
+    // What the leader finds, or cannot do, on servers.
+    MasterDown { server, group, reason, obstacle } Risk Errors CheckServer
+        "the master {server} of group {group} is down: {reason}; {obstacle}"
+        "组 {group} 的主节点 {server} 已宕机：{reason}；{obstacle}";
+    MasterSuspected { server, group, reason } Risk Unknown CheckServer
+        "the master {server} of group {group}: {reason}"
+        "组 {group} 的主节点 {server}：{reason}";
+    MasterCutOffFromProxies { server, group, count, total } Risk Errors CheckServer
+        "the master {server} of group {group}: it answers the leader, but not {count} of the {total} proxies that use \
+         it, whose clients get errors. Check the network, the password and `maxclients`; the logs of the proxies have \
+         the reason"
+        "组 {group} 的主节点 {server} 响应领导者，但不响应使用它的 {total} 个代理中的 {count} 个，\
+         这些代理的客户端会收到错误。请检查网络、密码和 `maxclients`；原因见代理的日志";
+    MasterCutOffFromLeader { server, group, reason } Risk None CheckServer
+        "the master {server} of group {group}: {reason}. Nothing is changed, because the fault is in this member's \
+         network; another member should lead"
+        "组 {group} 的主节点 {server}：{reason}。故障出在此成员的网络，因此不做变更；应由其他成员担任领导者";
+    MasterAwaitsSentinels { server, group } Risk Errors CheckServer
+        "the master {server} of group {group}: it does not answer, and its sentinels have not replaced it yet"
+        "组 {group} 的主节点 {server} 没有响应，哨兵尚未替换它";
+    MasterAwaitsReplica { server, group, reason } Risk Errors CheckServer
+        "the master {server} of group {group} was restarted, and serves no clients yet: a replica may have more data \
+         ({reason}). Start it if it is down. Or continue with a replica's data by `codis-admin group promote --gid \
+         {group} --addr A --force`, or with the master's by removing that replica with `group del`"
+        "组 {group} 的主节点 {server} 已重启，尚未为客户端服务：某个从节点可能有更多数据（{reason}）。如果它已停止，\
+         请启动它。也可用 `codis-admin group promote --gid {group} --addr A --force` 沿用从节点的数据，\
+         或用 `group del` 移除该从节点以沿用主节点的数据";
+    MasterOutdated { server, group, holder, tick, holder_tick, quoted } Risk Errors CheckServer
+        "the master {server} of group {group}: it was restarted with less data than {holder} has: it has the writes \
+         up to tick {tick}, {holder} up to {holder_tick}. No client can use it, and no replica copies it. \
+         `codis-admin group promote --gid {group} --addr {quoted} --force` continues with the data of {holder}; to \
+         continue without it, remove the replicas from the group"
+        "组 {group} 的主节点 {server} 重启后数据少于 {holder}：它的写入到 {tick} 为止，{holder} 到 {holder_tick}。\
+         客户端无法使用它，从节点也不会复制它。`codis-admin group promote --gid {group} --addr {quoted} --force` \
+         可沿用 {holder} 的数据；如要放弃这些数据，请将从节点移出该组";
+    MasterNotAdmitted { server, group, reason } Risk Errors CheckGroup
+        "clients cannot use the master of group {group} yet: {reason}"
+        "客户端尚不能使用组 {group} 的主节点：{reason}";
+    MasterOfAnotherGroup { server, group, other_group } Risk Errors CheckServer
+        "{server} is the master of group {group}, but leads to a server of group {other_group}: correct the host \
+         name, or remove the address from group {group}"
+        "{server} 是组 {group} 的主节点，却指向组 {other_group} 的服务器：请更正主机名，或将此地址移出组 {group}";
+    MasterDemoted { server, group, follows } Risk Errors CheckServer
+        "{server} is the master of group {group}, but follows {follows}: make it a master again with REPLICAOF NO ONE"
+        "{server} 是组 {group} 的主节点，却在跟随 {follows}：请用 REPLICAOF NO ONE 使其重新成为主节点";
+    SuccessorTwice { server, group, successor, reason } Risk Errors CheckGroup
+        "group {group}: {successor} replaces its master {server}: {reason}; but that server has another address in \
+         the groups too: see the warnings"
+        "组 {group}：{successor} 应接替主节点 {server}：{reason}；但该服务器在组中还有另一个地址：请查看其他问题";
+    FenceNotRenewed { server, group, reason } Risk None CheckServer
+        "cannot renew the fence: {reason}"
+        "无法更新屏障：{reason}";
+    ReplicaFollowsNobody { server, group, quoted } Risk None CheckServer
+        "{server} of group {group} follows no master: make sure that the group's master has all data, then \
+         `codis-admin group sync --addr {quoted}` makes it a replica, which replaces its data"
+        "组 {group} 的 {server} 没有跟随主节点：请先确认该组的主节点拥有全部数据，\
+         再用 `codis-admin group sync --addr {quoted}` 使其成为从节点，这会替换它的数据";
+    ReplicaUnprotected { server, group, reason } Risk None CheckServer
+        "{server} of group {group} is not protected: if its master is restarted without its data, it copies that \
+         ({reason})"
+        "组 {group} 的 {server} 未受保护：如果主节点重启后丢失数据，它会复制空数据（{reason}）";
+    ScriptRunning { server, group, reason } Risk None CheckServer
+        "{server} cannot follow its successor, because it still runs the script for which it was replaced ({reason}). \
+         Send it SHUTDOWN NOSAVE, and start it again"
+        "{server} 无法跟随其继任者，因为它仍在运行导致其被替换的脚本（{reason}）。请向它发送 SHUTDOWN NOSAVE 后重新启动";
+    SentinelOutOfSync { sentinel, reason } Risk None ListSentinels
+        "the sentinel {sentinel} is out of sync: {reason}"
+        "哨兵 {sentinel} 未同步：{reason}";
+
+    // Groups, and what has happened to their masters.
+    WriteAcksUnmet { group, count, wanted } Outage WriteErrors CheckGroup
+        "group {group} accepts no writes: {count} replicas follow its master, but write_acks requires {wanted}"
+        "组 {group} 不接受写入：只有 {count} 个从节点跟随主节点，而 write_acks 要求 {wanted} 个";
+    PromotionRunning { group, successor } Note Delays CheckGroup
+        "group {group}'s master is being changed to {successor}"
+        "组 {group} 的主节点正在切换为 {successor}";
+    PromotionFailed { group, time, reason } Note None CheckGroup
+        "the last change of group {group}'s master failed at {time} and was rolled back: {reason}"
+        "组 {group} 上一次切换主节点于 {time} 失败，已回滚：{reason}";
+    Failover { group, successor, time, steps, reason } Note Unknown CheckGroup
+        "the failover of group {group} to {successor} began at {time} ({steps}). Its old master: {reason}"
+        "组 {group} 于 {time} 开始故障切换到 {successor}（{steps}）。原主节点：{reason}";
+    RestartLostAll { server, group } Note DataLoss CheckServer
+        "the master {server} of group {group} was restarted, and stays the master because no replica has more data: \
+         all of the group's data is lost"
+        "组 {group} 的主节点 {server} 已重启；没有从节点拥有更多数据，因此它仍是主节点：该组的数据已全部丢失";
+    RestartLostSeconds { server, group, seconds } Note DataLoss CheckServer
+        "the master {server} of group {group} was restarted, and stays the master because no replica has more data: \
+         the writes of its last {seconds} s or more are lost"
+        "组 {group} 的主节点 {server} 已重启；没有从节点拥有更多数据，因此它仍是主节点：\
+         最后至少 {seconds} 秒的写入已丢失";
+    RestartLostLastSecond { server, group } Note DataLoss CheckServer
+        "the master {server} of group {group} was restarted, and stays the master because no replica has more data: \
+         the writes of its last second may be lost"
+        "组 {group} 的主节点 {server} 已重启；没有从节点拥有更多数据，因此它仍是主节点：最后一秒的写入可能已丢失";
+    RestartLossUnknown { server, group } Note DataLoss CheckServer
+        "the master {server} of group {group} was restarted, and stays the master because no replica has more data: \
+         the age of its data is unknown"
+        "组 {group} 的主节点 {server} 已重启；没有从节点拥有更多数据，因此它仍是主节点：其数据的新旧未知";
+
+    // Slots and their moves.
+    SlotsOffline { count, first } Outage Errors AssignSlots
+        "{count} slots belong to no group, the first is {first}: assign them"
+        "{count} 个槽位不在任何组上，第一个是 {first}：请分配";
+    MovesAbandoned { count, first, reason } Note None ListSlots
+        "the moves of {count} slots were abandoned, the first is slot {first}: {reason}"
+        "{count} 个槽位的迁移已放弃，第一个是 {first}：{reason}";
+    MovesFailed { count, first, reason } Note None ListSlots
+        "{count} slots are waiting to move after a failure, the first is {first}: {reason}"
+        "{count} 个槽位在一次失败后等待迁移，第一个是 {first}：{reason}";
+    MovesPaused { count } Note None ResumeMoves
+        "{count} slots are to move, but moves are paused: resume them (migration_disabled = false)"
+        "{count} 个槽位要迁移，但迁移已暂停：请恢复（migration_disabled = false）";
+    SourceWaits { group, reason } Note None ListSlots
+        "group {group} is waiting: {reason}"
+        "组 {group} 正在等待：{reason}";
+    TargetFull { group, target, reason } Note None ListSlots
+        "the move from group {group} to group {target} is retried: {reason}"
+        "从组 {group} 到组 {target} 的迁移正在重试：{reason}";
+    TargetEvicts { server } Note DataLoss ListSlots
+        "{server} evicts keys while slots move to it: raise its maxmemory, or cancel the move"
+        "{server} 在槽位迁入期间淘汰了键：请调高其 maxmemory，或取消迁移";
+    OldCopiesKept { group, reason } Risk Unknown ListSlots
+        "group {group} keeps old copies of moved keys: {reason}"
+        "组 {group} 仍保留已迁移的键的旧副本：{reason}";
+    PlacementPending { reason } Note None ListPlacement
+        "placement rules are not in force yet: {reason}"
+        "放置规则尚未生效：{reason}";
+
+    // Members, proxies and upgrades.
+    MemberFaulty { member, reason } Risk None ListMembers
+        "member {member} is not participating: {reason}"
+        "成员 {member} 未参与工作：{reason}";
+    MemberSilent { member, address } Risk None ListMembers
+        "member {member} at {address} does not answer"
+        "成员 {member}（{address}）没有响应";
+    MemberLearning { member } Note None ListMembers
+        "member {member} has no vote yet: it is catching up"
+        "成员 {member} 还没有投票权：正在追赶日志";
+    NoProxy {} Outage Errors ListProxies
+        "no proxy is running, so no client can connect"
+        "没有正在运行的代理，客户端无法连接";
+    ProxiesLost { proxies } Risk Unknown ListProxies
+        "proxies are not connected to the group but may still be serving clients: {proxies}"
+        "这些代理没有连接到元数据组，但可能仍在为客户端服务：{proxies}";
+    ProxiesBehind { epoch, proxies } Note None ListProxies
+        "proxies have not applied epoch {epoch} yet: {proxies}"
+        "这些代理尚未采用版本 {epoch} 的拓扑：{proxies}";
+    ProxiesLeaving { proxies } Risk Unknown ListProxies
+        "proxies were removed by force but are not shut out of every server yet: {proxies}"
+        "这些代理已被强制移除，但尚未被所有服务器拒绝：{proxies}";
+    ProxiesNotFenced { proxies, reason } Risk Unknown ListProxies
+        "proxies removed by force are not shut out yet ({proxies}): {reason}. Retrying. A master that is gone for \
+         good must be replaced, or removed from its group"
+        "被强制移除的代理尚未被拒绝（{proxies}）：{reason}。正在重试。永久失效的主节点必须替换，或移出其组";
+    UpgradeUnfinished { version, wanted, older } Note None ListMembers
+        "an upgrade is half done, at cluster version {version} of {wanted}. These run an older release or do not \
+         answer: {older}. Upgrade or remove them"
+        "升级尚未完成，集群版本为 {version}（目标 {wanted}）。以下节点运行旧版本或没有响应：{older}。请升级或移除它们";
+    UpgradeBlocksOperations { version, wanted, older } Note None ListMembers
+        "an upgrade is half done, at cluster version {version} of {wanted}. These run an older release or do not \
+         answer: {older}. Upgrade or remove them. Until then, no further slots move, and dead masters are not replaced"
+        "升级尚未完成，集群版本为 {version}（目标 {wanted}）。以下节点运行旧版本或没有响应：{older}。请升级或移除它们。\
+         在此之前不会再迁移槽位，也不会替换宕机的主节点";
+    UpgradeAwaitsMove { slots } Outage Delays ListSlots
+        "requests for slots {slots} wait at upgraded proxies until a move of release cae2d55 is complete: see \
+         `codis-admin slots status`"
+        "在 cae2d55 版本发起的迁移完成之前，槽位 {slots} 的请求会在已升级的代理上等待：请查看 `codis-admin slots status`";
+    MovesUndone { slots } Risk DataLoss ListSlots
+        "release 91a07b94 has undone the moves of slots {slots}. Some of their keys are only on the target of the \
+         move, and others only on the source: delete none of them, and see docs/operating/upgrade.md"
+        "91a07b94 版本撤销了槽位 {slots} 的迁移。部分键只在迁移目标上，另一部分只在来源上：请勿删除任何键，\
+         并参阅 docs/operating/upgrade.md";
+
+    // Replies to calls about servers.
+    ServerOld { server, version } Note None None
+        "{server} is a Codis server based on Redis {version}: newer commands fail there, and keys can move to it only \
+         from servers as old as it is"
+        "{server} 是基于 Redis {version} 的 Codis 服务器：较新的命令在其上会失败，键只能从同样旧的服务器迁入";
+    ServerNewer { server, master } Note None None
+        "{server} runs a newer release than {master}, which could not follow it after a failover: upgrade the other \
+         servers of the group soon"
+        "{server} 的版本比 {master} 新，故障切换后后者无法跟随它：请尽快升级组内其他服务器";
+    FewDatabases { server, count, last } Note None None
+        "{server} has only {count} databases: clients cannot SELECT those above {last}"
+        "{server} 只有 {count} 个数据库：客户端无法 SELECT 编号大于 {last} 的数据库";
+    WaitMissing { server } Note None None
+        "{server} has renamed or forbidden WAIT: writes fail with write_acks, and slots move only with \
+         migration_durability=none"
+        "{server} 重命名或禁用了 WAIT：启用 write_acks 时写入会失败，且只有 migration_durability=none 时才能迁移槽位";
+    BgsaveMissing { server } Note None None
+        "{server} has renamed or forbidden BGSAVE: slots cannot move to it from a server that persists its data"
+        "{server} 重命名或禁用了 BGSAVE：槽位无法从持久化数据的服务器迁入";
+    ScriptKillMissing { server } Note None None
+        "{server} has renamed or forbidden SCRIPT KILL: nobody can end a script that runs for too long"
+        "{server} 重命名或禁用了 SCRIPT KILL：无法终止运行过久的脚本";
+    FileWillBeRewritten { server, file } Note None None
+        "{server} already follows a master, so the leader keeps its master and its login up to date in {file}, with \
+         CONFIG REWRITE"
+        "{server} 已在跟随主节点，因此领导者会用 CONFIG REWRITE 更新 {file} 中的主节点和登录信息";
+    NewReplicaIsMaster { server, keys, quoted, master } Note None SyncServer
+        "{server} is a master with {keys} keys of its own: `codis-admin group sync --addr {quoted}` makes it a \
+         replica of {master}, which replaces its data"
+        "{server} 是拥有 {keys} 个键的主节点：`codis-admin group sync --addr {quoted}` 会使其成为 {master} 的从节点，\
+         并替换它的数据";
+    NewReplicaDisconnected { server, master, quoted } Note None SyncServer
+        "{server} follows {master}, but its link is down: `codis-admin group sync --addr {quoted}` sets it up again"
+        "{server} 跟随 {master}，但连接已断开：`codis-admin group sync --addr {quoted}` 可重新建立连接";
+    NewMasterNotFenced { server, group, reason } Note None CheckServer
+        "{reason}"
+        "{reason}";
+    SuccessorNotFollowed { server, group, reason } Note None CheckServer
+        "{server} does not follow the new master: {reason}"
+        "{server} 没有跟随新的主节点：{reason}";
+    SentinelRemembers { sentinel, reason } Note None None
+        "{sentinel} could not be told to forget the masters, and may still fail them over: {reason}. If it is \
+         running, stop it"
+        "无法让 {sentinel} 忘记主节点，它仍可能发起故障切换：{reason}。如果它仍在运行，请停止它";
+    ReleasedHasOtherReplicas { server } Note None None
+        "it had other replicas: release those that were in a group with --addr"
+        "它还有其他从节点：请用 --addr 释放其中曾属于某个组的从节点";
+    ReleasedKeepsSetting { server, setting, value } Note None None
+        "{setting} stays \"{value}\": it is from its file, or from an older release of Codis"
+        "{setting} 保持为 \"{value}\"：它来自配置文件或旧版本的 Codis";
+    ReleasedHasNoFile { server, master } Note None None
+        "it has no configuration file: start it with --replicaof to make it follow {master} after a restart"
+        "它没有配置文件：请以 --replicaof 启动，使其重启后跟随 {master}";
+    ReleasedFileHasUser { server, file } Note None None
+        "Redis has also saved a line `user default` in {file}, unless it has an aclfile. That line overrides \
+         requirepass: remove it when you change the password"
+        "除非使用了 aclfile，Redis 还在 {file} 中保存了一行 `user default`。该行优先于 requirepass：修改密码时请删除它";
+    ReleasedIsCopying { server, master } Note None None
+        "it is copying the data of {master}"
+        "它正在复制 {master} 的数据";
+    ReleasedKeepsKeys { server } Note None None
+        "it keeps the reserved keys for as long as its master has them"
+        "只要其主节点还有保留键，它也会保留这些键";
+
+    // Replies to calls about slots.
+    DefaultRulesRemoved {} Note None ListPlacement
+        "the servers already have keys, stored in the slots of their names. So the default placement rules of new \
+         products were removed. `codis-admin placement add` adds rules and moves the keys accordingly"
+        "服务器上已有按名称存入槽位的键，因此已移除新产品的默认放置规则。\
+         `codis-admin placement add` 可添加规则并相应地迁移键";
+    KeysUnreachable { group, key } Note DataLoss None
+        "group {group} has keys in slots that belong to other groups, so clients will not find them; one is \
+         \"{key}\". `codis-admin import` moves keys to where they belong"
+        "组 {group} 有键位于其他组的槽位，客户端将找不到它们，例如 \"{key}\"。`codis-admin import` 可将键移到正确的位置";
+    KeysMisplaced { server, keys } Note None None
+        "{server} has keys that are not in the slots of its group, for example {keys}: scripts have written them \
+         without declaring them, or their slots were assigned to another group. They stay where they are"
+        "{server} 有不在其组槽位中的键，例如 {keys}：脚本未声明就写入了它们，或其槽位已分配给其他组。它们会留在原处";
+    KeysNeedRule { server, keys, commands } Note None ListPlacement
+        "{server} has keys that are not in the slots of its group, for example {keys}: scripts have written them \
+         without declaring them, or their slots were assigned to another group. They stay where they are. If scripts \
+         use them, keep them together with a placement rule: {commands}"
+        "{server} 有不在其组槽位中的键，例如 {keys}：脚本未声明就写入了它们，或其槽位已分配给其他组。它们会留在原处。\
+         如果脚本要使用它们，请用放置规则将其放在一起：{commands}";
+    KeysNotSampled { server, reason } Note None None
+        "{reason}: its keys are not included"
+        "{reason}：未计入它的键";
+    MovesQueued { waiting, moving } Note None None
+        "{waiting} slots are waiting to move, {moving} are moving"
+        "{waiting} 个槽位等待迁移，{moving} 个正在迁移";
+    QueuePaused {} Note None ResumeMoves
+        "moves are paused: resume them (migration_disabled = false)"
+        "迁移已暂停：请恢复（migration_disabled = false）";
+    QueueAwaitsPromotion { group } Note None CheckGroup
+        "the master of group {group} is being changed: its slots will move after that"
+        "正在切换组 {group} 的主节点：其槽位将在此后迁移";
+    PlanOmitsOffline { count } Note None AssignSlots
+        "{count} slots are offline and not part of the plan"
+        "{count} 个槽位已离线，不在计划中";
+    PlanCountsMoving { count } Note None None
+        "{count} slots are already moving, and count for their target group"
+        "{count} 个槽位正在迁移，按其目标组计算";
+    PlanDrainsTarget { count, group } Note None ListSlots
+        "{count} of them are moving to group {group}: cancel these moves first"
+        "其中 {count} 个正在迁往组 {group}：请先取消这些迁移";
+    PlanBreaksRequests { details } Note Errors ListPlacement
+        "{details}"
+        "{details}";
+    RoomEnough { group, server, needed, room } Note None None
+        "group {group} ({server}) gets about {needed}, and has room for {room}"
+        "组 {group}（{server}）将接收约 {needed}，可用空间为 {room}";
+    RoomUnknown { group, server, reason } Note Unknown CheckServer
+        "it is unknown whether the keys fit into group {group} ({server}): {reason}"
+        "无法确定组 {group}（{server}）能否容纳这些键：{reason}";
+    RoomByEviction { group, server, needed, room } Note DataLoss CheckServer
+        "group {group} ({server}) gets about {needed}, and has room for {room}: it will evict keys, including its \
+         own. To keep them, raise its maxmemory"
+        "组 {group}（{server}）将接收约 {needed}，可用空间为 {room}：它会淘汰键，包括自己原有的键。\
+         如要保留，请调高其 maxmemory";
+    RoomByEvictionOfExpiring { group, server, needed, room } Note DataLoss CheckServer
+        "group {group} ({server}) gets about {needed}, and has room for {room}: it will evict keys with a time to \
+         live, including its own. To keep them, raise its maxmemory"
+        "组 {group}（{server}）将接收约 {needed}，可用空间为 {room}：它会淘汰设有过期时间的键，包括自己原有的键。\
+         如要保留，请调高其 maxmemory";
+    NoRoomInMaxmemory { group, server, needed, room } Note None CheckServer
+        "the keys do not fit: group {group} ({server}) gets about {needed}, and has room for {room}. Move fewer slots \
+         there, add a group, or raise its maxmemory"
+        "空间不足：组 {group}（{server}）将接收约 {needed}，可用空间为 {room}。请减少迁入的槽位、添加组，\
+         或调高其 maxmemory";
+    NoRoomInMachine { group, server, needed, room } Note None CheckServer
+        "the keys do not fit: group {group} ({server}) gets about {needed}, and has room for {room}. Move fewer slots \
+         there, add a group, or add memory"
+        "空间不足：组 {group}（{server}）将接收约 {needed}，可用空间为 {room}。请减少迁入的槽位、添加组，或增加内存";
+
+    // Replies to other calls.
+    BackupAge { minutes } Note None None
+        "the backup was taken {minutes} minutes ago: later changes are lost"
+        "备份创建于 {minutes} 分钟前：此后的变更已丢失";
+    BackupLostProxies {} Note None ListProxies
+        "every proxy is listed as lost until it registers again"
+        "每个代理在重新注册之前都会显示为失去连接";
+    ProxyLeaving { proxy } Note Unknown ListProxies
+        "proxy {proxy} may still run: it is being shut out of every server, and is listed as leaving until then"
+        "代理 {proxy} 可能仍在运行：正在让所有服务器拒绝它，在此之前它显示为正在退出";
+    ProxyReplaced { pid, proxy } Note None None
+        "process {pid} serves now, as proxy {proxy}"
+        "进程 {pid} 现已作为代理 {proxy} 提供服务";
+    SettingsChanged { settings } Note None None
+        "changed: {settings}"
+        "已变更：{settings}";
+    SettingsNeedRestart { settings } Note None RestartProxy
+        "needs a restart (codis-admin proxy restart): {settings}"
+        "需要重启（codis-admin proxy restart）：{settings}";
+    ProxyRemark { remark } Note Unknown None
+        "{remark}"
+        "{remark}";
+
+    // Why a member does not answer a call.
+    MemberStarting { reason } Risk None None
+        "this member is starting: {reason}"
+        "此成员正在启动：{reason}";
+    NoLeader {} Risk None ListMembers
+        "no leader is known: an election is under way"
+        "目前没有领导者：正在进行选举";
+    OtherSite {} Note None None
+        "this request came from a page of another site: open the page of this member"
+        "此请求来自其他网站的页面：请打开此成员的页面";
+    BodyNotJson {} Note None None
+        "the body must be JSON, with the header Content-Type: application/json"
+        "请求体必须是 JSON，并带有请求头 Content-Type: application/json";
+    PasswordMissing {} Note None None
+        "the product's password (product_auth) is required"
+        "需要产品密码（product_auth）";
+    WrongPassword {} Note None None
+        "this is not the product's password"
+        "密码不正确";
+    TooManyPasswords {} Note None None
+        "too many wrong passwords came from this address: wait a minute"
+        "此地址输错密码的次数过多：请等一分钟";
+    HostNeedsPassword { host } Note None None
+        "without a password this page works only with an IP address or localhost, not with {host}: set product_auth"
+        "未设置密码时只能通过 IP 地址或 localhost 访问，不能使用 {host}：请设置 product_auth";
+}

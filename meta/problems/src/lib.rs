@@ -1,0 +1,224 @@
+//! What operators are told, as codes with arguments, and the texts for these codes.
+//!
+//! To add a problem, add a row to [`catalogue`], and make it with [`problem!`] in the rule that
+//! finds it. Then run `make problems` for the reference page. The compiler checks the arguments of
+//! the rule against the row, and a test checks both texts against them.
+//!
+//! [`phrases`] has the texts that are no problems. This crate finds no problems itself.
+
+use std::collections::BTreeMap;
+
+use codis_proto::admin::v1 as api;
+pub use codis_proto::problem::v1::{Effect, Phrase, Problem, Remedy, Severity, Subject};
+use prost::Message as _;
+use tonic::Status;
+use tonic::metadata::MetadataValue;
+
+/// A row of a table.
+#[derive(Debug)]
+pub struct Entry<Class> {
+    /// The code.
+    pub code: &'static str,
+    /// The names of its arguments.
+    pub arguments: &'static [&'static str],
+    /// For a problem: its severity, effect and remedy.
+    pub class: Class,
+    /// The text, in which `{name}` stands for an argument.
+    pub english: &'static str,
+    /// The same in Simplified Chinese. The web page fills it in.
+    pub chinese: &'static str,
+}
+
+/// Declares `ENTRIES`, and the enums `Code` and `Arguments` with a variant for each row.
+macro_rules! table {
+    ($class:ty; $(
+        $code:ident { $($name:ident),* } $($severity:ident $effect:ident $remedy:ident)?
+            $english:literal $chinese:literal;
+    )*) => {
+        /// The rows, in the order of [`Code`].
+        pub static ENTRIES: &[$crate::Entry<$class>] = &[$($crate::Entry {
+            code: stringify!($code),
+            arguments: &[$(stringify!($name)),*],
+            class: ($(Severity::$severity, Effect::$effect, Remedy::$remedy)?),
+            english: $english,
+            chinese: $chinese,
+        }),*];
+
+        /// A code without its arguments.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[allow(missing_docs, reason = "its row explains it")]
+        pub enum Code { $($code),* }
+
+        /// A code with its arguments.
+        #[derive(Debug)]
+        #[allow(missing_docs, reason = "its row explains it")]
+        pub enum Arguments { $($code { $($name: String),* }),* }
+
+        impl Arguments {
+            pub(crate) fn take(self) -> (&'static $crate::Entry<$class>, $crate::Values) {
+                let (code, values) = match self {
+                    $(Self::$code { $($name),* } => (Code::$code, vec![$($name),*])),*
+                };
+                let entry = &ENTRIES[code as usize];
+                (entry, entry.arguments.iter().map(|name| (*name).to_owned()).zip(values).collect())
+            }
+        }
+    };
+}
+
+pub mod catalogue;
+pub mod phrases;
+
+pub use catalogue::Code;
+
+type Values = BTreeMap<String, String>;
+
+/// Makes a [`Problem`]: `problem!(MemberSilent { member: id, address })`. An argument is anything
+/// that has `to_string`.
+#[macro_export]
+macro_rules! problem {
+    ($($row:tt)*) => { $crate::Problem::from($crate::arguments!(catalogue $($row)*)) };
+}
+
+/// Makes a [`Phrase`], in the same way as [`problem!`].
+#[macro_export]
+macro_rules! phrase {
+    ($($row:tt)*) => { $crate::Phrase::from($crate::arguments!(phrases $($row)*)) };
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! arguments {
+    (= $name:ident) => { $name.to_string() };
+    (= $name:ident $value:expr) => { $value.to_string() };
+    ($table:ident $code:ident { $($name:ident $(: $value:expr)?),* $(,)? }) => {
+        $crate::$table::Arguments::$code { $($name: $crate::arguments!(= $name $($value)?)),* }
+    };
+}
+
+impl From<catalogue::Arguments> for Problem {
+    fn from(arguments: catalogue::Arguments) -> Self {
+        let (entry, arguments) = arguments.take();
+        let value = |name: &str| arguments.get(name).cloned().unwrap_or_default();
+        let subject = Subject {
+            gid: value("group").parse().unwrap_or(0),
+            server: value("server"),
+            sentinel: value("sentinel"),
+            member: value("member").parse().unwrap_or(0),
+            proxy: value("proxy"),
+        };
+        let (severity, effect, remedy) = entry.class;
+        Self {
+            code: entry.code.to_owned(),
+            severity: severity.into(),
+            subject: Some(subject),
+            effect: effect.into(),
+            remedy: remedy.into(),
+            text: fill(entry.english, &arguments),
+            arguments,
+        }
+    }
+}
+
+impl From<phrases::Arguments> for Phrase {
+    fn from(arguments: phrases::Arguments) -> Self {
+        let (entry, arguments) = arguments.take();
+        Self { code: entry.code.to_owned(), arguments }
+    }
+}
+
+impl Code {
+    /// Whether a problem has this code.
+    #[must_use]
+    pub fn is_of(self, problem: &Problem) -> bool {
+        catalogue::ENTRIES[self as usize].code == problem.code
+    }
+}
+
+/// Replaces each `{name}`. Braces in the values stay, because keys and errors may have them.
+fn fill(text: &str, arguments: &Values) -> String {
+    let mut pieces = text.split('{');
+    let mut filled = pieces.next().unwrap_or_default().to_owned();
+    for (name, rest) in pieces.filter_map(|piece| piece.split_once('}')) {
+        filled.extend([arguments.get(name).map_or("", String::as_str), rest]);
+    }
+    filled
+}
+
+/// A phrase in English; its code if this release does not know it.
+#[must_use]
+pub fn english(phrase: &Phrase) -> String {
+    let entry = phrases::ENTRIES.iter().find(|entry| entry.code == phrase.code);
+    entry.map_or_else(|| phrase.code.clone(), |entry| fill(entry.english, &phrase.arguments))
+}
+
+/// The text of a server's problem without the server's name, for a row that has the name already.
+#[must_use]
+pub fn predicate(problem: &Problem) -> String {
+    let entry = catalogue::ENTRIES.iter().find(|entry| entry.code == problem.code);
+    let rest = entry.and_then(|it| it.english.strip_prefix("{role} {server} of group {group} "));
+    rest.map_or_else(|| problem.text.clone(), |rest| fill(rest, &problem.arguments))
+}
+
+/// The English texts, for the fields that earlier releases read.
+pub fn texts<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Vec<String> {
+    problems.into_iter().map(|problem| problem.text.clone()).collect()
+}
+
+/// The argument `role` of a server.
+#[must_use]
+pub fn role(is_master: bool) -> &'static str {
+    if is_master { "master" } else { "replica" }
+}
+
+/// A reply that has each of its `problems` also as English text in `notes`.
+pub trait Notes: Sized {
+    /// Adds a problem to both fields.
+    fn note(&mut self, problem: Problem);
+
+    /// Adds these problems.
+    #[must_use]
+    fn with_notes(mut self, problems: impl IntoIterator<Item = Problem>) -> Self {
+        problems.into_iter().for_each(|problem| self.note(problem));
+        self
+    }
+}
+
+macro_rules! notes {
+    ($($reply:ty),*) => {$(
+        impl Notes for $reply {
+            fn note(&mut self, problem: Problem) {
+                self.notes.push(problem.text.clone());
+                self.problems.push(problem);
+            }
+        }
+    )*};
+}
+
+notes! {
+    api::Changed, api::MovesChecked, api::PlacementSuggestions, api::ProxyDone, api::RebalancePlan,
+    api::ReleasedServer, codis_proto::link::v1::Done
+}
+
+/// The metadata key of the problem for which a call has failed.
+const PROBLEM_KEY: &str = "codis-problem-bin";
+
+/// Adds the problem for which a call has failed to its status.
+#[must_use]
+pub fn attach(mut status: Status, problem: &Problem) -> Status {
+    let value = MetadataValue::from_bytes(&problem.encode_to_vec());
+    status.metadata_mut().insert_bin(PROBLEM_KEY, value);
+    status
+}
+
+/// The problem that [`attach`] has added.
+#[must_use]
+pub fn attached(status: &Status) -> Option<Problem> {
+    Problem::decode(status.metadata().get_bin(PROBLEM_KEY)?.to_bytes().ok()?).ok()
+}
+
+/// The status of a call that fails for now because of this problem.
+#[must_use]
+pub fn unavailable(problem: &Problem) -> Status {
+    attach(Status::unavailable(&problem.text), problem)
+}

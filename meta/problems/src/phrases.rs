@@ -1,0 +1,97 @@
+//! The texts that members send and that are no problems: code, arguments, English and Chinese.
+
+table! { ();
+    // The history: see `describe` in `meta/state/src/changes.rs`.
+    ProductCreated { name } "the product {name} is created" "产品 {name} 已创建";
+    GroupCreated { group } "group {group} is created" "组 {group} 已创建";
+    GroupRemoved { group } "group {group} is removed" "组 {group} 已删除";
+    ServerAdded { server, group } "{server} is added to group {group}" "{server} 已加入组 {group}";
+    ServerRemoved { server, group } "{server} was removed from group {group}" "{server} 已移出组 {group}";
+    ReadsAllowed { server } "{server} may serve reads as a replica" "{server} 可以作为从节点响应读请求";
+    ReadsForbidden { server } "{server} may not serve reads as a replica" "{server} 不响应读请求";
+    AcksOff { group }
+        "writes to group {group} are acknowledged as soon as the master has them"
+        "组 {group} 的写入在主节点收到后即确认";
+    AcksSet { group, count }
+        "writes to group {group} are acknowledged when {count} replicas have them"
+        "组 {group} 的写入在 {count} 个从节点收到后确认";
+    AcksDefault { group }
+        "writes to group {group} are acknowledged according to the setting write_acks"
+        "组 {group} 的写入按设置 write_acks 确认";
+    SlotsAssigned { first, last, group }
+        "slots {first} to {last} are on group {group}" "槽位 {first}–{last} 已分配到组 {group}";
+    SlotsUnassigned { first, last } "slots {first} to {last} are offline" "槽位 {first}–{last} 已下线";
+    RangeQueued { first, last, target }
+        "slots {first} to {last} will move to group {target}" "槽位 {first}–{last} 将迁移到组 {target}";
+    CountQueued { count, group, target }
+        "{count} slots of group {group} will move to group {target}"
+        "组 {group} 的 {count} 个槽位将迁移到组 {target}";
+    PlanQueued { slots, targets } "slots {slots} will move to group {targets}" "槽位 {slots} 将迁移到组 {targets}";
+    MovesCancelled { first, last }
+        "moves of slots {first} to {last} are cancelled" "槽位 {first}–{last} 的迁移已取消";
+    MovesGivenUp { slots, reason }
+        "moves of slots {slots} were abandoned: {reason}" "槽位 {slots} 的迁移已放弃：{reason}";
+    MovesAdvanced { slots, step } "slots {slots}: {step}" "槽位 {slots}：{step}";
+    SlotsSwept { group } "group {group} has no old copies of moved slots" "组 {group} 已没有迁出槽位的旧副本";
+    RulesCancelled {} "a change of placement rules is cancelled" "放置规则的变更已取消";
+    RulesAdded { added } "placement rules are added for {added}" "已添加放置规则：{added}";
+    RulesRemoved { removed } "placement rules are removed for {removed}" "已移除放置规则：{removed}";
+    RulesChanged { removed, added }
+        "placement rules are changed from {removed} to {added}" "放置规则已由 {removed} 变更为 {added}";
+    RulesAdvanced { step } "placement rules: {step}" "放置规则：{step}";
+    RulesSwept { group } "group {group} has no keys of past placement rules" "组 {group} 已没有旧放置规则的键";
+    PromotionBegun { group, server }
+        "group {group}: {server} will become its master" "组 {group}：{server} 将成为主节点";
+    FailoverBegun { group, server, reason }
+        "group {group}: {server} replaces its master: {reason}" "组 {group}：{server} 接替主节点：{reason}";
+    PromotionAdvanced { group, step }
+        "group {group}: the change of its master is {step}" "组 {group}：主节点切换进入 {step} 阶段";
+    PromotionAborted { group, reason }
+        "group {group}: the change of its master was abandoned: {reason}" "组 {group}：主节点未切换：{reason}";
+    PromotionFinished { group } "group {group}: the change of its master is over" "组 {group}：主节点切换已完成";
+    SyncQueued { server } "{server} will be synced" "{server} 将被同步";
+    SyncBegun { server } "{server} is being synced" "{server} 正在同步";
+    SyncFinished { server } "{server} is synced" "{server} 已同步";
+    SyncFailed { server, reason } "{server} is not synced: {reason}" "{server} 未能同步：{reason}";
+    ServersSeen { facts } "{facts}" "{facts}";
+    ProxyRegistered { address, proxy }
+        "the proxy at {address} has registered as {proxy}" "代理 {address} 已注册（{proxy}）";
+    ProxyConnected { proxy } "proxy {proxy} is connected again" "代理 {proxy} 已重新连接";
+    ProxyStopped { proxy } "proxy {proxy} has stopped" "代理 {proxy} 已停止";
+    ProxyLost { proxy } "proxy {proxy} is lost" "代理 {proxy} 失去连接";
+    ProxyRemoved { proxy } "proxy {proxy} is removed" "代理 {proxy} 已移除";
+    ProxiesAcknowledged { epochs } "{epochs}" "{epochs}";
+    ProxiesFenced { proxies }
+        "removed proxies are shut out of every master: {proxies}" "所有主节点已拒绝被移除的代理：{proxies}";
+    FenceRaised { epoch, masters }
+        "no proxy older than epoch {epoch} uses {masters}" "版本低于 {epoch} 的代理不再使用 {masters}";
+    SentinelAdded { sentinel } "the sentinel {sentinel} monitors the masters" "哨兵 {sentinel} 开始监控主节点";
+    SentinelRemoved { sentinel } "the sentinel {sentinel} is removed" "哨兵 {sentinel} 已移除";
+    SettingsSet { values } "settings: {values}" "设置：{values}";
+    MemberStarted { member } "member {member} has started" "成员 {member} 已启动";
+    MemberRemoved { member } "member {member} is removed" "成员 {member} 已移除";
+    MemberAdded { member, address } "member {member} is added at {address}" "成员 {member}（{address}）已加入";
+    HoursPassed { hours } "{hours} hours have passed" "已经过 {hours} 小时";
+    VersionRaised {} "the upgrade is complete" "升级已完成";
+    BackupRestored {} "a backup is restored" "备份已恢复";
+
+    // The valid values of a setting.
+    Numbers { min, max } "a whole number from {min} to {max}" "{min} 到 {max} 的整数";
+    Sizes { min, max } "a size from {min} to {max}" "{min} 到 {max} 的大小";
+    Times { min, max } "a time from {min} to {max}" "{min} 到 {max} 的时间";
+    Texts { bytes } "a text of at most {bytes} bytes" "最多 {bytes} 字节的文本";
+    Choices { others, last } "{others} or {last}" "{others} 或 {last}";
+
+    // What helps requests whose keys are on several servers.
+    RunCommand { command } "{command}" "{command}";
+    UseDatabase { command }
+        "the names of these keys have nothing in common: give the program its own database, as in redis://proxy/1, \
+         whose keys are all in one slot: {command}"
+        "这些键的名称没有共同之处：请让该程序使用自己的数据库，例如 redis://proxy/1，其中的键都在一个槽位：{command}";
+    UseOneGroup {}
+        "these requests need all data on one server, and no rule helps: stop sending them, or keep one group"
+        "这些请求需要所有数据位于同一台服务器，任何规则都无济于事：请停止发送，或只保留一个组";
+    UseOneTag {}
+        "these keys have their own hash tags, which take precedence over rules: give them the same hash tag"
+        "这些键自带哈希标签，优先于放置规则：请使用相同的哈希标签";
+}
