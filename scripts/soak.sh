@@ -2,10 +2,9 @@
 # `make soak`: the tests that take too long for `make test`.
 #
 # - The fault run: a metadata group with killed, frozen and disconnected members and full disks.
-#   CODIS_FAULT_SECONDS sets the duration (10 minutes), CODIS_FAULT_SEED repeats an earlier run.
+#   CODIS_FAULT_SECONDS sets the duration (10 minutes).
 # - The simulations of the proxy, of migration and of failovers, with many more seeds. SEEDS sets
-#   their number (a million), FIRST_SEED the first one (by default from the clock, so that each run
-#   uses new ones).
+#   their number (a million), and SEED the first one.
 #
 # - Moves of 500,000 keys there and back under load, while a proxy is frozen for 10 s, killed or
 #   disconnected; and moves of keys with a million elements.
@@ -14,8 +13,7 @@
 # - The same against proxies with a deliberate fault each, which it must find within a minute.
 #
 # - Random commands to the proxy and to one Redis, with the replies compared.
-#   CODIS_DIFFERENTIAL_COMMANDS sets their number (a million), CODIS_DIFFERENTIAL_SEED repeats a
-#   run.
+#   CODIS_DIFFERENTIAL_COMMANDS sets their number (a million).
 # - The same with other servers behind the proxy. CODIS_TEST_SERVERS names their programs; without
 #   it, this part is skipped.
 # - The proxy's integration tests with epoll instead of io_uring.
@@ -23,6 +21,8 @@
 # - Every button of the web page.
 # - A proxy that is replaced under the load of 1,000 clients, none of which may get an error.
 # - A rolling upgrade from each released commit, under checked load.
+#
+# SEED repeats an earlier run. By default it comes from the clock, so that each run is new.
 #
 # `scripts/soak.sh faults`, `simulation`, `moves`, `differential`, `epoll`, `servers`, `check`,
 # `injection`, `clients`, `page`, `upgrade` or `releases` runs a single part.
@@ -37,13 +37,13 @@ faults() {
 }
 
 simulation() {
-    export CODIS_SIM_SEEDS=${SEEDS:-1000000}
-    export CODIS_SIM_FIRST_SEED=${FIRST_SEED:-$(date +%s%N)}
-    echo "$CODIS_SIM_SEEDS seeds, starting with $CODIS_SIM_FIRST_SEED"
+    local -x SEEDS=${SEEDS:-1000000}
+    local -x SEED=${SEED:-$(date +%s%N)}
+    echo "$SEEDS seeds, starting with $SEED"
     cargo test --locked --release -p codis-simulation -- --nocapture
     # Failovers have as many short histories. The long ones have thousands of steps each.
     cargo test --locked --release -p codis-reconcile --lib -- --nocapture in_many_short_histories
-    CODIS_SIM_SEEDS=$((CODIS_SIM_SEEDS / 1000 + 1)) \
+    SEEDS=$((SEEDS / 1000 + 1)) \
         cargo test --locked --release -p codis-reconcile --lib \
         -- --nocapture --skip in_many_short_histories tests::failover:: tests::simulation::
 }

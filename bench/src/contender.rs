@@ -30,7 +30,7 @@ pub enum Kind {
 
 /// The threads and the core of a contender.
 #[derive(Debug, Clone, Copy)]
-pub struct Place {
+pub struct Pinning {
     /// The number of threads.
     pub threads: usize,
     /// The core that it is bound to; `None` for all cores.
@@ -143,7 +143,7 @@ impl Contender {
 /// # Panics
 /// It does not start.
 #[must_use]
-pub fn start(kind: &Kind, backends: &[Redis], place: Place) -> Contender {
+pub fn start(kind: &Kind, backends: &[Redis], place: Pinning) -> Contender {
     let addresses: Vec<String> = backends.iter().map(Redis::address).collect();
     let (port, running) = match kind {
         Kind::Direct => (backends[0].port(), Running::Direct),
@@ -163,7 +163,7 @@ pub fn start(kind: &Kind, backends: &[Redis], place: Place) -> Contender {
 pub fn start_with_tls(
     kind: &Kind,
     backends: &[Redis],
-    place: Place,
+    place: Pinning,
     certificates: &Path,
 ) -> Contender {
     let addresses: Vec<String> = backends.iter().map(Redis::address).collect();
@@ -198,7 +198,12 @@ pub fn start_with_tls(
     Contender { name: name.to_owned(), port, running }
 }
 
-fn start_codis(program: &Path, backends: &[String], place: Place, config: &str) -> (u16, Running) {
+fn start_codis(
+    program: &Path,
+    backends: &[String],
+    place: Pinning,
+    config: &str,
+) -> (u16, Running) {
     let mut options =
         ProxyOptions::over(program, backends).set("proxy_max_clients = 20000").set(config);
     options.ncpu = place.threads;
@@ -210,7 +215,7 @@ fn start_codis(program: &Path, backends: &[String], place: Place, config: &str) 
 fn start_peer(
     adapter: &Adapter,
     backends: &[String],
-    place: Place,
+    place: Pinning,
     certificates: &Path,
 ) -> (u16, Running) {
     let folder = TempDir::with_prefix("codis-bench-").expect("a temporary folder can be made");

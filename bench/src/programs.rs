@@ -1,5 +1,5 @@
 use clap::Args;
-use codis_testbed::{Admin, Member, MemberOptions, Proxy, ProxyOptions};
+use codis_testbed::{Cluster, MemberOptions};
 use std::path::PathBuf;
 
 /// The programs of the measured cluster, as command line options.
@@ -19,20 +19,7 @@ pub struct Programs {
 impl Programs {
     /// Starts a metadata group with one member.
     #[must_use]
-    pub fn member(&self) -> (Member, Admin) {
-        let member = Member::start(MemberOptions::alone(&self.meta));
-        let admin = Admin::new(&self.admin, &[member.address().to_owned()]);
-        (member, admin)
-    }
-
-    /// Starts a proxy that follows `member`. `change` overrides the test bed's defaults.
-    #[must_use]
-    pub fn proxy(
-        &self,
-        member: &Member,
-        change: impl FnOnce(ProxyOptions) -> ProxyOptions,
-    ) -> Proxy {
-        let members = [member.address().to_owned()];
-        Proxy::start(&change(ProxyOptions::following(&self.proxy, &members)))
+    pub fn cluster(&self) -> Cluster {
+        Cluster::start(MemberOptions::founders(&self.meta, 1), &self.admin, "")
     }
 }

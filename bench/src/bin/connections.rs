@@ -4,7 +4,7 @@
 
 use clap::Parser;
 use codis_bench::{
-    CODIS, Contender, Kind, Place, Proxies, Rush, describe_machine, median_of, start,
+    CODIS, Contender, Kind, Pinning, Proxies, Rush, describe_machine, median_of, start,
 };
 use codis_testbed::{
     Client, Process, Redis, RedisOptions, Value, eventually, need_open_files, try_open_files,
@@ -103,7 +103,7 @@ fn fitting(wanted: usize) -> usize {
 /// all of them.
 fn compare(kinds: &[&Kind], count: usize, threads: usize, rounds: usize) -> Vec<Measured> {
     let backends = [start_redis(count), start_redis(count)];
-    let place = Place { threads, core: None };
+    let place = Pinning { threads, core: None };
     let running: Vec<Contender> = kinds.iter().map(|kind| start(kind, &backends, place)).collect();
     running.iter().for_each(|contender| prepare(contender, count));
     let new = |contender: &Contender| Measured {

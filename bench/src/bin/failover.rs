@@ -4,7 +4,7 @@
 
 use clap::{Parser, ValueEnum};
 use codis_bench::{Programs, describe_machine};
-use codis_testbed::{Client, Process, ProxyOptions, Redis, RedisOptions, Value, encode, free_port};
+use codis_testbed::{Client, Process, Redis, RedisOptions, Value, encode, free_port};
 use hdrhistogram::Histogram;
 use std::collections::VecDeque;
 use std::io;
@@ -193,29 +193,19 @@ fn servers(replicas: usize) -> Vec<Redis> {
 /// Starts two proxies with two shards each, and a metadata member.
 fn codis(options: &Options) -> Bed {
     let servers = servers(options.write_acks + 1);
-    let (member, admin) = options.programs.member();
-    admin.run("group create --gid 1");
+    let mut cluster = options.programs.cluster();
     servers[1..].iter().for_each(wait_for_link);
-    for server in &servers {
-        admin.run(&format!("group add --gid 1 --addr {}", server.address()));
-    }
-    admin.run("slots assign --beg 0 --end 1023 --gid 1");
-    admin.run(&format!("config set write_acks {}", options.write_acks));
-    let proxy = || {
-        // The product's default. The test bed uses a longer timeout.
-        let change = |options: ProxyOptions| options.shards(2).set("backend_ping_timeout = \"1s\"");
-        options.programs.proxy(&member, change)
-    };
-    let proxies = [proxy(), proxy()];
-    let addresses = [0, 1].map(|place: usize| proxies[place].address());
+    cluster.add_group(1, &Vec::from_iter(servers.iter().map(Redis::address)), 0..=1023);
+    cluster.admin.run(&format!("config set write_acks {}", options.write_acks));
+    let proxy = cluster.proxy_options(&options.programs.proxy).shards(2);
+    // The product's default. The test bed uses a longer timeout.
+    cluster.add_proxies(2, &proxy.set("backend_ping_timeout = \"1s\""));
+    let addresses = [0, 1].map(|place: usize| cluster.proxies[place].address());
     let known = addresses.to_vec();
     let connect = move |writer: u64| Client::try_connect(&*addresses[(writer % 2) as usize]);
     // The group needs time to see that the replica follows.
     sleep(SETTLE);
-    let [one, other] = proxies;
-    let rest: Vec<Box<dyn std::any::Any + Send>> =
-        vec![Box::new(one), Box::new(other), Box::new(member)];
-    Bed { servers, connect: Arc::new(connect), proxies: known, _rest: rest }
+    Bed { servers, connect: Arc::new(connect), proxies: known, _rest: vec![Box::new(cluster)] }
 }
 
 /// Starts three sentinels. Clients ask them for the master, as client libraries do.

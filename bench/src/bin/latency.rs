@@ -4,7 +4,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
 
 use clap::Parser;
-use codis_bench::{Contender, DIRECT, Kind, Place, Proxies, describe_machine, start};
+use codis_bench::{Contender, DIRECT, Kind, Pinning, Proxies, describe_machine, start};
 use codis_loadtest::run::report::{Series, plot_latencies};
 use codis_loadtest::run::{
     Mix, Outcome, Plan, Second, Share, Target, ValueSizes, Values, Watch, run,
@@ -184,7 +184,7 @@ fn compare(
     // Processes inherit the cores of the process that starts them.
     sched_setaffinity(None, &layout.servers)?;
     let backends = [Redis::start(), Redis::start()];
-    let place = Place { threads: layout.threads, core: None };
+    let place = Pinning { threads: layout.threads, core: None };
     let running: Vec<Contender> = kinds.iter().map(|kind| start(kind, &backends, place)).collect();
     sched_setaffinity(None, &layout.load)?;
     let mut measured: Vec<Measured> = running.iter().map(|one| Measured::new(&one.name)).collect();

@@ -3,7 +3,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
 
 use clap::Parser;
-use codis_bench::{Contender, Kind, Place, Proxies, describe_machine, start};
+use codis_bench::{Contender, Kind, Pinning, Proxies, describe_machine, start};
 use codis_testbed::{Client, Redis, Value, encode, need_open_files};
 use std::thread;
 use std::time::Duration;
@@ -74,7 +74,7 @@ fn measure(
 ) -> Vec<(String, String)> {
     // A proxy with one thread gets its own core. The system places several threads.
     let core = (threads == 1).then(|| codis_testbed::cores() - 1);
-    let contender = start(kind, backends, Place { threads, core });
+    let contender = start(kind, backends, Pinning { threads, core });
     let value = "x".repeat(VALUE_BYTES);
     assert_eq!(Client::connect(contender.address()).call(&["SET", "key", &value]), Value::ok());
     let at_start = settled(&contender);

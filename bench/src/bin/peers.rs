@@ -4,7 +4,8 @@
 
 use clap::Parser;
 use codis_bench::{
-    Bench, CODIS, Contender, DIRECT, EPOLL, Place, Proxies, Sample, describe_machine, median, start,
+    Bench, CODIS, Contender, DIRECT, EPOLL, Pinning, Proxies, Sample, describe_machine, median,
+    start,
 };
 use codis_testbed::{Redis, RedisOptions};
 
@@ -55,7 +56,7 @@ fn main() {
         eprintln!("error: {why}");
         std::process::exit(1);
     });
-    let place = Place { threads: 1, core: Some(options.core) };
+    let place = Pinning { threads: 1, core: Some(options.core) };
     let contenders: Vec<Contender> =
         kinds.iter().map(|kind| start(kind, &backends, place)).collect();
     for contender in &contenders {

@@ -5,7 +5,7 @@
 
 use clap::Parser;
 use codis_bench::{
-    Bench, CODIS, Contender, Kind, Place, Sample, contenders, describe_machine, median,
+    Bench, CODIS, Contender, Kind, Pinning, Sample, contenders, describe_machine, median,
     start_with_tls,
 };
 use codis_testbed::{Redis, RedisOptions};
@@ -60,7 +60,7 @@ fn run(options: &Options) -> Result<(), String> {
         || Redis::start_with(RedisOptions { core: Some(options.core), ..RedisOptions::default() });
     let backends = [redis(), redis()];
     let kinds = contenders(&options.proxy, &options.peers, &[])?;
-    let place = Place { threads: 1, core: Some(options.core) };
+    let place = Pinning { threads: 1, core: Some(options.core) };
     let start = |kind: &Kind| start_with_tls(kind, &backends, place, folder.path());
     let contenders: Vec<Contender> = kinds.iter().map(start).collect();
     println!("# TLS to clients, on one core with its clients and servers\n");

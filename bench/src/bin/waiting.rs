@@ -3,7 +3,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
 
 use clap::Parser;
-use codis_bench::{Bench, Contender, Kind, Place, Sample, describe_machine, median, start};
+use codis_bench::{Bench, Contender, Kind, Pinning, Sample, describe_machine, median, start};
 use codis_testbed::{Client, Redis, encode, eventually, need_open_files};
 use std::path::PathBuf;
 
@@ -35,7 +35,7 @@ fn main() {
     println!("# A GET beside clients that wait\n");
     println!("{}.\n", describe_machine(std::slice::from_ref(&kind)));
     let core = codis_testbed::cores() - 1;
-    let contender = start(&kind, &backends, Place { threads: 1, core: Some(core) });
+    let contender = start(&kind, &backends, Pinning { threads: 1, core: Some(core) });
     let bench = Bench {
         command: "get",
         pipeline: 1,

@@ -2,6 +2,7 @@
 //!
 //! [`Redis`], [`Proxy`] and [`Member`] start the real programs on free ports of this machine, and
 //! stop them when dropped. [`Client`] speaks RESP to them. [`Admin`] acts as an operator.
+//! [`Cluster`] puts these together to a whole product.
 //! [`CodisServer`] emulates the Redis of Codis 3.2. [`Relay`] sits between two programs, and cuts,
 //! delays or swallows their traffic. A [`Sandbox`] can have machines ([`Host`]) whose cables can be
 //! cut, and disks ([`SmallDisk`]) that can be filled. [`Seeds`] runs simulations.
@@ -11,6 +12,7 @@
 
 mod admin;
 mod client;
+mod cluster;
 mod codis_server;
 mod http;
 mod limits;
@@ -29,6 +31,7 @@ mod value;
 
 pub use admin::{Admin, Ran};
 pub use client::{Client, encode, split_words};
+pub use cluster::Cluster;
 pub use codis_server::CodisServer;
 pub use http::{HttpAnswer, http_get, http_request, metric_by_label, metric_sum};
 pub use limits::{cores, need_open_files, try_open_files};
@@ -41,7 +44,7 @@ pub use redis::{Redis, RedisOptions};
 pub use relay::Relay;
 pub use releases::{installed_release, release_for};
 pub use sandbox::{Sandbox, SmallDisk};
-pub use seeds::{Seeds, caught, for_each};
+pub use seeds::{Seeds, caught, env_number, for_each, is_single_seed, seed_or_clock};
 pub use traffic::{Told, Traffic};
 pub use value::Value;
 

@@ -45,7 +45,9 @@ impl MemberOptions {
     /// The founding members of a group, on free ports of the loopback interface.
     #[must_use]
     pub fn founders(binary: &Path, count: usize) -> Vec<Self> {
-        Self::name_each_other((0..count).map(|_| Self::alone(binary)).collect())
+        let all = (0..count).map(|_| Self::alone(binary)).collect();
+        // A single member lists nobody.
+        if count == 1 { all } else { Self::name_each_other(all) }
     }
 
     /// The founding members of a group, each on its own host.

@@ -1,16 +1,17 @@
 //! Runs simulations by the thousand on a few threads. Each run is determined by a seed.
 
 use parking_lot::Mutex;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::UNIX_EPOCH;
 
 const THREADS: usize = 2;
 
 /// The simulation runs of one test program.
 ///
-/// `CODIS_SIM_SEED` runs only this seed. `CODIS_SIM_SEEDS` sets the number of seeds of the main
-/// test, in place of `all`; other tests are scaled accordingly. `CODIS_SIM_FIRST_SEED` sets the
-/// first seed.
+/// `SEED` is the first seed, 0 by default. `SEEDS` is the number of seeds of the main test, in
+/// place of `all`; other tests are scaled accordingly. `SEED` without `SEEDS` runs one seed.
 #[derive(Debug, Clone, Copy)]
 pub struct Seeds {
     /// The arguments of `cargo test` that select the program: `-p codis-simulation --test engine`.
@@ -19,25 +20,40 @@ pub struct Seeds {
     pub all: u64,
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
+/// The number in an environment variable.
+///
+/// # Panics
+/// It is set to something else.
+#[must_use]
+pub fn env_number(name: &str) -> Option<u64> {
+    let value = std::env::var(name).ok().filter(|value| !value.is_empty())?;
+    Some(value.parse().unwrap_or_else(|_| panic!("{name}={value} is not a number")))
+}
+
+/// `SEED`, or else a new seed for each run.
+#[must_use]
+pub fn seed_or_clock() -> u64 {
+    let clock = || UNIX_EPOCH.elapsed().map_or(0, |now| now.as_nanos() as u64);
+    env_number("SEED").unwrap_or_else(clock)
+}
+
+/// Whether one seed runs alone. A simulation then prints what happens.
+#[must_use]
+pub fn is_single_seed() -> bool {
+    env_number("SEED").is_some() && env_number("SEEDS").is_none()
 }
 
 impl Seeds {
-    /// The first seed, unless a single one is selected.
-    pub fn first(&self) -> u64 {
-        number("CODIS_SIM_FIRST_SEED").unwrap_or(0)
-    }
-
-    /// The first seed and the number of seeds for a test that runs `default` of `all` by default.
-    fn range(&self, default: u64) -> (u64, u64) {
-        match number("CODIS_SIM_SEED") {
-            Some(seed) => (seed, 1),
-            None => {
-                let asked = number("CODIS_SIM_SEEDS");
-                (self.first(), asked.map_or(default, |asked| (asked * default).div_ceil(self.all)))
-            }
-        }
+    /// The seeds for a test that runs `default` of `all` by default.
+    #[must_use]
+    pub fn range(&self, default: u64) -> Range<u64> {
+        let first = env_number("SEED").unwrap_or(0);
+        let count = match env_number("SEEDS") {
+            Some(asked) => (asked * default).div_ceil(self.all),
+            None if is_single_seed() => 1,
+            None => default,
+        };
+        first..first + count
     }
 
     /// Runs `one` for each seed. Returns the number of runs, and the sums of their counters.
@@ -50,7 +66,8 @@ impl Seeds {
         default: u64,
         one: impl Fn(u64) -> Result<[u64; N], String> + Sync,
     ) -> (u64, [u64; N]) {
-        let (first, count) = self.range(default);
+        let Range { start: first, end } = self.range(default);
+        let count = end - first;
         let next = AtomicU64::new(0);
         let sums = [const { AtomicU64::new(0) }; N];
         let failures = Mutex::new(Vec::new());
@@ -78,7 +95,7 @@ impl Seeds {
         let failures = failures.into_inner();
         if let Some((seed, why)) = failures.into_iter().min() {
             panic!(
-                "seed {seed}: {why}\nrun it alone: CODIS_SIM_SEED={seed} cargo test {} {test} -- \
+                "seed {seed}: {why}\nrun it alone: SEED={seed} cargo test {} {test} -- \
                  --nocapture",
                 self.program
             );

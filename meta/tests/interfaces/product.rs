@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use codis_testbed::{
-    Admin, Member, MemberOptions, Proxy, ProxyOptions, Ran, Redis, beside, eventually, split_words,
+    Admin, Cluster, Member, MemberOptions, Proxy, ProxyOptions, Ran, Redis, beside, eventually,
+    split_words,
 };
 
 /// The folder with the four programs.
@@ -48,14 +49,15 @@ pub(crate) struct Product {
 
 impl Product {
     pub(crate) fn start(programs: &Programs) -> Self {
-        let member = Member::start(MemberOptions::alone(&programs.path("codis-meta")));
-        let admin = Admin::new(&programs.path("codis-admin"), &[member.address().to_owned()]);
+        let founders = MemberOptions::founders(&programs.path("codis-meta"), 1);
+        let cluster = Cluster::start(founders, &programs.path("codis-admin"), "");
+        let Cluster { mut group, admin, .. } = cluster;
         // On a busy machine, a slow proxy or server must not count as failed.
         admin.run("config set barrier_deadline 1m");
         let _ = admin.try_run("config set failover_after 0");
         let [first, second, replica, spare, empty] = [(); 5].map(|()| Redis::start());
         let (programs, masters) = (programs.clone(), [first, second]);
-        Self { programs, member, admin, masters, replica, spare, empty }
+        Self { programs, member: group.members.remove(0), admin, masters, replica, spare, empty }
     }
 
     pub(crate) fn start_proxy(&self) -> Proxy {

@@ -43,7 +43,7 @@ impl Name {
 
 /// The remaining bytes of a name longer than eight bytes, in the same form as in [`Name`].
 #[derive(Clone, Copy)]
-struct Rest {
+struct Tail {
     lower: [u64; 2],
     letters: [u64; 2],
 }
@@ -65,7 +65,7 @@ const EMPTY: u16 = u16::MAX;
 static NAMES: [Name; NAME_COUNT] = names().0;
 
 /// The parts of the names that do not fit into [`NAMES`].
-static RESTS: [Rest; NAME_COUNT] = names().1;
+static TAILS: [Tail; NAME_COUNT] = names().1;
 
 /// The index in [`NAMES`] by bucket.
 static INDEX: [u16; BUCKETS] = {
@@ -81,10 +81,10 @@ static INDEX: [u16; BUCKETS] = {
     index
 };
 
-/// Builds [`NAMES`] and [`RESTS`].
-const fn names() -> ([Name; NAME_COUNT], [Rest; NAME_COUNT]) {
+/// Builds [`NAMES`] and [`TAILS`].
+const fn names() -> ([Name; NAME_COUNT], [Tail; NAME_COUNT]) {
     let mut names = [Name::NONE; NAME_COUNT];
-    let mut rests = [Rest { lower: [0; 2], letters: [0; 2] }; NAME_COUNT];
+    let mut tails = [Tail { lower: [0; 2], letters: [0; 2] }; NAME_COUNT];
     let (mut number, mut i) = (0, 0);
     while number < NAME_COUNT {
         let name = COMMANDS[i].name.as_bytes();
@@ -100,11 +100,11 @@ const fn names() -> ([Name; NAME_COUNT], [Rest; NAME_COUNT]) {
             len: name.len() as u8,
             container: COMMANDS[i].container(),
         };
-        rests[number] = Rest { lower: [lower[1], lower[2]], letters: [letters[1], letters[2]] };
+        tails[number] = Tail { lower: [lower[1], lower[2]], letters: [letters[1], letters[2]] };
         number += 1;
         i += 1 + COMMANDS[i].subcommands as usize;
     }
-    (names, rests)
+    (names, tails)
 }
 
 /// The case bit at each letter of `name`, zero elsewhere.
@@ -148,7 +148,7 @@ fn find_long(name: &[u8]) -> Option<&'static Name> {
     }
     let words = hash::words(name);
     let index = usize::from(INDEX[hash::bucket_long(words, MULTIPLIER)]);
-    let (entry, rest) = (NAMES.get(index)?, RESTS.get(index)?);
+    let (entry, rest) = (NAMES.get(index)?, TAILS.get(index)?);
     let same = words[0] | entry.letters == entry.lower
         && words[1] | rest.letters[0] == rest.lower[0]
         && words[2] | rest.letters[1] == rest.lower[1]

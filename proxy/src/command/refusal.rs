@@ -149,7 +149,7 @@ mod tests {
         for command in &COMMANDS {
             let forwarded = matches!(command.route, Route::Key | Route::Keys | Route::Split(_));
             let harmful = Flags::BLOCKING | Flags::ADMIN | Flags::PUBSUB;
-            assert!(!forwarded || !command.flags.any(harmful), "{}", command.name);
+            assert!(!forwarded || !command.flags.intersects(harmful), "{}", command.name);
         }
     }
 }

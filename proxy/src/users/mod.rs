@@ -187,7 +187,7 @@ impl User {
         let command = id.command();
         // NO_AUTH commands, such as AUTH, are always allowed. Otherwise a user without them could
         // never log in as another one.
-        if !command.flags.any(command::Flags::NO_AUTH) && !self.commands.has(id) {
+        if !command.flags.intersects(command::Flags::NO_AUTH) && !self.commands.has(id) {
             return Err(Denied::Command(command.name));
         }
         // Such a command reads all data of a server.

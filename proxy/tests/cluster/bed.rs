@@ -2,8 +2,8 @@
 
 use codis_proxy::slots::slot;
 use codis_testbed::{
-    Admin, Client, MemberGroup, MemberOptions, Proxy, ProxyOptions, Redis, RedisOptions, Traffic,
-    beside, cores, eventually,
+    Admin, Client, Cluster, MemberGroup, MemberOptions, Proxy, ProxyOptions, Redis, RedisOptions,
+    Traffic, beside, cores,
 };
 use serde_json::Value as Json;
 use std::ops::RangeInclusive;
@@ -41,54 +41,27 @@ pub struct Bed {
 impl Bed {
     /// Starts `members` members, two groups with all slots, and two proxies.
     pub fn start(members: usize) -> Self {
-        Self::start_with(MemberOptions::founders(&meta(), members), "")
+        Self::start_with_password(members, "")
     }
 
     /// Like [`Bed::start`], with this password for all processes.
     pub fn start_with_password(members: usize, password: &'static str) -> Self {
-        let founders = MemberOptions::founders(&meta(), members).into_iter();
-        let auth = format!("product_auth = \"{password}\"");
-        Self::start_with(founders.map(|options| options.set(&auth)).collect(), password)
-    }
-
-    fn start_with(founders: Vec<MemberOptions>, password: &'static str) -> Self {
-        // A single member lists nobody.
-        let founders = match founders.len() {
-            1 => founders.into_iter().map(|o| MemberOptions { members: vec![], ..o }).collect(),
-            _ => founders,
-        };
-        let group = MemberGroup::start(founders);
-        let mut admin = operator(&group.addresses());
-        if !password.is_empty() {
-            admin = admin.with_auth(password);
-        }
+        let founders = MemberOptions::founders(&meta(), members);
+        let mut cluster =
+            Cluster::start(founders, &beside(Path::new(PROXY), "codis-admin"), password);
         // On a machine that is busy with other tests, a proxy may be slow, and would be fenced off;
         // see `impatient`.
-        admin.run("config set barrier_deadline 1m");
+        cluster.admin.run("config set barrier_deadline 1m");
         // By default, small moves do not use a snapshot.
-        admin.run("config set migration_snapshot always");
+        cluster.admin.run("config set migration_snapshot always");
         let redis = || Redis::start_with(RedisOptions { password, ..RedisOptions::default() });
         let servers = [[redis(), redis()], [redis(), redis()]];
-        for (gid, [master, _]) in (1..).zip(&servers) {
-            admin.run(&format!("group create --gid {gid}"));
-            admin.run(&format!("group add --gid {gid} --addr {}", master.address()));
+        for ((gid, [master, _]), half) in (1..).zip(&servers).zip(HALVES) {
+            cluster.add_group(gid, &[master.address()], half);
         }
-        for (gid, half) in (1..).zip(HALVES) {
-            let (beg, end) = half.into_inner();
-            admin.run(&format!("slots assign --beg {beg} --end {end} --gid {gid}"));
-        }
-        let mut bed = Self { proxies: Vec::new(), group, admin, servers };
-        let mut options = bed.proxy_options();
-        if !password.is_empty() {
-            options = options.set(&format!("product_auth = \"{password}\""));
-        }
-        bed.proxies = (0..2).map(|_| Proxy::start(&options)).collect();
-        // Proxies accept connections before they have registered.
-        eventually("both proxies follow the group", || {
-            let list = bed.admin.run("proxy list");
-            bed.proxies.iter().all(|proxy| list.contains(&proxy.address()))
-        });
-        bed
+        cluster.add_proxies(2, &cluster.proxy_options(Path::new(PROXY)).shards(cores().min(2)));
+        let Cluster { proxies, group, admin, .. } = cluster;
+        Self { proxies, group, admin, servers }
     }
 
     /// Restores the default time after which a proxy that does not answer is fenced off. Its

@@ -202,7 +202,7 @@ fn is_harmless(id: CommandId) -> bool {
     by_key
         && !scripts.contains(&command.name)
         && !draws
-        && !command.flags.any(command::Flags::BLOCKING)
+        && !command.flags.intersects(command::Flags::BLOCKING)
 }
 
 /// The page that tells users which commands need their keys on one server. Only those are left out,

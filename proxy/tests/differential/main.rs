@@ -7,7 +7,7 @@
 //! as refused in this case are left out. Results that depend on chance, time or a server's internal
 //! order are compared as far as possible ([`compare`]).
 //!
-//! `CODIS_DIFFERENTIAL_SEED=<seed>` repeats a run. With `CODIS_DIFFERENTIAL_COMMANDS=1`, it repeats
+//! `SEED=<seed>` repeats a run. With `CODIS_DIFFERENTIAL_COMMANDS=1`, it repeats
 //! only the sequence that found a difference; this variable sets the number of commands.
 #![allow(clippy::print_stdout, reason = "the seed has to be seen")]
 #![allow(
@@ -22,7 +22,7 @@ mod generate;
 mod grammar;
 mod world;
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use codis_testbed::{env_number, seed_or_clock};
 
 /// How many commands `make test` compares.
 const COMMANDS: usize = 50_000;
@@ -30,17 +30,11 @@ const COMMANDS: usize = 50_000;
 /// The test stops after this many differences.
 const DIFFERENCES_MAX: usize = 10;
 
-fn number(variable: &str) -> Option<u64> {
-    std::env::var(variable).ok()?.parse().ok()
-}
-
 #[test]
 fn the_proxy_answers_as_one_redis_does() {
-    let clock =
-        || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_nanos() as u64);
-    let first = number("CODIS_DIFFERENTIAL_SEED").unwrap_or_else(clock);
-    let commands = number("CODIS_DIFFERENTIAL_COMMANDS").map_or(COMMANDS, |n| n as usize);
-    println!("{commands} commands with CODIS_DIFFERENTIAL_SEED={first}");
+    let first = seed_or_clock();
+    let commands = env_number("CODIS_DIFFERENTIAL_COMMANDS").map_or(COMMANDS, |n| n as usize);
+    println!("{commands} commands with SEED={first}");
 
     let mut world = world::World::start();
     let generator = generate::Generator::new(&world.commands());

@@ -17,7 +17,7 @@
 //!
 //! A run has several rounds. After each one, the faults end, the operators finish their changes,
 //! and everything is checked. `CODIS_FAULT_SECONDS` sets the total duration of the faults.
-//! `CODIS_FAULT_SEED` repeats the random decisions of a run, but not the machine's scheduling.
+//! `SEED` repeats the random decisions of a run, but not the machine's scheduling.
 //! `make soak` runs the test for a long time.
 #![allow(
     unreachable_pub,
@@ -34,8 +34,8 @@ mod registers;
 mod round;
 mod world;
 
-use codis_testbed::Sandbox;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use codis_testbed::{Sandbox, env_number, seed_or_clock};
+use std::time::Duration;
 use world::World;
 
 /// The maximum duration of the faults in one round. Histories are checked by round, and the
@@ -50,10 +50,10 @@ fn acknowledged_changes_survive_kills_freezes_cuts_and_full_disks_and_clients_no
     if sandbox == Sandbox::Ran {
         return;
     }
-    let seed = number("CODIS_FAULT_SEED").unwrap_or_else(clock);
+    let seed = seed_or_clock();
     let mut left =
-        Duration::from_secs(number("CODIS_FAULT_SECONDS").unwrap_or(2 * ROUND.as_secs()));
-    println!("fault run with CODIS_FAULT_SEED={seed}, {} s of faults", left.as_secs());
+        Duration::from_secs(env_number("CODIS_FAULT_SECONDS").unwrap_or(2 * ROUND.as_secs()));
+    println!("fault run with SEED={seed}, {} s of faults", left.as_secs());
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut world = World::start(sandbox == Sandbox::Entered);
     let mut number = 0;
@@ -64,14 +64,4 @@ fn acknowledged_changes_survive_kills_freezes_cuts_and_full_disks_and_clients_no
         let report = round::run(&mut world, &mut rng, number, length);
         println!("round {number}: {report}");
     }
-}
-
-fn number(variable: &str) -> Option<u64> {
-    let value = std::env::var(variable).ok()?;
-    Some(value.parse().unwrap_or_else(|_| panic!("{variable}={value} is not a number")))
-}
-
-fn clock() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past 1970");
-    u64::from(since.subsec_nanos()) ^ since.as_secs() << 20
 }

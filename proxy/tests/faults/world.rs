@@ -1,14 +1,9 @@
 //! Three members, two groups of Redis servers, and two proxies in front of them.
 
-use crate::calls::Caller;
-use crate::promoter;
 use crate::round::{is_served, key_of};
-use codis_proto::admin::v1::{AddServerRequest, AssignSlotsRequest, ChangeRequest};
-use codis_proto::meta::v1::GroupCreate;
-use codis_proto::meta::v1::command::Change;
 use codis_testbed::{
-    Host, Member, MemberOptions, Network, Proxy, ProxyOptions, Redis, RedisOptions, SmallDisk,
-    beside, cores, eventually,
+    Cluster, Host, Member, MemberOptions, Network, Proxy, Redis, RedisOptions, SmallDisk, beside,
+    cores, eventually,
 };
 use std::path::Path;
 use std::sync::Arc;
@@ -65,12 +60,7 @@ impl World {
         for (options, disk) in founders.iter_mut().zip(&disks) {
             options.data_dir = disk.as_ref().map(|disk| disk.path().join("data"));
         }
-        let members = founders.into_iter().map(Member::launch);
-        let mut machines: Vec<Machine> =
-            members.zip(disks).map(|(member, disk)| Machine { member, disk }).collect();
-        machines.iter_mut().for_each(|machine| machine.member.wait_until_it_listens());
-        let addresses: Vec<String> =
-            machines.iter().map(|machine| machine.member.address().to_owned()).collect();
+        let mut cluster = Cluster::start(founders, &beside(Path::new(PROXY), "codis-admin"), "");
         // Members connect to the servers from their own hosts.
         let servers = (0..4).map(|_| redis(if sandboxed { Network::ADDRESS } else { "127.0.0.1" }));
         let servers: Vec<Redis> = servers.collect();
@@ -79,11 +69,15 @@ impl World {
             .enable_all()
             .build()
             .expect("a runtime can be made");
-        runtime.block_on(async {
-            set_up(&mut Caller::new(&addresses, &mut fastrand::Rng::new()), &servers).await;
-        });
-        let options = ProxyOptions::following(Path::new(PROXY), &addresses).shards(cores().min(2));
-        let proxies: Vec<Proxy> = (0..2).map(|_| Proxy::start(&options)).collect();
+        for ((gid, pair), slots) in (1..).zip(servers.chunks(2)).zip([0..=449, 450..=899]) {
+            let replica = pair[1].address();
+            cluster.add_group(gid, &[pair[0].address(), replica.clone()], slots);
+            cluster.admin.run(&format!("group sync --addr {replica} --confirm"));
+        }
+        cluster.add_proxies(2, &cluster.proxy_options(Path::new(PROXY)).shards(cores().min(2)));
+        let Cluster { proxies, group, .. } = cluster;
+        let machines = group.members.into_iter().zip(disks);
+        let machines = machines.map(|(member, disk)| Machine { member, disk }).collect();
         // A proxy listens before it has a topology. A fault at that time would leave it without.
         for proxy in &proxies {
             let mut client = proxy.client();
@@ -102,39 +96,4 @@ impl World {
 fn redis(host: &'static str) -> Redis {
     let args = ["--protected-mode", "no"].map(str::to_owned).to_vec();
     Redis::start_with(RedisOptions { host, args, ..RedisOptions::default() })
-}
-
-/// Creates two groups, each with a master and a replica, and assigns the slots that clients use.
-async fn set_up(caller: &mut Caller, servers: &[Redis]) {
-    for (gid, pair) in (1..).zip(servers.chunks(2)) {
-        let call = Some(caller.name());
-        let created = caller.call("CreateGroup", |mut member| {
-            let call = call.clone();
-            let change = Change::GroupCreate(GroupCreate { group: gid });
-            async move { member.change(ChangeRequest::new(call, change)).await }
-        });
-        created.await.expect("a group can be created");
-        for server in pair {
-            let request = AddServerRequest {
-                call: Some(caller.name()),
-                gid,
-                addr: server.address(),
-                ..AddServerRequest::default()
-            };
-            let added = caller.call("AddServer", |mut member| {
-                let request = request.clone();
-                async move { member.add_server(request).await }
-            });
-            added.await.expect("a server can be added");
-        }
-        assert!(promoter::sync(caller, &pair[1].address()).await, "a new server can be synced");
-    }
-    for (gid, beg, end) in [(1, 0, 449), (2, 450, 899)] {
-        let call = Some(caller.name());
-        let assigned = caller.call("AssignSlots", |mut member| {
-            let call = call.clone();
-            async move { member.assign_slots(AssignSlotsRequest { call, beg, end, gid }).await }
-        });
-        assigned.await.expect("slots can be assigned");
-    }
 }

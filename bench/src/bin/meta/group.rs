@@ -32,11 +32,7 @@ pub(crate) struct Used {
 impl Group {
     /// Starts the members, waits for a leader, and creates group 1. A single member stays empty.
     pub(crate) async fn start(binary: &Path, count: usize) -> Self {
-        let founders = match count {
-            1 => vec![MemberOptions::alone(binary)],
-            _ => MemberOptions::founders(binary, count),
-        };
-        let members = MemberGroup::start(founders);
+        let members = MemberGroup::start(MemberOptions::founders(binary, count));
         let mut group = Self { members, leader: 0, _master: Redis::start() };
         group.until_led().await;
         if count > 1 {

@@ -2,7 +2,7 @@
 
 use crate::clients::Service;
 use crate::{Options, fill};
-use codis_testbed::{Admin, Client, Member, Proxy, Redis, RedisOptions};
+use codis_testbed::{Admin, Client, MemberGroup, Proxy, Redis, RedisOptions};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,35 +18,33 @@ pub(crate) struct Cluster {
     pub(crate) servers: [Redis; 2],
     keys: Arc<Vec<String>>,
     admin: Admin,
-    _member: Member,
+    _group: MemberGroup,
 }
 
 impl Cluster {
     /// Starts it, and writes keys of 100 bytes in the slots to migrate.
     pub(crate) fn start(options: &Options) -> Self {
-        let (member, admin) = options.programs.member();
+        let mut cluster = options.programs.cluster();
         let server = || {
             let program = options.valkey.clone();
             Redis::start_with(RedisOptions { program, ..RedisOptions::default() })
         };
         let servers = [server(), server()];
-        for (gid, server) in (1..).zip(&servers) {
-            admin.run(&format!("group create --gid {gid}"));
-            admin.run(&format!("group add --gid {gid} --addr {}", server.address()));
-        }
-        admin.run(&format!("slots assign {SLOTS} --gid 1"));
-        admin.run("slots assign --beg 512 --end 1023 --gid 2");
+        cluster.add_group(1, &[servers[0].address()], 0..=511);
+        cluster.add_group(2, &[servers[1].address()], 512..=1023);
         for setting in &options.set {
-            admin.run(&format!("config set {}", setting.replacen('=', " ", 1)));
+            cluster.admin.run(&format!("config set {}", setting.replacen('=', " ", 1)));
             println!("With {setting}.\n");
         }
-        let proxy = options.programs.proxy(&member, |options| options);
+        cluster.add_proxies(1, &cluster.proxy_options(&options.programs.proxy));
+        let codis_testbed::Cluster { mut proxies, group, admin, .. } = cluster;
+        let proxy = proxies.remove(0);
         let mut client = proxy.client();
         while client.run("GET a").error().is_some() {
             std::thread::sleep(Duration::from_millis(10));
         }
         let keys = fill(&servers[0], names(options.keys), options.keys);
-        Self { proxy, servers, keys, admin, _member: member }
+        Self { proxy, servers, keys, admin, _group: group }
     }
 
     /// The longest time that clients waited while a slot changed its group.

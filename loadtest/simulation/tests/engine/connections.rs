@@ -2,11 +2,12 @@
 
 use crate::ledger::Checked;
 use crate::plan::Bug;
-use crate::server::{Conn, Context, Slot, Stage, bulk};
+use crate::server::{Conn, Context, KeyName, Stage};
 use crate::world::{Event, World};
 use codis_proxy::ids::BackendId;
 use codis_proxy::net::Token;
 use codis_proxy::shard::User;
+use codis_simulation::reply::invalidation;
 
 impl World {
     pub(crate) fn connect(&mut self, node: usize, backend: BackendId, address: &str) -> Checked {
@@ -254,13 +255,13 @@ impl World {
         let bytes = self.conns[conn].to_server.pop(count);
         self.conns[conn].quiet_since = self.now;
         let node = self.conns[conn].node;
-        let fence = self.fences[self.servers[server].home];
+        let fence = self.fences[self.servers[server].dataset];
         // Requests on an abandoned connection may still be executed, although the client was told
         // that the connection was lost.
         let given_up = self.conns[conn].stage == Stage::Over || self.conns[conn].closing;
         let mut context = Context {
             server: &self.servers[server],
-            store: &mut self.stores[self.servers[server].home],
+            store: &mut self.stores[self.servers[server].dataset],
             ledger: &mut self.ledger,
             epoch: self.nodes[node].epoch,
             oldest: if given_up { 0 } else { self.nodes[node].settled.max(fence) },
@@ -300,7 +301,7 @@ impl World {
     }
 
     /// A server notifies the clients that have read the changed keys.
-    fn notify_trackers(&mut self, server: usize, changed: &[Slot]) {
+    fn notify_trackers(&mut self, server: usize, changed: &[KeyName]) {
         for conn in 0..self.conns.len() {
             let target = &mut self.conns[conn];
             let Some(tracked) = target.tracked.as_mut().filter(|_| target.server == server) else {
@@ -309,7 +310,7 @@ impl World {
             let told: Vec<Vec<u8>> =
                 changed.iter().filter_map(|slot| tracked.remove(slot)).collect();
             for key in told {
-                let push = [b">2\r\n$10\r\ninvalidate\r\n*1\r\n".to_vec(), bulk(&key)].concat();
+                let push = invalidation([key]);
                 self.reply_on(conn, push);
             }
         }

@@ -37,7 +37,7 @@ impl Conn {
         let version = context.store.version(&slot);
         self.watched.push((slot, version));
         let ok = b"+OK\r\n".to_vec();
-        context.ledger.asked[client][number].watched = Some((context.server.home, version));
+        context.ledger.asked[client][number].watched = Some((context.server.dataset, version));
         context.ledger.ran(client, number, 0, ok.clone());
         Ok(ok)
     }
@@ -128,7 +128,7 @@ impl Conn {
                 let slot = (watch.database, name.unwrap_or_default());
                 (store.version(&slot), slot)
             };
-            context.ledger.note_execution(client, *first, context.server.home, version);
+            context.ledger.note_execution(client, *first, context.server.dataset, version);
         }
         let mut whole = format!("*{}\r\n", queued.len()).into_bytes();
         for (place, args) in queued.iter().enumerate() {

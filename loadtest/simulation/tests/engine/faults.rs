@@ -82,17 +82,17 @@ impl World {
     }
 
     /// Acts like the group's leader if proxies do not acknowledge the newest topology: it writes a
-    /// fence to the servers of a home, then kills those proxies' connections there.
+    /// fence to the servers of a dataset, then kills those proxies' connections there.
     pub(crate) fn raise_fence(&mut self) {
-        let home = self.rng.usize(..self.fences.len());
+        let dataset = self.rng.usize(..self.fences.len());
         let epoch = self.ledger.topologies.len() as u64 - 1;
-        self.fences[home] = epoch;
-        for server in self.servers.iter_mut().filter(|server| server.home == home) {
+        self.fences[dataset] = epoch;
+        for server in self.servers.iter_mut().filter(|server| server.dataset == dataset) {
             server.faulty = true;
         }
         for conn in 0..self.conns.len() {
             let target = &self.conns[conn];
-            if self.servers[target.server].home == home
+            if self.servers[target.server].dataset == dataset
                 && self.nodes[target.node].settled < epoch
                 && target.stage != Stage::Connecting
                 && !target.lost

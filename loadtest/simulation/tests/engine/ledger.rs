@@ -3,7 +3,7 @@
 //! Every key that a client uses ends in `#client.number.place`, so that a server can identify the
 //! request. The name itself is in braces, as a hash tag.
 
-use crate::server::Slot;
+use crate::server::KeyName;
 use crate::transactions::Transaction;
 use codis_proxy::slots;
 use codis_proxy::topology::{SlotState, Topology};
@@ -56,7 +56,7 @@ pub(crate) struct Asked {
     pub(crate) waits: bool,
     /// The transaction of its client that it belongs to.
     pub(crate) transaction: Option<usize>,
-    /// For WATCH: the home of the server that executed it, and the key's version there.
+    /// For WATCH: the dataset of the server that executed it, and the key's version there.
     pub(crate) watched: Option<(usize, u64)>,
     /// WATCH has been acknowledged.
     pub(crate) acknowledged: bool,
@@ -115,11 +115,11 @@ pub(crate) struct Ledger {
     /// By server: the position of the newest execution that its replicas have confirmed.
     pub(crate) confirmed: HashMap<usize, u64>,
     /// The versions of watched keys that had not changed at EXEC.
-    pub(crate) passed: HashSet<(Slot, u64)>,
+    pub(crate) passed: HashSet<(KeyName, u64)>,
     /// By client, database and name: the position of the newest acknowledged execution.
     acknowledged: HashMap<(usize, u16, usize), u64>,
     /// By client, server and key: the number of the newest write that was executed.
-    written: HashMap<(usize, usize, Slot), usize>,
+    written: HashMap<(usize, usize, KeyName), usize>,
 }
 
 /// The connection on which a request is executed.
@@ -445,7 +445,7 @@ impl Ledger {
         &mut self,
         client: usize,
         number: usize,
-        slot: &Slot,
+        slot: &KeyName,
         address: &str,
     ) -> Checked {
         let newest = self.written.entry((client, self.server, slot.clone())).or_default();

@@ -15,8 +15,8 @@
 //! invariants between turns, its limits, and that nothing hangs or is left over.
 //!
 //! A failure prints its seed. To run only this seed:
-//! `CODIS_SIM_SEED=<seed> cargo test -p codis-simulation --test engine -- --nocapture`
-//! More seeds: `CODIS_SIM_SEEDS=1000000`, starting with `CODIS_SIM_FIRST_SEED`.
+//! `SEED=<seed> cargo test -p codis-simulation --test engine -- --nocapture`
+//! More seeds: `SEEDS=1000000`, starting with `SEED`.
 
 #![allow(clippy::print_stdout, reason = "tests print what they did")]
 
@@ -27,12 +27,12 @@ mod executions;
 mod faults;
 mod ledger;
 mod operator;
+mod outcome;
 mod pipe;
 mod plan;
 mod script;
 mod server;
 mod transactions;
-mod verdict;
 mod waits;
 mod world;
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 /// The operator's view of the cluster. Each topology is made from it.
 pub(crate) struct Operator {
     epoch: u64,
-    /// By home: the addresses, starting with the master's.
-    homes: Vec<Vec<String>>,
-    /// By slot: its home and its state.
+    /// By dataset: the addresses, starting with the master's.
+    datasets: Vec<Vec<String>>,
+    /// By slot: its dataset and its state.
     slots: Vec<(usize, Doing)>,
     /// The slots that clients use.
     used: Vec<usize>,
@@ -26,11 +26,11 @@ enum Doing {
 }
 
 impl Operator {
-    pub(crate) fn new(homes: Vec<Vec<String>>, names: &[String], write_acks: WriteAcks) -> Self {
-        let count = homes.len();
+    pub(crate) fn new(datasets: Vec<Vec<String>>, names: &[String], write_acks: WriteAcks) -> Self {
+        let count = datasets.len();
         Self {
             epoch: 0,
-            homes,
+            datasets,
             slots: (0..SLOT_COUNT).map(|slot| (slot % count, Doing::Stable)).collect(),
             used: names.iter().map(|name| usize::from(slot(name.as_bytes()))).collect(),
             write_acks,
@@ -40,17 +40,19 @@ impl Operator {
     /// The current topology, with a new epoch.
     pub(crate) fn publish(&mut self) -> Arc<Topology> {
         self.epoch += 1;
-        let mut index = vec![None; self.homes.len()];
+        let mut index = vec![None; self.datasets.len()];
         let mut groups = Vec::new();
-        for &(home, _) in &self.slots {
-            if index[home].is_none() {
-                index[home] = Some(GroupIndex(groups.len() as u16));
-                let addresses: Vec<Arc<str>> =
-                    self.homes[home].iter().map(|address| Arc::from(address.as_str())).collect();
+        for &(dataset, _) in &self.slots {
+            if index[dataset].is_none() {
+                index[dataset] = Some(GroupIndex(groups.len() as u16));
+                let addresses: Vec<Arc<str>> = self.datasets[dataset]
+                    .iter()
+                    .map(|address| Arc::from(address.as_str()))
+                    .collect();
                 let replicas =
                     if addresses.len() > 1 { vec![addresses[1..].to_vec()] } else { Vec::new() };
                 groups.push(Group {
-                    id: home as u32 + 1,
+                    id: dataset as u32 + 1,
                     master: Arc::clone(&addresses[0]),
                     has_replicas: !replicas.is_empty(),
                     guarded: false,
@@ -59,8 +61,8 @@ impl Operator {
                 });
             }
         }
-        let slots = self.slots.iter().map(|&(home, doing)| {
-            let group = index[home].expect("every home in use has a group");
+        let slots = self.slots.iter().map(|&(dataset, doing)| {
+            let group = index[dataset].expect("every dataset in use has a group");
             let state = match doing {
                 Doing::Stable | Doing::Locked => SlotState::Stable(group),
                 Doing::Preparing => SlotState::Preparing { from: group, to: group },
@@ -92,23 +94,23 @@ impl Operator {
     /// Makes a random change.
     pub(crate) fn change(&mut self, rng: &mut fastrand::Rng) {
         let used = self.used[rng.usize(..self.used.len())];
-        let home = rng.usize(..self.homes.len());
+        let dataset = rng.usize(..self.datasets.len());
         match rng.u8(..9) {
             0 | 1 => self.slots[used].1 = Doing::Locked,
             2 => self.slots[used].1 = Doing::Preparing,
             3 => self.slots[used].1 = Doing::Offline,
             4 => self.slots[used].1 = Doing::Migrating,
-            5 => self.slots[used] = (home, Doing::Stable),
+            5 => self.slots[used] = (dataset, Doing::Stable),
             6 => {
                 // A replica becomes the master.
-                let addresses = &mut self.homes[home];
+                let addresses = &mut self.datasets[dataset];
                 let other = rng.usize(..addresses.len());
                 addresses.swap(0, other);
             }
             7 => {
-                // A home loses all its slots, so its servers leave the topology.
-                let to = rng.usize(..self.homes.len());
-                self.slots.iter_mut().filter(|slot| slot.0 == home).for_each(|slot| slot.0 = to);
+                // A dataset loses all its slots, so its servers leave the topology.
+                let to = rng.usize(..self.datasets.len());
+                self.slots.iter_mut().filter(|slot| slot.0 == dataset).for_each(|slot| slot.0 = to);
             }
             _ => self.heal(),
         }

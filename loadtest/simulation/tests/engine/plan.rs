@@ -96,8 +96,8 @@ pub(crate) struct Plan {
     /// The number of engines.
     pub(crate) nodes: usize,
     pub(crate) clients: usize,
-    /// Homes: sets of servers with the same data, a master and its replicas.
-    pub(crate) homes: usize,
+    /// Datasets: sets of servers with the same data, a master and its replicas.
+    pub(crate) datasets: usize,
     pub(crate) replicas: usize,
     /// The number of key names.
     pub(crate) names: usize,
@@ -161,7 +161,7 @@ impl Plan {
             settings: Settings::new(&ProxyConfig::default(), "token"),
             nodes: if calm { 1 } else { rng.usize(1..=2) },
             clients: skewed(rng, 4, 16),
-            homes: rng.usize(1..=4),
+            datasets: rng.usize(1..=4),
             replicas: if rng.u8(..3) == 0 { rng.usize(1..=2) } else { 0 },
             names: rng.usize(1..=16),
             requests: skewed(rng, 40, 250),
@@ -221,7 +221,7 @@ impl Plan {
         }
         if matches!(bug, Bug::RefusalIgnored | Bug::GuardIgnored) && !large {
             // The bugs need transactions over several servers, and clients that share keys.
-            (plan.homes, plan.names, plan.databases) = (3, 4, 1);
+            (plan.datasets, plan.names, plan.databases) = (3, 4, 1);
             (plan.clients, plan.requests) = (8, 250);
         }
         if bug == Bug::PauseIgnored {

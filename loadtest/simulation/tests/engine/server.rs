@@ -11,11 +11,14 @@ use codis_conventions::fence::{Fence, secret_of};
 use codis_conventions::reserved::FENCE_KEY;
 use codis_proxy::engine::Segment;
 use codis_proxy::ids::BackendId;
+use codis_simulation::commands::{self, Call};
+use codis_simulation::data::Data;
+use codis_simulation::reply::{Reply, parse_request, request};
 use std::collections::{HashMap, VecDeque};
 
-/// A server. All servers of one home have the same data.
+/// A server. All servers of one dataset have the same data.
 pub(crate) struct Server {
-    pub(crate) home: usize,
+    pub(crate) dataset: usize,
     pub(crate) address: String,
     /// Refuses connections.
     pub(crate) down: bool,
@@ -34,20 +37,20 @@ pub(crate) struct Server {
 }
 
 /// A database and a key name.
-pub(crate) type Slot = (u16, String);
+pub(crate) type KeyName = (u16, String);
 
-/// The data of a home, by database and name. Lists are separate from values, so that there are no
-/// wrong types.
+/// A dataset, by database and name. Lists are separate from values, so that there are no wrong
+/// types.
 #[derive(Default)]
 pub(crate) struct Store {
-    pub(crate) values: HashMap<Slot, Vec<u8>>,
-    pub(crate) lists: HashMap<Slot, VecDeque<Vec<u8>>>,
+    pub(crate) values: Data,
+    pub(crate) lists: HashMap<KeyName, VecDeque<Vec<u8>>>,
     /// How often each value was changed, or may have been.
-    versions: HashMap<Slot, u64>,
+    versions: HashMap<KeyName, u64>,
 }
 
 impl Store {
-    pub(crate) fn version(&self, slot: &Slot) -> u64 {
+    pub(crate) fn version(&self, slot: &KeyName) -> u64 {
         self.versions.get(slot).copied().unwrap_or(0)
     }
 }
@@ -93,9 +96,9 @@ pub(crate) struct Conn {
     pub(crate) queued: Option<Vec<Vec<Vec<u8>>>>,
     /// A request could not be queued.
     pub(crate) refused: bool,
-    pub(crate) watched: Vec<(Slot, u64)>,
+    pub(crate) watched: Vec<(KeyName, u64)>,
     /// CLIENT TRACKING: the keys that were read, with the names that the reader used for them.
-    pub(crate) tracked: Option<HashMap<Slot, Vec<u8>>>,
+    pub(crate) tracked: Option<HashMap<KeyName, Vec<u8>>>,
     /// How many requests had been executed when a mark for the replicas was last written here.
     marked: u64,
     /// The BLPOP that is blocked on it. Nothing more is read in the meantime.
@@ -170,51 +173,13 @@ pub(crate) struct Context<'a> {
     pub(crate) given_up: bool,
     pub(crate) waits: &'a mut Waits,
     /// The changed keys, for client-side caching.
-    pub(crate) changed: Vec<Slot>,
+    pub(crate) changed: Vec<KeyName>,
     /// The connections that CLIENT KILL has named.
     pub(crate) killed: Vec<usize>,
 }
 
 pub(crate) fn bulk(bytes: &[u8]) -> Vec<u8> {
-    let mut out = format!("${}\r\n", bytes.len()).into_bytes();
-    out.extend_from_slice(bytes);
-    out.extend_from_slice(b"\r\n");
-    out
-}
-
-/// Parses an array of bulk strings. The proxy sends nothing else to servers.
-fn read_request(input: &[u8]) -> Checked<Option<(Vec<Vec<u8>>, usize)>> {
-    let Some((count, mut at)) = read_number(input, b'*')? else {
-        return Ok(None);
-    };
-    let mut args = Vec::with_capacity(count);
-    for _ in 0..count {
-        let Some((len, header)) = read_number(&input[at..], b'$')? else {
-            return Ok(None);
-        };
-        let start = at + header;
-        if input.len() < start + len + 2 {
-            return Ok(None);
-        }
-        if &input[start + len..start + len + 2] != b"\r\n" {
-            return Err("a server was sent a bulk string without its end".into());
-        }
-        args.push(input[start..start + len].to_vec());
-        at = start + len + 2;
-    }
-    Ok(Some((args, at)))
-}
-
-fn read_number(bytes: &[u8], kind: u8) -> Checked<Option<(usize, usize)>> {
-    let Some(end) = bytes.iter().take(24).position(|byte| *byte == b'\n') else {
-        return Ok(None);
-    };
-    let text = bytes[..end].strip_prefix(&[kind]).and_then(|text| text.strip_suffix(b"\r"));
-    let number = text.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
-    match number {
-        Some(number) => Ok(Some((number, end + 1))),
-        None => Err(format!("a server was sent {}", bytes[..=end].escape_ascii())),
-    }
+    Reply::bulk(bytes).to_bytes(false)
 }
 
 impl Conn {
@@ -228,7 +193,7 @@ impl Conn {
         let mut replies = Vec::new();
         let mut at = 0;
         while at < self.input.len() && self.waiting.is_none() {
-            let Some((args, len)) = read_request(&self.input[at..])? else {
+            let Some((args, len)) = parse_request(&self.input[at..])? else {
                 break;
             };
             at += len;
@@ -407,7 +372,7 @@ impl Conn {
     }
 
     pub(crate) fn nil(&self) -> Vec<u8> {
-        if self.resp3 { b"_\r\n".to_vec() } else { b"$-1\r\n".to_vec() }
+        Reply::Nil.to_bytes(self.resp3)
     }
 
     /// Finds the request in the ledger, and checks all details.
@@ -490,20 +455,12 @@ impl Conn {
         let shares = args[1..].chunks(stride);
         let count = shares.len();
         for (share, place) in shares.zip(places) {
-            let slot = (self.database, read_key(&share[0])?.0.to_string());
-            let reply = match name {
-                b"MGET" => context.store.values.get(&slot).map_or(self.nil(), |value| bulk(value)),
-                b"MSET" => {
-                    context.store.values.insert(slot, share[1].clone());
-                    b"+OK\r\n".to_vec()
-                }
-                b"DEL" | b"UNLINK" => {
-                    format!(":{}\r\n", u8::from(context.store.values.remove(&slot).is_some()))
-                        .into_bytes()
-                }
-                _ => format!(":{}\r\n", u8::from(context.store.values.contains_key(&slot)))
-                    .into_bytes(),
+            let name: &[u8] = match name {
+                b"MGET" => b"GET",
+                b"MSET" => b"SET",
+                name => name,
             };
+            let reply = self.on_value(name, share, context)?;
             sum += usize::from(reply == b":1\r\n");
             whole.extend_from_slice(&reply);
             context.ledger.ran(client, number, place, reply);
@@ -513,6 +470,20 @@ impl Conn {
             b"MSET" => b"+OK\r\n".to_vec(),
             _ => format!(":{sum}\r\n").into_bytes(),
         })
+    }
+
+    /// Runs a command on the value of the key in `args[0]`.
+    fn on_value(
+        &self,
+        name: &[u8],
+        args: &[Vec<u8>],
+        context: &mut Context<'_>,
+    ) -> Checked<Vec<u8>> {
+        let mut words = request(&[name, read_key(&args[0])?.0.to_string().as_bytes()]);
+        words.extend_from_slice(&args[1..]);
+        let mut call = Call::new(&mut context.store.values, self.database.into(), 0, context.rng);
+        let reply = commands::run(&mut call, &words).ok_or("the model lacks a command")?;
+        Ok(reply.to_bytes(self.resp3))
     }
 
     fn run_one(
@@ -525,33 +496,15 @@ impl Conn {
     ) -> Checked<Vec<u8>> {
         let key_at = if name == b"EVAL" { 3 } else { 1 };
         let slot = (self.database, read_key(&args[key_at])?.0.to_string());
+        let value = context.store.values.get(&(slot.0.into(), slot.1.clone().into_bytes()));
         let integer = |value: usize| format!(":{value}\r\n").into_bytes();
         let count = |arg: &[u8]| String::from_utf8_lossy(arg).parse::<usize>().unwrap_or(0);
         Ok(match name {
-            b"GET" | b"SIM.GET" => {
-                context.store.values.get(&slot).map_or(self.nil(), |value| bulk(value))
+            b"GET" | b"SIM.GET" => self.on_value(b"GET", &args[1..], context)?,
+            b"APPEND" if value.is_some_and(|it| it.value.bytes() >= 500_000) => {
+                self.on_value(b"STRLEN", &args[1..2], context)?
             }
-            b"SET" => {
-                context.store.values.insert(slot, args[2].clone());
-                b"+OK\r\n".to_vec()
-            }
-            b"APPEND" => {
-                let value = context.store.values.entry(slot).or_default();
-                if value.len() < 500_000 {
-                    value.extend_from_slice(&args[2]);
-                }
-                integer(value.len())
-            }
-            b"INCR" => {
-                let value = context.store.values.entry(slot).or_insert_with(|| b"0".to_vec());
-                match String::from_utf8_lossy(value).parse::<usize>() {
-                    Ok(old) => {
-                        *value = (old + 1).to_string().into_bytes();
-                        integer(old + 1)
-                    }
-                    Err(_) => b"-ERR value is not an integer or out of range\r\n".to_vec(),
-                }
-            }
+            b"SET" | b"APPEND" | b"INCR" => self.on_value(name, &args[1..], context)?,
             b"GETRANGE" => bulk(&filler(client, number, count(&args[3]))),
             b"LRANGE" => {
                 let len = count(&args[3]);

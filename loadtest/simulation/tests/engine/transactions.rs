@@ -1,7 +1,7 @@
 //! Checks transactions: all or nothing, in order, and nothing if a watched key has changed.
 
 use crate::ledger::{Asked, Checked, Ledger, UNSURE, read_key};
-use crate::server::Slot;
+use crate::server::KeyName;
 
 /// A queued command.
 #[derive(Debug, Clone)]
@@ -74,14 +74,14 @@ impl Ledger {
         }
     }
 
-    /// Records that the server of this home has executed the transaction, with the version of the
-    /// watched key there.
+    /// Records that the server of this dataset has executed the transaction, with the version of
+    /// the watched key there.
     pub(crate) fn note_execution(
         &mut self,
         client: usize,
         first: usize,
-        home: usize,
-        version: impl FnOnce(&Asked) -> (u64, Slot),
+        dataset: usize,
+        version: impl FnOnce(&Asked) -> (u64, KeyName),
     ) {
         let Some(which) = self.asked[client][first].transaction else { return };
         let transaction = &mut self.transactions[client][which];
@@ -89,7 +89,7 @@ impl Ledger {
             let watch = &self.asked[client][watch];
             let (version, slot) = version(watch);
             transaction.unwatched = match watch.watched {
-                Some((at, known)) if at == home => known != version,
+                Some((at, known)) if at == dataset => known != version,
                 // This is another server's part, which follows that of the server with the watched
                 // key.
                 Some((_, known)) => !self.passed.contains(&(slot, known)),

@@ -2,7 +2,7 @@
 
 use crate::ledger::{Checked, Runner, read_key};
 use crate::plan::Bug;
-use crate::server::{Conn, Context, Slot, Stage, bulk};
+use crate::server::{Conn, Context, KeyName, Stage, bulk};
 use crate::world::{Event, World};
 
 /// A blocked BLPOP of a connection.
@@ -10,7 +10,7 @@ struct Wait {
     conn: usize,
     server: usize,
     /// The lists that it waits for, with the keys that its client used.
-    slots: Vec<(Slot, Vec<u8>)>,
+    slots: Vec<(KeyName, Vec<u8>)>,
     /// The request, by client and number.
     client: usize,
     number: usize,
@@ -72,7 +72,7 @@ impl Conn {
 
 impl Conn {
     /// The lists that the keys of a BLPOP refer to.
-    fn slots_of(&self, args: &[Vec<u8>]) -> Checked<Vec<(Slot, Vec<u8>)>> {
+    fn slots_of(&self, args: &[Vec<u8>]) -> Checked<Vec<(KeyName, Vec<u8>)>> {
         let slot = |key: &Vec<u8>| Ok(((self.database, read_key(key)?.0.to_string()), key.clone()));
         args[1..args.len() - 1].iter().map(slot).collect()
     }
@@ -142,17 +142,17 @@ impl World {
 
     /// Gives an element to a client that waits for one on a server. Returns whether there was one.
     fn give_one(&mut self, server: usize) -> Checked<bool> {
-        let lists = &self.stores[self.servers[server].home].lists;
-        let some = |(slot, _): &&(Slot, Vec<u8>)| lists.get(slot).is_some_and(|l| !l.is_empty());
+        let lists = &self.stores[self.servers[server].dataset].lists;
+        let some = |(slot, _): &&(KeyName, Vec<u8>)| lists.get(slot).is_some_and(|l| !l.is_empty());
         let mut waits = self.waits.list.iter().enumerate().filter(|(_, w)| w.server == server);
         let found = waits.find_map(|(place, wait)| Some((place, wait.slots.iter().find(some)?)));
         let Some((place, (slot, key))) = found else { return Ok(false) };
         let (slot, key) = (slot.clone(), key.clone());
         let Wait { conn, client, number, .. } = self.waits.list.remove(place);
-        let list = self.stores[self.servers[server].home].lists.get_mut(&slot);
+        let list = self.stores[self.servers[server].dataset].lists.get_mut(&slot);
         let element = list.and_then(|list| list.pop_front()).unwrap_or_default();
         if self.plan.bug == Bug::GivenTwice && self.rng.u8(..4) == 0 {
-            let lists = &mut self.stores[self.servers[server].home].lists;
+            let lists = &mut self.stores[self.servers[server].dataset].lists;
             lists.entry(slot).or_default().push_back(element.clone());
         }
         self.check_waiter(conn, (client, number), &key)?;
@@ -179,7 +179,7 @@ impl World {
             address: &server.address,
             database: target.database,
             epoch: node.epoch,
-            oldest: if given_up { 0 } else { node.settled.max(self.fences[server.home]) },
+            oldest: if given_up { 0 } else { node.settled.max(self.fences[server.dataset]) },
             node: target.node,
             primary_only: true,
             resp3: target.resp3,

@@ -92,7 +92,7 @@ pub(crate) struct World {
     pub(crate) servers: Vec<Server>,
     pub(crate) stores: Vec<Store>,
     pub(crate) waits: Waits,
-    /// By home: the fence on its servers; 0 for none.
+    /// By dataset: the fence on its servers; 0 for none.
     pub(crate) fences: Vec<u64>,
     pub(crate) ledger: Ledger,
     operator: Operator,
@@ -124,7 +124,7 @@ pub(crate) struct Outcome {
 pub(crate) fn run(seed: u64, mode: Mode, bug: Bug) -> Checked<Outcome> {
     let mut world = World::new(Plan::new(seed, mode, bug));
     if let Err(why) = world.live() {
-        if std::env::var("CODIS_SIM_SEED").is_ok() {
+        if codis_testbed::is_single_seed() {
             println!("{}", world.story());
         }
         return Err(why);
@@ -143,12 +143,12 @@ pub(crate) fn run(seed: u64, mode: Mode, bug: Bug) -> Checked<Outcome> {
 impl World {
     fn new(plan: Plan) -> Self {
         let mut rng = fastrand::Rng::with_seed(plan.seed);
-        let homes: Vec<Vec<String>> = (0..plan.homes)
-            .map(|home| (0..=plan.replicas).map(|i| format!("s{home}r{i}")).collect())
+        let datasets: Vec<Vec<String>> = (0..plan.datasets)
+            .map(|dataset| (0..=plan.replicas).map(|i| format!("s{dataset}r{i}")).collect())
             .collect();
-        let servers = homes.iter().enumerate().flat_map(|(home, addresses)| {
+        let servers = datasets.iter().enumerate().flat_map(|(dataset, addresses)| {
             addresses.iter().map(move |address| Server {
-                home,
+                dataset,
                 address: address.clone(),
                 down: false,
                 hangs: false,
@@ -198,10 +198,10 @@ impl World {
         ledger.asked.resize_with(plan.clients, Vec::new);
         ledger.transactions.resize_with(plan.clients, Vec::new);
         Self {
-            stores: (0..plan.homes).map(|_| Store::default()).collect(),
+            stores: (0..plan.datasets).map(|_| Store::default()).collect(),
             waits: Waits::default(),
-            fences: vec![0; plan.homes],
-            operator: Operator::new(homes, &names, plan.write_acks),
+            fences: vec![0; plan.datasets],
+            operator: Operator::new(datasets, &names, plan.write_acks),
             plan,
             rng,
             now: 0,

@@ -23,10 +23,6 @@ impl History {
         self.versions.entry(key.into()).or_insert_with(first).push(Version { at_us, value });
     }
 
-    pub(crate) fn newest(&self, key: &str) -> Option<u64> {
-        self.versions.get(key)?.last()?.value
-    }
-
     /// Records that a client's write was acknowledged.
     pub(crate) fn wrote(&mut self, client: usize, key: &str, value: u64) {
         let is_it = |version: &Version| version.value == Some(value);

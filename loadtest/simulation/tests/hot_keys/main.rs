@@ -11,7 +11,7 @@
 //! checks find it.
 //!
 //! To run one seed:
-//! `CODIS_SIM_SEED=<seed> cargo test -p codis-simulation --test hot_keys -- --nocapture`
+//! `SEED=<seed> cargo test -p codis-simulation --test hot_keys -- --nocapture`
 
 #![allow(clippy::print_stdout, reason = "tests print what they did")]
 

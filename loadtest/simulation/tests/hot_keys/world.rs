@@ -204,7 +204,7 @@ fn settings(bug: Bug) -> Settings {
 
 impl World {
     fn new(seed: u64, bug: Bug) -> Self {
-        let homes = |slot: usize| Slot {
+        let initial = |slot: usize| Slot {
             state: SlotState::Stable(GroupIndex((slot % ADDRESSES.len()) as u16)),
             locked: false,
         };
@@ -219,7 +219,7 @@ impl World {
         let first = Topology {
             epoch: 1,
             groups: groups.collect(),
-            slots: (0..SLOT_COUNT).map(homes).collect(),
+            slots: (0..SLOT_COUNT).map(initial).collect(),
             placement: Arc::default(),
             is_v1: false,
         };
@@ -237,7 +237,7 @@ impl World {
             moving: None,
             values: 0,
             reads: 0,
-            tells: std::env::var("CODIS_SIM_SEED").is_ok(),
+            tells: codis_testbed::is_single_seed(),
         };
         for shard in 0..2 {
             let engine = Engine::new(settings(bug), shard, 0, seed);
@@ -382,7 +382,7 @@ impl World {
             let reply = self.servers.run(&mut self.conns[conn], request, self.now, self.bug);
             self.report();
             self.conns[conn].track();
-            self.answer(conn, reply);
+            self.answer(conn, reply.to_bytes(self.conns[conn].in_resp3));
         }
     }
 
@@ -395,11 +395,11 @@ impl World {
     fn report(&mut self) {
         for key in std::mem::take(&mut self.servers.changed) {
             let newest = &self.topologies[self.topologies.len() - 1];
-            let home = newest.slots[usize::from(slot(key.as_bytes()))].state.group();
+            let owner = newest.slots[usize::from(slot(key.as_bytes()))].state.group();
             for conn in 0..self.conns.len() {
-                let is_home =
-                    home.is_some_and(|home| usize::from(home.0) == self.conns[conn].server);
-                if !self.conns[conn].open || !is_home {
+                let is_owner =
+                    owner.is_some_and(|owner| usize::from(owner.0) == self.conns[conn].server);
+                if !self.conns[conn].open || !is_owner {
                     continue;
                 }
                 let message = Servers::message(&mut self.conns[conn], &key);
@@ -549,7 +549,7 @@ impl World {
             7 | 8 => {
                 // The key is deleted or evicted.
                 let key = KEYS[self.rng.usize(..KEYS.len())];
-                self.servers.set(key, None, self.now);
+                self.servers.remove(key, self.now);
                 self.report();
             }
             _ => self.begin_move(),

@@ -1,7 +1,7 @@
 //! Evaluates replies to recorded operations.
 
 use crate::history::What;
-use crate::server::reply::Reply;
+use codis_simulation::reply::Reply;
 
 /// Adds the result in a reply to its operation. Returns whether the reply is valid for it. A number
 /// that counts several keys is only conclusive for each key if it is zero or includes all of them.

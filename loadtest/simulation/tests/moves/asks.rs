@@ -3,8 +3,8 @@
 use crate::clients::Question;
 use crate::history::{OPERATIONS_MAX, What};
 use crate::plan::{Key, Kind};
-use crate::server::data::Place;
 use crate::world::World;
+use codis_simulation::data::DbKey;
 
 impl World {
     /// Sends a random request that the plan allows.
@@ -12,7 +12,7 @@ impl World {
         self.clients[client].left -= 1;
         let database = self.clients[client].database;
         let streams = self.plan.streams.iter().filter(|place| place.0 == database);
-        let streams: Vec<Place> = streams.cloned().collect();
+        let streams: Vec<DbKey> = streams.cloned().collect();
         if !streams.is_empty() && self.rng.u8(..4) == 0 {
             let stream = self.rng.usize(..streams.len());
             return self.ask_add(client, streams[stream].clone());

@@ -10,9 +10,9 @@ use crate::clients::{Asked, Question};
 use crate::history::What;
 use crate::plan::{Bug, Speaks};
 use crate::server::Near;
-use crate::server::data::{Place, Value};
-use crate::server::reply::Reply;
 use crate::world::World;
+use codis_simulation::data::{DbKey, Value};
+use codis_simulation::reply::Reply;
 use std::collections::BTreeMap;
 
 /// How long invalidations may take to arrive after the last fault, in microseconds.
@@ -23,7 +23,7 @@ const NEWS_US_MAX: u64 = 10_000_000;
 pub(crate) struct Cache {
     /// CLIENT TRACKING has been confirmed.
     on: bool,
-    kept: BTreeMap<Place, Reply>,
+    kept: BTreeMap<DbKey, Reply>,
 }
 
 impl Cache {
@@ -89,7 +89,7 @@ impl World {
 
     /// Caches the value of a key. `in_order` means that all earlier changes have been reported to
     /// the client.
-    fn keep(&mut self, client: usize, place: &Place, value: Reply, in_order: bool) {
+    fn keep(&mut self, client: usize, place: &DbKey, value: Reply, in_order: bool) {
         let bcast = self.clients[client].speaks() == Speaks::Tracks { bcast: true };
         let cache = &mut self.clients[client].cache;
         let before = cache.kept.insert(place.clone(), value.clone());
@@ -103,7 +103,7 @@ impl World {
     }
 
     /// Caches the value in one reply of a transaction.
-    pub(crate) fn keep_part(&mut self, client: usize, place: &Place, what: &What, value: &Reply) {
+    pub(crate) fn keep_part(&mut self, client: usize, place: &DbKey, what: &What, value: &Reply) {
         if self.clients[client].cache.on && reads(what) && !matches!(value, Reply::Error(_)) {
             self.keep(client, place, value.clone(), false);
         }

@@ -6,11 +6,11 @@ use crate::caches::Cache;
 use crate::history::What;
 use crate::plan::{Key, Plan, Speaks};
 use crate::readers::Reader;
-use crate::server::data::Place;
-use crate::server::reply::{Reply, encode, request};
 use crate::walks::Walk;
 use crate::world::{Event, World};
 use codis_proxy::ids::SessionId;
+use codis_simulation::data::DbKey;
+use codis_simulation::reply::{Reply, encode, request};
 use std::collections::VecDeque;
 
 /// How long clients may wait for an element before the wait is ended, once nothing fails any more,
@@ -77,7 +77,7 @@ pub(crate) enum Question {
     /// XREAD with BLOCK.
     Read(Wait),
     /// XADD with this value to a stream.
-    Added(Place, Vec<u8>),
+    Added(DbKey, Vec<u8>),
     /// HELLO.
     Greeted,
     /// CLIENT TRACKING.
@@ -309,7 +309,7 @@ impl World {
         operations: Vec<(Key, usize)>,
     ) {
         let since = self.now;
-        let words = || crate::server::reply::shown(request);
+        let words = || codis_simulation::reply::shown(request);
         self.tell(|| format!("client {client} asks {}", words()));
         let target = &mut self.clients[client];
         target.to_proxy.extend(encode(request));

@@ -1,12 +1,12 @@
 //! Injects faults, and ends them.
 
 use crate::plan::{Bug, Trouble};
-use crate::server::data::Value;
 use crate::server::{Run, Server};
 use crate::world::{Event, World};
 use codis_conventions::fence::{Fence, secret_of};
 use codis_conventions::reserved::FENCE_KEY;
 use codis_proto::meta::v1 as pb;
+use codis_simulation::data::Value;
 use pb::command::Change;
 
 /// The durations of freezes and outages, in microseconds: one shorter than all timeouts, one in

@@ -1,10 +1,10 @@
 //! The metadata group: the real state machine, with a log that only orders the commands.
 
 use crate::plan::Bug;
-use crate::server::data::Place;
 use crate::world::{Event, World};
 use codis_proto::meta::v1 as pb;
 use codis_proxy::topology::{Topology, from_group};
+use codis_simulation::data::DbKey;
 use codis_state::placement::Placement;
 use codis_state::{State, VERSION};
 use parking_lot::Mutex;
@@ -177,19 +177,19 @@ impl World {
     }
 
     /// The group that owns a key, according to the newest state.
-    pub(crate) fn owner(&self, place: &Place) -> u32 {
+    pub(crate) fn owner(&self, place: &DbKey) -> u32 {
         let group = self.group.lock();
         let data = group.state.data();
         data.slots[slot_by(&rules(data).rules, place)].group
     }
 
     /// The slot of a key.
-    pub(crate) fn slot_of(&self, place: &Place) -> u32 {
+    pub(crate) fn slot_of(&self, place: &DbKey) -> u32 {
         slot_by(&rules(self.group.lock().state.data()).rules, place) as u32
     }
 
     /// Whether a key is about to move to a group.
-    pub(crate) fn is_pending_target(&self, target: u32, place: &Place) -> bool {
+    pub(crate) fn is_pending_target(&self, target: u32, place: &DbKey) -> bool {
         let group = self.group.lock();
         let data = group.state.data();
         let rules = rules(data);
@@ -202,7 +202,7 @@ impl World {
     }
 
     /// Whether a key is about to change its owner.
-    pub(crate) fn is_at_barrier(&self, place: &Place) -> bool {
+    pub(crate) fn is_at_barrier(&self, place: &DbKey) -> bool {
         let group = self.group.lock();
         let data = group.state.data();
         let rules = rules(data);
@@ -218,7 +218,7 @@ fn rules(data: &pb::State) -> pb::Placement {
     data.placement.clone().unwrap_or_default()
 }
 
-fn slot_by(rules: &[pb::PlacementRule], (database, key): &Place) -> usize {
+fn slot_by(rules: &[pb::PlacementRule], (database, key): &DbKey) -> usize {
     let placement = Placement::of(rules).expect("the state has checked them");
     usize::from(placement.place(*database, key))
 }

@@ -6,7 +6,7 @@
 //! call, regardless of its session's other operations, or never. (`todc-utils`, which other tests
 //! use, supports neither such operations nor lists, sets and counters.)
 
-use crate::server::data::{Place, Value};
+use codis_simulation::data::{DbKey, Value};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// The maximum number of operations on one key.
@@ -62,10 +62,10 @@ pub(crate) struct Operation {
 /// The histories of all keys.
 #[derive(Default)]
 pub(crate) struct Histories {
-    pub(crate) of: BTreeMap<Place, Vec<Operation>>,
+    pub(crate) of: BTreeMap<DbKey, Vec<Operation>>,
     /// The second lists of pairs, with the first ones. Both share a history, because elements move
     /// between them atomically.
-    firsts: BTreeMap<Place, Place>,
+    firsts: BTreeMap<DbKey, DbKey>,
 }
 
 /// The value of a key, and that of the second list in a pair.
@@ -189,12 +189,12 @@ impl What {
 
 impl Histories {
     /// Declares two lists as a pair.
-    pub(crate) fn pair(&mut self, first: &Place, second: &Place) {
+    pub(crate) fn pair(&mut self, first: &DbKey, second: &DbKey) {
         self.firsts.insert(second.clone(), first.clone());
     }
 
     /// Records the final content of all keys.
-    pub(crate) fn end(&mut self, truths: &BTreeMap<Place, Option<Value>>, now: u64) {
+    pub(crate) fn end(&mut self, truths: &BTreeMap<DbKey, Option<Value>>, now: u64) {
         for (place, value) in truths {
             if self.firsts.contains_key(place) {
                 continue;
@@ -210,48 +210,48 @@ impl Histories {
     }
 
     /// The key whose history contains the operations on `place`.
-    fn home<'a>(&'a self, place: &'a Place) -> &'a Place {
+    fn owner<'a>(&'a self, place: &'a DbKey) -> &'a DbKey {
         self.firsts.get(place).unwrap_or(place)
     }
 
     /// The number of operations on a key.
-    pub(crate) fn len(&self, place: &Place) -> usize {
-        self.of.get(self.home(place)).map_or(0, Vec::len)
+    pub(crate) fn len(&self, place: &DbKey) -> usize {
+        self.of.get(self.owner(place)).map_or(0, Vec::len)
     }
 
     /// Adds an operation without a reply yet, and returns its index.
     pub(crate) fn call(
         &mut self,
-        place: &Place,
+        place: &DbKey,
         what: What,
         now: u64,
         session: Option<u64>,
     ) -> usize {
-        let (home, is_second) = (self.home(place).clone(), self.firsts.contains_key(place));
+        let (owner, is_second) = (self.owner(place).clone(), self.firsts.contains_key(place));
         let what = if is_second { What::OfSecond(Box::new(what)) } else { what };
-        let history = self.of.entry(home).or_default();
+        let history = self.of.entry(owner).or_default();
         history.push(Operation { what, called: now, answered: NEVER, session });
         history.len() - 1
     }
 
     /// Records an operation that takes effect at this moment.
-    pub(crate) fn now(&mut self, place: &Place, what: What, now: u64) {
+    pub(crate) fn now(&mut self, place: &DbKey, what: What, now: u64) {
         let number = self.call(place, what, now, None);
         self.answered(place, number, now);
     }
 
-    pub(crate) fn answered(&mut self, place: &Place, number: usize, now: u64) {
+    pub(crate) fn answered(&mut self, place: &DbKey, number: usize, now: u64) {
         self.operation(place, number).answered = now;
     }
 
-    pub(crate) fn operation(&mut self, place: &Place, number: usize) -> &mut Operation {
-        let home = self.home(place).clone();
-        let history = self.of.get_mut(&home).expect("it was called");
+    pub(crate) fn operation(&mut self, place: &DbKey, number: usize) -> &mut Operation {
+        let owner = self.owner(place).clone();
+        let history = self.of.get_mut(&owner).expect("it was called");
         &mut history[number]
     }
 
     /// The operation was refused, so it had no effect.
-    pub(crate) fn never_happened(&mut self, place: &Place, number: usize) {
+    pub(crate) fn never_happened(&mut self, place: &DbKey, number: usize) {
         if matches!(self.operation(place, number).what, What::Expire(_)) {
             self.never_vanishes(place, number);
         }
@@ -259,7 +259,7 @@ impl Histories {
     }
 
     /// The key does not expire, because its EXPIRE had no effect.
-    pub(crate) fn never_vanishes(&mut self, place: &Place, number: usize) {
+    pub(crate) fn never_vanishes(&mut self, place: &DbKey, number: usize) {
         self.operation(place, number - 1).what = What::Exists(None);
     }
 

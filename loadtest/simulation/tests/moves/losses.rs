@@ -3,11 +3,11 @@
 
 use crate::history::What;
 use crate::plan::{Bug, Key, Trouble};
-use crate::server::data::{Place, Value};
-use crate::server::reply::Request;
 use crate::server::{Near, Server};
 use crate::world::{Event, World};
 use codis_conventions::reserved::{COPY_KEY, FENCE_KEY, MARK_KEY, WAIT_KEY};
+use codis_simulation::data::{DbKey, Value};
+use codis_simulation::reply::Request;
 
 /// The longest time that BGSAVE takes, in microseconds.
 const SAVE_US_MAX: u64 = 30_000;
@@ -114,7 +114,7 @@ impl World {
         }
     }
 
-    fn evict(&mut self, server: usize, place: &Place) {
+    fn evict(&mut self, server: usize, place: &DbKey) {
         if !self.plan.evicts {
             return;
         }

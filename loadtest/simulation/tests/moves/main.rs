@@ -20,11 +20,11 @@
 //! Read the modules in this order: [`world`], then [`server`], [`proxies`], [`leader`], [`group`],
 //! [`clients`] with their requests ([`asks`], [`transactions`], [`pops`], [`readers`], [`walks`])
 //! and caches ([`caches`]). [`faults`], [`losses`] and [`operator`] cause the events, and
-//! [`verdict`] runs a seed from start to end.
+//! [`outcome`] runs a seed from start to end.
 //!
 //! A failure prints its seed. To run only this seed:
-//! `CODIS_SIM_SEED=<seed> cargo test -p codis-simulation --test moves -- --nocapture`
-//! More seeds: `CODIS_SIM_SEEDS=1000000`, starting with `CODIS_SIM_FIRST_SEED`.
+//! `SEED=<seed> cargo test -p codis-simulation --test moves -- --nocapture`
+//! More seeds: `SEEDS=1000000`, starting with `SEED`.
 
 #![allow(clippy::print_stdout, reason = "tests print what they did")]
 
@@ -39,20 +39,20 @@ mod leader;
 mod losses;
 mod old_copies;
 mod operator;
+mod outcome;
 mod plan;
 mod pops;
 mod proxies;
 mod readers;
 mod server;
 mod transactions;
-mod verdict;
 mod walks;
 mod world;
 
 use codis_testbed::{Seeds, caught, for_each};
+use outcome::{Outcome, run};
 use parking_lot::Mutex;
 use plan::Bug;
-use verdict::{Outcome, run};
 
 const SEEDS: Seeds = Seeds { program: "-p codis-simulation --test moves", all: 10_000 };
 
@@ -93,7 +93,7 @@ fn a_seed_runs_the_same_way_each_time() {
 
 #[test]
 fn every_broken_rule_is_found() {
-    let first = SEEDS.first();
+    let first = SEEDS.range(1).start;
     let found = |bug: Bug| {
         (first..).take(BUG_SEEDS as usize).find_map(|seed| {
             let why = checked(seed, bug).err()?;

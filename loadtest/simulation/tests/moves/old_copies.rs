@@ -3,15 +3,15 @@
 //!
 //! The histories cannot show this, because they allow every loss that a single server would have.
 
-use crate::server::data::{Data, Place};
-use crate::server::reply::Request;
 use crate::server::{Near, Server};
 use crate::world::World;
+use codis_simulation::data::{Data, DbKey};
+use codis_simulation::reply::Request;
 use codis_state::settings::{self, Setting};
 use std::collections::BTreeMap;
 
 /// The old copies whose keys have not been safe yet, by the server that has them.
-pub(crate) type OldCopies = BTreeMap<(usize, Place), Handover>;
+pub(crate) type OldCopies = BTreeMap<(usize, DbKey), Handover>;
 
 /// The last handover of a key.
 #[derive(Clone, Copy)]
@@ -23,7 +23,7 @@ pub(crate) struct Handover {
 
 impl Handover {
     /// Whether this data has the key, or has had it.
-    fn is_in(self, data: &Data, place: &Place) -> bool {
+    fn is_in(self, data: &Data, place: &DbKey) -> bool {
         data.get(place).is_some() || data.changes(place) >= self.changes
     }
 }

@@ -1,10 +1,10 @@
 //! The operator, who migrates slots back and forth and cancels migrations.
 
 use crate::plan::{Key, Trouble};
-use crate::server::data::Value;
 use crate::world::{Event, World};
 use codis_proto::meta::v1 as pb;
 use codis_proxy::slots;
+use codis_simulation::data::Value;
 use pb::command::Change;
 
 impl World {
@@ -43,9 +43,9 @@ impl World {
         if self.plan.snapshots {
             self.set("migration_snapshot", "always");
         }
-        if self.plan.rest_ms > 0 {
+        if self.plan.interval_ms > 0 {
             self.set("migration_async_numkeys", "1");
-            self.set("migration_interval", &format!("{}ms", self.plan.rest_ms));
+            self.set("migration_interval", &format!("{}ms", self.plan.interval_ms));
         }
         if self.plan.walkers > 0 && self.plan.trouble != Trouble::Losses {
             self.lay_untouched();

@@ -1,8 +1,8 @@
 //! The decisions that are derived from a seed before the run starts.
 
-use crate::server::data::Place;
 use codis_proxy::config::ProxyConfig;
 use codis_proxy::engine::Settings;
+use codis_simulation::data::DbKey;
 
 /// A rule of the protocol that the model breaks on purpose, to see that the checks detect it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,7 +108,7 @@ pub(crate) enum Kind {
 /// A key that clients use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Key {
-    pub(crate) place: Place,
+    pub(crate) place: DbKey,
     pub(crate) kind: Kind,
     /// Some of its values are large enough to make it a big key.
     pub(crate) large: bool,
@@ -184,16 +184,16 @@ pub(crate) struct Plan {
     pub(crate) snapshots: bool,
     /// How many milliseconds the migrator pauses after each key. With 0, it copies many keys at a
     /// time without pauses. Pauses make faults hit the middle of a migration.
-    pub(crate) rest_ms: u64,
+    pub(crate) interval_ms: u64,
     /// By client.
     pub(crate) speaks: Vec<Speaks>,
     /// Pairs of lists in the same slot. Elements are moved between them.
-    pub(crate) pairs: Vec<(Place, Place)>,
+    pub(crate) pairs: Vec<(DbKey, DbKey)>,
     /// Lists in different slots. Clients pop from several at once. With these, transactions also
     /// use keys of any slots.
     pub(crate) queues: Vec<Key>,
     /// The streams that clients add entries to.
-    pub(crate) streams: Vec<Place>,
+    pub(crate) streams: Vec<DbKey>,
     /// Further clients that read the streams, one for each.
     pub(crate) readers: usize,
     /// Followers of a server receive its writes with a delay.
@@ -254,7 +254,7 @@ impl Plan {
             durability: if replicas && rng.u8(..4) != 0 { "replica" } else { "none" },
             big,
             snapshots: (seed / 7).is_multiple_of(2),
-            rest_ms: [0, 0, 20, 60][(seed / 3 % 4) as usize],
+            interval_ms: [0, 0, 20, 60][(seed / 3 % 4) as usize],
             walkers: rng.usize(0..=1),
             walk_us: [2_000, 20_000, 60_000][rng.usize(..3)],
             speaks: Vec::new(),
@@ -304,7 +304,7 @@ impl Plan {
                 (self.trouble, self.copy, self.deletes) = (Trouble::Losses, false, true);
                 (self.persists, self.durability, self.operations) = (true, "replica", 8);
                 (self.chaos_us, self.think_us, self.requests) = (600_000, 40_000, 24);
-                self.rest_ms = 0;
+                self.interval_ms = 0;
             }
             Bug::EvictionHidden => {
                 (self.trouble, self.copy) = (Trouble::Losses, false);
@@ -312,7 +312,7 @@ impl Plan {
             }
             // A write must come just before a handover, and reach the leader late.
             Bug::OffsetOld => {
-                (self.lags, self.delay_us, self.rest_ms, self.operations) = (true, 30, 0, 8);
+                (self.lags, self.delay_us, self.interval_ms, self.operations) = (true, 30, 0, 8);
                 (self.chaos_us, self.think_us, self.requests) = (200_000, 15_000, 24);
             }
             _ => {}

@@ -5,9 +5,9 @@ use crate::answers::learn;
 use crate::clients::{Asked, Question, Wait};
 use crate::history::{OPERATIONS_MAX, What};
 use crate::plan::{Key, Trouble};
-use crate::server::data::{Place, Value};
-use crate::server::reply::{Reply, request};
 use crate::world::World;
+use codis_simulation::data::{DbKey, Value};
+use codis_simulation::reply::{Reply, request};
 
 /// How long an element may stay in a list that a client waits for, while nothing fails or moves, in
 /// microseconds.
@@ -112,7 +112,7 @@ impl World {
     }
 
     /// The first element of a list, on the server that owns it.
-    fn first_element(&self, place: &Place) -> Option<Vec<u8>> {
+    fn first_element(&self, place: &DbKey) -> Option<Vec<u8>> {
         match &self.servers[self.owner(place) as usize - 1].data.get(place)?.value {
             Value::List(items) => items.first().cloned(),
             _ => None,
@@ -120,7 +120,7 @@ impl World {
     }
 
     /// An injected bug: a pop that has taken from this list also takes from one on another server.
-    pub(crate) fn pop_elsewhere(&mut self, server: usize, taken: &Place) {
+    pub(crate) fn pop_elsewhere(&mut self, server: usize, taken: &DbKey) {
         let pops = self.clients.iter().filter_map(|client| client.asked.front());
         let lists = pops
             .filter(|asked| matches!(asked.what, Question::Pop(_)))

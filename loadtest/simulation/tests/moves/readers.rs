@@ -8,9 +8,9 @@
 
 use crate::clients::{Asked, Question, Wait};
 use crate::server::Near;
-use crate::server::data::{EntryId, Place, Stream, Value, id_text, read_id};
-use crate::server::reply::{Reply, request};
 use crate::world::World;
+use codis_simulation::data::{DbKey, EntryId, Stream, Value, id_text, read_id};
+use codis_simulation::reply::{Reply, request};
 use std::collections::BTreeMap;
 
 /// The longest timeout of a read, in milliseconds.
@@ -18,7 +18,7 @@ const WAIT_MS_MAX: u64 = 400;
 
 /// A client that reads one stream.
 pub(crate) struct Reader {
-    place: Place,
+    place: DbKey,
     /// The entry after which it started, once that is known.
     start: Option<EntryId>,
     given: Vec<(EntryId, Vec<u8>)>,
@@ -39,10 +39,10 @@ pub(crate) enum Fate {
 }
 
 /// All entries that clients tried to add, by stream and value.
-pub(crate) type Added = BTreeMap<(Place, Vec<u8>), Fate>;
+pub(crate) type Added = BTreeMap<(DbKey, Vec<u8>), Fate>;
 
 impl Reader {
-    pub(crate) fn new(place: Place) -> Self {
+    pub(crate) fn new(place: DbKey) -> Self {
         Self { place, start: None, given: Vec::new(), seen_at: None, last_look: false, over: false }
     }
 
@@ -74,14 +74,14 @@ fn entries(reply: &Reply) -> Option<Vec<(EntryId, Vec<u8>)>> {
 
 impl World {
     /// XADD.
-    pub(crate) fn ask_add(&mut self, client: usize, place: Place) {
+    pub(crate) fn ask_add(&mut self, client: usize, place: DbKey) {
         let value = self.next_value(client);
         self.added.insert((place.clone(), value.clone()), Fate::Unknown);
         let words: [&[u8]; 5] = [b"XADD", &place.1, b"*", b"f", &value];
         self.ask(client, &request(&words), Question::Added(place, value), Vec::new());
     }
 
-    pub(crate) fn take_added(&mut self, client: usize, place: Place, value: Vec<u8>, reply: Reply) {
+    pub(crate) fn take_added(&mut self, client: usize, place: DbKey, value: Vec<u8>, reply: Reply) {
         let fate = match &reply {
             Reply::Error(words) if words.contains("may have run") => Some(Fate::Unknown),
             Reply::Error(_) => Some(Fate::Refused),
@@ -119,7 +119,7 @@ impl World {
         &mut self,
         server: usize,
         wire: usize,
-        place: &Place,
+        place: &DbKey,
         id: EntryId,
     ) -> bool {
         let wire = &self.wires[wire];
@@ -177,7 +177,7 @@ impl World {
         Ok(())
     }
 
-    fn stream(&self, place: &Place) -> Stream {
+    fn stream(&self, place: &DbKey) -> Stream {
         let owner = self.owner(place);
         match self.servers[owner as usize - 1].data.get(place).map(|entry| &entry.value) {
             Some(Value::Stream(stream)) => stream.clone(),

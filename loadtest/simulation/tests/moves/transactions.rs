@@ -4,8 +4,8 @@ use crate::answers::learn;
 use crate::clients::{Asked, Question};
 use crate::history::{OPERATIONS_MAX, What};
 use crate::plan::{Key, Kind};
-use crate::server::reply::{Reply, request};
 use crate::world::World;
+use codis_simulation::reply::{Reply, request};
 
 /// A command in a transaction.
 struct Part {

@@ -7,9 +7,9 @@
 
 use crate::clients::Question;
 use crate::plan::{Bug, Plan, Trouble};
-use crate::server::data::Value;
-use crate::server::reply::{Reply, request};
 use crate::world::World;
+use codis_simulation::data::Value;
+use codis_simulation::reply::{Reply, request};
 use std::collections::BTreeSet;
 
 /// The bits in the proxy's cursor that show that it is not on its first pass over the groups.

@@ -3,18 +3,18 @@
 use crate::clients::Client;
 use crate::group::{Group, SharedGroup, UNIX_MS_AT_START};
 use crate::history::Histories;
-use crate::leader::desk::SharedDesk;
+use crate::leader::queue::SharedQueue;
 use crate::leader::{Leader, Lines};
 use crate::old_copies::OldCopies;
 use crate::plan::Plan;
 use crate::proxies::{Backend, Node, Proxy};
 use crate::readers::Added;
-use crate::server::data::Place;
 use crate::server::lua::Scripts;
 use crate::server::{Near, Server, Wire};
 use codis_proto::meta::v1::command::Change;
 use codis_proxy::ids::BackendId;
 use codis_proxy::topology::Topology;
+use codis_simulation::data::DbKey;
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -80,7 +80,7 @@ pub(crate) struct World {
     pub(crate) scripts: Scripts,
     pub(crate) group: SharedGroup,
     pub(crate) topologies: BTreeMap<u64, Arc<Topology>>,
-    pub(crate) desk: SharedDesk,
+    pub(crate) queue: SharedQueue,
     pub(crate) leaders: Vec<Leader>,
     pub(crate) lines: Lines,
     pub(crate) steps: BTreeMap<u64, (Change, u64)>,
@@ -92,7 +92,7 @@ pub(crate) struct World {
     pub(crate) old_copies: OldCopies,
     pub(crate) added: Added,
     /// By server: the keys of requests that were executed after their proxies had abandoned them.
-    pub(crate) late: BTreeSet<(usize, Place)>,
+    pub(crate) late: BTreeSet<(usize, DbKey)>,
     /// How often placement rules have changed.
     pub(crate) placed: u64,
     /// How many elements were popped by requests whose lists were on several servers.
@@ -127,7 +127,7 @@ impl World {
             scripts: Scripts::new(),
             group: Arc::new(Mutex::new(Group::new())),
             topologies: BTreeMap::new(),
-            desk: SharedDesk::default(),
+            queue: SharedQueue::default(),
             leaders: Vec::new(),
             lines: Lines::new(),
             steps: BTreeMap::new(),
@@ -142,7 +142,7 @@ impl World {
             placed: 0,
             spread: 0,
             trace: 0,
-            story: std::env::var("CODIS_SIM_SEED").is_ok().then(Vec::new),
+            story: codis_testbed::is_single_seed().then(Vec::new),
             plan,
         }
     }

@@ -2,19 +2,19 @@
 //!
 //! Many clients ([`client`]) work on keys, each shared by a few of them. They write unique values,
 //! and record all operations and results ([`history`]). Other clients with demanding sessions come
-//! and go ([`guests`]), and faults can be injected ([`faults`]). At the end, all keys are read once
-//! more ([`audit`]), and the history of each key is checked ([`verdict`]).
+//! and go ([`churn`]), and faults can be injected ([`faults`]). At the end, all keys are read once
+//! more ([`audit`]), and the history of each key is checked ([`rules`]).
 //!
 //! A request without a reply may have been executed, may be executed later, or never.
 
 mod audit;
+mod churn;
 mod client;
 pub mod faults;
-mod guests;
 pub mod history;
 mod report;
 mod request;
-pub mod verdict;
+pub mod rules;
 
 pub use audit::Unreadable;
 pub use report::{Report, Told};
@@ -53,7 +53,7 @@ pub struct Check {
     options: CheckOptions,
     shared: Arc<Shared>,
     clients: Vec<JoinHandle<History>>,
-    guests: Vec<JoinHandle<()>>,
+    churners: Vec<JoinHandle<()>>,
 }
 
 impl Check {
@@ -76,7 +76,7 @@ impl Check {
             crews: (0..options.clients.div_ceil(CREW)).map(|_| Crew::default()).collect(),
             done: AtomicU64::new(0),
         });
-        let mut check = Self { options, shared, clients: Vec::new(), guests: Vec::new() };
+        let mut check = Self { options, shared, clients: Vec::new(), churners: Vec::new() };
         for number in 0..check.options.clients {
             let worker = Worker::new(Arc::clone(&check.shared), number, check.options.seed);
             let name = format!("client-{number}");
@@ -84,9 +84,9 @@ impl Check {
         }
         for number in 0..check.options.clients.div_ceil(CREW) {
             let rng = fastrand::Rng::with_seed(check.options.seed ^ !(number as u64));
-            let (shared, name) = (Arc::clone(&check.shared), format!("guest-{number}"));
-            let guest = thread::Builder::new().name(name);
-            check.guests.push(guest.spawn(move || guests::run(&shared, rng))?);
+            let (shared, name) = (Arc::clone(&check.shared), format!("churn-{number}"));
+            let churner = thread::Builder::new().name(name);
+            check.churners.push(churner.spawn(move || churn::run(&shared, rng))?);
         }
         Ok(check)
     }
@@ -107,8 +107,8 @@ impl Check {
             // would report it.
             history.add(client.join().unwrap_or_default());
         }
-        for guest in self.guests.drain(..) {
-            drop(guest.join());
+        for churner in self.churners.drain(..) {
+            drop(churner.join());
         }
         history
     }
@@ -122,7 +122,7 @@ impl Check {
             history.operations.retain(|one| !matches!(one.what, What::Read(_)));
         }
         audit::audit(&self.shared, &mut history, self.options.patience)?;
-        Ok(Report::new(&history, verdict::judge(&history), &self.shared.run))
+        Ok(Report::new(&history, rules::judge(&history), &self.shared.run))
     }
 }
 

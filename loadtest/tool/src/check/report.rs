@@ -2,7 +2,7 @@
 
 use super::audit::AUDITOR;
 use super::history::{ABSENT, History, KINDS, Object, Operation, What};
-use super::verdict::Violation;
+use super::rules::Violation;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -1,8 +1,8 @@
 //! Imports between real servers, compared key by key. A single Redis represents the product. Other
 //! tests cover how proxies change commands.
 
+mod completeness;
 mod sources;
-mod verdict;
 
 use codis_import::{
     Compared, ImportError, OnConflict, Outcome, Phase, Progress, Scope, Server, Settings, verify,

@@ -1,10 +1,9 @@
 //! Accepts connections, and limits those of unauthenticated clients.
 //!
-//! The client of a connection is a stranger until one of its calls has passed the token check
-//! ([`Welcome`]). There is a limit on strangers: one too many closes the oldest
-//! ([`Unauthenticated`]). Silent strangers are disconnected too. So nobody can lock out operators,
-//! proxies and members by holding connections open. Connections of authenticated clients are never
-//! closed here.
+//! A connection is unauthenticated until one of its calls has passed the token check
+//! ([`Authenticate`]). There is a limit on such connections: one too many closes the oldest
+//! ([`Unauthenticated`]). Silent ones are closed too. So nobody can lock out operators, proxies and
+//! members by holding connections open. Authenticated connections are never closed here.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -32,14 +31,14 @@ use crate::auth::Guard;
 /// Concurrent connections: enough for all proxies that a product can have, with a reserve.
 const CONNECTIONS_MAX: usize = 16 << 10;
 
-/// Connections of strangers among them, in total and per address. Enough for all proxies that
+/// Unauthenticated connections among them, in total and per address. Enough for all proxies that
 /// connect to a new leader at the same moment.
 pub(super) const UNAUTHENTICATED_MAX: usize = 512;
 const UNAUTHENTICATED_BY_ADDRESS_MAX: usize = 256;
 
-/// How long a stranger may take to send its first byte, and how long it may be silent afterwards. A
-/// live HTTP/2 client is never silent, because it answers pings.
-const FIRST_WORD_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an unauthenticated client may take for its first byte, and be silent afterwards.
+/// A live HTTP/2 client is never silent, because it answers pings.
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to wait after a failed accept: the process may be out of file descriptors for the
@@ -48,12 +47,12 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 
 /// An endless stream of the connections to `listener`. The port stays open whatever error the
 /// system reports; tonic's own stream ends at the first accept that finds no free file descriptor.
-pub(super) fn connections(listener: TcpListener) -> impl Stream<Item = Guest> {
-    unfold((listener, House::new(), false), async |(listener, mut house, mut refused)| {
+pub(super) fn connections(listener: TcpListener) -> impl Stream<Item = Accepted> {
+    unfold((listener, Connections::new(), false), async |(listener, mut open, mut refused)| {
         loop {
             let why = match listener.accept().await {
-                Ok((socket, from)) => match house.take_in(socket, from) {
-                    Some(guest) => return Some((guest, (listener, house, false))),
+                Ok((socket, from)) => match open.admit(socket, from) {
+                    Some(accepted) => return Some((accepted, (listener, open, false))),
                     None => format!("{CONNECTIONS_MAX} are open"),
                 },
                 Err(error) => {
@@ -69,78 +68,78 @@ pub(super) fn connections(listener: TcpListener) -> impl Stream<Item = Guest> {
     })
 }
 
-/// The minimum time between two log lines about strangers that were disconnected to make room.
-const CROWD_PAUSE: Duration = Duration::from_secs(60);
+/// The minimum time between two log lines about connections that were closed to make room.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// Ends a connection when it is dropped.
 type Ending = oneshot::Sender<()>;
 
 /// All connections of a port.
-struct House {
-    places: Arc<Semaphore>,
+struct Connections {
+    permits: Arc<Semaphore>,
     unauthenticated: Arc<Mutex<Unauthenticated<Ending>>>,
-    /// The earliest time at which the log may mention disconnected strangers again.
-    crowd_said_again: Instant,
+    /// The earliest time at which the log may mention closed connections again.
+    next_warning: Instant,
 }
 
-impl House {
+impl Connections {
     fn new() -> Self {
         let unauthenticated =
             Unauthenticated::new(UNAUTHENTICATED_MAX, UNAUTHENTICATED_BY_ADDRESS_MAX);
         Self {
-            places: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             unauthenticated: Arc::new(Mutex::new(unauthenticated)),
-            crowd_said_again: Instant::now(),
+            next_warning: Instant::now(),
         }
     }
 
-    fn take_in(&mut self, socket: TcpStream, from: SocketAddr) -> Option<Guest> {
-        let place = Arc::clone(&self.places).try_acquire_owned().ok()?;
+    fn admit(&mut self, socket: TcpStream, from: SocketAddr) -> Option<Accepted> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
         // Without it, small messages wait for the acknowledgement of earlier ones. On failure the
         // connection still works, so the error is ignored.
         let _ = socket.set_nodelay(true);
         let (ending, ended) = oneshot::channel();
-        // Dropping `one_too_many` closes that stranger's connection.
+        // Dropping `one_too_many` closes that connection.
         let (number, one_too_many) = self.unauthenticated.lock().come(from.ip(), ending);
-        if one_too_many.is_some() && Instant::now() >= self.crowd_said_again {
-            self.crowd_said_again = Instant::now() + CROWD_PAUSE;
+        if one_too_many.is_some() && Instant::now() >= self.next_warning {
+            self.next_warning = Instant::now() + WARNING_PAUSE;
             tracing::warn!(
                 "too many connections are open from clients that have not authenticated: closing \
                  the oldest; the newest is from {}",
                 from.ip()
             );
         }
-        let visit = Visit {
+        let peer = Peer {
             number,
             from: from.ip().to_canonical(),
             known: AtomicBool::new(false),
             unauthenticated: Arc::clone(&self.unauthenticated),
-            _place: place,
+            _permit: permit,
         };
-        let first_word = Instant::now() + FIRST_WORD_TIMEOUT;
-        Some(Guest {
+        let first_byte = Instant::now() + FIRST_BYTE_TIMEOUT;
+        Some(Accepted {
             socket,
-            visit: Arc::new(visit),
+            peer: Arc::new(peer),
             ended: Some(ended),
-            silent_at: first_word,
-            patience: Box::pin(sleep_until(first_word)),
+            silent_at: first_byte,
+            patience: Box::pin(sleep_until(first_byte)),
         })
     }
 }
 
 /// A connection, as its requests see it.
-pub(super) struct Visit {
+pub(super) struct Peer {
     number: u64,
     /// The client's address.
     pub(super) from: IpAddr,
     known: AtomicBool,
     unauthenticated: Arc<Mutex<Unauthenticated<Ending>>>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Visit {
+impl Peer {
     /// Marks the client as authenticated.
-    pub(super) fn welcome(&self) {
+    pub(super) fn mark_authenticated(&self) {
         if !self.known.swap(true, Ordering::AcqRel) {
             self.unauthenticated.lock().forget(self.number);
         }
@@ -148,37 +147,37 @@ impl Visit {
 }
 
 /// The connection on which a request with these extensions arrived.
-pub(super) fn visit(known: &Extensions) -> Option<&Arc<Visit>> {
-    let encrypted = || known.get::<TlsConnectInfo<Arc<Visit>>>().map(TlsConnectInfo::get_ref);
-    known.get::<Arc<Visit>>().or_else(encrypted)
+pub(super) fn peer(known: &Extensions) -> Option<&Arc<Peer>> {
+    let encrypted = || known.get::<TlsConnectInfo<Arc<Peer>>>().map(TlsConnectInfo::get_ref);
+    known.get::<Arc<Peer>>().or_else(encrypted)
 }
 
 /// Whether that connection is encrypted.
 pub(super) fn is_encrypted(known: &Extensions) -> bool {
-    known.get::<TlsConnectInfo<Arc<Visit>>>().is_some()
+    known.get::<TlsConnectInfo<Arc<Peer>>>().is_some()
 }
 
-impl Drop for Visit {
+impl Drop for Peer {
     fn drop(&mut self) {
         self.unauthenticated.lock().forget(self.number);
     }
 }
 
-/// A connection that fails if its client stays a stranger for too long, or has to make room.
-pub(super) struct Guest {
+/// A connection that fails if its client stays unauthenticated for too long, or has to make room.
+pub(super) struct Accepted {
     socket: TcpStream,
-    visit: Arc<Visit>,
+    peer: Arc<Peer>,
     /// `None` once the connection has ended.
     ended: Option<oneshot::Receiver<()>>,
-    /// When a stranger is disconnected if it stays silent.
+    /// When an unauthenticated client is disconnected if it stays silent.
     silent_at: Instant,
     patience: Pin<Box<Sleep>>,
 }
 
-impl Guest {
+impl Accepted {
     /// Ready when the connection has to end.
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
-        if self.visit.known.load(Ordering::Acquire) {
+        if self.peer.known.load(Ordering::Acquire) {
             return Poll::Pending;
         }
         let over = match &mut self.ended {
@@ -187,7 +186,7 @@ impl Guest {
         };
         // The client may have authenticated at this very moment, which also drops the sender of
         // `ended`.
-        if !over || self.visit.known.load(Ordering::Acquire) {
+        if !over || self.peer.known.load(Ordering::Acquire) {
             return Poll::Pending;
         }
         self.ended = None;
@@ -205,15 +204,15 @@ impl Guest {
     }
 }
 
-impl Connected for Guest {
-    type ConnectInfo = Arc<Visit>;
+impl Connected for Accepted {
+    type ConnectInfo = Arc<Peer>;
 
     fn connect_info(&self) -> Self::ConnectInfo {
-        Arc::clone(&self.visit)
+        Arc::clone(&self.peer)
     }
 }
 
-impl AsyncRead for Guest {
+impl AsyncRead for Accepted {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -223,14 +222,14 @@ impl AsyncRead for Guest {
             return Poll::Ready(Err(error));
         }
         let read = Pin::new(&mut self.socket).poll_read(cx, buffer);
-        if read.is_ready() && !self.visit.known.load(Ordering::Relaxed) {
+        if read.is_ready() && !self.peer.known.load(Ordering::Relaxed) {
             self.silent_at = Instant::now() + SILENCE_TIMEOUT;
         }
         read
     }
 }
 
-impl AsyncWrite for Guest {
+impl AsyncWrite for Accepted {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -266,23 +265,23 @@ impl AsyncWrite for Guest {
     }
 }
 
-/// The token check. A client that passes it is no longer a stranger.
+/// The token check. A client that passes it is authenticated.
 #[derive(Clone)]
-pub(super) struct Welcome(pub(super) Guard);
+pub(super) struct Authenticate(pub(super) Guard);
 
-impl Interceptor for Welcome {
+impl Interceptor for Authenticate {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let request = self.0.call(request)?;
-        if let Some(visit) = visit(request.extensions()) {
-            visit.welcome();
+        if let Some(peer) = peer(request.extensions()) {
+            peer.mark_authenticated();
         }
         Ok(request)
     }
 }
 
 /// Marks the client of an authorized HTTP request as authenticated. Returns its address.
-pub(crate) fn welcome(known: &Extensions) -> Option<IpAddr> {
-    let visit = visit(known)?;
-    visit.welcome();
-    Some(visit.from)
+pub(crate) fn mark_authenticated(known: &Extensions) -> Option<IpAddr> {
+    let peer = peer(known)?;
+    peer.mark_authenticated();
+    Some(peer.from)
 }

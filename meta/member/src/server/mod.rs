@@ -155,7 +155,7 @@ pub async fn serve(
 
 /// Every service, with its authentication check.
 fn routes(services: &Services) -> Result<(Routes, HealthReporter), ServeError> {
-    let guard = accept::Welcome(services.guard());
+    let guard = accept::Authenticate(services.guard());
     let admin = AdminServer::new(admin::AdminService::new(services.clone()))
         .max_decoding_message_size(REQUEST_BYTES_MAX);
     let link = LinkServer::new(link_service::LinkService::new(services.clone()))

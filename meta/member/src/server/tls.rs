@@ -16,7 +16,7 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::Stream;
 
-use super::accept::{Guest, UNAUTHENTICATED_MAX};
+use super::accept::{Accepted, UNAUTHENTICATED_MAX};
 
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,8 +71,8 @@ impl Tls {
     /// The connections of `incoming` after their TLS handshake. Failed handshakes are skipped.
     pub(super) fn accept(
         &self,
-        incoming: impl Stream<Item = Guest>,
-    ) -> impl Stream<Item = TlsStream<Guest>> {
+        incoming: impl Stream<Item = Accepted>,
+    ) -> impl Stream<Item = TlsStream<Accepted>> {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.server));
         let shake = move |socket| timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket));
         incoming.map(shake).buffer_unordered(HANDSHAKES_MAX).filter_map(|shaken| async {

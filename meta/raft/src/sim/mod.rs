@@ -1,7 +1,7 @@
 //! Simulates a whole group in one thread, with a seed, in virtual time, and with a faulty network
 //! and faulty disks.
 //!
-//! A seed determines a run completely. `SEED=n cargo test -p codis-meta raft::sim` repeats a run,
+//! A seed determines a run completely. `SEED=n cargo test -p codis-raft sim::` repeats a run,
 //! and `SEEDS=n` sets how many to run.
 
 mod clients;
@@ -10,6 +10,7 @@ mod faults;
 mod register;
 mod tests;
 
+use codis_testbed::{Seeds, caught};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -393,19 +394,10 @@ impl Register {
 }
 
 /// Runs a scenario with many seeds, and names the one that fails.
-fn for_each_seed(count: u64, scenario: impl Fn(u64)) {
-    let from_environment =
-        |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
-    let seeds = match from_environment("SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..from_environment("SEEDS").unwrap_or(count),
+fn for_each_seed(count: u64, scenario: impl Fn(u64) + Sync) {
+    let run = |seed| {
+        scenario(seed);
+        Ok([])
     };
-    for seed in seeds {
-        let run = std::panic::AssertUnwindSafe(|| scenario(seed));
-        if let Err(panic) = std::panic::catch_unwind(run) {
-            let text = panic.downcast_ref::<String>().cloned();
-            let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-            panic!("SEED={seed} repeats this: {}", text.unwrap_or_default());
-        }
-    }
+    Seeds { program: "-p codis-raft", all: 40 }.run("sim::", count, |seed| caught(|| run(seed)));
 }

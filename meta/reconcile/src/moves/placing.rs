@@ -106,7 +106,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                         && let Some(newest) = self.member.read_linearizable(Placing::of).await?
                     {
                         // Clients need the memory. An error shows again in the next attempt.
-                        let _ = self.clear_homes(&newest, &moment).await;
+                        let _ = self.clear_destinations(&newest, &moment).await;
                     }
                 }
             }
@@ -114,7 +114,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     }
 
     async fn try_to_place(&self, placing: &Placing, moment: &Moment) -> Result<(), Trouble> {
-        self.clear_homes(placing, moment).await?;
+        self.clear_destinations(placing, moment).await?;
         // Slots may have moved since the plan was made. After the next step they no longer do.
         let holds = async || {
             let newest = self.member.read_linearizable(Placing::of).await?;
@@ -179,7 +179,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     }
 
     /// Removes leftover keys where keys will be copied to.
-    pub(super) async fn clear_homes(
+    pub(super) async fn clear_destinations(
         &self,
         placing: &Placing,
         moment: &Moment,

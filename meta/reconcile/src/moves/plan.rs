@@ -230,13 +230,13 @@ impl Plan {
         let place = |group| place(state, group, &twins);
         let places: BTreeMap<u32, GroupMaster> =
             state.groups.values().filter_map(|group| Some((group.id, place(group)?))).collect();
-        let rests = |id: &u32| places.get(id).is_some_and(|place| !place.held);
+        let is_idle = |id: &u32| places.get(id).is_some_and(|place| !place.held);
         // Slots that are being copied finish before a change of placement rules. Others start after
         // it.
         let turn = |one: &&SlotMove| rules.change.is_none() || one.copying;
         let turn = |one: &&SlotMove| rules.leftovers_at.is_empty() && turn(one);
         let waits = |one: &&SlotMove| {
-            one.phase == Phase::Pending && rests(&one.source) && rests(&one.target) && turn(one)
+            one.phase == Phase::Pending && is_idle(&one.source) && is_idle(&one.target) && turn(one)
         };
         let queue: Arc<[u64]> = all.iter().filter(waits).map(|one| one.order).collect();
         for one in all {

@@ -192,7 +192,7 @@ async fn keys_of_a_slot_that_has_begun_to_move_are_not_taken_for_leftovers_of_ru
         pb::Slot { leftovers_at: vec![2], ..moving(Phase::Copying(CopyingPhase {})) };
     let parts = Parts::new(&state);
     let mover = parts.mover();
-    assert!(mover.clear_homes(&placing, &parts.exclusion.moment()).await.is_err());
+    assert!(mover.clear_destinations(&placing, &parts.exclusion.moment()).await.is_err());
     assert_eq!(to.client().run("EXISTS key"), Value::Integer(1));
 }
 

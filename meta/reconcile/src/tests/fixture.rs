@@ -111,10 +111,10 @@ impl Meta {
 
     /// Waits until group 1 has no promotion and no sync. Returns the group.
     pub(super) async fn settled(&self) -> pb::Group {
-        let rests = |group: &pb::Group| {
+        let is_idle = |group: &pb::Group| {
             group.promotion.is_none() && group.servers.iter().all(|server| server.sync.is_none())
         };
-        self.until("nothing is under way in the group", async || rests(&self.group_1().await))
+        self.until("nothing is under way in the group", async || is_idle(&self.group_1().await))
             .await;
         self.group_1().await
     }

@@ -20,7 +20,7 @@ pub(super) const SERVERS: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"]
 /// How long faults are injected, and how long recovery may take after that, in virtual time. With a
 /// defect recovery may never end; what is lost by then shows much earlier.
 const STORM: Duration = Duration::from_secs(60);
-const REST_MAX: Duration = Duration::from_secs(300);
+const SETTLE_MAX: Duration = Duration::from_secs(300);
 const REST_BROKEN: Duration = Duration::from_secs(30);
 
 /// How long proxies pause between their writes. The cost of a history grows with their number.
@@ -288,7 +288,7 @@ pub(super) async fn rest(world: &Shared, seed: u64, plan: Plan) -> bool {
             if plan.broken != Broken::Nothing || plan.evicts || is_undated {
                 return false;
             }
-            assert!(began.elapsed() < REST_MAX, "seed {seed}: no rest: {:#?}", world.group());
+            assert!(began.elapsed() < SETTLE_MAX, "seed {seed}: no rest: {:#?}", world.group());
         }
         revive(world);
         sleep(Duration::from_millis(100)).await;

@@ -38,8 +38,8 @@ pub(super) async fn meta_of(from: &[&Redis], to: &[&Redis]) -> Meta {
 
 /// Waits until no slot is moving and all leftovers have been removed.
 pub(super) async fn at_rest(meta: &Meta) {
-    let rests = |slot: &pb::Slot| slot.action.is_none() && slot.leftovers_at.is_empty();
-    meta.until("no slot moves", async || meta.state().await.slots.iter().all(rests)).await;
+    let is_idle = |slot: &pb::Slot| slot.action.is_none() && slot.leftovers_at.is_empty();
+    meta.until("no slot moves", async || meta.state().await.slots.iter().all(is_idle)).await;
 }
 
 /// Advances all slots. Returns the epoch.

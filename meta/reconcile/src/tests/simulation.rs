@@ -23,7 +23,7 @@ const SEEDS: Seeds = Seeds { program: "-p codis-reconcile --lib", all: 30 };
 
 /// How long faults are injected, and how long recovery may take after that, in virtual time.
 const STORM: Duration = Duration::from_secs(40);
-const REST_MAX: Duration = Duration::from_secs(300);
+const SETTLE_MAX: Duration = Duration::from_secs(300);
 
 /// Creates the product with one group of these servers, master first, which has all slots.
 pub(super) fn found(world: &Shared, servers: &[&str], failover_after: &str) {
@@ -141,7 +141,7 @@ pub(super) fn at_rest(world: &World) -> bool {
 
 /// Waits until the group is at rest, and syncs servers that do not follow, as an operator would.
 async fn calm_down(world: &Shared, seed: u64) {
-    let end = Instant::now() + REST_MAX;
+    let end = Instant::now() + SETTLE_MAX;
     while !at_rest(&world.lock()) {
         assert!(Instant::now() < end, "seed {seed}: no rest: {:?}", world.lock().group());
         let strays: Vec<String> = {

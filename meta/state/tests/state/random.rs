@@ -1,5 +1,4 @@
-//! Random commands, checked against the invariants. A failure prints its seed; `SEEDS=n` runs that
-//! many.
+//! Random commands, checked against the invariants. A failure prints its seed.
 
 use crate::changes::*;
 use crate::cluster::Cluster;
@@ -7,6 +6,7 @@ use crate::leftovers::Leftovers;
 use crate::shadow::Shadow;
 use codis_proto::meta::v1 as pb;
 use codis_state::{State, VERSION, barrier};
+use codis_testbed::Seeds;
 use fastrand::Rng;
 use pb::RefusalCode as Code;
 use pb::command::Change;
@@ -16,7 +16,7 @@ use pb::{PlacementStep, PromoteStep, SlotStep};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
-const SEEDS: u64 = 200;
+const SEEDS: Seeds = Seeds { program: "-p codis-state", all: 200 };
 const COMMANDS: usize = 1000;
 pub(crate) const SLOTS: u32 = 12;
 const TOKENS: [&str; 4] = ["a", "b", "c", "d"];
@@ -28,14 +28,13 @@ impl Drop for Seed {
     #[allow(clippy::print_stderr, reason = "a test's own output")]
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("the seed was {}", self.0);
+            eprintln!("SEED={} repeats this", self.0);
         }
     }
 }
 
 fn seeds() -> std::ops::Range<u64> {
-    let asked = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok());
-    0..asked.unwrap_or(SEEDS)
+    SEEDS.range(SEEDS.all)
 }
 
 /// Draws random changes, most of which the state may accept.

@@ -5,6 +5,7 @@ mod keyed;
 
 use crate::ledger::Asked;
 use crate::plan::Plan;
+use crate::server::bulk;
 use crate::transactions::Transaction;
 use begun::Begun;
 
@@ -92,13 +93,6 @@ pub(crate) struct Sheet<'a> {
     pub(crate) node: usize,
     /// The epoch of its proxy.
     pub(crate) epoch: u64,
-}
-
-fn bulk(bytes: &[u8]) -> Vec<u8> {
-    let mut out = format!("${}\r\n", bytes.len()).into_bytes();
-    out.extend_from_slice(bytes);
-    out.extend_from_slice(b"\r\n");
-    out
 }
 
 /// Bytes that look like RESP and identify their request.

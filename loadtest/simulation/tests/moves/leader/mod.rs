@@ -4,16 +4,16 @@
 //! continues its current work until it is dropped. A real process behaves in the same way: its
 //! steps are refused, but its commands to servers are not.
 
-pub(crate) mod desk;
+pub(crate) mod queue;
 pub(crate) mod seat;
 
 use crate::group::REFUSED_LATE;
 use crate::plan::PASSWORD;
-use crate::server::reply::Reply;
 use crate::server::{Near, Wire};
 use crate::world::{Event, World};
 use codis_reconcile::moves::{Board, Exclusion, Mover, NetError, Value};
-use desk::{Answer, Order};
+use codis_simulation::reply::Reply;
+use queue::{Answer, Order};
 use seat::Seat;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -83,7 +83,7 @@ impl World {
         let password = if self.plan.codis { PASSWORD } else { "" };
         let seat = Seat {
             leader,
-            desk: Arc::clone(&self.desk),
+            queue: Arc::clone(&self.queue),
             group: Arc::clone(&self.group),
             bug: self.plan.bug,
             password,
@@ -131,7 +131,7 @@ impl World {
     }
 
     fn take_orders(&mut self) {
-        let orders = std::mem::take(&mut self.desk.lock().orders);
+        let orders = std::mem::take(&mut self.queue.lock().orders);
         for (id, leader, order) in orders {
             self.take_order(id, leader, order);
         }
@@ -211,7 +211,7 @@ impl World {
 
     /// Answers an order, and wakes its leader.
     fn reply_to(&mut self, id: u64, answer: Answer) {
-        self.desk.lock().answer(id, answer);
+        self.queue.lock().answer(id, answer);
         for leader in 0..self.leaders.len() {
             if self.leaders[leader].woken.0.load(Ordering::Relaxed) {
                 self.at(self.now, Event::LeaderTurn(leader));

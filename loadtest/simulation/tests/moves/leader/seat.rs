@@ -1,14 +1,14 @@
 //! The interfaces that the migrator uses: the group, the servers and the clock.
 
-use super::desk::{Answer, Order, SharedDesk, Waiting, order};
+use super::queue::{Answer, Order, SharedQueue, Waiting, order};
 use crate::faults::fence_value;
 use crate::group::SharedGroup;
 use crate::plan::Bug;
-use crate::server::reply::encode;
 use codis_conventions::reserved::FENCE_KEY;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::moves::{Connection, Net, NetError, Request, Value, request};
 use codis_reconcile::{Guard, Lost, Marks, Member, Processes, Seen, ServerError, Servers};
+use codis_simulation::reply::encode;
 use pb::RefusalCode;
 use pb::command::Change;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const RAISE: &str = "local held = string.match(redis.call('GET', KEYS[1]) or '0'
 #[derive(Clone)]
 pub(crate) struct Seat {
     pub(crate) leader: usize,
-    pub(crate) desk: SharedDesk,
+    pub(crate) queue: SharedQueue,
     pub(crate) group: SharedGroup,
     pub(crate) bug: Bug,
     /// The servers' password.
@@ -36,7 +36,7 @@ pub(crate) struct Seat {
 
 impl Seat {
     fn order(&self, what: Order) -> Waiting {
-        order(&self.desk, self.leader, what)
+        order(&self.queue, self.leader, what)
     }
 }
 

@@ -1,7 +1,7 @@
 //! What a model server answers to INFO.
 
-use super::reply::Request;
 use crate::world::World;
+use codis_simulation::reply::Request;
 
 /// A section of INFO, by the index of the server.
 type Section = fn(&World, usize) -> String;

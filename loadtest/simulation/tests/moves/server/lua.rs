@@ -3,7 +3,7 @@
 //! A script is a coroutine that yields at each `redis.call`. A MIGRATE in a script can therefore
 //! take as long as its target needs.
 
-use super::reply::Reply;
+use codis_simulation::reply::Reply;
 use mlua::{Function, Lua, MultiValue, Thread, Value};
 use std::collections::HashMap;
 

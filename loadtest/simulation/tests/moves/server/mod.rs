@@ -1,26 +1,22 @@
 //! A model of a Redis server, and the connections to it.
 //!
-//! [`data`] has its keys, [`commands`] the commands on them, and [`lua`] its scripts. [`wires`]
+//! [`codis_simulation`] has its keys and the commands on them, and [`lua`] its scripts. [`wires`]
 //! transports bytes to and from the server, and [`serve`] turns them into requests and replies.
 //! [`waits`] handles clients that wait for list elements or stream entries, [`tracking`]
 //! client-side caching, and [`stream`] replication.
 
-pub(crate) mod commands;
-pub(crate) mod data;
 mod info;
 pub(crate) mod lua;
 mod replica;
-pub(crate) mod reply;
 pub(crate) mod serve;
 pub(crate) mod stream;
-mod streams;
 pub(crate) mod tracking;
 pub(crate) mod waits;
 pub(crate) mod wires;
 
 use codis_proxy::ids::BackendId;
-use data::{Data, Place};
-use reply::{Reply, Request};
+use codis_simulation::data::{Data, DbKey};
+use codis_simulation::reply::{Reply, Request};
 use std::collections::{BTreeMap, VecDeque};
 use tracking::{Tracked, Tracks};
 use waits::Waiting;
@@ -153,7 +149,7 @@ pub(crate) struct Client {
     pub(crate) transaction: Option<Vec<Request>>,
     /// A queued request was refused, so EXEC will fail.
     pub(crate) spoilt: bool,
-    pub(crate) watched: Vec<(Place, u64)>,
+    pub(crate) watched: Vec<(DbKey, u64)>,
     /// Replies to commands that ran at once instead of being queued.
     pub(crate) ran: Vec<Reply>,
     /// CLIENT REPLY SKIP: the next command gets no reply.

@@ -1,9 +1,9 @@
 //! WAIT: a model server's replica, which lags.
 
-use super::commands::number;
-use super::reply::{Reply, Request};
 use crate::plan::Bug;
 use crate::world::{Event, World};
+use codis_simulation::commands::number;
+use codis_simulation::reply::{Reply, Request};
 
 /// The maximum lag of a replica, in microseconds.
 const LAG_US_MAX: u64 = 30_000;

@@ -1,11 +1,11 @@
 //! How a server handles the bytes on its connections.
 
-use super::commands::{self, Call, OUT_OF_MEMORY, needs_memory, number};
 use super::lua::Step;
-use super::reply::{Reply, Request, parse_request, shown};
 use super::{Client, Near};
 use crate::plan::Bug;
 use crate::world::{Event, World};
+use codis_simulation::commands::{self, Call, OUT_OF_MEMORY, needs_memory, number};
+use codis_simulation::reply::{Reply, Request, parse_request, shown};
 
 /// The longest time that a request takes, in microseconds.
 const REQUEST_US_MAX: u64 = 20;

@@ -3,10 +3,10 @@
 //! For each changed key, it only contains a RESTORE without a value. A follower therefore copies
 //! the whole key again after each write. Copying a part of a big key is tested with real servers.
 
-use super::data::Data;
-use super::reply::{Reply, Request, encode};
 use crate::plan::Bug;
 use crate::world::{Event, World};
+use codis_simulation::data::Data;
+use codis_simulation::reply::{Reply, Request, encode};
 
 /// The age of the offset or snapshot that an injected bug returns, in microseconds.
 const OLD_US: u64 = 20_000;

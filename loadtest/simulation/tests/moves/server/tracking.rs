@@ -5,9 +5,9 @@
 //! every key, once per turn. Changes by a client's own command are reported to it after the reply
 //! to that command. A transaction counts as one command.
 
-use super::reply::{Reply, Request};
 use crate::plan::Bug;
 use crate::world::World;
+use codis_simulation::reply::{Reply, Request, invalidation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The tracking mode of a connection.
@@ -35,11 +35,6 @@ fn read_keys(args: &Request) -> &[Vec<u8>] {
         b"MGET" | b"EXISTS" => &args[1..],
         _ => &[],
     }
-}
-
-fn invalidation(keys: impl IntoIterator<Item = Vec<u8>>) -> Reply {
-    let keys = keys.into_iter().map(Reply::Bulk).collect();
-    Reply::Push(vec![Reply::bulk("invalidate"), Reply::Array(keys)])
 }
 
 impl World {
@@ -81,8 +76,7 @@ impl World {
             let wires: Vec<usize> =
                 readers.iter().filter_map(|id| run.accepted.get(id).copied()).collect();
             for wire in wires {
-                let mut bytes = Vec::new();
-                invalidation([key.clone()]).encode3(&mut bytes);
+                let bytes = invalidation([key.clone()]);
                 let waits = current == Some(wire) && self.plan.bug != Bug::ToldTooEarly;
                 match waits {
                     true => self.wires[wire].client.pushes.push(bytes),
@@ -99,8 +93,7 @@ impl World {
         if changed.is_empty() {
             return;
         }
-        let mut bytes = Vec::new();
-        invalidation(changed).encode3(&mut bytes);
+        let bytes = invalidation(changed);
         let wires: Vec<usize> = run.accepted.values().copied().collect();
         for wire in wires {
             if self.wires[wire].client.tracks == Some(Tracks::All) {

@@ -1,23 +1,23 @@
 //! Blocking commands: clients of a model server that wait for data in a list or a stream.
 
 use super::Client;
-use super::commands::{OUT_OF_MEMORY, number};
-use super::data::{EntryId, Place, Value, read_id};
-use super::reply::{Reply, Request};
-use super::streams::read_after;
 use crate::plan::Bug;
 use crate::world::{Event, World};
+use codis_simulation::commands::{OUT_OF_MEMORY, number};
+use codis_simulation::data::{DbKey, EntryId, Value, read_id};
+use codis_simulation::reply::{Reply, Request};
+use codis_simulation::streams::read_after;
 
 /// The data that a client waits for.
 #[derive(Debug, Clone)]
 enum Wait {
     /// BLPOP.
-    Pop(Vec<Place>),
+    Pop(Vec<DbKey>),
     /// BLMOVE from the head of one list to the tail of another.
-    Move(Place, Place),
+    Move(DbKey, DbKey),
     /// XREAD with BLOCK: the entries after this one. The last field is whether the client uses
     /// RESP3.
-    Read(Place, EntryId, bool),
+    Read(DbKey, EntryId, bool),
 }
 
 /// A blocked command.
@@ -98,7 +98,7 @@ impl World {
     }
 
     /// The entry after which a stream is read.
-    fn read_from(&mut self, server: usize, wire: usize, place: &Place, from: &[u8]) -> EntryId {
+    fn read_from(&mut self, server: usize, wire: usize, place: &DbKey, from: &[u8]) -> EntryId {
         let end = match self.servers[server].data.get(place).map(|entry| &entry.value) {
             Some(Value::Stream(stream)) => stream.last,
             _ => (0, 0),
@@ -136,7 +136,7 @@ impl World {
     }
 
     /// Removes and returns the first element of a list, if it has one.
-    pub(crate) fn pop_first(&mut self, server: usize, place: &Place) -> Option<Vec<u8>> {
+    pub(crate) fn pop_first(&mut self, server: usize, place: &DbKey) -> Option<Vec<u8>> {
         let data = &mut self.servers[server].data;
         let entry = data.get(place)?;
         let Value::List(items) = &entry.value else { return None };
@@ -149,7 +149,7 @@ impl World {
         Some(first)
     }
 
-    fn push_last(&mut self, server: usize, place: &Place, item: Vec<u8>) {
+    fn push_last(&mut self, server: usize, place: &DbKey, item: Vec<u8>) {
         let data = &mut self.servers[server].data;
         let entry = data.get(place);
         let expires = entry.and_then(|entry| entry.expires);

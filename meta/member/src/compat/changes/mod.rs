@@ -71,7 +71,7 @@ pub(super) async fn answer(
     let reply = async {
         verify(&services, xauth)?;
         let body = read(body).await?;
-        let from = accept::welcome(&head.extensions).map(|from| from.to_string());
+        let from = accept::mark_authenticated(&head.extensions).map(|from| from.to_string());
         let from = from.unwrap_or_default();
         let of = head.headers.get("x-forwarded-for").and_then(|of| of.to_str().ok());
         let of = of.map(|of| format!(" for {}", of.escape_debug())).unwrap_or_default();

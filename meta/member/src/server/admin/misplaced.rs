@@ -22,13 +22,13 @@ const NAMED_MAX: usize = 3;
 const NAME_BYTES_MAX: usize = 60;
 
 /// Where keys may be.
-struct Places {
+struct Locations {
     slots: Vec<pb::Slot>,
     /// The placement rules in force, and others by which keys may have been copied.
     placements: Vec<Placement>,
 }
 
-impl Places {
+impl Locations {
     fn of(data: &pb::State) -> Self {
         let all = data.placement.clone().unwrap_or_default();
         let next = all.change.map(|change| change.rules);
@@ -57,13 +57,13 @@ pub(super) async fn notes(
     rules: &[pb::PlacementRule],
     masters: &BTreeMap<u32, String>,
 ) -> Result<Vec<Problem>, Status> {
-    let before = serving.node.read_stale(|state| Places::of(state.data())).await?;
+    let before = serving.node.read_stale(|state| Locations::of(state.data())).await?;
     let asked = masters
         .values()
         .map(async |master| timeout(SAMPLE_TIME, serving.servers.sample(master)).await);
     let answers = join_all(asked).await;
     // Moves may have brought copies since then.
-    let after = serving.node.read_stale(|state| Places::of(state.data())).await?;
+    let after = serving.node.read_stale(|state| Locations::of(state.data())).await?;
     let mut notes = Vec::new();
     for ((group, master), answer) in masters.iter().zip(answers) {
         let mut found = Vec::new();
@@ -128,7 +128,7 @@ mod tests {
         state.slots[usize::from(slot(b"left"))].leftovers_at = vec![1];
         state.slots[usize::from(slot(b"swept"))].swept_at = vec![1];
         let is_misplaced =
-            |state: &pb::State, key: &str| Places::of(state).is_misplaced(1, 0, key.as_bytes());
+            |state: &pb::State, key: &str| Locations::of(state).is_misplaced(1, 0, key.as_bytes());
         for (key, expected) in
             [("own", false), ("offline", false), ("left", false), ("swept", true), ("other", true)]
         {

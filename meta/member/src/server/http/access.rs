@@ -60,7 +60,7 @@ fn password(header: &[u8]) -> Option<Vec<u8>> {
 
 /// The address that a request came from.
 pub(super) fn from(known: &Extensions) -> IpAddr {
-    accept::visit(known).map_or(Ipv4Addr::UNSPECIFIED.into(), |visit| visit.from)
+    accept::peer(known).map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.from)
 }
 
 /// The name of the cookie. It depends on the password, because browsers send a host's cookies to
@@ -112,9 +112,9 @@ fn has_session(guard: &Guard, headers: &HeaderMap, now: u64) -> bool {
 }
 
 /// The reply to a refused request.
-struct Stranger(StatusCode, Box<Problem>);
+struct Denial(StatusCode, Box<Problem>);
 
-impl IntoResponse for Stranger {
+impl IntoResponse for Denial {
     fn into_response(self) -> Response {
         let Self(status, problem) = self;
         (status, axum::Json(crate::json::error(&problem))).into_response()
@@ -129,7 +129,7 @@ pub(super) async fn from_own_page(
 ) -> Response {
     match check_site(&services.guard(), &request) {
         Ok(()) => next.run(request).await,
-        Err(stranger) => stranger.into_response(),
+        Err(denial) => denial.into_response(),
     }
 }
 
@@ -140,20 +140,20 @@ pub(super) async fn with_password(
     next: Next,
 ) -> Response {
     if !is_allowed(&services, &request) {
-        return Stranger(StatusCode::UNAUTHORIZED, problem!(PasswordMissing {}).into())
+        return Denial(StatusCode::UNAUTHORIZED, problem!(PasswordMissing {}).into())
             .into_response();
     }
     // An open page sends nothing while it only shows data. It must not be disconnected like a
-    // silent stranger.
-    if let Some(visit) = accept::visit(request.extensions()) {
-        visit.welcome();
+    // silent unauthenticated client.
+    if let Some(peer) = accept::peer(request.extensions()) {
+        peer.mark_authenticated();
     }
     next.run(request).await
 }
 
 /// Checks that no script of another site has sent this request. Browsers add the cookies of this
 /// host to such requests too.
-fn check_site(guard: &Guard, request: &Request) -> Result<(), Stranger> {
+fn check_site(guard: &Guard, request: &Request) -> Result<(), Denial> {
     let headers = request.headers();
     if headers.contains_key(MEMBER_HEADER) {
         return Ok(());
@@ -169,19 +169,19 @@ fn check_site(guard: &Guard, request: &Request) -> Result<(), Stranger> {
         (None, None) => true,
     };
     if !is_same {
-        return Err(Stranger(StatusCode::FORBIDDEN, problem!(OtherSite {}).into()));
+        return Err(Denial(StatusCode::FORBIDDEN, problem!(OtherSite {}).into()));
     }
     // Forms and images of other sites can send requests without a preflight, but never with this
     // content type.
     let is_json =
         text(header::CONTENT_TYPE).is_some_and(|kind| kind.starts_with("application/json"));
     if request.method() != Method::GET && !is_json {
-        return Err(Stranger(StatusCode::UNSUPPORTED_MEDIA_TYPE, problem!(BodyNotJson {}).into()));
+        return Err(Denial(StatusCode::UNSUPPORTED_MEDIA_TYPE, problem!(BodyNotJson {}).into()));
     }
     // DNS rebinding: anyone can point a domain of theirs at this address, and their page then
     // counts as the same site.
     if guard.is_open() && !is_encrypted(request) && !is_plain_host(host) {
-        return Err(Stranger(StatusCode::FORBIDDEN, problem!(HostNeedsPassword { host }).into()));
+        return Err(Denial(StatusCode::FORBIDDEN, problem!(HostNeedsPassword { host }).into()));
     }
     Ok(())
 }
@@ -250,7 +250,7 @@ mod tests {
         let host = ("host", "10.0.0.1:18080");
         let judge = |password: &str, method: Method, headers: &[(&str, &str)]| {
             let judged = check_site(&guard(password), &request(method, headers));
-            judged.map_err(|Stranger(status, _)| status.as_u16())
+            judged.map_err(|Denial(status, _)| status.as_u16())
         };
         let post = |headers: &[(&str, &str)]| judge("secret", Method::POST, headers);
         assert_eq!(post(&[host, json]), Ok(()), "curl");

@@ -81,7 +81,7 @@ pub(crate) enum Standing {
     /// It was replaced as master, and lacks the data of its successor.
     Deposed,
     /// Its data may be of another group.
-    Stranger,
+    Unrelated,
     /// It was chosen before, and still has the data that it had then.
     Chosen,
     /// It follows nobody, or is being synced.
@@ -214,7 +214,7 @@ impl Candidate {
         let syncs = matches!(self.syncing, Syncing::Waiting | Syncing::Running);
         match self.tenure {
             _ if self.is_deposed() => Standing::Deposed,
-            _ if !self.has_own_data() => Standing::Stranger,
+            _ if !self.has_own_data() => Standing::Unrelated,
             Tenure::InStep if is_chosen => Standing::Chosen,
             _ if !is_chosen && (seen.is_master() || syncs) => Standing::Detached,
             Tenure::New | Tenure::Behind => Standing::Lagging,
@@ -226,7 +226,7 @@ impl Candidate {
     /// Its answer if it may replace a master that is down, or else why it may not.
     pub(crate) fn eligible(&self, last: &Last) -> Result<&Seen, &str> {
         use Age::{Current, Old, Second, Undated};
-        use Standing::{Chosen, Deposed, Detached, InStep, Lagging, Restarted, Stranger};
+        use Standing::{Chosen, Deposed, Detached, InStep, Lagging, Restarted, Unrelated};
         let seen = self.promotable()?;
         match (self.standing(seen), last.age_of(seen)) {
             (Deposed, _) => Err("it was the master before, and has yet to be synced"),
@@ -236,7 +236,7 @@ impl Candidate {
             (Lagging | Restarted, Current | Second) => Ok(seen),
             (Detached, Current) => Ok(seen),
             (_, Undated) => Err("it has lost its tick, so the age of its data is unknown"),
-            (Stranger | Lagging, _) => {
+            (Unrelated | Lagging, _) => {
                 Err("it never caught up with its master, or was too far behind it")
             }
             (Restarted, _) => Err("it was restarted, and may lack the newest writes"),

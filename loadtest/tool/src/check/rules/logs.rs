@@ -84,7 +84,7 @@ fn out_of_order(ending: &Ending, appends: &HashMap<u64, Operation>) -> Option<Vi
 mod tests {
     use super::judge;
     use crate::check::history::{Ending, Kind, Object, Operation, UNKNOWN, What};
-    use crate::check::verdict::Rule;
+    use crate::check::rules::Rule;
 
     const LIST: Object = Object { kind: Kind::List, crew: 0, number: 0, generation: 0 };
 

@@ -10,39 +10,45 @@ const LIST: u8 = 1;
 
 /// A value of one of the types that the clients use.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Value {
+pub enum Value {
+    /// A string.
     Text(Vec<u8>),
+    /// A list.
     List(Vec<Vec<u8>>),
+    /// A set.
     Set(BTreeSet<Vec<u8>>),
+    /// A hash.
     Hash(BTreeMap<Vec<u8>, Vec<u8>>),
+    /// A stream.
     Stream(Stream),
 }
 
 /// The id of a stream entry: milliseconds, and a sequence number.
-pub(crate) type EntryId = (u64, u64);
+pub type EntryId = (u64, u64);
 
 /// A stream without consumer groups. Its entries have one field.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Stream {
-    pub(crate) entries: Vec<(EntryId, Vec<u8>)>,
+pub struct Stream {
+    /// Each id with the field's value.
+    pub entries: Vec<(EntryId, Vec<u8>)>,
     /// The last id that was used.
-    pub(crate) last: EntryId,
+    pub last: EntryId,
 }
 
 /// Formats an id as servers do.
-pub(crate) fn id_text((ms, number): EntryId) -> String {
+pub fn id_text((ms, number): EntryId) -> String {
     format!("{ms}-{number}")
 }
 
 /// Parses the output of [`id_text`].
-pub(crate) fn read_id(text: &[u8]) -> Option<EntryId> {
+pub fn read_id(text: &[u8]) -> Option<EntryId> {
     let (ms, number) = std::str::from_utf8(text).ok()?.split_once('-')?;
     Some((ms.parse().ok()?, number.parse().ok()?))
 }
 
 impl Stream {
     /// Adds an entry at the current time.
-    pub(crate) fn add(&mut self, now_ms: u64, value: Vec<u8>) -> EntryId {
+    pub fn add(&mut self, now_ms: u64, value: Vec<u8>) -> EntryId {
         let (ms, number) = self.last;
         self.last = if now_ms > ms { (now_ms, 0) } else { (ms, number + 1) };
         self.entries.push((self.last, value));
@@ -50,14 +56,14 @@ impl Stream {
     }
 
     /// The entries after this id.
-    pub(crate) fn after(&self, id: EntryId) -> &[(EntryId, Vec<u8>)] {
+    pub fn after(&self, id: EntryId) -> &[(EntryId, Vec<u8>)] {
         &self.entries[self.entries.partition_point(|(known, _)| *known <= id)..]
     }
 }
 
 impl Value {
     /// The type as returned by TYPE.
-    pub(crate) fn kind(&self) -> &'static str {
+    pub fn kind(&self) -> &'static str {
         match self {
             Self::Text(_) => "string",
             Self::List(_) => "list",
@@ -68,7 +74,7 @@ impl Value {
     }
 
     /// The approximate result of MEMORY USAGE.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         56 + match self {
             Self::Text(text) => text.len(),
             Self::List(items) => items.iter().map(|item| item.len() + 11).sum(),
@@ -81,7 +87,7 @@ impl Value {
     }
 
     /// The result of DUMP.
-    pub(crate) fn dump(&self) -> Vec<u8> {
+    pub fn dump(&self) -> Vec<u8> {
         let mut parts: Vec<&[u8]> = vec![self.kind().as_bytes()];
         let ids: Vec<String> = match self {
             Self::Stream(stream) => {
@@ -104,7 +110,7 @@ impl Value {
     }
 
     /// The value that RESTORE creates from it, or from a value of a snapshot.
-    pub(crate) fn load(bytes: &[u8]) -> Option<Self> {
+    pub fn load(bytes: &[u8]) -> Option<Self> {
         if !bytes.starts_with(b"*") {
             let (kind, value) = payload::open(bytes)?;
             let mut text = Vec::new();
@@ -138,29 +144,30 @@ impl Value {
 
 /// A value with its expiry time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Entry {
-    pub(crate) value: Value,
+pub struct Entry {
+    /// The value.
+    pub value: Value,
     /// In milliseconds of virtual time.
-    pub(crate) expires: Option<u64>,
+    pub expires: Option<u64>,
 }
 
 /// A database's number and a key.
-pub(crate) type Place = (u32, Vec<u8>);
+pub type DbKey = (u32, Vec<u8>);
 
 /// All keys of all databases.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Data {
-    keys: BTreeMap<Place, Entry>,
+pub struct Data {
+    keys: BTreeMap<DbKey, Entry>,
     /// The earliest expiry time, or an earlier time.
     next_end: u64,
     /// How often each key was changed, for WATCH.
-    changes: BTreeMap<Place, u64>,
+    changes: BTreeMap<DbKey, u64>,
     /// The keys changed since the last call, for client-side caching.
-    touched: Vec<Place>,
+    touched: Vec<DbKey>,
     /// The keys changed since the last call, for replicas.
-    written: Vec<Place>,
+    written: Vec<DbKey>,
     /// For a snapshot or a replica: the replication id and the offset that it has reached.
-    pub(crate) history: Option<(String, usize)>,
+    pub history: Option<(String, usize)>,
 }
 
 /// Appends a string as in an RDB file.
@@ -172,7 +179,7 @@ fn put_text(text: &[u8], out: &mut Vec<u8>) {
 
 impl Data {
     /// All keys as an RDB file without a checksum.
-    pub(crate) fn snapshot(&self) -> Vec<u8> {
+    pub fn snapshot(&self) -> Vec<u8> {
         let mut out = b"REDIS0011".to_vec();
         let mut current = None;
         for ((database, key), entry) in &self.keys {
@@ -203,11 +210,13 @@ impl Data {
         out
     }
 
-    pub(crate) fn get(&self, place: &Place) -> Option<&Entry> {
+    /// The entry of a key.
+    pub fn get(&self, place: &DbKey) -> Option<&Entry> {
         self.keys.get(place)
     }
 
-    pub(crate) fn put(&mut self, place: Place, value: Value, expires: Option<u64>) {
+    /// Creates or replaces a key.
+    pub fn put(&mut self, place: DbKey, value: Value, expires: Option<u64>) {
         if let Some(at) = expires {
             self.next_end = if self.next_end == 0 { at } else { self.next_end.min(at) };
         }
@@ -215,57 +224,60 @@ impl Data {
         self.keys.insert(place, Entry { value, expires });
     }
 
-    pub(crate) fn remove(&mut self, place: &Place) -> Option<Entry> {
+    /// Removes a key, and returns its entry.
+    pub fn remove(&mut self, place: &DbKey) -> Option<Entry> {
         let gone = self.keys.remove(place)?;
         self.touch(place);
         Some(gone)
     }
 
-    fn touch(&mut self, place: &Place) {
+    fn touch(&mut self, place: &DbKey) {
         *self.changes.entry(place.clone()).or_default() += 1;
         self.touched.push(place.clone());
         self.written.push(place.clone());
     }
 
     /// Returns the keys changed since the last call, in order, for client-side caching.
-    pub(crate) fn take_touched(&mut self) -> Vec<Place> {
+    pub fn take_touched(&mut self) -> Vec<DbKey> {
         std::mem::take(&mut self.touched)
     }
 
     /// Returns the keys changed since the last call, for replicas.
-    pub(crate) fn take_written(&mut self) -> Vec<Place> {
+    pub fn take_written(&mut self) -> Vec<DbKey> {
         std::mem::take(&mut self.written)
     }
 
     /// Sets or removes a key's expiry time.
-    pub(crate) fn end_at(&mut self, place: &Place, expires: Option<u64>) -> bool {
+    pub fn end_at(&mut self, place: &DbKey, expires: Option<u64>) -> bool {
         let Some(entry) = self.remove(place) else { return false };
         self.put(place.clone(), entry.value, expires);
         true
     }
 
     /// Removes expired keys.
-    pub(crate) fn expire(&mut self, now_ms: u64) {
+    pub fn expire(&mut self, now_ms: u64) {
         if self.next_end == 0 || now_ms < self.next_end {
             return;
         }
         let ended = |entry: &Entry| entry.expires.is_some_and(|at| at <= now_ms);
-        let gone: Vec<Place> =
+        let gone: Vec<DbKey> =
             self.keys.iter().filter(|(_, e)| ended(e)).map(|(place, _)| place.clone()).collect();
         gone.iter().for_each(|place| drop(self.remove(place)));
         self.next_end = self.keys.values().filter_map(|entry| entry.expires).min().unwrap_or(0);
     }
 
     /// A number that changes whenever the key does.
-    pub(crate) fn changes(&self, place: &Place) -> u64 {
+    pub fn changes(&self, place: &DbKey) -> u64 {
         self.changes.get(place).copied().unwrap_or(0)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Place, &Entry)> {
+    /// All keys.
+    pub fn iter(&self) -> impl Iterator<Item = (&DbKey, &Entry)> {
         self.keys.iter()
     }
 
-    pub(crate) fn of_database(&self, database: u32) -> impl Iterator<Item = (&Vec<u8>, &Entry)> {
+    /// The keys of one database.
+    pub fn of_database(&self, database: u32) -> impl Iterator<Item = (&Vec<u8>, &Entry)> {
         let of = self.keys.range((database, Vec::new())..(database + 1, Vec::new()));
         of.map(|((_, key), entry)| (key, entry))
     }

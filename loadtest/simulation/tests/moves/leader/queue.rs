@@ -61,7 +61,7 @@ pub(crate) enum Answer {
 
 /// The orders of all leaders.
 #[derive(Default)]
-pub(crate) struct Desk {
+pub(crate) struct OrderQueue {
     last: u64,
     pub(crate) orders: Vec<(u64, usize, Order)>,
     answers: BTreeMap<u64, Answer>,
@@ -69,9 +69,9 @@ pub(crate) struct Desk {
 }
 
 /// The orders, shared by the leaders and the world.
-pub(crate) type SharedDesk = Arc<Mutex<Desk>>;
+pub(crate) type SharedQueue = Arc<Mutex<OrderQueue>>;
 
-impl Desk {
+impl OrderQueue {
     /// Completes an order.
     pub(crate) fn answer(&mut self, id: u64, answer: Answer) {
         if let Some(waker) = self.wakers.remove(&id) {
@@ -82,19 +82,19 @@ impl Desk {
 }
 
 /// Adds an order of a leader.
-pub(crate) fn order(desk: &SharedDesk, leader: usize, order: Order) -> Waiting {
-    let mut open = desk.lock();
+pub(crate) fn order(queue: &SharedQueue, leader: usize, order: Order) -> Waiting {
+    let mut open = queue.lock();
     open.last += 1;
     let id = open.last;
     open.orders.push((id, leader, order));
     // The order is polled only after it has been answered.
     open.wakers.insert(id, Waker::noop().clone());
-    Waiting { desk: Arc::clone(desk), id }
+    Waiting { queue: Arc::clone(queue), id }
 }
 
 /// The future for the answer to an order.
 pub(crate) struct Waiting {
-    desk: SharedDesk,
+    queue: SharedQueue,
     id: u64,
 }
 
@@ -102,11 +102,11 @@ impl Future for Waiting {
     type Output = Answer;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
-        let mut desk = self.desk.lock();
-        match desk.answers.remove(&self.id) {
+        let mut queue = self.queue.lock();
+        match queue.answers.remove(&self.id) {
             Some(answer) => Poll::Ready(answer),
             None => {
-                desk.wakers.insert(self.id, context.waker().clone());
+                queue.wakers.insert(self.id, context.waker().clone());
                 Poll::Pending
             }
         }
@@ -115,8 +115,8 @@ impl Future for Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        let mut desk = self.desk.lock();
-        desk.answers.remove(&self.id);
-        desk.wakers.remove(&self.id);
+        let mut queue = self.queue.lock();
+        queue.answers.remove(&self.id);
+        queue.wakers.remove(&self.id);
     }
 }

@@ -2,12 +2,18 @@
 
 /// A reply.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) enum Reply {
+pub enum Reply {
+    /// A null.
     Nil,
+    /// An integer.
     Int(i64),
+    /// A simple string.
     Status(String),
+    /// A bulk string.
     Bulk(Vec<u8>),
+    /// An error.
     Error(String),
+    /// An array.
     Array(Vec<Reply>),
     /// Alternating fields and values.
     Map(Vec<Reply>),
@@ -24,15 +30,18 @@ impl std::fmt::Debug for Reply {
 }
 
 impl Reply {
-    pub(crate) fn ok() -> Self {
+    /// `+OK`.
+    pub fn ok() -> Self {
         Self::Status("OK".into())
     }
 
-    pub(crate) fn bulk(bytes: impl AsRef<[u8]>) -> Self {
+    /// A bulk string with a copy of these bytes.
+    pub fn bulk(bytes: impl AsRef<[u8]>) -> Self {
         Self::Bulk(bytes.as_ref().to_vec())
     }
 
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+    /// Encodes the reply in RESP2.
+    pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Nil => out.extend_from_slice(b"$-1\r\n"),
             Self::Int(number) => out.extend_from_slice(format!(":{number}\r\n").as_bytes()),
@@ -53,7 +62,7 @@ impl Reply {
     }
 
     /// Encodes the reply in RESP3, which has only one type of null.
-    pub(crate) fn encode3(&self, out: &mut Vec<u8>) {
+    pub fn encode3(&self, out: &mut Vec<u8>) {
         match self {
             Self::Nil => out.extend_from_slice(b"_\r\n"),
             Self::Array(items) => {
@@ -68,9 +77,20 @@ impl Reply {
         }
     }
 
+    /// The reply as bytes, in either protocol.
+    pub fn to_bytes(&self, resp3: bool) -> Vec<u8> {
+        let mut out = Vec::new();
+        if resp3 {
+            self.encode3(&mut out)
+        } else {
+            self.encode(&mut out)
+        }
+        out
+    }
+
     /// Parses the reply at the start of `bytes`, in either protocol. Returns it with its length,
     /// once it is complete.
-    pub(crate) fn parse(bytes: &[u8]) -> Option<(Self, usize)> {
+    pub fn parse(bytes: &[u8]) -> Option<(Self, usize)> {
         let end = bytes.windows(2).position(|two| two == b"\r\n")?;
         let (line, mut at) = (std::str::from_utf8(&bytes[1..end]).unwrap_or(""), end + 2);
         let reply = match bytes[0] {
@@ -113,35 +133,67 @@ fn bulk(bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 /// A command with its arguments.
-pub(crate) type Request = Vec<Vec<u8>>;
+pub type Request = Vec<Vec<u8>>;
 
 /// A request made of text.
-pub(crate) fn request<T: AsRef<[u8]>>(parts: &[T]) -> Request {
+pub fn request<T: AsRef<[u8]>>(parts: &[T]) -> Request {
     parts.iter().map(|part| part.as_ref().to_vec()).collect()
 }
 
 /// Encodes a request.
-pub(crate) fn encode<T: AsRef<[u8]>>(parts: &[T]) -> Vec<u8> {
+pub fn encode<T: AsRef<[u8]>>(parts: &[T]) -> Vec<u8> {
     let mut out = format!("*{}\r\n", parts.len()).into_bytes();
     parts.iter().for_each(|part| bulk(part.as_ref(), &mut out));
     out
 }
 
 /// A request in readable form, for failure messages.
-pub(crate) fn shown(parts: &[Vec<u8>]) -> String {
+pub fn shown(parts: &[Vec<u8>]) -> String {
     let words = parts.iter().map(|part| part[..part.len().min(40)].escape_ascii().to_string());
     words.collect::<Vec<_>>().join(" ")
 }
 
 /// Parses the request at the start of `bytes`. Returns it with its length, once it is complete. An
 /// error means that it is invalid.
-pub(crate) fn parse_request(bytes: &[u8]) -> Result<Option<(Request, usize)>, String> {
+pub fn parse_request(bytes: &[u8]) -> Result<Option<(Request, usize)>, String> {
     if bytes.first().is_some_and(|first| *first != b'*') {
         return Err(format!("a server was sent {}", bytes[..bytes.len().min(80)].escape_ascii()));
     }
-    Ok(Reply::parse(bytes).and_then(|(reply, length)| {
-        let Reply::Array(items) = reply else { return None };
-        let part = |item| if let Reply::Bulk(bytes) = item { Some(bytes) } else { None };
-        Some((items.into_iter().map(part).collect::<Option<_>>()?, length))
-    }))
+    let Some((count, mut at)) = read_number(bytes, b'*')? else {
+        return Ok(None);
+    };
+    let mut args = Vec::with_capacity(count);
+    for _ in 0..count {
+        let Some((len, header)) = read_number(&bytes[at..], b'$')? else {
+            return Ok(None);
+        };
+        let start = at + header;
+        if bytes.len() < start + len + 2 {
+            return Ok(None);
+        }
+        if &bytes[start + len..start + len + 2] != b"\r\n" {
+            return Err("a server was sent a bulk string without its end".into());
+        }
+        args.push(bytes[start..start + len].to_vec());
+        at = start + len + 2;
+    }
+    Ok(Some((args, at)))
+}
+
+fn read_number(bytes: &[u8], kind: u8) -> Result<Option<(usize, usize)>, String> {
+    let Some(end) = bytes.iter().take(24).position(|byte| *byte == b'\n') else {
+        return Ok(None);
+    };
+    let text = bytes[..end].strip_prefix(&[kind]).and_then(|text| text.strip_suffix(b"\r"));
+    let number = text.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
+    match number {
+        Some(number) => Ok(Some((number, end + 1))),
+        None => Err(format!("a server was sent {}", bytes[..=end].escape_ascii())),
+    }
+}
+
+/// The push message that reports changed keys.
+pub fn invalidation(keys: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
+    let keys = keys.into_iter().map(Reply::Bulk).collect();
+    Reply::Push(vec![Reply::bulk("invalidate"), Reply::Array(keys)]).to_bytes(true)
 }

@@ -72,7 +72,7 @@ fn wrong_sum(seen: &[(u64, bool, Operation)], operations: &[Operation]) -> Optio
 mod tests {
     use super::judge;
     use crate::check::history::{Kind, Object, Operation, UNKNOWN, What};
-    use crate::check::verdict::Rule;
+    use crate::check::rules::Rule;
     use What::{Increment, Read};
 
     fn at(what: What, called: u64, answered: u64) -> Operation {

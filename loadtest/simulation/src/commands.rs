@@ -1,6 +1,6 @@
 //! The commands of a model server that only access its data.
 
-use super::data::{Data, Entry, Place, Value};
+use super::data::{Data, DbKey, Entry, Value};
 use super::reply::{Reply, shown};
 
 /// Commands that a server refuses if it has reached its memory limit.
@@ -27,15 +27,19 @@ const NEED_MEMORY: [&[u8]; 19] = [
 ];
 
 /// The context in which a command runs.
-pub(crate) struct Call<'a> {
-    pub(crate) data: &'a mut Data,
-    pub(crate) database: u32,
-    pub(crate) now_ms: u64,
+pub struct Call<'a> {
+    /// The keys of the server.
+    pub data: &'a mut Data,
+    /// The connection's database.
+    pub database: u32,
+    /// The virtual time.
+    pub now_ms: u64,
     /// `maxmemory` is reached.
-    pub(crate) full: bool,
-    pub(crate) rng: &'a mut fastrand::Rng,
+    pub full: bool,
+    /// Decides what SCAN returns.
+    pub rng: &'a mut fastrand::Rng,
     /// Determines the order of keys in SCAN.
-    pub(crate) order: u64,
+    pub order: u64,
 }
 
 /// The result of a command, or its error reply.
@@ -50,7 +54,7 @@ pub(super) fn wrong_type<T>() -> Result<T, Reply> {
 }
 
 /// Parses a number in an argument.
-pub(crate) fn number(arg: &[u8]) -> Result<i64, Reply> {
+pub fn number(arg: &[u8]) -> Result<i64, Reply> {
     let parsed = std::str::from_utf8(arg).ok().and_then(|text| text.parse().ok());
     parsed.ok_or_else(|| Reply::Error("ERR value is not an integer or out of range".into()))
 }
@@ -75,22 +79,22 @@ fn flat(items: impl IntoIterator<Item = Vec<u8>>) -> Reply {
 }
 
 /// The error reply of commands that need memory if there is none.
-pub(crate) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// Whether a command is refused if there is no memory.
-pub(crate) fn needs_memory(args: &[Vec<u8>]) -> bool {
+pub fn needs_memory(args: &[Vec<u8>]) -> bool {
     NEED_MEMORY.contains(&args[0].to_ascii_uppercase().as_slice())
 }
 
 /// Whether a call in a script was a successful write.
-pub(crate) fn writes(args: &[Vec<u8>], reply: &Reply) -> bool {
+pub fn writes(args: &[Vec<u8>], reply: &Reply) -> bool {
     let name = args[0].to_ascii_uppercase();
     let removes = [&b"DEL"[..], b"UNLINK", b"HDEL", b"SREM", b"PERSIST"].contains(&name.as_slice());
     (removes || needs_memory(args)) && !matches!(reply, Reply::Error(_))
 }
 
 /// Runs a command. `None` if the model does not support it.
-pub(crate) fn run(call: &mut Call<'_>, args: &[Vec<u8>]) -> Option<Reply> {
+pub fn run(call: &mut Call<'_>, args: &[Vec<u8>]) -> Option<Reply> {
     let name = args[0].to_ascii_uppercase();
     if call.full && needs_memory(args) {
         return Some(Reply::Error(OUT_OF_MEMORY.into()));
@@ -125,8 +129,13 @@ pub(crate) fn run(call: &mut Call<'_>, args: &[Vec<u8>]) -> Option<Reply> {
     Some(ran.unwrap_or_else(|failure| failure))
 }
 
-impl Call<'_> {
-    pub(super) fn place(&self, args: &[Vec<u8>], at: usize) -> Place {
+impl<'a> Call<'a> {
+    /// A call on a server with free memory.
+    pub fn new(data: &'a mut Data, database: u32, now_ms: u64, rng: &'a mut fastrand::Rng) -> Self {
+        Self { data, database, now_ms, full: false, rng, order: 0 }
+    }
+
+    pub(super) fn place(&self, args: &[Vec<u8>], at: usize) -> DbKey {
         let missing = || panic!("a server was sent {}, which lacks an argument", shown(args));
         (self.database, args.get(at).cloned().unwrap_or_else(missing))
     }
@@ -181,7 +190,7 @@ impl Call<'_> {
         })
     }
 
-    fn set_text(&mut self, place: Place, args: &[Vec<u8>]) -> Ran {
+    fn set_text(&mut self, place: DbKey, args: &[Vec<u8>]) -> Ran {
         let mut expires = None;
         let exists = self.data.get(&place).is_some();
         let mut options = args[3..].iter();
@@ -223,7 +232,7 @@ impl Call<'_> {
         }
         let removes = name == b"DEL" || name == b"UNLINK";
         let data = &mut *self.data;
-        let there = |place: &Place| {
+        let there = |place: &DbKey| {
             if removes { data.remove(place).is_some() } else { data.get(place).is_some() }
         };
         Ok(Reply::Int(places.filter(there).count() as i64))

@@ -20,13 +20,13 @@ const STAY_MS_MAX: u64 = 400;
 const PAUSE: Duration = Duration::from_millis(10);
 /// Commands that need a dedicated connection, or delay the commands after them.
 const REQUESTS: [&str; 10] = [
-    "BLPOP {guests} 0.05",
-    "BLPOP {guests} 0",
-    "XREAD BLOCK 100 STREAMS {guests}s $",
-    "RPUSH {guests} 1",
-    "WATCH {guests}w",
+    "BLPOP {own} 0.05",
+    "BLPOP {own} 0",
+    "XREAD BLOCK 100 STREAMS {own}s $",
+    "RPUSH {own} 1",
+    "WATCH {own}w",
     "MULTI",
-    "INCR {guests}w",
+    "INCR {own}w",
     "EXEC",
     "CLIENT TRACKING ON",
     "CLIENT TRACKING OFF",
@@ -44,7 +44,7 @@ pub(super) fn run(shared: &Arc<Shared>, mut rng: fastrand::Rng) {
 fn visit(shared: &Shared, rng: &mut fastrand::Rng) -> io::Result<()> {
     let mut client =
         Client::try_connect(shared.targets[rng.usize(..shared.targets.len())].as_str())?;
-    let own = format!("{{check:{}}}:guests", shared.run);
+    let own = format!("{{check:{}}}:churn", shared.run);
     let mut bytes = Vec::new();
     if rng.bool() {
         bytes.extend(encode(&["HELLO", "3"]));
@@ -52,7 +52,7 @@ fn visit(shared: &Shared, rng: &mut fastrand::Rng) -> io::Result<()> {
     }
     for _ in 0..rng.usize(1..12) {
         let line = match rng.bool() {
-            true => REQUESTS[rng.usize(..REQUESTS.len())].replace("{guests}", &own),
+            true => REQUESTS[rng.usize(..REQUESTS.len())].replace("{own}", &own),
             false => format!("GET {}", read(shared, rng)),
         };
         bytes.extend(encode(&split_words(&line)));

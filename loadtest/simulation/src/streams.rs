@@ -1,7 +1,7 @@
 //! Commands for streams.
 
 use super::commands::{Call, Ran, error, wrong_type};
-use super::data::{Entry, EntryId, Place, Stream, Value, id_text};
+use super::data::{DbKey, Entry, EntryId, Stream, Value, id_text};
 use super::reply::Reply;
 
 impl Call<'_> {
@@ -44,12 +44,7 @@ fn about(stream: &Stream) -> Reply {
 }
 
 /// The reply to XREAD in either protocol, if there are entries.
-pub(super) fn read_after(
-    value: &Value,
-    (_, key): &Place,
-    id: EntryId,
-    resp3: bool,
-) -> Option<Reply> {
+pub fn read_after(value: &Value, (_, key): &DbKey, id: EntryId, resp3: bool) -> Option<Reply> {
     let Value::Stream(stream) = value else { return None };
     let entries = stream.after(id).iter().map(|(id, value)| {
         let fields = Reply::Array(vec![Reply::bulk("f"), Reply::bulk(value)]);

@@ -183,7 +183,7 @@ fn until(operations: &[Operation], end: u64) -> Vec<Operation> {
 mod tests {
     use super::judge;
     use crate::check::history::{Kind, Object, Operation, UNKNOWN, What};
-    use crate::check::verdict::Rule;
+    use crate::check::rules::Rule;
     use What::{Delete, Read, Write};
 
     fn at(what: What, called: u64, answered: u64) -> Operation {
