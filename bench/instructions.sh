@@ -20,7 +20,7 @@ command -v valgrind >/dev/null || {
     exit 1
 }
 # By default the proxy's crate is built as in a release, its dependencies as for the tests, which
-# avoids another build. A real release, with link-time optimisation, needs 2 % fewer instructions.
+# avoids another build. A package, with link-time optimisation, needs 2 % fewer instructions.
 own=profile.test.package.codis-proxy
 build=release
 options=(--config "$own.opt-level=3" --config "$own.codegen-units=1"

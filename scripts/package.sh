@@ -13,7 +13,7 @@ scripts/install.sh dh=debhelper help2man=help2man jq=jq
 programs=(codis-proxy codis-meta codis-admin codis-loadtest)
 bin=${CODIS_BIN_DIR:-}
 if [ -z "$bin" ]; then
-    cargo build --release --locked -p codis-proxy -p codis-meta -p codis-loadtest --bins
+    CARGO_PROFILE_RELEASE_LTO=fat cargo build --release --locked
     bin=${CARGO_TARGET_DIR:-target}/release
 fi
 bin=$(realpath "$bin")

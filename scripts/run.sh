@@ -17,8 +17,8 @@ if [ -z "$program" ]; then
     # Built quickly by default; PROFILE=release builds for speed.
     profile=${PROFILE:-dev}
     echo "building (this takes some minutes the first time)"
-    setpriv --pdeathsig TERM -- cargo build --profile "$profile" --locked \
-        -p codis-proxy -p codis-meta -p codis-loadtest --no-default-features --bins
+    CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false setpriv --pdeathsig TERM -- \
+        cargo build --profile "$profile" --locked --no-default-features
     program=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}/codis-loadtest
 fi
 

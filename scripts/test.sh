@@ -17,6 +17,8 @@ scripts/need-rust.sh
 # Tests with 10,000 connections need as many file descriptors. They report an error if this limit is
 # too low.
 ulimit -n "$(ulimit -Hn)" 2>/dev/null || true
+# Incremental compilation makes a first build longer, and needs many gigabytes.
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 # shellcheck source=scripts/steps.sh
 source scripts/steps.sh
 

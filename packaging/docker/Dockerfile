@@ -7,7 +7,7 @@ COPY . .
 # The context has no .git, so the commit that the programs show has to be passed in.
 ARG CODIS_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    cargo build --release --locked -p codis-proxy -p codis-meta -p codis-loadtest --bins \
+    CARGO_PROFILE_RELEASE_LTO=fat cargo build --release --locked \
     && mkdir /programs \
     && cp target/release/codis-proxy target/release/codis-meta target/release/codis-admin \
         target/release/codis-loadtest /programs/

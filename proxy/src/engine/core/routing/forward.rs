@@ -6,6 +6,7 @@ use crate::engine::core::{Call, Core, Destination, Flow, Lane, NoRoute, Stall, r
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Request;
 use crate::topology::{Group, GroupIndex, SlotState, Topology};
+use codis_conventions::errors::ErrorClass;
 
 /// The index of the first argument of a script without keys: `EVAL script 0 argument`.
 pub(crate) const FIRST_ARGUMENT: usize = 3;
@@ -66,16 +67,8 @@ impl Core {
                 enlist(&mut self.parked, &self.sessions, session);
                 Flow::Wait
             }
-            NoRoute::Offline => {
-                self.fail(session, id, &format!("ERR slot {slot} is offline: no group serves it"))
-            }
-            NoRoute::Moving => {
-                let text = format!(
-                    "ERR slot {slot} is moving between groups, and this proxy cannot follow the \
-                     move: set migrate_from to empty once its keys have moved"
-                );
-                self.fail(session, id, &text)
-            }
+            NoRoute::Offline => self.fail(session, id, &ErrorClass::SlotOffline.text(slot, "")),
+            NoRoute::Moving => self.fail(session, id, &ErrorClass::SlotMoving.text(slot, "")),
         }
     }
 

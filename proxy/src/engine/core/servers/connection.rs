@@ -13,6 +13,7 @@ use crate::engine::core::{Core, Event, InFlight, Kind, Role, Stall, State};
 use crate::engine::effect::Effect;
 use crate::ids::BackendId;
 use crate::resp::encode;
+use codis_conventions::errors::ErrorClass;
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
@@ -174,16 +175,10 @@ impl Core {
         if target.retired {
             self.leave_pool(backend);
         }
-        let address = &self.backends[backend].address;
-        let text = if was_ready {
-            format!(
-                "ERR backend {address}: connection lost before the reply arrived, the command may \
-                 have run: {reason}"
-            )
-        } else {
-            self.down_text(backend)
-        };
-        let error = encode::error(&text);
+        let error = encode::error(&match was_ready {
+            true => ErrorClass::ConnectionLost.text(&self.backends[backend].address, reason),
+            false => self.down_text(backend),
+        });
         let mut again = again.into_iter().peekable();
         requests.retain(|entry| {
             !again.next_if(|read| read.is_of(entry)).is_some_and(|read| self.ask_another(&read))

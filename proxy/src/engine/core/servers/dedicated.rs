@@ -14,12 +14,12 @@
 //! at most three times as many as remain free ([`Leases::admit`]). So one address can use three
 //! quarters of them, and some remain for the next address.
 
-use super::requests::down_text;
 use crate::command::ids;
 use crate::engine::core::{Backend, Core, Lane, Role, Server, Session, State};
 use crate::ids::{BackendId, SessionId};
 use crate::slots::SlotSet;
 use ahash::AHashMap;
+use codis_conventions::errors::ErrorClass;
 use std::collections::BTreeSet;
 use std::collections::hash_map::Entry;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -212,7 +212,7 @@ impl Core {
     fn make_dedicated(&mut self, server: u16, lane: Lane) -> Result<BackendId, String> {
         let target = &self.routes.servers[usize::from(server)];
         if let Some(silence) = &target.health.silence {
-            return Err(down_text(&target.address, silence));
+            return Err(ErrorClass::ServerDown.text(&target.address, silence));
         }
         self.make_room_for_one();
         let backend = self.insert_backend(server, lane);

@@ -7,14 +7,10 @@ use crate::engine::core::{
 use crate::ids::{Arena, BackendId, OfSession, SessionId};
 use crate::resp::{Protocol, Request, encode};
 use crate::slots::SlotSet;
+use codis_conventions::errors::ErrorClass;
 
 pub(crate) const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 pub(crate) const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
-
-/// The error for a request to a server that accepts no requests.
-pub(crate) fn down_text(address: &str, reason: &str) -> String {
-    format!("ERR backend {address} is down: {reason}")
-}
 
 /// How long a server counts as not supporting RESP3, in microseconds. It may be upgraded in the
 /// meantime.
@@ -192,7 +188,7 @@ impl Core {
         let backend = &self.backends[backend];
         match &backend.refusal {
             Some(refusal) => refusal.text.to_string(),
-            None => down_text(&backend.address, &backend.last_error),
+            None => ErrorClass::ServerDown.text(&backend.address, &backend.last_error),
         }
     }
 

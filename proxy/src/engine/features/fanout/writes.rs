@@ -18,6 +18,7 @@ use crate::engine::core::connections::in_flight::Unconfirmed;
 use crate::engine::core::{Backend, Core, Event, InFlight, Kind};
 use crate::ids::BackendId;
 use crate::resp::encode;
+use codis_conventions::errors::ErrorClass;
 
 /// Replies of at least this many bytes are counted against their session's limit while they are
 /// held back.
@@ -59,10 +60,7 @@ pub(crate) fn must_confirm(source: &Backend, entry: &InFlight, reply: &[u8]) -> 
 
 /// The error reply to a write that has run, if its master cannot be asked about its replicas.
 pub(crate) fn unconfirmed_error(master: &str, reason: &str) -> Vec<u8> {
-    encode::error(&format!(
-        "NOREPLICAS The write is on the master {master}, and its replicas may not have it: {}",
-        reason.trim_start_matches('-').trim_end()
-    ))
+    encode::error(&ErrorClass::AcksUnknown.text(master, reason.trim_start_matches('-').trim_end()))
 }
 
 impl FanOuts {
@@ -116,11 +114,8 @@ fn unsure_text(core: &mut Core, backend: BackendId, why: &Unsure) -> Vec<u8> {
             if let Some(server) = servers.find(|server| *server.address() == address) {
                 server.health.is_late = true;
             }
-            let text = format!(
-                "NOREPLICAS The write is on the master {address} only, or on too few replicas: \
-                 {have} of {wanted} confirmed it within write_acks_timeout"
-            );
-            encode::error(&text)
+            let detail = format!("{have} of {wanted} confirmed it within write_acks_timeout");
+            encode::error(&ErrorClass::TooFewAcks.text(address, detail))
         }
         Unsure::Unknown(words) => unconfirmed_error(&address, &String::from_utf8_lossy(words)),
     }

@@ -15,6 +15,7 @@ use crate::engine::core::{Call, Core, Flags, Flow};
 use crate::engine::features::pubsub::feed::servers_of;
 use crate::ids::SessionId;
 use crate::resp::{Protocol, Request, encode, write};
+use codis_conventions::errors::ErrorClass;
 use std::collections::BTreeSet;
 
 /// The commands that a subscribed RESP2 session may run.
@@ -204,7 +205,7 @@ impl PubSub {
             Some(backend) => Confirmation::Refused(core.down_text(backend)),
             None => Confirmation::Refused(match target.on_all_masters {
                 true => "ERR no group serves any slot".into(),
-                false => format!("ERR slot {} is offline: no group serves it", target.slot),
+                false => ErrorClass::SlotOffline.text(target.slot, ""),
             }),
         }
     }

@@ -32,6 +32,7 @@ use crate::ids::{BackendId, SessionId};
 use crate::resp::{encode, read};
 use crate::slots::SlotSet;
 use crate::topology::Address;
+use codis_conventions::errors::ErrorClass;
 use codis_state::placement::Placement;
 use std::sync::Arc;
 
@@ -460,11 +461,7 @@ fn release_guarded(
         let promised = core.backends.get(*lease).is_some_and(|target| target.multi.promised);
         match (promised, runs) {
             (false, _) => {
-                let text = format!(
-                    "ERR backend {address}: connection lost before it ran its part of the \
-                     transaction"
-                );
-                lost.push((*part, encode::error(&text)));
+                lost.push((*part, encode::error(&ErrorClass::PartNotRun.text(address, ""))));
                 continue;
             }
             (true, true) => {
