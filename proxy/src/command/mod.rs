@@ -367,13 +367,7 @@ macro_rules! const_flags {
                 }
             }
 
-            /// The same as `intersects`.
-            #[inline]
-            #[must_use]
-            pub const fn any(self, flags: Self) -> bool {
-                self.intersects(flags)
             }
-        }
     )*};
 }
 const_flags!(Flags, KeyFlags);

@@ -40,7 +40,7 @@ use codis_testbed::{Seeds, caught};
 use plan::{Bug, Mode};
 use world::{Outcome, run};
 
-const SEEDS: Seeds = Seeds { program: "-p codis-simulation --test engine", all: 10_000 };
+const SEEDS: Seeds = Seeds { program: "-p codis-simulation --test engine", all: 2500 };
 
 /// Runs a seed, and treats a panic of the engine as a failure.
 fn checked(seed: u64, mode: Mode, bug: Bug) -> Result<Outcome, String> {

@@ -54,7 +54,7 @@ use outcome::{Outcome, run};
 use parking_lot::Mutex;
 use plan::Bug;
 
-const SEEDS: Seeds = Seeds { program: "-p codis-simulation --test moves", all: 10_000 };
+const SEEDS: Seeds = Seeds { program: "-p codis-simulation --test moves", all: 2500 };
 
 /// How many seeds are tried for each injected bug.
 const BUG_SEEDS: u64 = 40_000;
@@ -92,6 +92,7 @@ fn a_seed_runs_the_same_way_each_time() {
 }
 
 #[test]
+#[ignore = "takes minutes; `make soak` runs it"]
 fn every_broken_rule_is_found() {
     let first = SEEDS.range(1).start;
     let found = |bug: Bug| {

@@ -40,7 +40,8 @@ impl Engine {
             }
             self.core.sessions[session].flags.remove(Flags::BEHIND);
         }
-        if !flags.contains(Flags::AUTHENTICATED) && !id.command().flags.any(command::Flags::NO_AUTH)
+        if !flags.contains(Flags::AUTHENTICATED)
+            && !id.command().flags.intersects(command::Flags::NO_AUTH)
         {
             return Some(self.core.reject(session, id, "NOAUTH Authentication required."));
         }

@@ -140,7 +140,10 @@ impl Monitors {
         let hidden = command::Flags::of(&[command::Flags::ADMIN, command::Flags::SKIP_MONITOR]);
         let Some(target) = core.sessions.get(session) else { return };
         // A queued request was shown when it was queued.
-        if !self.on || id.command().flags.any(hidden) || target.flags.contains(Flags::REPLAYING) {
+        if !self.on
+            || id.command().flags.intersects(hidden)
+            || target.flags.contains(Flags::REPLAYING)
+        {
             return;
         }
         let mut line = Vec::with_capacity(request.bytes.len().min(ARG_BYTES_MAX) + 64);
@@ -176,7 +179,7 @@ pub(crate) fn refuse_to_monitor(
     id: CommandId,
 ) -> Option<Flow> {
     let keyspace = command::Flags::of(&[command::Flags::WRITE, command::Flags::READONLY]);
-    let refused = id.command().flags.any(keyspace) || MAY_REPLICATE.contains(&id);
+    let refused = id.command().flags.intersects(keyspace) || MAY_REPLICATE.contains(&id);
     refused.then(|| core.reject(session, id, "ERR Replica can't interact with the keyspace"))
 }
 

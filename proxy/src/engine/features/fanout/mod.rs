@@ -393,7 +393,7 @@ fn held_back(core: &Core, id: CommandId, what: FanOut) -> Option<u16> {
         FanOut::Scan | FanOut::Keys | FanOut::DbSize | FanOut::RandomKey => false,
         FanOut::FlushDb | FanOut::FlushAll => true,
         // FUNCTION LOAD, for example.
-        _ if id.command().flags.any(crate::command::Flags::WRITE) => true,
+        _ if id.command().flags.intersects(crate::command::Flags::WRITE) => true,
         _ => return None,
     };
     let is_held =

@@ -200,8 +200,7 @@ mod tests {
             ),
         ] {
             let Asked { options, .. } = read(line, None).expect(line).expect("it is ON");
-            let mut expected = Vec::new();
-            write::request(&mut expected, &told.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            let expected = encode::request(&told.split(' ').map(str::as_bytes).collect::<Vec<_>>());
             assert_eq!(options.request(None), expected, "{line}");
         }
         let redirected = read("client tracking on redirect 7 noloop", None).expect("fine");

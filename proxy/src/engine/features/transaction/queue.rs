@@ -31,7 +31,7 @@ impl Transactions {
                 | Local::Quit
                 | Local::Reset,
             ) => return None,
-            _ if command.flags.any(Flags::NO_MULTI) => {
+            _ if command.flags.intersects(Flags::NO_MULTI) => {
                 let text = "ERR Command not allowed inside a transaction";
                 return Some(core.reject(session, id, text));
             }
@@ -47,7 +47,7 @@ impl Transactions {
                 self.queue_by_keys(core, call)
             }
             Route::Local(Local::Select) => self.queue_select(core, call),
-            Route::FanOut(what) if command.flags.any(Flags::WRITE) => {
+            Route::FanOut(what) if command.flags.intersects(Flags::WRITE) => {
                 self.queue_fan_out(core, call, what)
             }
             Route::Local(_) | Route::Publish | Route::FanOut(_) | Route::Unsupported => {

@@ -68,8 +68,7 @@ impl Isolation {
 fn address_of(Listed { host, port, .. }: &Listed, master: &str) -> String {
     match master.rsplit_once(':') {
         Some((machine, _)) if matches!(&**host, "127.0.0.1" | "::1") => format!("{machine}:{port}"),
-        _ if host.contains(':') => format!("[{host}]:{port}"),
-        _ => format!("{host}:{port}"),
+        _ => codis_service::address::join(host, port),
     }
 }
 

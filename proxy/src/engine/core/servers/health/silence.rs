@@ -68,7 +68,7 @@ fn longest(times: impl Iterator<Item = u64>) -> u64 {
 fn runs_us_max(id: CommandId) -> u64 {
     match id {
         id if LONG.contains(&id) || LONG_AT_WORST.contains(&id) => u64::MAX,
-        id if id.command().flags.any(Flags::MODULE) => u64::MAX,
+        id if id.command().flags.intersects(Flags::MODULE) => u64::MAX,
         id if runs_script(id) => SCRIPT_US_MAX,
         _ => 0,
     }
