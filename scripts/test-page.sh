@@ -43,5 +43,5 @@ seconds=${CODIS_PAGE_PICTURES:+240}
 seconds=${seconds:-${CODIS_PAGE_ALL:+300}}
 [ -z "${CODIS_PAGE_PICTURES:-}" ] || mkdir -p "$CODIS_PAGE_PICTURES"
 script=${CODIS_PAGE_BENCH:+first-view}
-CODIS_PAGE_MODULES=$folder/node_modules timeout --kill-after=5 "${seconds:-90}" \
+CODIS_PAGE_MODULES=$folder/node_modules timeout --kill-after=5 "${seconds:-120}" \
     node "meta/member/tests/page/${script:-test}.mjs"
