@@ -217,6 +217,7 @@ pub(crate) fn stats(shard: usize) -> ShardStats {
             ..BackendMetrics::default()
         },
         last_error: String::new(),
+        is_fenced: false,
         ping_us: 150,
         lag_us: None,
         is_read: false,

@@ -50,6 +50,8 @@ pub(crate) struct ServerTotals {
     pub(crate) metrics: BackendMetrics,
     /// The last error of a connection that is down now, else the last known error.
     pub(crate) last_error: String,
+    /// That error was a fence.
+    pub(crate) is_fenced: bool,
     /// The slowest of the newest PINGs, in microseconds.
     pub(crate) ping_us: u32,
     /// For a replica, the greatest age of its data that any shard has seen, in microseconds.
@@ -84,6 +86,7 @@ impl ServerTotals {
         let newer = backend.state == BackendState::Down || self.last_error.is_empty();
         if newer && !backend.last_error.is_empty() {
             self.last_error.clone_from(&backend.last_error);
+            self.is_fenced = backend.is_fenced;
         }
     }
 }

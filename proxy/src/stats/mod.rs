@@ -11,9 +11,6 @@ use std::collections::BTreeMap;
 pub use codis_service::exposition::Kind;
 pub use metric::Metric;
 
-/// How the error begins when a server's fence refuses a connection.
-pub const FENCED: &str = "the server's fence is at epoch";
-
 /// How many buckets a [`Histogram`] has.
 pub const HISTOGRAM_BUCKETS: usize = 28;
 
@@ -144,6 +141,8 @@ pub struct BackendStats {
     pub metrics: BackendMetrics,
     /// Why it last failed; empty when it never did.
     pub last_error: String,
+    /// That failure was a fence newer than the proxy's topology.
+    pub is_fenced: bool,
     /// How long the newest PING took, in microseconds; 0 before the first.
     pub ping_us: u32,
     /// For a replica, the maximum age of its data in microseconds, if known.

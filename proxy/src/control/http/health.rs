@@ -2,9 +2,8 @@
 
 use super::super::replaced;
 use super::super::state::{Snapshot, State};
-use super::super::totals::ServerTotals;
 use super::json;
-use crate::stats::{BackendState, FENCED};
+use crate::stats::BackendState;
 use crate::topology::SlotState;
 use axum::extract;
 use axum::http::StatusCode;
@@ -104,8 +103,8 @@ async fn health(state: &State, snapshot: &Snapshot) -> Health {
 fn is_shut_out(snapshot: &Snapshot) -> bool {
     let cut_off = snapshot.link.as_ref().is_some_and(|link| !link.connected);
     let masters = || snapshot.totals.servers.iter().filter(|(key, _)| !key.replica);
-    let is_fenced = |server: &ServerTotals| server.last_error.contains(FENCED);
+
     cut_off
         && masters().all(|(_, server)| server.in_state(BackendState::Ready) == 0)
-        && masters().any(|(_, server)| is_fenced(server))
+        && masters().any(|(_, server)| server.is_fenced)
 }

@@ -150,6 +150,7 @@ fn backend_stats(
             ..backend.counters
         },
         last_error: backend.last_error.clone(),
+        is_fenced: backend.was_fenced,
         ping_us: backend.ping_us,
         lag_us: is_replica.then(|| core.lag_us(backend.server).ok()).flatten(),
         is_read: is_replica && core.is_fit(backend.server),

@@ -124,6 +124,8 @@ pub(crate) struct Backend {
     pub(crate) resp2_only: bool,
     /// The server's fence, if that is why there is no connection; otherwise 0.
     pub(crate) fenced: u64,
+    /// A fence has ended the last attempt to connect.
+    pub(crate) was_fenced: bool,
     pub(crate) last_error: String,
     /// The temporary error of the server, if that is why it takes no requests.
     pub(crate) refusal: Option<Refusal>,
@@ -282,6 +284,7 @@ impl Backend {
             refusal: None,
             resp2_only: false,
             fenced: 0,
+            was_fenced: false,
             last_error: String::new(),
             runs_on: false,
             loaded: None,

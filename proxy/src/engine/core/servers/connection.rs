@@ -117,7 +117,7 @@ impl Core {
         (target.state, target.runs_on) = (state, false);
         target.attempts += 1;
         target.counters.failures += 1;
-        target.last_error = reason.to_string();
+        (target.last_error, target.was_fenced) = (reason.to_string(), target.fenced != 0);
         target.refusal = target.handshake.refusal.take();
         target.times.since_us = self.now_us;
         // Log once per lost connection, not per failed attempt to reconnect. Clients that block or

@@ -28,13 +28,15 @@ use crate::engine::core::{Backend, Core, Event, Role, State};
 use crate::ids::BackendId;
 use crate::resp::request::strict_integer;
 use crate::resp::{Protocol, write};
-use crate::stats::FENCED;
 use codis_conventions::copies::FenceCopy;
 use codis_conventions::fence::{self, Fence};
 use codis_conventions::reserved::{FENCE_KEY, PREFIX};
 use codis_conventions::text::without_arguments;
 use codis_conventions::{connection, info};
 use std::sync::Arc;
+
+/// How the error begins when a server's fence refuses a connection.
+const FENCED: &str = "the server's fence is at epoch";
 
 /// How large an incomplete reply to one of the proxy's own requests may be.
 pub(crate) const REPLY_BYTES_MAX: usize = 64 * 1024;
@@ -396,7 +398,7 @@ impl Core {
         target.times.since_us = self.now_us;
         target.times.pinged_us = self.now_us;
         target.last_error.clear();
-        target.refusal = None;
+        (target.refusal, target.was_fenced) = (None, false);
         target.counters.connects += 1;
         if is_proof {
             self.note_answer(backend);
