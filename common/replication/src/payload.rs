@@ -70,8 +70,7 @@ pub fn finish(kind: Kind, payload: &mut Vec<u8>) {
 /// the value has another type or is damaged.
 pub fn text(kind: Kind, value: &[u8], into: &mut Vec<u8>) -> bool {
     const STRING: u8 = 0;
-    kind.code == STRING
-        && matches!(text::text(value, into), Ok(Some(length)) if length == value.len())
+    kind.code == STRING && text::text(value, into) == Ok(value.len())
 }
 
 /// The RDB version in a payload from `DUMP` or `FUNCTION DUMP`.

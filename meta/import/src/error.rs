@@ -135,6 +135,10 @@ impl ImportError {
         Self::File { path: path.display().to_string(), why: why.to_string() }
     }
 
+    pub(crate) fn state(path: &Path, why: impl ToString) -> Self {
+        Self::State { path: path.display().to_string(), why: why.to_string() }
+    }
+
     /// A temporary file in `folder` has failed.
     pub(crate) fn no_room(folder: &Path, error: &io::Error) -> Self {
         Self::file(

@@ -108,12 +108,8 @@ async fn connect(server: &Server, start: Start) -> Result<(Box<dyn Stream>, Link
     // reader.
     let mut byte = [0];
     loop {
-        let is_snapshot = match link.next().map_err(|error| refusal(&error))? {
-            Some(LinkEvent::Resync { .. }) => Some(true),
-            Some(_) => Some(false),
-            None => None,
-        };
-        if let Some(is_snapshot) = is_snapshot {
+        if let Some(event) = link.next().map_err(|error| refusal(&error))? {
+            let is_snapshot = matches!(event, LinkEvent::Resync { .. });
             return Ok((stream, link, is_snapshot));
         }
         // An answer may lead to the next request.

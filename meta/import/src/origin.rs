@@ -239,8 +239,7 @@ impl Origin {
     /// more replicas before that. Empty if it does not wait, or does not tell its settings.
     pub(crate) async fn snapshot_settings(&mut self) -> Result<Vec<Temporary>, ImportError> {
         let ask = Pipeline::of(&[b"CONFIG", b"GET", b"repl-diskless-sync*"]);
-        let answer = self.run(&ask).await?.pop().map(Value::into_list).unwrap_or_default();
-        Ok(without_delay(&answer.into_iter().map(Value::into_text).collect::<Vec<_>>()))
+        Ok(without_delay(&self.run(&ask).await?.pop().map(Value::into_texts).unwrap_or_default()))
     }
 
     /// The current offset of the source's stream.

@@ -34,10 +34,6 @@ fn path(settings: &Settings) -> PathBuf {
     settings.state.with_added_extension("own")
 }
 
-fn failed(settings: &Settings, error: &std::io::Error) -> ImportError {
-    ImportError::State { path: path(settings).display().to_string(), why: error.to_string() }
-}
-
 impl OwnKeys {
     fn new(mut hashes: Vec<u64>) -> Self {
         hashes.sort_unstable();
@@ -74,7 +70,7 @@ impl OwnKeys {
         };
         match saved {
             Err(error) if !hashes.is_empty() || error.kind() != ErrorKind::NotFound => {
-                Err(failed(settings, &error))
+                Err(ImportError::state(&path(settings), error))
             }
             _ => Ok(Self::new(hashes)),
         }
@@ -87,7 +83,7 @@ impl OwnKeys {
                 Ok(Self::new(bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect()))
             }
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(failed(settings, &error)),
+            Err(error) => Err(ImportError::state(&path(settings), error)),
         }
     }
 

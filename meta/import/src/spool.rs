@@ -134,12 +134,11 @@ impl Spool {
 impl State {
     /// Writes to the page cache, which is as fast as a copy in memory.
     fn write(&mut self, folder: &PathBuf, bytes: &[u8]) -> io::Result<()> {
-        if self.file.is_none() {
-            self.file = Some(tempfile::tempfile_in(folder)?);
-        }
-        if let Some(file) = &self.file {
-            file.write_all_at(bytes, self.write_at)?;
-        }
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(tempfile::tempfile_in(folder)?),
+        };
+        file.write_all_at(bytes, self.write_at)?;
         self.write_at += bytes.len() as u64;
         Ok(())
     }

@@ -93,7 +93,7 @@ impl State {
         sources: &[Named],
         (resumes, skips): (bool, bool),
     ) -> Result<Self, ImportError> {
-        let failed = |why: String| ImportError::State { path: path.display().to_string(), why };
+        let failed = |why: String| ImportError::state(path, why);
         let text = match std::fs::read(path) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound && !resumes => {
@@ -175,10 +175,7 @@ impl State {
             file.persist(path)?;
             Ok(())
         };
-        written().map_err(|error| ImportError::State {
-            path: path.display().to_string(),
-            why: error.to_string(),
-        })
+        written().map_err(|error| ImportError::state(path, error))
     }
 }
 
@@ -197,10 +194,6 @@ fn beside(state: &Path) -> PathBuf {
     path.into()
 }
 
-fn failed(path: &Path, why: impl ToString) -> ImportError {
-    ImportError::State { path: path.display().to_string(), why: why.to_string() }
-}
-
 impl Skipped {
     /// Begins a new import, which `may_skip` keys.
     ///
@@ -213,7 +206,9 @@ impl Skipped {
             false => std::fs::remove_file(&path),
         };
         match begun {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(&path, error)),
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(ImportError::state(&path, error))
+            }
             _ => Ok(Self::default()),
         }
     }
@@ -227,15 +222,16 @@ impl Skipped {
         let text = match std::fs::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(failed(&path, error)),
+            Err(error) => return Err(ImportError::state(&path, error)),
         };
         // The import may have been killed while it wrote the last line.
         let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         let lines = text[..whole].split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
         let keys = lines.map(serde_json::from_slice).collect::<Result<_, _>>();
-        let keys = keys.map_err(|error| failed(&path, error))?;
+        let keys = keys.map_err(|error| ImportError::state(&path, error))?;
         let file = File::options().write(true).open(&path);
-        file.and_then(|file| file.set_len(whole as u64)).map_err(|error| failed(&path, error))?;
+        file.and_then(|file| file.set_len(whole as u64))
+            .map_err(|error| ImportError::state(&path, error))?;
         Ok(Some(Self { keys, unsaved: Vec::new() }))
     }
 
@@ -272,7 +268,7 @@ impl Skipped {
             }
             file.flush()
         };
-        write().map_err(|error| failed(&path, error))?;
+        write().map_err(|error| ImportError::state(&path, error))?;
         self.unsaved.clear();
         Ok(())
     }

@@ -334,9 +334,7 @@ pub(super) struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
-        let (taken, rest) = self.bytes.split_at_checked(len).ok_or(DecodeError::Short)?;
-        self.bytes = rest;
-        Ok(taken)
+        self.bytes.split_off(..len).ok_or(DecodeError::Short)
     }
 
     pub(super) fn u8(&mut self) -> Result<u8, DecodeError> {

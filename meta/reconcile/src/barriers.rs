@@ -10,8 +10,8 @@ use codis_state::barrier::{self, Waiting};
 use codis_state::settings::{self, Setting};
 use futures_util::future::{Either, select};
 
-use super::fence::{self, FenceError};
-use super::member::{Lost, Member};
+use super::fence;
+use super::member::{AttemptError, Lost, Member};
 use super::server::Servers;
 
 /// The pause before a fence is retried.
@@ -77,8 +77,8 @@ pub(super) async fn bring_about<M: Member, S: Servers, Slept: Future<Output = ()
     let fence = pin!(fence::fence(member, servers, barrier.epoch, &barrier.waiting.groups));
     match select(fence, pin!(sleep(left))).await {
         Either::Left((Ok(()), _)) => fencing.failure = None,
-        Either::Left((Err(FenceError::Lost(lost)), _)) => return Err(lost),
-        Either::Left((Err(FenceError::Failed(why)), _)) => {
+        Either::Left((Err(AttemptError::Lost(lost)), _)) => return Err(lost),
+        Either::Left((Err(AttemptError::Failed(why)), _)) => {
             fencing.failure = Some(why);
             sleep(PAUSE.min(left)).await;
         }

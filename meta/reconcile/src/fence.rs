@@ -21,7 +21,7 @@ use pb::command::Change;
 use tokio::time::sleep;
 
 use super::Context;
-use super::member::{Lost, Member};
+use super::member::{AttemptError, Member};
 use super::server::{Marks, Processes, ServerError, Servers};
 use super::troubles::About;
 
@@ -34,17 +34,6 @@ const ATTEMPTS_MAX: usize = 100;
 /// The first pause after a failure, and the longest one.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-
-/// A fence could not be completed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum FenceError {
-    /// See [`Lost`].
-    #[error(transparent)]
-    Lost(#[from] Lost),
-    /// The message says where and why.
-    #[error("{0}")]
-    Failed(String),
-}
 
 /// The masters of the given groups.
 pub(super) fn masters(
@@ -69,7 +58,7 @@ pub(super) async fn fence<M: Member, S: Servers>(
     servers: &S,
     epoch: u64,
     groups: &BTreeSet<u32>,
-) -> Result<(), FenceError> {
+) -> Result<(), AttemptError> {
     let mut fenced = BTreeSet::new();
     for _ in 0..ATTEMPTS_MAX {
         let groups = groups.clone();
@@ -92,11 +81,11 @@ pub(super) async fn fence<M: Member, S: Servers>(
             Err(RefusalCode::EpochConflict | RefusalCode::GroupUnknown) => {}
             Err(code) => {
                 let code = code.as_str_name();
-                return Err(FenceError::Failed(format!("the state refused the fence ({code})")));
+                return Err(AttemptError::Failed(format!("the state refused the fence ({code})")));
             }
         }
     }
-    Err(FenceError::Failed("masters change faster than they can be fenced".into()))
+    Err(AttemptError::Failed("masters change faster than they can be fenced".into()))
 }
 
 /// A fence of cluster version 1: shuts the proxies with these tokens out of every master. The
@@ -106,7 +95,7 @@ async fn fence_v1<M: Member, S: Servers>(
     servers: &S,
     least: u64,
     tokens: Vec<String>,
-) -> Result<(), FenceError> {
+) -> Result<(), AttemptError> {
     let look = move |state: &pb::State| {
         let all = masters(state, state.groups.keys().copied()).into_values().collect::<Vec<_>>();
         (all, least.max(state.fence_epoch).max(state.retired_epoch), state.epoch)
@@ -124,7 +113,7 @@ async fn shut_out<S: Servers>(
     masters: &[String],
     fence: u64,
     processes: &Processes,
-) -> Result<(), FenceError> {
+) -> Result<(), AttemptError> {
     let mut calls = Vec::new();
     for master in masters {
         calls.push(shut_out_of(servers, master, fence, processes));
@@ -136,7 +125,7 @@ async fn shut_out<S: Servers>(
     if failures.is_empty() {
         return Ok(());
     }
-    Err(FenceError::Failed(format!("could not fence every master: {}", failures.join("; "))))
+    Err(AttemptError::Failed(format!("could not fence every master: {}", failures.join("; "))))
 }
 
 pub(super) async fn shut_out_of<S: Servers>(
@@ -171,8 +160,8 @@ pub(super) async fn run<M: Member, S: Servers>(context: &Context<M, S>) {
         let tokens = removed.tokens.join(", ");
         match removed.shut_out(context).await {
             Ok(()) => backoff.reset(),
-            Err(FenceError::Lost(_)) => sleep(PAUSE_MIN).await,
-            Err(FenceError::Failed(why)) => {
+            Err(AttemptError::Lost(_)) => sleep(PAUSE_MIN).await,
+            Err(AttemptError::Failed(why)) => {
                 let problem = problem!(ProxiesNotFenced { proxies: tokens, reason: why });
                 context.troubles.set(About::Fence, Some(problem));
                 sleep(backoff.failed()).await;
@@ -208,7 +197,7 @@ impl Removed {
     async fn shut_out<M: Member, S: Servers>(
         self,
         context: &Context<M, S>,
-    ) -> Result<(), FenceError> {
+    ) -> Result<(), AttemptError> {
         let Removed { tokens, processes, epoch, masters, is_v1 } = self;
         if is_v1 {
             return fence_v1(&context.member, &context.servers, epoch, tokens).await;

@@ -22,6 +22,23 @@ const STEP_MAX: Duration = Duration::from_secs(2);
 #[error("this member is no longer the leader, or the group does not answer")]
 pub struct Lost;
 
+/// Why an attempt, such as a fence or a handover, did not succeed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum AttemptError {
+    /// See [`Lost`].
+    #[error(transparent)]
+    Lost(#[from] Lost),
+    /// The message says where and why.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<String> for AttemptError {
+    fn from(why: String) -> Self {
+        Self::Failed(why)
+    }
+}
+
 /// See the module documentation.
 pub trait Member: Clone + Send + Sync + 'static {
     /// Reads the newest state of the group, if this member is the leader.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
 use codis_state::version::{V1, V2};
+use futures_util::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -115,22 +116,34 @@ pub(super) async fn lead<M: Member, S: Masters>(context: &Arc<Context<M, S>>, te
 
 /// Keeps a task running for each group that has work.
 async fn drive_groups<M: Member, S: Masters>(context: &Arc<Context<M, S>>, term: u64) {
+    let task = |id| drive_group(Arc::clone(context), id, term);
+    supervise(&context.member, groups_under_way, PAUSE, task).await;
+}
+
+/// Keeps a `task` running for each of the `groups`. All tasks start again `pause` after a panic.
+pub(super) async fn supervise<Task: Future<Output = ()> + Send + 'static>(
+    member: &impl Member,
+    groups: fn(&pb::State) -> Vec<u32>,
+    pause: Duration,
+    task: impl Fn(u32) -> Task,
+) {
     let mut tasks = JoinSet::new();
-    let mut driven = BTreeSet::new();
+    let mut running = BTreeSet::new();
     loop {
-        let applied = context.member.applied();
-        let groups = context.member.read_stale(groups_under_way).await.unwrap_or_default();
-        for id in groups.into_iter().filter(|id| driven.insert(*id)).collect::<Vec<_>>() {
-            tasks.spawn(drive_group(Arc::clone(context), id, term));
+        let applied = member.applied();
+        for id in member.read_stale(groups).await.unwrap_or_default() {
+            if running.insert(id) {
+                tasks.spawn(task(id).map(move |()| id));
+            }
         }
         tokio::select! {
             biased;
             Some(ended) = tasks.join_next() => match ended {
-                Ok(id) => drop(driven.remove(&id)),
+                Ok(id) => drop(running.remove(&id)),
                 // A task panicked, which has been reported: restart all of them.
-                Err(_) => { tasks.abort_all(); driven.clear(); sleep(PAUSE).await; }
+                Err(_) => { tasks.abort_all(); running.clear(); sleep(pause).await; }
             },
-            () = context.member.applied_beyond(applied, LOOK_EVERY) => {}
+            () = member.applied_beyond(applied, LOOK_EVERY) => {}
         }
     }
 }
@@ -141,12 +154,8 @@ fn groups_under_way(state: &pb::State) -> Vec<u32> {
     state.groups.values().filter(under_way).map(|group| group.id).collect()
 }
 
-/// Drives the work of a group to its end. Returns the group.
-async fn drive_group<M: Member, S: Masters>(
-    context: Arc<Context<M, S>>,
-    id: u32,
-    term: u64,
-) -> u32 {
+/// Drives the work of a group to its end.
+async fn drive_group<M: Member, S: Masters>(context: Arc<Context<M, S>>, id: u32, term: u64) {
     let result = match promotion::drive(&context, id, term).await {
         Ok(()) => sync::drive(&context, id).await,
         lost => lost,
@@ -155,5 +164,4 @@ async fn drive_group<M: Member, S: Masters>(
         // The loop starts the group again if this member is still the leader.
         sleep(PAUSE).await;
     }
-    id
 }

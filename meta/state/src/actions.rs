@@ -357,14 +357,18 @@ pub(super) fn check_groups(data: &pb::State, chosen: &BTreeSet<usize>) -> Result
         let slot = &data.slots[*slot];
         [slot.group, slot.action.as_ref().map_or(0, |action| action.target)]
     };
-    let concerned: BTreeSet<u32> = chosen.iter().flat_map(ends).collect();
-    for id in &concerned {
+    refuse_unstable(data, &chosen.iter().flat_map(ends).collect())
+}
+
+/// Refuses to move keys between groups whose master is changing, or that have a server twice.
+pub(super) fn refuse_unstable(data: &pb::State, concerned: &BTreeSet<u32>) -> Result<(), Refusal> {
+    for id in concerned {
         let group = groups::get(data, *id)?;
         if promotion::parks(group) {
             groups::refuse_promoting(group)?;
         }
     }
-    identity::refuse_twins(data, &concerned)
+    identity::refuse_twins(data, concerned)
 }
 
 /// Records that a group no longer has keys of slots that belong to other groups.

@@ -31,11 +31,11 @@ pub fn server_address(text: &str) -> Result<String, Refusal> {
     canonical(text, Kind::TcpOrPath)
 }
 
-/// The canonical spelling of a member's `host:port`.
+/// The canonical spelling of a `host:port`, as stored in the state.
 ///
 /// # Errors
 /// The text is not an address. The refusal says why.
-pub fn member_address(text: &str) -> Result<String, Refusal> {
+pub fn canonical_address(text: &str) -> Result<String, Refusal> {
     canonical(text, Kind::Tcp)
 }
 

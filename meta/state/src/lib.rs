@@ -43,24 +43,16 @@ mod text;
 pub mod topology;
 pub mod version;
 
-pub use address::{member_address, server_address};
+pub use address::{canonical_address, server_address};
 pub use old_versions::UndoneMove;
 pub use old_versions::v1::move_rules_of;
-pub use refusal::{RULES, Refusal, Rule, rules_table};
+pub use refusal::Refusal;
 pub use snapshot::SnapshotError;
 pub use text::{check_name, ranges, reason};
 pub use version::VERSION;
 
 use codis_proto::meta::v1 as pb;
 use retries::Retries;
-
-/// The canonical spelling of a `host:port`, as stored in the state.
-///
-/// # Errors
-/// The text is not an address.
-pub fn canonical_address(text: &str) -> Result<String, Refusal> {
-    address::canonical(text, address::Kind::Tcp)
-}
 
 /// The state of one product. See the module documentation.
 #[derive(Debug, Clone)]

@@ -351,13 +351,6 @@ impl Placement {
         });
         commands.collect::<Vec<_>>().join("; ")
     }
-
-    /// Whether the same key may be in different slots in these two databases.
-    #[must_use]
-    pub fn distinguishes(&self, one: u32, other: u32) -> bool {
-        one != other
-            && self.rules.iter().any(|rule| [Some(one), Some(other)].contains(&rule.database))
-    }
 }
 
 #[cfg(test)]
@@ -404,9 +397,6 @@ mod tests {
         assert_eq!(slot(0, "a:7"), slots::slot(b"a"));
         assert_eq!(slot(0, "x"), slots::slot(b"x"));
         assert_eq!((rules.of_database(1), rules.of_database(0)), (Some(slots::slot(b"all")), None));
-        assert!(
-            rules.distinguishes(0, 1) && !rules.distinguishes(0, 2) && !rules.distinguishes(1, 1)
-        );
     }
 
     #[test]

@@ -21,7 +21,7 @@ use crate::limits::SLOT_COUNT;
 use crate::placement;
 use crate::refusal::Refusal;
 use crate::settings::{self, Setting};
-use crate::{actions, barrier, groups, identity, promotion, text};
+use crate::{actions, barrier, text};
 
 /// The maximum number of rules.
 pub(super) const RULES_MAX: usize = 64;
@@ -255,32 +255,18 @@ fn check_calm(data: &pb::State) -> Result<(), Refusal> {
          finished"
             .into()
     })?;
-    let concerned = groups_with_slots(data);
-    for id in &concerned {
-        let group = groups::get(data, *id)?;
-        if promotion::parks(group) {
-            groups::refuse_promoting(group)?;
-        }
-    }
-    identity::refuse_twins(data, &concerned)
+    actions::refuse_unstable(data, &groups_with_slots(data))
 }
 
 /// Records that a group no longer has keys from earlier rules.
 pub(super) fn swept(data: &mut pb::State, change: &pb::PlacementSwept) -> Result<(), Refusal> {
-    if let Some(placement) = &mut data.placement {
-        forget(placement, change.group);
-    }
+    forget_leftovers(data, change.group);
     Ok(())
 }
 
 /// The group's servers have been replaced, or the group is gone.
 pub(super) fn forget_leftovers(data: &mut pb::State, group: u32) {
-    if let Some(placement) = &mut data.placement {
-        forget(placement, group);
-    }
-}
-
-fn forget(placement: &mut pb::Placement, group: u32) {
+    let Some(placement) = &mut data.placement else { return };
     placement.leftovers_at.retain(|other| *other != group);
     if placement.leftovers_at.is_empty() {
         (placement.past, placement.groups) = (Vec::new(), Vec::new());
@@ -289,19 +275,14 @@ fn forget(placement: &mut pb::Placement, group: u32) {
 }
 
 /// Gives up a barrier, because a group gets a new master and its old one is gone.
+/// The change returns to the copying phase.
 pub(super) fn yield_to_failover(data: &mut pb::State, id: u32) {
-    let reason = format!("group {id} got a new master meanwhile");
-    roll_back(data, &reason);
-}
-
-/// Returns a change at its barrier to the copying phase.
-pub(super) fn roll_back(data: &mut pb::State, reason: &str) {
     let change = data.placement.as_mut().and_then(|placement| placement.change.as_mut());
     if let Some(change) = change
         && matches!(change.phase, Some(Phase::Preparing(_)))
     {
         change.phase = Some(Phase::Copying(Copying {}));
-        reason.clone_into(&mut change.failure);
+        change.failure = format!("group {id} got a new master meanwhile");
     }
 }
 

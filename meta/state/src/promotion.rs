@@ -38,14 +38,20 @@ pub fn fenced_groups(id: u32, promotion: &pb::Promotion) -> BTreeSet<u32> {
     }
 }
 
-pub(super) fn begin(data: &mut pb::State, change: &pb::GroupPromoteBegin) -> Result<(), Refusal> {
-    let target = address::canonical(&change.target, Kind::TcpOrPath)?;
-    let group = groups::get(data, change.group)?;
+/// The position of the replica to promote, in a group that has no promotion yet.
+fn position_of_target(group: &pb::Group, target: &str) -> Result<usize, Refusal> {
     groups::refuse_promoting(group)?;
-    let position = groups::position(group, &target)?;
+    let position = groups::position(group, target)?;
     Refusal::unless(position != 0, Code::ServerIsMaster, || {
         format!("{target} is already the master of group {}: name a replica", group.id)
     })?;
+    Ok(position)
+}
+
+pub(super) fn begin(data: &mut pb::State, change: &pb::GroupPromoteBegin) -> Result<(), Refusal> {
+    let target = address::canonical(&change.target, Kind::TcpOrPath)?;
+    let group = groups::get(data, change.group)?;
+    let position = position_of_target(group, &target)?;
     sync::refuse_running(group)?;
     Refusal::unless(group.servers[position].sync.is_none(), Code::SyncUnderWay, || {
         format!("{target} is waiting for a sync: wait for it to finish, or promote another replica")
@@ -70,11 +76,7 @@ pub(super) fn begin_failover(
 ) -> Result<(), Refusal> {
     let target = address::canonical(&change.target, Kind::TcpOrPath)?;
     let group = groups::get(data, change.group)?;
-    groups::refuse_promoting(group)?;
-    let position = groups::position(group, &target)?;
-    Refusal::unless(position != 0, Code::ServerIsMaster, || {
-        format!("{target} is already the master of group {}: name a replica", group.id)
-    })?;
+    let position = position_of_target(group, &target)?;
     identity::refuse_twin(data, &target)?;
     let donor = if data.version >= V3 { change.donor.clone() } else { String::new() };
     if !donor.is_empty() {

@@ -31,11 +31,7 @@ pub fn reason(text: &str) -> String {
     if text.is_empty() {
         return "no reason was given".into();
     }
-    let mut end = text.len().min(REASON_BYTES_MAX);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text[..end].to_owned()
+    text[..text.floor_char_boundary(REASON_BYTES_MAX)].to_owned()
 }
 
 /// Lists some of `names`, and how many more there are.

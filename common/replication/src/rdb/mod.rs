@@ -135,6 +135,13 @@ struct Attributes {
     is_pinned: bool,
 }
 
+impl Attributes {
+    fn expire_at(&mut self, at_ms: i64) {
+        // 0 in a payload would mean that it never expires.
+        self.expires_at_ms = Some(u64::try_from(at_ms).unwrap_or(0).max(1));
+    }
+}
+
 /// Parses an RDB file. Feed it data, then take events until there are none.
 #[derive(Debug, Clone)]
 pub struct RdbReader {
@@ -251,11 +258,10 @@ impl RdbReader {
     )]
     pub fn next(&mut self) -> Result<Option<Event<'_>>, RdbError> {
         let found = loop {
-            match self.find() {
-                Ok(Some(Found::Nothing)) => {}
-                Ok(Some(found)) => break found,
-                Ok(None) => return Ok(None),
-                Err(error) => return Err(error),
+            match self.find()? {
+                Some(Found::Nothing) => {}
+                Some(found) => break found,
+                None => return Ok(None),
             }
         };
         Ok(Some(match found {
@@ -290,10 +296,8 @@ impl RdbReader {
         match self.state {
             State::Value | State::Skip => {
                 let from = self.at;
-                let last = match self.walk.walk(&self.buffer, &mut self.at) {
-                    Ok(last) => last,
-                    Err(damage) => return Err(self.damaged(damage)),
-                };
+                let walked = self.walk.walk(&self.buffer, &mut self.at);
+                let last = walked.map_err(|damage| self.damaged(damage))?;
                 let in_value = self.state == State::Value;
                 if last {
                     self.state = State::Record;
@@ -309,7 +313,7 @@ impl RdbReader {
                     return Ok(None);
                 };
                 match self.record(code) {
-                    Ok(found) => found.transpose(),
+                    Ok(found) => found.map(Some),
                     Err(SHORT) => Ok(None),
                     Err(damage) => Err(self.damaged(damage)),
                 }
@@ -328,69 +332,37 @@ impl RdbReader {
         let Some(header) = self.buffer.get(..HEADER_BYTES) else {
             return Ok(None);
         };
+        let wrong = || RdbError::Header(header.escape_ascii().to_string());
         let (flavour, digits) = match header {
             [b'R', b'E', b'D', b'I', b'S', digits @ ..] => (Flavour::Redis, digits),
             [b'V', b'A', b'L', b'K', b'E', b'Y', digits @ ..] => (Flavour::Valkey, digits),
-            _ => return Err(RdbError::Header(header.escape_ascii().to_string())),
+            _ => return Err(wrong()),
         };
         let version = std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
-        let Some(version) = version else {
-            return Err(RdbError::Header(header.escape_ascii().to_string()));
-        };
+        self.version = version.ok_or_else(wrong)?;
         self.flavour = flavour;
-        self.version = version;
         self.at = HEADER_BYTES;
         self.state = State::Record;
         Ok(Some(Found::Nothing))
     }
 
-    /// Parses a record with this code. The outer error means that it is damaged, the inner one that
-    /// it is unknown.
-    fn record(&mut self, code: u8) -> Result<Option<Result<Found, RdbError>>, Damage> {
-        let body = &self.buffer[self.at + 1..];
-        let (found, len) = match code {
-            255 => {
-                self.state =
-                    if self.version >= CHECKSUM_VERSION { State::Checksum } else { State::End };
-                (Found::Nothing, 0)
-            }
-            254 => match text::number(body)? {
-                Some((database, len)) => {
-                    self.database = database;
-                    (Found::Nothing, len)
-                }
-                None => return Ok(None),
-            },
-            253 => match body.first_chunk() {
-                Some(seconds) => {
-                    self.expires(i64::from(i32::from_le_bytes(*seconds)) * 1000);
-                    (Found::Nothing, 4)
-                }
-                None => return Ok(None),
-            },
-            252 => match body.first_chunk() {
-                Some(ms) => {
-                    self.expires(i64::from_le_bytes(*ms));
-                    (Found::Nothing, 8)
-                }
-                None => return Ok(None),
-            },
-            251 => {
-                let Some((keys, keys_len)) = text::number(body)? else {
-                    return Ok(None);
-                };
-                let Some((expiring, expiring_len)) = text::number(&body[keys_len..])? else {
-                    return Ok(None);
-                };
-                (Found::Size(keys, expiring), keys_len + expiring_len)
-            }
+    /// Parses a record with this code. The outer error means that it is incomplete or damaged, the
+    /// inner one that it is unknown.
+    fn record(&mut self, code: u8) -> Result<Result<Found, RdbError>, Damage> {
+        let mut parts = Parts::new(&self.buffer[self.at + 1..]);
+        let mut found = Found::Nothing;
+        // What follows the parts that are read here.
+        let mut skipped: &'static [Step] = &[];
+        match code {
+            255 if self.version >= CHECKSUM_VERSION => self.state = State::Checksum,
+            255 => self.state = State::End,
+            254 => self.database = parts.number()?,
+            253 => self.attributes.expire_at(i64::from(i32::from_le_bytes(parts.word()?)) * 1000),
+            252 => self.attributes.expire_at(i64::from_le_bytes(parts.word()?)),
+            251 => found = Found::Size(parts.number()?, parts.number()?),
             250 => {
-                let Some(name_len) = text::text(body, &mut self.name)? else {
-                    return Ok(None);
-                };
-                let Some(value_len) = text::text(&body[name_len..], &mut self.text)? else {
-                    return Ok(None);
-                };
+                parts.text_into(&mut self.name)?;
+                parts.text_into(&mut self.text)?;
                 self.has_key = false;
                 let version = self.text.escape_ascii();
                 match &self.name[..] {
@@ -398,68 +370,43 @@ impl RdbReader {
                     b"redis-ver" => _ = self.release.get_or_insert(format!("Redis {version}")),
                     _ => {}
                 }
-                (Found::Aux, name_len + value_len)
+                found = Found::Aux;
             }
-            249 => match body.first() {
-                Some(frequency) => {
-                    self.attributes.frequency = Some(*frequency);
-                    (Found::Nothing, 1)
-                }
-                None => return Ok(None),
-            },
-            248 => match text::number(body)? {
-                Some((idle, len)) => {
-                    self.attributes.idle_s = Some(idle);
-                    (Found::Nothing, len)
-                }
-                None => return Ok(None),
-            },
-            247 => match text::number(body)? {
-                Some((id, len)) => {
-                    self.skip(&[Number, Number, Module]);
-                    (Found::ModuleData(ModuleName::from_id(id)), len)
-                }
-                None => return Ok(None),
-            },
-            245 => match text::text(body, &mut self.text)? {
-                Some(len) => (Found::Function, len),
-                None => return Ok(None),
-            },
-            244 => {
-                self.skip(&[Number, Number, Number]);
-                (Found::Nothing, 0)
+            249 => self.attributes.frequency = Some(parts.take(1)?[0]),
+            248 => self.attributes.idle_s = Some(parts.number()?),
+            247 => {
+                found = Found::ModuleData(ModuleName::from_id(parts.number()?));
+                skipped = &[Number, Number, Module];
             }
-            243 if self.flavour == Flavour::Valkey => {
-                // The slots that a cluster node was importing when the file was made.
-                self.skip(&[Text, Each(&[Number, Number])]);
-                (Found::Nothing, 0)
+            245 => {
+                parts.text_into(&mut self.text)?;
+                found = Found::Function;
             }
+            244 => skipped = &[Number, Number, Number],
+            // The slots that a cluster node was importing when the file was made.
+            243 if self.flavour == Flavour::Valkey => skipped = &[Text, Each(&[Number, Number])],
             243 => {
                 self.attributes.has_metadata = true;
-                self.skip(&[Each(&[Bytes(4), Module])]);
-                (Found::Nothing, 0)
+                skipped = &[Each(&[Bytes(4), Module])];
             }
-            242 if self.flavour == Flavour::Redis => {
-                let mut parts = Parts::new(body);
-                self.templates.add(&mut parts)?;
-                (Found::Nothing, parts.at)
-            }
-            241 if self.flavour == Flavour::Redis => {
-                self.attributes.is_pinned = true;
-                (Found::Nothing, 0)
-            }
+            242 if self.flavour == Flavour::Redis => self.templates.add(&mut parts)?,
+            241 if self.flavour == Flavour::Redis => self.attributes.is_pinned = true,
             // Types count upwards, and other records downwards.
             128..=246 => {
                 let place = match self.has_key {
                     true => format!("after key '{}'", self.name.escape_ascii()),
                     false => "before the first key".to_owned(),
                 };
-                return Ok(Some(Err(RdbError::Record { place, code, release: self.release() })));
+                return Ok(Err(RdbError::Record { place, code, release: self.release() }));
             }
             _ => return self.key(code),
-        };
-        self.at += 1 + len;
-        Ok(Some(Ok(found)))
+        }
+        self.at += 1 + parts.at;
+        if !skipped.is_empty() {
+            self.walk.begin(skipped);
+            self.state = State::Skip;
+        }
+        Ok(Ok(found))
     }
 
     fn release(&self) -> String {
@@ -467,21 +414,9 @@ impl RdbReader {
         self.release.as_ref().map_or(version.clone(), |release| format!("{release} ({version})"))
     }
 
-    fn skip(&mut self, steps: &'static [Step]) {
-        self.walk.begin(steps);
-        self.state = State::Skip;
-    }
-
-    fn expires(&mut self, at_ms: i64) {
-        // 0 in a payload would mean that it never expires.
-        self.attributes.expires_at_ms = Some(u64::try_from(at_ms).unwrap_or(0).max(1));
-    }
-
-    fn key(&mut self, code: u8) -> Result<Option<Result<Found, RdbError>>, Damage> {
+    fn key(&mut self, code: u8) -> Result<Result<Found, RdbError>, Damage> {
         let body = &self.buffer[self.at + 1..];
-        let Some(len) = text::text(body, &mut self.name)? else {
-            return Ok(None);
-        };
+        let len = text::text(body, &mut self.name)?;
         let kind = Kind { code, flavour: self.flavour };
         self.has_key = true;
         if kind.has_template() {
@@ -489,25 +424,21 @@ impl RdbReader {
             self.text = self.templates.expand(code, &mut parts)?;
             self.at += 1 + len + parts.at;
             self.state = State::Converted;
-            return Ok(Some(Ok(Found::Key(Kind { code: 4, ..kind }, None))));
+            return Ok(Ok(Found::Key(Kind { code: 4, ..kind }, None)));
         }
         // Before version 17, type 33 was another one in some builds.
         let Some(steps) = kind.steps().filter(|_| code < 33 || self.version >= 17) else {
             let key = self.name.escape_ascii().to_string();
-            return Ok(Some(Err(RdbError::Kind { key, code, release: self.release() })));
+            return Ok(Err(RdbError::Kind { key, code, release: self.release() }));
         };
-        let module = if code == 7 {
-            let Some((id, _)) = text::number(&body[len..])? else {
-                return Ok(None);
-            };
-            Some(ModuleName::from_id(id))
-        } else {
-            None
+        let module = match code {
+            7 => Some(ModuleName::from_id(text::number(&body[len..])?.0)),
+            _ => None,
         };
         self.at += 1 + len;
         self.walk.begin(steps);
         self.state = State::Value;
-        Ok(Some(Ok(Found::Key(kind, module))))
+        Ok(Ok(Found::Key(kind, module)))
     }
 
     fn verify(&mut self) -> Result<Option<Found>, RdbError> {

@@ -19,15 +19,21 @@ impl<'a> Parts<'a> {
     }
 
     pub(crate) fn number(&mut self) -> Result<u64, Damage> {
-        let (number, len) = number(&self.bytes[self.at..])?.ok_or(SHORT)?;
+        let (number, len) = number(&self.bytes[self.at..])?;
         self.at += len;
         Ok(number)
     }
 
     pub(crate) fn text(&mut self) -> Result<Vec<u8>, Damage> {
         let mut into = Vec::new();
-        self.at += text(&self.bytes[self.at..], &mut into)?.ok_or(SHORT)?;
+        self.text_into(&mut into)?;
         Ok(into)
+    }
+
+    /// Reads a string into `into`, which is cleared first.
+    pub(crate) fn text_into(&mut self, into: &mut Vec<u8>) -> Result<(), Damage> {
+        self.at += text(&self.bytes[self.at..], into)?;
+        Ok(())
     }
 
     /// Reads `count` strings.
@@ -36,7 +42,7 @@ impl<'a> Parts<'a> {
     }
 
     pub(crate) fn pass_text(&mut self) -> Result<(), Damage> {
-        let (header, len) = text_size(&self.bytes[self.at..])?.ok_or(SHORT)?;
+        let (header, len) = text_size(&self.bytes[self.at..])?;
         self.take(len.saturating_add(header as u64)).map(drop)
     }
 
@@ -47,9 +53,9 @@ impl<'a> Parts<'a> {
         Ok(bytes)
     }
 
-    /// Reads eight bytes: a time or a score.
-    pub(crate) fn word(&mut self) -> Result<[u8; 8], Damage> {
-        self.take(8)?.try_into().map_err(|_| SHORT)
+    /// Reads a number of fixed size, such as a time or a score.
+    pub(crate) fn word<const N: usize>(&mut self) -> Result<[u8; N], Damage> {
+        self.take(N as u64)?.try_into().map_err(|_| SHORT)
     }
 }
 

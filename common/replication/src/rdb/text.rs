@@ -1,6 +1,7 @@
-//! Numbers and strings in RDB files.
+//! Numbers and strings in RDB files. The error [`SHORT`] means that more data is needed.
 
 use super::Damage;
+use super::parts::SHORT;
 
 /// The maximum factor by which LZF compresses: three bytes can represent up to 264.
 const LZF_FACTOR_MAX: u64 = 88;
@@ -14,86 +15,59 @@ pub(crate) enum Length {
     Encoded(u8),
 }
 
-/// Reads a length. Also returns how many bytes it takes. `None` means that more data is needed.
+/// Reads a length. Also returns how many bytes it takes.
 #[inline]
-pub(crate) fn length(bytes: &[u8]) -> Result<Option<(Length, usize)>, Damage> {
-    let Some(&first) = bytes.first() else {
-        return Ok(None);
-    };
+pub(crate) fn length(bytes: &[u8]) -> Result<(Length, usize), Damage> {
+    let (&first, rest) = bytes.split_first().ok_or(SHORT)?;
     let low = first & 0x3f;
-    Ok(match first >> 6 {
-        0 => Some((Length::Plain(u64::from(low)), 1)),
-        1 => {
-            bytes.get(1).map(|second| (Length::Plain(u64::from(low) << 8 | u64::from(*second)), 2))
-        }
-        3 => Some((Length::Encoded(low), 1)),
-        _ if first == 0x80 => bytes
-            .get(1..)
-            .and_then(<[u8]>::first_chunk)
-            .map(|number| (Length::Plain(u64::from(u32::from_be_bytes(*number))), 5)),
-        _ if first == 0x81 => bytes
-            .get(1..)
-            .and_then(<[u8]>::first_chunk)
-            .map(|number| (Length::Plain(u64::from_be_bytes(*number)), 9)),
-        _ => return Err(Damage("a length")),
-    })
+    let (number, len) = match first {
+        0..0x40 => (u64::from(low), 1),
+        0x40..0x80 => (u64::from(low) << 8 | u64::from(*rest.first().ok_or(SHORT)?), 2),
+        0x80 => (u64::from(u32::from_be_bytes(*rest.first_chunk().ok_or(SHORT)?)), 5),
+        0x81 => (u64::from_be_bytes(*rest.first_chunk().ok_or(SHORT)?), 9),
+        0x82..0xc0 => return Err(Damage("a length")),
+        0xc0.. => return Ok((Length::Encoded(low), 1)),
+    };
+    Ok((Length::Plain(number), len))
 }
 
 /// Reads a number that must not be encoded specially.
 #[inline]
-pub(crate) fn number(bytes: &[u8]) -> Result<Option<(u64, usize)>, Damage> {
+pub(crate) fn number(bytes: &[u8]) -> Result<(u64, usize), Damage> {
     match length(bytes)? {
-        Some((Length::Plain(number), len)) => Ok(Some((number, len))),
-        Some(_) => Err(Damage("a number")),
-        None => Ok(None),
+        (Length::Plain(number), len) => Ok((number, len)),
+        (Length::Encoded(_), _) => Err(Damage("a number")),
     }
 }
 
-/// The size of a string: the number of bytes before it, and its own length. `None` means that more
-/// data is needed.
+/// The size of a string: the number of bytes before it, and its own length.
 #[inline]
-pub(crate) fn text_size(bytes: &[u8]) -> Result<Option<(usize, u64)>, Damage> {
-    let Some((length, header)) = length(bytes)? else {
-        return Ok(None);
-    };
+pub(crate) fn text_size(bytes: &[u8]) -> Result<(usize, u64), Damage> {
+    let (length, header) = length(bytes)?;
     match length {
-        Length::Plain(len) => Ok(Some((header, len))),
-        Length::Encoded(size @ 0..=2) => Ok(Some((header, 1 << size))),
+        Length::Plain(len) => Ok((header, len)),
+        Length::Encoded(size @ 0..=2) => Ok((header, 1 << size)),
         Length::Encoded(3) => {
-            let Some((packed, packed_header)) = number(&bytes[header..])? else {
-                return Ok(None);
-            };
-            let header = header + packed_header;
-            let Some((_, whole_header)) = number(&bytes[header..])? else {
-                return Ok(None);
-            };
-            Ok(Some((header + whole_header, packed)))
+            let (packed, packed_header) = number(&bytes[header..])?;
+            let (_, whole_header) = number(&bytes[header + packed_header..])?;
+            Ok((header + packed_header + whole_header, packed))
         }
         Length::Encoded(_) => Err(Damage("a string")),
     }
 }
 
-/// Reads a whole string into `into`, which is cleared first. Returns how many bytes it took. `None`
-/// means that more data is needed.
-pub(crate) fn text(bytes: &[u8], into: &mut Vec<u8>) -> Result<Option<usize>, Damage> {
-    let Some((header, len)) = text_size(bytes)? else {
-        return Ok(None);
-    };
-    let Some(body) = usize::try_from(len).ok().and_then(|len| bytes[header..].get(..len)) else {
-        return Ok(None);
-    };
+/// Reads a whole string into `into`, which is cleared first. Returns how many bytes it took.
+pub(crate) fn text(bytes: &[u8], into: &mut Vec<u8>) -> Result<usize, Damage> {
+    let (header, len) = text_size(bytes)?;
+    let body = usize::try_from(len).ok().and_then(|len| bytes[header..].get(..len)).ok_or(SHORT)?;
     into.clear();
     match length(bytes)? {
-        Some((Length::Encoded(3), at)) => {
-            let Some((_, packed_header)) = number(&bytes[at..])? else {
-                return Ok(None);
-            };
-            let Some((whole, _)) = number(&bytes[at + packed_header..])? else {
-                return Ok(None);
-            };
+        (Length::Encoded(3), at) => {
+            let (_, packed_header) = number(&bytes[at..])?;
+            let (whole, _) = number(&bytes[at + packed_header..])?;
             unpack(body, whole, into)?;
         }
-        Some((Length::Encoded(_), _)) => {
+        (Length::Encoded(_), _) => {
             let number = match *body {
                 [a] => i64::from(a as i8),
                 [a, b] => i64::from(i16::from_le_bytes([a, b])),
@@ -102,9 +76,9 @@ pub(crate) fn text(bytes: &[u8], into: &mut Vec<u8>) -> Result<Option<usize>, Da
             };
             into.extend_from_slice(number.to_string().as_bytes());
         }
-        _ => into.extend_from_slice(body),
+        (Length::Plain(_), _) => into.extend_from_slice(body),
     }
-    Ok(Some(header + body.len()))
+    Ok(header + body.len())
 }
 
 /// Decompresses LZF data: `packed` expands to `whole` bytes.
@@ -147,9 +121,17 @@ fn unpack(packed: &[u8], whole: u64, into: &mut Vec<u8>) -> Result<(), Damage> {
 mod tests {
     use super::*;
 
+    /// Tells missing data, which is `None`, from damage.
+    fn unless_short<T>(read: Result<T, Damage>) -> Result<Option<T>, Damage> {
+        match read {
+            Err(SHORT) => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
     fn read(bytes: &[u8]) -> Result<Option<(Vec<u8>, usize)>, Damage> {
         let mut into = b"before".to_vec();
-        Ok(text(bytes, &mut into)?.map(|len| (into, len)))
+        Ok(unless_short(text(bytes, &mut into))?.map(|len| (into, len)))
     }
 
     #[test]
@@ -164,9 +146,9 @@ mod tests {
             (&[0x80, 0, 1, 0], None),
             (&[], None),
         ] {
-            assert_eq!(length(bytes), Ok(expected), "{bytes:x?}");
+            assert_eq!(unless_short(length(bytes)), Ok(expected), "{bytes:x?}");
         }
-        assert!(length(&[0x82, 0]).is_err());
+        assert!(unless_short(length(&[0x82, 0])).is_err());
     }
 
     #[test]

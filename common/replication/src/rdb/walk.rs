@@ -4,6 +4,7 @@
 //! ([`super::kind`]).
 
 use super::Damage;
+use super::parts::SHORT;
 use super::text;
 
 /// One part of a value.
@@ -90,77 +91,70 @@ impl Walk {
             }
             let step = frame.steps[frame.at];
             frame.at += 1;
-            let taken = self.step(step, &bytes[*at..]);
-            if let Ok(Some(len)) = taken {
-                *at += len;
-                continue;
+            match self.step(step, &bytes[*at..]) {
+                Ok(len) => *at += len,
+                Err(damage) => {
+                    // The step is repeated when more data has arrived.
+                    self.again();
+                    return if damage == SHORT { Ok(false) } else { Err(damage) };
+                }
             }
-            // The step is repeated when more data has arrived.
-            self.again();
-            return taken.map(|_| false);
         }
     }
 
-    /// Takes one step. Returns how many bytes it read. `None` means that more data is needed, and
-    /// that nothing has changed.
+    /// Takes one step. Returns how many bytes it read. [`SHORT`] means that more data is needed,
+    /// and that nothing has changed.
     #[inline]
-    fn step(&mut self, step: Step, bytes: &[u8]) -> Result<Option<usize>, Damage> {
+    fn step(&mut self, step: Step, bytes: &[u8]) -> Result<usize, Damage> {
         match step {
             Step::Text => {
-                let Some((header, len)) = text::text_size(bytes)? else {
-                    return Ok(None);
-                };
+                let (header, len) = text::text_size(bytes)?;
                 self.skip = len;
-                Ok(Some(header))
+                Ok(header)
             }
-            Step::Number => Ok(text::number(bytes)?.map(|(_, len)| len)),
+            Step::Number => Ok(text::number(bytes)?.1),
             Step::Bytes(len) => {
                 self.skip = u64::from(len);
-                Ok(Some(0))
+                Ok(0)
             }
-            Step::Score => Ok(bytes.first().map(|len| {
+            Step::Score => {
+                let len = *bytes.first().ok_or(SHORT)?;
                 // Higher values represent "not a number" and the infinities.
-                self.skip = if *len < 253 { u64::from(*len) } else { 0 };
-                1
-            })),
-            Step::Each(steps) => Ok(text::number(bytes)?.map(|(times, len)| {
+                self.skip = if len < 253 { u64::from(len) } else { 0 };
+                Ok(1)
+            }
+            Step::Each(steps) => {
+                let (times, len) = text::number(bytes)?;
                 self.enter(steps, times);
-                len
-            })),
-            Step::EachBehind { first, each } => Ok(text::number(bytes)?.map(|(times, len)| {
+                Ok(len)
+            }
+            Step::EachBehind { first, each } => {
+                let (times, len) = text::number(bytes)?;
                 self.enter(each, times);
                 self.enter(first, 1);
-                len
-            })),
+                Ok(len)
+            }
             Step::Module => self.module(bytes),
             Step::Element => self.element(bytes),
         }
     }
 
-    fn module(&mut self, bytes: &[u8]) -> Result<Option<usize>, Damage> {
-        let Some((kind, len)) = text::number(bytes)? else {
-            return Ok(None);
-        };
+    fn module(&mut self, bytes: &[u8]) -> Result<usize, Damage> {
+        let (kind, mut len) = text::number(bytes)?;
         match kind {
-            0 => return Ok(Some(len)),
-            1 | 2 => {
-                let Some((_, number_len)) = text::number(&bytes[len..])? else {
-                    return Ok(None);
-                };
-                self.again();
-                return Ok(Some(len + number_len));
-            }
+            0 => return Ok(len),
+            1 | 2 => len += text::number(&bytes[len..])?.1,
             3 => self.skip = 4,
             4 => self.skip = 8,
             5 => {
                 self.again();
                 self.enter(TEXT, 1);
-                return Ok(Some(len));
+                return Ok(len);
             }
             _ => return Err(Damage("a part of a module's value")),
         }
         self.again();
-        Ok(Some(len))
+        Ok(len)
     }
 
     /// Makes the current step repeat.
@@ -170,18 +164,14 @@ impl Walk {
         }
     }
 
-    fn element(&mut self, bytes: &[u8]) -> Result<Option<usize>, Damage> {
-        let Some((_, index_len)) = text::number(bytes)? else {
-            return Ok(None);
-        };
-        let Some((kind, kind_len)) = text::number(&bytes[index_len..])? else {
-            return Ok(None);
-        };
+    fn element(&mut self, bytes: &[u8]) -> Result<usize, Damage> {
+        let (_, index_len) = text::number(bytes)?;
+        let (kind, kind_len) = text::number(&bytes[index_len..])?;
         match kind {
             0 | 3 => self.enter(TEXT, 1),
             1 | 2 => self.skip = 8,
             _ => return Err(Damage("an element of an array")),
         }
-        Ok(Some(index_len + kind_len))
+        Ok(index_len + kind_len)
     }
 }

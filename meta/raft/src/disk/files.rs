@@ -4,7 +4,7 @@
 //! and the store refuses all later writes. The contents of the disk are unknown after that, so
 //! nothing may be acknowledged. But the process can still report the reason.
 
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -126,21 +126,6 @@ impl WriteExt for LogWriter {
     }
 }
 
-/// Reads a file of the log.
-pub(super) struct LogReader(<Inner as FileSystem>::Reader);
-
-impl Read for LogReader {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buf)
-    }
-}
-
-impl Seek for LogReader {
-    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
-        self.0.seek(to)
-    }
-}
-
 impl Files {
     fn handle(&self, inner: <Inner as FileSystem>::Handle) -> LogHandle {
         LogHandle {
@@ -154,7 +139,7 @@ impl Files {
 
 impl FileSystem for Files {
     type Handle = LogHandle;
-    type Reader = LogReader;
+    type Reader = <Inner as FileSystem>::Reader;
     type Writer = LogWriter;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<LogHandle> {
@@ -173,8 +158,8 @@ impl FileSystem for Files {
         Inner {}.rename(from, to)
     }
 
-    fn new_reader(&self, handle: Arc<LogHandle>) -> io::Result<LogReader> {
-        Inner {}.new_reader(handle.inner.clone()).map(LogReader)
+    fn new_reader(&self, handle: Arc<LogHandle>) -> io::Result<Self::Reader> {
+        Inner {}.new_reader(handle.inner.clone())
     }
 
     fn new_writer(&self, handle: Arc<LogHandle>) -> io::Result<LogWriter> {

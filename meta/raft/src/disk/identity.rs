@@ -93,11 +93,7 @@ pub(super) fn read(dir: &Path) -> Result<Option<Found>, OpenError> {
         Some(Err((found, release))) => {
             Err(OpenError::Format { dir: dir.to_owned(), found, release })
         }
-        None => Err(OpenError::Damaged {
-            path,
-            what: "its checksum does not match its contents".to_owned(),
-            advice: super::LOST_MEMBER,
-        }),
+        None => Err(OpenError::damaged(path, "its checksum does not match its contents")),
     }
 }
 

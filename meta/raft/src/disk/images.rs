@@ -42,23 +42,16 @@ pub(super) fn write(dir: &Path, image: &Image) -> io::Result<()> {
 pub(super) fn read(dir: &Path, index: u64, term: u64) -> Result<Image, OpenError> {
     let path = dir.join(name(index, term));
     let bytes = fs::read(&path).map_err(|error| OpenError::io("read", &path, error))?;
-    let damaged = |what: &str| OpenError::Damaged {
-        path: path.clone(),
-        what: what.to_owned(),
-        advice: super::LOST_MEMBER,
-    };
+    let damaged = |what: &str| OpenError::damaged(&path, what);
     let fits = |(content, crc32): &(&[u8], &[u8; 4])| {
         crc32fast::hash(content) == u32::from_le_bytes(**crc32)
     };
     let content = bytes.split_last_chunk::<4>().filter(fits).map(|(content, _)| content);
-    let image = content
-        .ok_or_else(|| damaged("its checksum does not match its contents"))
-        .and_then(|content| {
-            let rest = content.strip_prefix(MAGIC).ok_or_else(|| {
-                damaged("it is not an image with a layout that this release supports")
-            })?;
-            parse(rest).map_err(|error| damaged(&error.to_string()))
-        })?;
+    let content = content.ok_or_else(|| damaged("its checksum does not match its contents"))?;
+    let rest = content
+        .strip_prefix(MAGIC)
+        .ok_or_else(|| damaged("it is not an image with a layout that this release supports"))?;
+    let image = parse(rest).map_err(|error| damaged(&error.to_string()))?;
     match (image.index, image.term) == (index, term) {
         true => Ok(image),
         false => Err(damaged("it is an image with another index")),

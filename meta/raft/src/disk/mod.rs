@@ -123,14 +123,12 @@ pub enum OpenError {
         release: String,
     },
     /// Part of it is damaged or missing.
-    #[error("{}: {what}; {advice}", .path.display())]
+    #[error("{}: {what}; {LOST_MEMBER}", .path.display())]
     Damaged {
         /// The damaged file or directory.
         path: PathBuf,
         /// What is wrong.
         what: String,
-        /// What to do.
-        advice: &'static str,
     },
     /// The operating system returned an error.
     #[error("cannot {what} {}: {error}", .path.display())]
@@ -153,6 +151,10 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    fn damaged(path: impl Into<PathBuf>, what: impl Into<String>) -> OpenError {
+        OpenError::Damaged { path: path.into(), what: what.into() }
+    }
+
     fn io(what: &'static str, path: &Path, error: io::Error) -> OpenError {
         OpenError::Io { what, path: path.to_owned(), error }
     }
@@ -240,11 +242,10 @@ impl DiskStore {
     pub fn identity(dir: &Path) -> Result<Option<Identity>, OpenError> {
         match identity::read(dir)? {
             Some(Found { identity, begun, .. }) => Ok(begun.then_some(identity)),
-            None if dir.join("log").exists() => Err(OpenError::Damaged {
-                path: dir.join("identity"),
-                what: "there is a log, but no identity file".to_owned(),
-                advice: LOST_MEMBER,
-            }),
+            None if dir.join("log").exists() => Err(OpenError::damaged(
+                dir.join("identity"),
+                "there is a log, but no identity file",
+            )),
             None => Ok(None),
         }
     }
@@ -270,11 +271,7 @@ impl DiskStore {
     }
 
     fn load(&self) -> Result<Loaded, OpenError> {
-        let damaged = |what: &str| OpenError::Damaged {
-            path: self.dir.join("log"),
-            what: what.to_owned(),
-            advice: LOST_MEMBER,
-        };
+        let damaged = |what: &str| OpenError::damaged(self.dir.join("log"), what);
         let hard_state = self
             .engine
             .get(LOG, KEY_HARD_STATE)
@@ -327,11 +324,7 @@ impl DiskStore {
         match std::thread::scope(|scope| scope.spawn(read).join()) {
             Ok(read) => read.map_err(|error| OpenError::Engine { path, error }),
             // The engine asserts that each entry has the index under which it is stored.
-            Err(_) => Err(OpenError::Damaged {
-                path,
-                what: "its entries are out of order".to_owned(),
-                advice: LOST_MEMBER,
-            }),
+            Err(_) => Err(OpenError::damaged(path, "its entries are out of order")),
         }
     }
 

@@ -66,10 +66,8 @@ pub(super) fn check(dir: &Path) -> Result<Found, OpenError> {
         let numbers: Vec<u64> = files.keys().copied().collect();
         if let Some(pair) = numbers.windows(2).find(|pair| pair[0] + 1 != pair[1]) {
             let path = dir.join(format!("{:016}{suffix}", pair[0] + 1));
-            return Err(damaged(
-                path,
-                "the file is missing, but there are files before and after it".to_owned(),
-            ));
+            let what = "the file is missing, but there are files before and after it";
+            return Err(OpenError::damaged(path, what));
         }
         while files.len() > 1
             && let Some(newest) = files.last_entry()
@@ -114,7 +112,7 @@ fn check_file(path: &Path, number: u64, newest: bool) -> Result<Option<TornTail>
         Ok(()) => HEADER_LEN,
         // The header is written and synced before anything else.
         Err(_) if newest && is_hollow(&content) => 0,
-        Err(what) => return Err(damaged(path.to_owned(), what)),
+        Err(what) => return Err(OpenError::damaged(path, what)),
     };
     while at > 0
         && let Some(len) = whole_batch(&content[at..], number)
@@ -126,19 +124,15 @@ fn check_file(path: &Path, number: u64, newest: bool) -> Result<Option<TornTail>
         return Ok(None);
     }
     if !newest {
-        return Err(damaged(
-            path.to_owned(),
-            format!("there is no complete record at byte {at}, but there are newer files"),
-        ));
+        let what = format!("there is no complete record at byte {at}, but there are newer files");
+        return Err(OpenError::damaged(path, what));
     }
     if let Some(next) = next_whole_batch(rest, number) {
-        return Err(damaged(
-            path.to_owned(),
-            format!(
-                "there is no complete record at byte {at}, but one follows at byte {}",
-                at + next
-            ),
-        ));
+        let what = format!(
+            "there is no complete record at byte {at}, but one follows at byte {}",
+            at + next
+        );
+        return Err(OpenError::damaged(path, what));
     }
     let bytes = rest.iter().filter(|byte| **byte != 0).count() as u64;
     Ok(Some(TornTail { path: path.to_owned(), offset: at as u64, bytes }))
@@ -190,8 +184,4 @@ fn next_whole_batch(bytes: &[u8], file_number: u64) -> Option<usize> {
 
 fn be_u64(bytes: &[u8]) -> Option<u64> {
     bytes.first_chunk::<8>().map(|bytes| u64::from_be_bytes(*bytes))
-}
-
-fn damaged(path: PathBuf, what: String) -> OpenError {
-    OpenError::Damaged { path, what, advice: super::LOST_MEMBER }
 }

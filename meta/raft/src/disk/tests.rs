@@ -178,8 +178,8 @@ fn a_changed_byte_before_the_last_write_prevents_opening() {
         let crashed = copy_of(dir.path());
         flip(&log_file(crashed.path()), at, bits);
         match open(crashed.path()) {
-            Err(OpenError::Damaged { advice, .. }) => {
-                assert!(advice.contains("add it again under a new id"))
+            Err(error @ OpenError::Damaged { .. }) => {
+                assert!(error.to_string().contains("add it again under a new id"))
             }
             Err(other) => panic!("byte {at}: {other}"),
             Ok((_, loaded)) => panic!("byte {at}: opened with the log's end at {}", last(&loaded)),

@@ -479,10 +479,8 @@ impl<M: StateMachine, S: LogStore> Member<M, S> {
 
     /// Ends the proposals for which `is_over` is true. It is unknown whether they will be applied.
     fn end_as_unknown(&mut self, is_over: impl Fn(&Waiting) -> bool) {
-        let over = self.proposals.iter().filter(|(_, proposal)| is_over(proposal));
-        let tickets: Vec<u64> = over.map(|(ticket, _)| *ticket).collect();
-        for ticket in tickets {
-            self.proposals.remove(&ticket);
+        let over = self.proposals.extract_if(.., |_, proposal| is_over(proposal));
+        for (ticket, _) in over.collect::<Vec<_>>() {
             self.answer(Ticket(ticket), AnswerKind::Unknown);
         }
     }

@@ -97,15 +97,8 @@ impl Outgoing {
             transfer.sent = transfer.received;
             transfer.moved_at = now;
         }
-        let stuck = |transfer: &Transfer| transfer.progress_at <= abandon;
-        let given_up = self
-            .transfers
-            .iter()
-            .filter(|(_, transfer)| stuck(transfer))
-            .map(|(to, _)| *to)
-            .collect();
-        self.transfers.retain(|_, transfer| !stuck(transfer));
-        given_up
+        let stuck = self.transfers.extract_if(.., |_, transfer| transfer.progress_at <= abandon);
+        stuck.map(|(to, _)| to).collect()
     }
 
     /// The chunks to send now, each with its receiver.

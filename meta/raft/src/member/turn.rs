@@ -47,7 +47,7 @@ impl<M: StateMachine, S: LogStore> Member<M, S> {
                 return;
             }
         }
-        let committed = ready.take_committed_entries();
+        let mut committed = ready.take_committed_entries();
         let mut light = self.node.advance_append(ready);
         if let Some(commit) = light.commit_index() {
             self.node.mut_store().note_commit(commit);
@@ -55,7 +55,7 @@ impl<M: StateMachine, S: LogStore> Member<M, S> {
         self.post(light.take_messages());
         // Entries are applied only now. Raft counts a leader's own disk in `advance_append`, which
         // fails once the leader has applied its own removal.
-        let mut committed = committed;
+
         committed.extend(light.take_committed_entries());
         if committed.iter().any(|entry| entry.get_entry_type() != EntryType::EntryNormal) {
             // A member restarts with the members of the last committed entry that its disk knows.
@@ -84,7 +84,7 @@ impl<M: StateMachine, S: LogStore> Member<M, S> {
     fn persist(&mut self, ready: &mut Ready) -> Option<Option<Image>> {
         let image = match ready.snapshot() {
             snapshot if snapshot.is_empty() => None,
-            snapshot => Some(self.received_image(&snapshot.clone())?),
+            snapshot => Some(self.received_image(snapshot)?),
         };
         let write = Write {
             hard_state: ready.hs().cloned(),
@@ -168,9 +168,7 @@ impl<M: StateMachine, S: LogStore> Member<M, S> {
         self.applied = image.index;
         self.node.mut_store().set_conf_state(image.conf_state.clone());
         // The image may include proposals of this member, but not their outcomes.
-        for ticket in std::mem::take(&mut self.proposals).into_keys() {
-            self.answer(Ticket(ticket), AnswerKind::Unknown);
-        }
+        self.end_as_unknown(|_| true);
         self.output.notices.push(Notice::Installed { index: image.index });
     }
 

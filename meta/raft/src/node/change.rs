@@ -6,7 +6,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use codis_proto::meta::v1 as pb;
 use pb::command::Change;
 use pb::outcome::Result as Answer;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Gone, Job, Node};
@@ -44,15 +43,8 @@ pub enum ChangeError {
     Gone(#[from] Gone),
 }
 
-/// The result of a proposal, as reported by the thread.
-#[derive(Debug)]
-pub(super) enum Ended {
-    Outcome(pb::Outcome),
-    Refused(Refusal),
-    /// The cluster version does not have the change, so it was not proposed.
-    TooNew(codis_state::Refusal),
-    Unknown,
-}
+/// The result of a proposal.
+pub(super) type Ended = Result<pb::Outcome, ChangeError>;
 
 impl Node {
     /// Makes a change. Retries until `deadline` if the group could not accept it or did not report
@@ -91,14 +83,12 @@ impl Node {
             };
             let refusal = match timeout_at(deadline, self.propose(command)).await {
                 Err(_elapsed) => return Err(ChangeError::Unknown),
-                Ok(Err(gone)) => return Err(gone.into()),
-                Ok(Ok(Ended::Outcome(outcome))) => return answered(outcome),
-                Ok(Ok(Ended::TooNew(refusal))) => return Err(refusal.into()),
-                Ok(Ok(Ended::Unknown)) => {
+                Ok(Err(ChangeError::Unknown)) => {
                     unknown = true;
                     continue;
                 }
-                Ok(Ok(Ended::Refused(refusal))) => refusal,
+                Ok(Err(ChangeError::NotTaken(refusal))) => refusal,
+                Ok(ended) => return ended,
             };
             let passing = matches!(
                 refusal,
@@ -125,13 +115,7 @@ impl Node {
     /// # Errors
     /// See [`ChangeError`].
     pub async fn step(&self, change: Change) -> Result<pb::Outcome, ChangeError> {
-        let command = command(RequestId { client: 0, request: 0 }, 0, change);
-        match self.propose(command).await? {
-            Ended::Outcome(outcome) => answered(outcome),
-            Ended::Refused(refusal) => Err(ChangeError::NotTaken(refusal)),
-            Ended::TooNew(refusal) => Err(refusal.into()),
-            Ended::Unknown => Err(ChangeError::Unknown),
-        }
+        self.propose(command(RequestId { client: 0, request: 0 }, 0, change)).await
     }
 
     fn draw_request(&self) -> RequestId {
@@ -139,13 +123,9 @@ impl Node {
         RequestId { client: self.client, request }
     }
 
-    async fn propose(&self, command: pb::Command) -> Result<Ended, Gone> {
-        if let Err(refusal) = self.refuse_if_unfit() {
-            return Ok(Ended::Refused(refusal));
-        }
-        let (sender, receiver) = oneshot::channel();
-        self.send(Job::Propose(Box::new(command), sender))?;
-        receiver.await.map_err(|_| Gone)
+    async fn propose(&self, command: pb::Command) -> Ended {
+        self.refuse_if_unfit().map_err(ChangeError::NotTaken)?;
+        answered(self.ask(|answer| Job::Propose(Box::new(command), answer)).await??)
     }
 }
 

@@ -8,6 +8,7 @@ use codis_state::{SnapshotError, State, version};
 use pb::outcome::Result as Answer;
 use prost::Message;
 
+use super::Event;
 use crate::{RestoreError, StateMachine};
 
 /// A change that the state accepted.
@@ -21,29 +22,20 @@ pub struct Accepted {
     pub command: pb::Command,
 }
 
-/// News from the state machine for its thread.
-#[derive(Debug)]
-pub(super) enum News {
-    /// A change was accepted.
-    Accepted(Arc<Accepted>),
-    /// The whole state was replaced.
-    Replaced,
-}
-
 /// The state, and the channel for its news.
 #[derive(Debug)]
 pub(super) struct Machine {
     pub(super) state: State,
-    news: Sender<News>,
+    news: Sender<Event>,
 }
 
 impl Machine {
     /// The state before any command.
-    pub(super) fn new(news: Sender<News>) -> Self {
+    pub(super) fn new(news: Sender<Event>) -> Self {
         Self { state: State::new(), news }
     }
 
-    fn publish(&self, news: News) {
+    fn publish(&self, news: Event) {
         // The receiver belongs to the thread that owns this machine, and both are dropped together.
         let _ = self.news.send(news);
     }
@@ -60,7 +52,7 @@ impl StateMachine for Machine {
         let outcome = pb::Outcome::decode(bytes.as_slice()).unwrap_or_default();
         let ran = outcome.index == index && matches!(outcome.result, Some(Answer::Accepted(_)));
         if ran && let Ok(command) = pb::Command::decode(command) {
-            self.publish(News::Accepted(Arc::new(Accepted {
+            self.publish(Event::Accepted(Arc::new(Accepted {
                 index,
                 epoch: outcome.epoch,
                 command,
@@ -82,7 +74,7 @@ impl StateMachine for Machine {
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
-        self.publish(News::Replaced);
+        self.publish(Event::Replaced);
         self.state.restore(snapshot).map_err(unfit)
     }
 }

@@ -31,9 +31,7 @@ use codis_state::State;
 use tokio::sync::{broadcast, oneshot, watch};
 use tokio::time::timeout;
 
-use crate::{
-    Change, Config, Envelope, Loaded, LogStore, Progress, Refusal, Role, StartError, Status,
-};
+use crate::{Change, Config, Envelope, Progress, Refusal, Role, Status};
 
 pub use change::{ChangeError, RequestId, unix_ms};
 use history::History;
@@ -191,38 +189,6 @@ impl Drop for Stopper {
 }
 
 impl Node {
-    /// Starts a member from what its store loaded. Must be called on a tokio runtime.
-    ///
-    /// # Errors
-    /// The member cannot start with the contents of the store, or the system cannot create a
-    /// thread.
-    pub fn start<S: LogStore + Send + 'static>(
-        config: NodeConfig,
-        store: S,
-        loaded: Loaded,
-        outbox: Outbox,
-    ) -> Result<(Node, Stopper), StartError> {
-        let (jobs, inbox) = mpsc::channel();
-        let (events, _) = broadcast::channel(CHANGES_BEHIND_MAX);
-        let id = config.raft.id;
-        // A client id for this start of the member, so that its request ids are unique.
-        let client = fastrand::u64(1..);
-        let started = thread::start(config, store, loaded, inbox, outbox, events.clone())?;
-        let node = Node {
-            jobs: jobs.clone(),
-            id,
-            client,
-            standing: started.standing,
-            topology: started.topology,
-            events,
-            members: started.members,
-            history: started.history,
-            requests: Arc::default(),
-            delivered: started.delivered,
-        };
-        Ok((node, Stopper { jobs, thread: Some(started.thread) }))
-    }
-
     /// This member's id.
     #[must_use]
     pub fn id(&self) -> u64 {
@@ -341,9 +307,7 @@ impl Node {
     /// The change was refused. [`Refusal::NoLeader`] is also returned if it is unknown whether the
     /// change took effect: check the list of members.
     pub async fn change_members(&self, changes: Vec<Change>) -> Result<u64, ReadError> {
-        let (sender, receiver) = oneshot::channel();
-        self.send(Job::ChangeMembers(changes, sender))?;
-        Ok(receiver.await.map_err(|_| Gone)??)
+        Ok(self.ask(|answer| Job::ChangeMembers(changes, answer)).await??)
     }
 
     /// Requests a transfer of leadership. [`Node::standing`] shows whether it happened.
@@ -351,9 +315,7 @@ impl Node {
     /// # Errors
     /// The request was refused.
     pub async fn transfer_leadership(&self, to: u64) -> Result<(), ReadError> {
-        let (sender, receiver) = oneshot::channel();
-        self.send(Job::Transfer(to, sender))?;
-        Ok(receiver.await.map_err(|_| Gone)??)
+        Ok(self.ask(|answer| Job::Transfer(to, answer)).await??)
     }
 
     /// If this member is the leader, transfers leadership to the most up-to-date voter. Returns
@@ -413,6 +375,13 @@ impl Node {
             Some(fault) => Err(Refusal::Storage(fault.clone())),
             None => Ok(()),
         }
+    }
+
+    /// Gives the thread a job, and waits for its answer.
+    async fn ask<T>(&self, job: impl FnOnce(oneshot::Sender<T>) -> Job) -> Result<T, Gone> {
+        let (sender, receiver) = oneshot::channel();
+        self.send(job(sender))?;
+        receiver.await.map_err(|_| Gone)
     }
 
     fn send(&self, job: Job) -> Result<(), Gone> {

@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::*;
-use crate::{DiskStore, Founding, Identity, StoreError, Write};
+use crate::{DiskStore, Founding, Identity, LogStore, StoreError, Write};
 
 /// The only member of a group, with a product.
 struct Alone {

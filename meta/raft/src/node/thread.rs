@@ -3,19 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::thread::JoinHandle;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use codis_proto::meta::v1 as pb;
 use prost::Message;
 use tokio::sync::{broadcast, oneshot, watch};
 
-use super::change::Ended;
+use super::change::{ChangeError, Ended};
 use super::history::History;
-use super::machine::{Machine, News};
+use super::machine::Machine;
 use super::standing::{Published, patience, watch_thread};
-use super::{Answered, Event, Job, Membership, NodeConfig, Outbox, Reader, Standing};
+use super::{
+    Answered, CHANGES_BEHIND_MAX, Event, Job, Membership, Node, NodeConfig, Outbox, Reader,
+    Standing, Stopper,
+};
 use crate::{
     AnswerKind, Loaded, LogStore, Member, Notice, Output, ReceiveError, Refusal, Role, StartError,
     Ticket,
@@ -27,16 +29,6 @@ const JOBS_A_TURN: usize = 1024;
 /// The minimum time between two log lines about invalid messages, so that their sender cannot fill
 /// the disk.
 const NONSENSE_PAUSE: Duration = Duration::from_secs(1);
-
-/// The result of [`start`].
-pub(super) struct Started {
-    pub(super) thread: JoinHandle<()>,
-    pub(super) standing: watch::Receiver<Standing>,
-    pub(super) topology: watch::Receiver<Arc<pb::Topology>>,
-    pub(super) members: watch::Receiver<Arc<Membership>>,
-    pub(super) delivered: Arc<AtomicUsize>,
-    pub(super) history: Arc<History>,
-}
 
 /// What waits for a ticket.
 enum Waiter {
@@ -56,83 +48,86 @@ struct Thread<S> {
     delivered: Arc<AtomicUsize>,
     events: broadcast::Sender<Event>,
     history: Arc<History>,
-    news: Receiver<News>,
+    news: Receiver<Event>,
     removed: bool,
     /// When invalid messages of peers may be logged again, and how many were not logged since the
     /// last line.
     nonsense: (Instant, u64),
 }
 
-/// Creates the member and starts its thread. Must be called on a tokio runtime.
-pub(super) fn start<S: LogStore + Send + 'static>(
-    config: NodeConfig,
-    store: S,
-    loaded: Loaded,
-    inbox: Receiver<Job>,
-    outbox: Outbox,
-    events: broadcast::Sender<Event>,
-) -> Result<Started, StartError> {
-    let (tick, patience) = (config.tick, patience(&config));
-    let standing = Arc::new(Published::default());
-    let (standing_receiver, published) = (standing.subscribe(), Arc::downgrade(&standing));
-    let (topology, topology_receiver) = watch::channel(Arc::default());
-    let (members, members_receiver) = watch::channel(Arc::default());
-    let delivered = Arc::new(AtomicUsize::new(0));
-    let delivered_here = delivered.clone();
-    let history = Arc::new(History::default());
-    let history_here = Arc::clone(&history);
-    let (made, is_made) = std::sync::mpsc::channel();
-    // The member is created in its own thread, because Raft's parts may not be movable between
-    // threads.
-    let body = move || {
-        let (teller, news) = std::sync::mpsc::channel();
-        let member = match Member::new(config.raft, store, loaded, Machine::new(teller)) {
-            Ok(member) => member,
-            Err(error) => {
-                let _ = made.send(Err(error));
-                return;
+impl Node {
+    /// Starts a member from what its store loaded. Must be called on a tokio runtime.
+    ///
+    /// # Errors
+    /// The member cannot start with the contents of the store, or the system cannot create a
+    /// thread.
+    pub fn start<S: LogStore + Send + 'static>(
+        config: NodeConfig,
+        store: S,
+        loaded: Loaded,
+        outbox: Outbox,
+    ) -> Result<(Node, Stopper), StartError> {
+        let (tick, patience) = (config.tick, patience(&config));
+        let (jobs, inbox) = mpsc::channel();
+        let (events, _) = broadcast::channel(CHANGES_BEHIND_MAX);
+        let standing = Arc::new(Published::default());
+        let published = Arc::downgrade(&standing);
+        let (topology, members) = (watch::Sender::default(), watch::Sender::default());
+        let (delivered, history) = (Arc::default(), Arc::default());
+        let node = Node {
+            jobs: jobs.clone(),
+            id: config.raft.id,
+            // A client id for this start of the member, so that its request ids are unique.
+            client: fastrand::u64(1..),
+            standing: standing.subscribe(),
+            topology: topology.subscribe(),
+            events: events.clone(),
+            members: members.subscribe(),
+            history: Arc::clone(&history),
+            requests: Arc::default(),
+            delivered: Arc::clone(&delivered),
+        };
+        let (made, is_made) = mpsc::channel();
+        // The member is created in its own thread, because Raft's parts may not be movable between
+        // threads.
+        let body = move || {
+            let (teller, news) = mpsc::channel();
+            let member = match Member::new(config.raft, store, loaded, Machine::new(teller)) {
+                Ok(member) => member,
+                Err(error) => {
+                    let _ = made.send(Err(error));
+                    return;
+                }
+            };
+            let mut thread = Thread {
+                member,
+                tick,
+                waiters: BTreeMap::new(),
+                outbox,
+                standing,
+                topology,
+                members,
+                delivered,
+                events,
+                history,
+                news,
+                removed: false,
+                nonsense: (Instant::now(), 0),
+            };
+            thread.turn();
+            if made.send(Ok(())).is_ok() {
+                drop(made);
+                thread.run(&inbox);
             }
         };
-        let waiters = BTreeMap::new();
-        let mut thread = Thread {
-            member,
-            tick,
-            waiters,
-            outbox,
-            standing,
-            topology,
-            members,
-            delivered: delivered_here,
-            events,
-            history: history_here,
-            news,
-            removed: false,
-            nonsense: (Instant::now(), 0),
-        };
-        thread.turn();
-        if made.send(Ok(())).is_ok() {
-            drop(made);
-            thread.run(&inbox);
-        }
-    };
-    let thread = std::thread::Builder::new()
-        .name("meta-raft".to_owned())
-        .spawn(body)
-        .map_err(|error| StartError::Config(format!("cannot create a thread: {error}")))?;
-    match is_made.recv() {
-        Ok(Ok(())) => {
-            tokio::spawn(watch_thread(published, patience));
-            Ok(Started {
-                thread,
-                standing: standing_receiver,
-                topology: topology_receiver,
-                members: members_receiver,
-                delivered,
-                history,
-            })
-        }
-        Ok(Err(error)) => Err(error),
-        Err(_) => Err(StartError::Config("the member's thread ended during startup".to_owned())),
+        let thread = std::thread::Builder::new()
+            .name("meta-raft".to_owned())
+            .spawn(body)
+            .map_err(|error| StartError::Config(format!("cannot create a thread: {error}")))?;
+        let ended = |_| StartError::Config("the member's thread ended during startup".to_owned());
+        is_made.recv().map_err(ended)??;
+        tokio::spawn(watch_thread(published, patience));
+        Ok((node, Stopper { jobs, thread: Some(thread) }))
     }
 }
 
@@ -191,12 +186,13 @@ impl<S: LogStore> Thread<S> {
     }
 
     fn propose(&mut self, mut command: pb::Command, answer: oneshot::Sender<Ended>) {
+        // A change that the cluster version does not have is not proposed.
         if let Err(refusal) = self.member.machine().state.stamp(&mut command) {
-            return drop(answer.send(Ended::TooNew(refusal)));
+            return drop(answer.send(Err(refusal.into())));
         }
         match self.member.propose(command.encode_to_vec()) {
             Ok(ticket) => drop(self.waiters.insert(ticket, Waiter::Proposal(answer))),
-            Err(refusal) => drop(answer.send(Ended::Refused(refusal))),
+            Err(refusal) => drop(answer.send(Err(ChangeError::NotTaken(refusal)))),
         }
     }
 
@@ -237,12 +233,12 @@ impl<S: LogStore> Thread<S> {
             (Waiter::Proposal(answer), AnswerKind::Applied { outcome, .. }) => {
                 let outcome = pb::Outcome::decode(outcome.as_slice())
                     .expect("the state machine's own outcome can be read");
-                drop(answer.send(Ended::Outcome(outcome)));
+                drop(answer.send(Ok(outcome)));
             }
             (Waiter::Proposal(answer), AnswerKind::Refused(refusal)) => {
-                drop(answer.send(Ended::Refused(refusal)));
+                drop(answer.send(Err(ChangeError::NotTaken(refusal))));
             }
-            (Waiter::Proposal(answer), _) => drop(answer.send(Ended::Unknown)),
+            (Waiter::Proposal(answer), _) => drop(answer.send(Err(ChangeError::Unknown))),
             (Waiter::Members(answer), AnswerKind::Applied { index, .. }) => {
                 drop(answer.send(Ok(index)));
             }
@@ -279,17 +275,11 @@ impl<S: LogStore> Thread<S> {
     /// an answer finds its change here.
     fn publish(&mut self) {
         let mut replaced = false;
-        while let Ok(news) = self.news.try_recv() {
-            let event = match news {
-                News::Accepted(change) => {
-                    self.history.note(&change);
-                    Event::Accepted(change)
-                }
-                News::Replaced => {
-                    replaced = true;
-                    Event::Replaced
-                }
-            };
+        while let Ok(event) = self.news.try_recv() {
+            match &event {
+                Event::Accepted(change) => self.history.note(change),
+                Event::Replaced => replaced = true,
+            }
             // It is not an error if there are no listeners.
             let _ = self.events.send(event);
         }

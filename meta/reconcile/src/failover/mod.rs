@@ -40,18 +40,16 @@ pub(crate) mod group;
 mod memory;
 pub(crate) mod observe;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::Context;
 use super::member::{Lost, Member};
 use super::server::Masters;
 use super::troubles::About;
+use super::{Context, work};
 use act::{Action, Outcome};
 use decide::Inputs;
 use decide::choice::Successor;
@@ -63,34 +61,13 @@ use observe::Health;
 const PASS_EVERY: Duration = Duration::from_millis(500);
 const PASS_EVERY_ILL: Duration = Duration::from_millis(100);
 
-/// How long to wait for new groups before checking anyway.
-const GROUPS_EVERY: Duration = Duration::from_secs(1);
+/// The pause after a task has panicked.
+const PANIC_PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps a task running for each group, until it is dropped.
 pub(super) async fn run<M: Member, S: Masters>(context: &Arc<Context<M, S>>) {
-    let mut tasks = JoinSet::new();
-    let mut watched = BTreeSet::new();
-    loop {
-        let applied = context.member.applied();
-        for id in context.member.read_stale(groups_with_a_master).await.unwrap_or_default() {
-            if watched.insert(id) {
-                let context = Arc::clone(context);
-                tasks.spawn(async move {
-                    watch(&context, id).await;
-                    id
-                });
-            }
-        }
-        tokio::select! {
-            biased;
-            Some(ended) = tasks.join_next() => match ended {
-                Ok(id) => drop(watched.remove(&id)),
-                // A task panicked, which has been reported: restart all of them.
-                Err(_) => { tasks.abort_all(); watched.clear(); sleep(GROUPS_EVERY).await; }
-            },
-            () = context.member.applied_beyond(applied, GROUPS_EVERY) => {}
-        }
-    }
+    let task = |id| watch(Arc::clone(context), id);
+    work::supervise(&context.member, groups_with_a_master, PANIC_PAUSE, task).await;
 }
 
 /// The task of a group without servers would end at once, and be started again without a pause.
@@ -100,13 +77,13 @@ fn groups_with_a_master(state: &pb::State) -> Vec<u32> {
 }
 
 /// Makes passes over a group for as long as it has a master.
-async fn watch<M: Member, S: Masters>(context: &Context<M, S>, id: u32) {
+async fn watch<M: Member, S: Masters>(context: Arc<Context<M, S>>, id: u32) {
     let mut memory = Memory::new(Instant::now());
     while let Ok(Some(group)) = context.member.read_stale(move |state| Group::of(state, id)).await {
         memory.adapt(&group, Instant::now());
         // A member that is no longer the leader is stopped elsewhere.
         let is_healthy =
-            group.promotion.is_none() && pass(context, &group, &mut memory).await.unwrap_or(false);
+            group.promotion.is_none() && pass(&context, &group, &mut memory).await.unwrap_or(false);
         sleep(if is_healthy { PASS_EVERY } else { PASS_EVERY_ILL }).await;
     }
     context.troubles.set(About::Master(id), None);

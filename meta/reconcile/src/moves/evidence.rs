@@ -315,7 +315,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         new: &mut Link<N::Connection>,
     ) -> Result<Option<String>, Trouble> {
         let mut walk = Walk::begin(old).await?;
-        while let (_, Some(Page { database, mut keys })) = walk.next(old, Vec::new()).await? {
+        while let Some(Page { database, mut keys }) = walk.next(old).await? {
             keys.retain(|key| owner.has(plan, database, key));
             let ask = keys.iter().map(|key| vec![b"EXISTS".to_vec(), key.clone()]).collect();
             let answers = new.all_well_in(database, ask, CALL_MAX).await?;

@@ -71,8 +71,8 @@ struct Present {
 
 impl Present {
     async fn of<C: Connection>(link: &mut Link<C>) -> Result<Present, Trouble> {
-        let info = link.all_well(vec![request(&["INFO", "replication"])]).await?.pop();
-        Ok(Self::read(link, info))
+        let info = link.info(&["replication"]).await?;
+        Ok(Self::read(link, &info))
     }
 
     /// The same, followed by a write to database 0. A partial resynchronization does not report the
@@ -80,22 +80,20 @@ impl Present {
     async fn before_a_write<C: Connection>(link: &mut Link<C>) -> Result<Present, Trouble> {
         let ask = vec![request(&["EVAL", INFO_AND_WRITE, "1", WAIT_KEY])];
         let info = link.all_well_in(0, ask, CALL_MAX).await?.pop();
-        Ok(Self::read(link, info))
+        Ok(Self::read(link, &info.map(Value::into_text).unwrap_or_default()))
     }
 
-    fn read<C: Connection>(link: &Link<C>, info: Option<Value>) -> Present {
-        let info = info.and_then(Value::into_bytes).unwrap_or_default();
-        let info = String::from_utf8_lossy(&info);
+    fn read<C: Connection>(link: &Link<C>, info: &str) -> Present {
         // Redis before 4.0 uses the run id.
-        let id = match field(&info, "master_replid") {
+        let id = match field(info, "master_replid") {
             "" => link.run_id.clone(),
             id => id.to_owned(),
         };
         Present {
             id,
-            offset: field(&info, "master_repl_offset").parse().unwrap_or(0),
-            has_backlog: field(&info, "repl_backlog_active") == "1",
-            is_master: field(&info, "role") == "master",
+            offset: field(info, "master_repl_offset").parse().unwrap_or(0),
+            has_backlog: field(info, "repl_backlog_active") == "1",
+            is_master: field(info, "role") == "master",
         }
     }
 }

@@ -232,9 +232,7 @@ impl<C: Connection> Link<C> {
     ) -> Result<(), Trouble> {
         let secret = secret_of(password);
         let copy = self.copies(Some(&secret)).await?.fence();
-        let fence = self.all_well(vec![request(&["GET", FENCE_KEY])]).await?.pop();
-        let fence = fence.and_then(Value::into_bytes).unwrap_or_default();
-        let fence = String::from_utf8_lossy(&fence);
+        let fence = self.text(&["GET", FENCE_KEY]).await?;
         match copy.with_key(Fence::parse(FENCE_KEY, &fence, &secret), &self.run_id) {
             fence if fence.run != self.run_id => {}
             fence if fence.group == group => return Ok(()),
@@ -249,8 +247,7 @@ impl<C: Connection> Link<C> {
     /// Finds the connection's number by giving it a unique name, which still contains the term.
     async fn find_by_name(&mut self, own: &str) -> Result<(), Trouble> {
         let ask = vec![request(&["CLIENT", "SETNAME", own]), request(&["CLIENT", "LIST"])];
-        let list = self.all_well(ask).await?.pop().and_then(Value::into_bytes).unwrap_or_default();
-        let list = String::from_utf8_lossy(&list).into_owned();
+        let list = self.all_well(ask).await?.pop().map(Value::into_text).unwrap_or_default();
         let mut lines = list.lines().filter(|line| client_field(line, "name") == Some(own));
         let id = lines.next().and_then(|line| client_field(line, "id")?.parse().ok());
         self.id = id.ok_or_else(|| self.unfit("does not report the ids of its connections"))?;
@@ -341,9 +338,7 @@ impl<C: Connection> Link<C> {
 
     /// The connections on the server that belong to leaders before `term`.
     async fn older(&mut self, term: u64) -> Result<Vec<i64>, Trouble> {
-        let list = self.all_well(vec![request(&["CLIENT", "LIST"])]).await?.pop();
-        let list = list.and_then(Value::into_bytes).unwrap_or_default();
-        let list = String::from_utf8_lossy(&list).into_owned();
+        let list = self.text(&["CLIENT", "LIST"]).await?;
         Ok(list.lines().filter_map(|line| older_mover(line, term)).collect())
     }
 
@@ -402,8 +397,7 @@ impl<C: Connection> Link<C> {
     ) -> Result<(), Trouble> {
         self.select(database).await?;
         self.ahead += count;
-        let sent = self.connection.push(requests, patience.min(self.patience)).await;
-        sent.map_err(|error| self.lost(&error.to_string()))
+        self.push(requests, patience).await
     }
 
     /// Reads the answers to requests that were sent ahead. The server's errors are among them.
@@ -441,6 +435,12 @@ impl<C: Connection> Link<C> {
     /// Sends quick requests that must not fail.
     pub(super) async fn all_well(&mut self, requests: Vec<Request>) -> Result<Vec<Value>, Trouble> {
         self.all_well_in(self.database, requests, CALL_MAX).await
+    }
+
+    /// Sends one request that must succeed. Returns the text of its answer, or else an empty one.
+    pub(super) async fn text(&mut self, words: &[&str]) -> Result<String, Trouble> {
+        let answer = self.all_well(vec![request(words)]).await?.pop();
+        Ok(answer.map(Value::into_text).unwrap_or_default())
     }
 
     /// Sections of INFO, as one text. Servers before Redis 7.0 take one section per request.

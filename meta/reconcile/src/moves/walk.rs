@@ -31,9 +31,7 @@ pub(super) struct Walk {
 impl Walk {
     /// Starts a scan over the clients' keys.
     pub(super) async fn begin<C: Connection>(link: &mut Link<C>) -> Result<Walk, Trouble> {
-        let info = link.all_well(vec![request(&["INFO", "keyspace"])]).await?.pop();
-        let info = info.and_then(Value::into_bytes).unwrap_or_default();
-        let databases = databases(&String::from_utf8_lossy(&info));
+        let databases = databases(&link.info(&["keyspace"]).await?);
         let total = databases.iter().map(|(_, keys)| keys).sum();
         let databases = databases.into_iter().rev().collect();
         Ok(Walk { databases, cursor: b"0".to_vec(), total, told: 0 })
@@ -115,16 +113,16 @@ impl Walk {
         Ok(Page { database, keys })
     }
 
-    /// Sends `requests`, all for one database, and asks for the next page in the same batch.
+    /// Asks for the next page.
     pub(super) async fn next<C: Connection>(
         &mut self,
         link: &mut Link<C>,
-        requests: Vec<(u32, Request)>,
-    ) -> Result<(Vec<Value>, Option<Page>), Trouble> {
-        self.next_of(SCAN_COUNT, link, requests).await
+    ) -> Result<Option<Page>, Trouble> {
+        Ok(self.next_of(SCAN_COUNT, link, Vec::new()).await?.1)
     }
 
-    /// The same, with a SCAN over `count` buckets.
+    /// Sends `requests`, all for one database, and asks for the next page of `count` buckets in the
+    /// same batch.
     pub(super) async fn next_of<C: Connection>(
         &mut self,
         count: usize,

@@ -67,7 +67,7 @@ async fn weigh_slots<C: Connection>(
         let mut found = vec![SlotWeight::default(); SLOT_COUNT];
         let mut seen = 0;
         while walk.database() == Some(current) && seen < keys_max {
-            let page = walk.next(link, Vec::new()).await?.1.unwrap_or_default();
+            let page = walk.next(link).await?.unwrap_or_default();
             let answers = link.ask(size_requests(link.abilities, &page), MEASURE_MAX).await?;
             seen += page.keys.len() as u64;
             for (bytes, key) in sizes(link, answers)?.into_iter().zip(&page.keys) {
@@ -111,7 +111,7 @@ async fn sample_databases<N: Net>(
     let mut walk = Walk::begin(&mut link).await?;
     let mut samples: Vec<KeySample> = Vec::new();
     while let Some((database, total)) = walk.database() {
-        let (_, Some(page)) = walk.next(&mut link, Vec::new()).await? else { break };
+        let Some(page) = walk.next(&mut link).await? else { break };
         match samples.last_mut().filter(|sample| sample.database == database) {
             Some(sample) => sample.keys.extend(page.keys),
             None => samples.push(KeySample { database, total, keys: page.keys }),

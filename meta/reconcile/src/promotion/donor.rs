@@ -13,50 +13,44 @@ use super::{Attempt, still_prepared};
 use crate::Context;
 use crate::failover::gate::{self, Admission, Ground, Objection};
 use crate::failover::{act, observe};
-use crate::member::{Lost, Member};
+use crate::member::{AttemptError, Member};
 use crate::server::{Guard, Masters};
 
-/// Takes the next step towards a link from the target to its donor. The inner error says what is
-/// still missing.
+/// Takes the next step towards a link from the target to its donor. The error says what is still
+/// missing.
 pub(super) async fn connect<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
     attempt: &Attempt,
-) -> Result<Result<(), String>, Lost> {
+) -> Result<(), AttemptError> {
     let (donor, group, guard) = (view.source(), &view.servers, Guard::AtMost(view.epoch));
     let (Some(record), Some(target)) = (group.replica(donor), group.replica(&view.target)) else {
-        return Ok(Err(format!("{donor} is not a replica of the group")));
+        return Err(format!("{donor} is not a replica of the group").into());
     };
     let both =
         async { tokio::try_join!(context.servers.look(donor), context.servers.look(&view.target)) };
-    let (seen, of_target) = match attempt.in_time(both).await {
-        Ok(both) => both,
-        Err(reason) => return Ok(Err(reason)),
-    };
-    let admission = match Admission::of_chosen(donor, &seen, (&record.run_id, view.data)) {
-        Ok(admission) => admission,
-        Err(reason) => return Ok(Err(reason)),
-    };
+    let (seen, of_target) = attempt.in_time(both).await?;
+    let admission = Admission::of_chosen(donor, &seen, (&record.run_id, view.data))?;
     if of_target.is_linked_to(&seen) && seen.is_master() {
-        return Ok(Ok(()));
+        return Ok(());
     }
     let link = gate::replication_address(donor, &seen.facts);
     let waits = format!("{} has no link to {donor}, which has the last writes", view.target);
     if seen.let_in && link.as_ref() == Ok(&of_target.facts.master_addr) {
-        return Ok(Err(waits));
+        return Err(waits.into());
     }
     let expendable = match seen.is_master() && seen.let_in {
         true => {
             let rule = |facts: &_| gate::expendable(group, target, donor, Ground::CatchUp, facts);
             match observe::until(context, &mut observe::begin(context), rule).await? {
                 Ok(expendable) => Some(expendable),
-                Err(Objection::Wait(why) | Objection::Refuse(why)) => return Ok(Err(why)),
+                Err(Objection::Wait(why) | Objection::Refuse(why)) => return Err(why.into()),
             }
         }
         false => None,
     };
     if still_prepared(context, view).await?.is_none() {
-        return Ok(Err(waits));
+        return Err(waits.into());
     }
     let step = async {
         if let Some(target) = expendable {
@@ -65,5 +59,6 @@ pub(super) async fn connect<M: Member, S: Masters>(
         context.servers.follow(donor, None, guard).await?;
         act::admit(context, &admission, view.group, view.state_epoch).await
     };
-    Ok(attempt.in_time(step).await.and(Err(waits)))
+    attempt.in_time(step).await?;
+    Err(waits.into())
 }

@@ -55,7 +55,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::failover::act;
 use super::failover::decide::lineage::first_tick;
 use super::failover::gate::{Admission, Superseded};
-use super::member::{Lost, Member};
+use super::member::{AttemptError, Lost, Member};
 use super::moves::Shut;
 use super::server::{Guard, Marks, Masters, Seen, ServerError, Servers};
 use super::{Context, barriers, poll};
@@ -236,9 +236,10 @@ async fn prepared<M: Member, S: Masters>(
             return Ok(reason);
         }
     }
-    let reason = match hand_over(context, view, attempt, shut).await? {
+    let reason = match hand_over(context, view, attempt, shut).await {
         Ok(()) => return Ok(None),
-        Err(reason) => reason,
+        Err(AttemptError::Lost(lost)) => return Err(lost),
+        Err(AttemptError::Failed(reason)) => reason,
     };
     if Instant::now() >= attempt.deadline {
         return Ok(Some(reason));
@@ -247,36 +248,25 @@ async fn prepared<M: Member, S: Masters>(
     Ok(None)
 }
 
-/// Makes one attempt at the whole handover. The inner error is why this attempt failed.
+/// Makes one attempt at the whole handover.
 async fn hand_over<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
     attempt: &mut Attempt,
     shut: &Shut<'_>,
-) -> Result<Result<(), String>, Lost> {
-    let seen = match attempt.in_time(context.servers.look(&view.target)).await {
-        Ok(seen) => seen,
-        Err(reason) => {
-            // Another leader may have told the target to stop following.
-            attempt.told = true;
-            return Ok(Err(reason));
-        }
-    };
+) -> Result<(), AttemptError> {
+    let seen = attempt.in_time(context.servers.look(&view.target)).await;
+    // Another leader may have told a target that does not answer to stop following.
+    attempt.told |= seen.is_err();
+    let seen = seen?;
     if view.donor.is_some() && !view.is_detached(&seen) && seen.order() != view.epoch {
-        if let Err(reason) = donor::connect(context, view, attempt).await? {
-            return Ok(Err(reason));
-        }
-        let caught_up = catch_up(context, view, attempt).await;
-        return Ok(caught_up.and(Err(format!("{} is catching up", view.target))));
+        donor::connect(context, view, attempt).await?;
+        catch_up(context, view, attempt).await?;
+        return Err(format!("{} is catching up", view.target).into());
     }
-    let admission = match Admission::of_chosen(&view.target, &seen, (&view.target_run, view.data)) {
-        Ok(admission) => admission,
-        Err(reason) => return Ok(Err(reason)),
-    };
+    let admission = Admission::of_chosen(&view.target, &seen, (&view.target_run, view.data))?;
     if !view.is_detached(&seen) {
-        if let Err(reason) = keep_movers_off(context, view, attempt, shut).await {
-            return Ok(Err(reason));
-        }
+        keep_movers_off(context, view, attempt, shut).await?;
         let caught_up = match view.donor {
             Some(_) => Ok(()),
             None => catch_up(context, view, attempt).await,
@@ -284,16 +274,13 @@ async fn hand_over<M: Member, S: Masters>(
         let guard = match caught_up {
             Ok(()) => Guard::Exactly(view.epoch),
             Err(reason) if !view.is_failover || attempt.waits_for_last_write() => {
-                return Ok(Err(reason));
+                return Err(reason.into());
             }
             Err(_) => Guard::AtMost(view.epoch),
         };
-        let Some(view) = still_prepared(context, view).await? else { return Ok(Ok(())) };
+        let Some(view) = still_prepared(context, view).await? else { return Ok(()) };
         attempt.told = true;
-        let stop = context.servers.follow(&view.target, None, guard);
-        if let Err(reason) = attempt.in_time(stop).await {
-            return Ok(Err(reason));
-        }
+        attempt.in_time(context.servers.follow(&view.target, None, guard)).await?;
     }
     name_target(context, view, attempt, &admission).await
 }
@@ -332,22 +319,28 @@ async fn catch_up<M: Member, S: Servers>(
     if target.order() == view.epoch {
         return Ok(());
     }
-    let marks = Marks { fence: 0, order: view.epoch };
-    let held = attempt.in_time(context.servers.raise(view.source(), marks)).await?;
-    if held.order != view.epoch {
-        return Err(ServerError::Outranked {
-            address: view.source().clone(),
-            held: held.order,
-            order: view.epoch,
-        }
-        .to_string());
-    }
+    raise_order(context, attempt, view.source(), Marks { fence: 0, order: view.epoch }).await?;
     let behind = previous.facts.replication_offset.saturating_sub(target.facts.replication_offset);
     Err(format!(
         "{} has not caught up with {}: it was {behind} bytes behind when last asked",
         view.target,
         view.source()
     ))
+}
+
+/// Raises the marks of a server. Fails if it holds another order afterwards.
+async fn raise_order<M, S: Servers>(
+    context: &Context<M, S>,
+    attempt: &Attempt,
+    address: &str,
+    marks: Marks,
+) -> Result<(), String> {
+    let held = attempt.in_time(context.servers.raise(address, marks)).await?.order;
+    if held == marks.order {
+        return Ok(());
+    }
+    Err(ServerError::Outranked { address: address.to_owned(), held, order: marks.order }
+        .to_string())
 }
 
 /// Reads the state again. Returns the promotion if this member is the leader and the promotion is
@@ -367,28 +360,17 @@ async fn name_target<M: Member, S: Masters>(
     view: &View,
     attempt: &Attempt,
     admission: &Admission,
-) -> Result<Result<(), String>, Lost> {
-    let Some(view) = still_prepared(context, view).await? else { return Ok(Ok(())) };
-    let admitted = act::admit(context, admission, view.group, view.state_epoch);
-    if let Err(reason) = attempt.in_time(admitted).await {
-        return Ok(Err(reason));
-    }
+) -> Result<(), AttemptError> {
+    let Some(view) = still_prepared(context, view).await? else { return Ok(()) };
+    attempt.in_time(act::admit(context, admission, view.group, view.state_epoch)).await?;
     let marks = Marks { fence: view.state_epoch, order: view.seal() };
-    match attempt.in_time(context.servers.raise(&view.target, marks)).await {
-        Err(reason) => return Ok(Err(reason)),
-        Ok(held) if held.order != view.seal() => {
-            let (address, held) = (view.target.clone(), held.order);
-            let error = ServerError::Outranked { address, held, order: view.seal() };
-            return Ok(Err(error.to_string()));
-        }
-        Ok(_) => {}
-    }
+    raise_order(context, attempt, &view.target, marks).await?;
     if advance(context, &view, pb::PromoteStep::Finished, view.state_epoch).await? {
         let View { group, target, previous, .. } = view;
         let ms = attempt.began.elapsed().as_millis();
         tracing::info!("{target} serves group {group} in place of {previous}, after {ms} ms");
     }
-    Ok(Ok(()))
+    Ok(())
 }
 
 /// Proposes a step of the promotion, for a topology at `expect_epoch` (0 for any). Returns whether

@@ -118,7 +118,7 @@ pub(super) async fn add(
     let mut deadline = deadline::within(request.metadata(), MEMBERS_TIMEOUT);
     let has_deadline = request.metadata().contains_key("grpc-timeout");
     let api::AddMemberRequest { id, addr, wait_ms, call } = request.into_inner();
-    let address = codis_state::member_address(&addr).map_err(refused::by_rule)?;
+    let address = codis_state::canonical_address(&addr).map_err(refused::by_rule)?;
     admin::change::request_id(&call.clone().unwrap_or_default())?;
     let node = &serving.node;
     check_addition(&node.status().await?, id, &address)?;

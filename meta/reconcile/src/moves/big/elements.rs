@@ -9,7 +9,7 @@ use codis_replication::Command;
 use codis_replication::value::{Collection, expire_field};
 
 use super::chunk::Chunk;
-use super::{Noted, word};
+use super::{Noted, strings, word};
 use crate::redis::{Request, Value, request};
 
 /// How many elements are read again at a time.
@@ -227,9 +227,7 @@ impl Elements {
                 let page = answers.into_iter().next()?.into_items()?;
                 let [cursor, items] = <[Value; 2]>::try_from(page).ok()?;
                 self.cursor = cursor.into_bytes().filter(|cursor| cursor != b"0");
-                let items: Option<Vec<Vec<u8>>> =
-                    items.into_items()?.into_iter().map(Value::into_bytes).collect();
-                let items = items?;
+                let items = strings(items)?;
                 self.chunk.learn(items.iter().map(Vec::len).sum());
                 // Their times to live need a second request.
                 if self.field_ttl {
@@ -244,9 +242,7 @@ impl Elements {
 
     /// Removes popped members at one end of a sorted set, given the members that are there now.
     fn cut(&self, key: &[u8], end: &str, again: &[Vec<u8>], found: Value) -> Option<Request> {
-        let found: Option<Vec<Vec<u8>>> =
-            found.into_items()?.into_iter().map(Value::into_bytes).collect();
-        let found = found?;
+        let found = strings(found)?;
         let mut pairs: Vec<&[Vec<u8>]> = found.chunks_exact(2).collect();
         if end == "last" {
             pairs.reverse();

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use codis_replication::Command;
 
 use super::chunk::Chunk;
-use super::{Noted, count, word};
+use super::{Noted, count, strings, word};
 use crate::redis::{Request, Value, request};
 
 /// A change that the source has made.
@@ -189,10 +189,7 @@ impl List {
     ) -> Option<Vec<Request>> {
         let [len, before, behind] = <[Value; 3]>::try_from(answers).ok()?;
         let len = u64::try_from(len.integer()?).ok()?;
-        let elements = |answer: Value| -> Option<Vec<Vec<u8>>> {
-            answer.into_items()?.into_iter().map(Value::into_bytes).collect()
-        };
-        let (mut before, mut behind) = (elements(before)?, elements(behind)?);
+        let (mut before, mut behind) = (strings(before)?, strings(behind)?);
         let first = self.window.is_none();
         let window = self.window.get_or_insert(Window { behind: len, ..Window::default() });
         let mut writes = Vec::new();

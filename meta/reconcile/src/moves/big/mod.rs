@@ -202,6 +202,11 @@ fn count(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
+/// The items of an answer, if it is an array of strings.
+fn strings(answer: Value) -> Option<Vec<Vec<u8>>> {
+    answer.into_items()?.into_iter().map(Value::into_bytes).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use codis_replication::CommandStream;

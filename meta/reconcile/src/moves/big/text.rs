@@ -61,22 +61,16 @@ impl Text {
 
     pub(super) fn note(&mut self, command: &Command<'_>) -> Noted {
         let number = |place: usize| (command.len() > place).then(|| count(command.arg(place)))?;
-        let place = match &*word(command) {
-            "APPEND" => None,
-            "SETRANGE" => match number(2) {
-                Some(from) => Some(from..from + command.arg_len(3)),
-                None => return Noted::Lost,
-            },
-            "SETBIT" => match number(2) {
-                Some(bit) => Some(bit / 8..bit / 8 + 1),
-                None => return Noted::Lost,
-            },
-            "BITFIELD" => match bits(command) {
-                Some(place) => Some(place),
-                None => return Noted::Lost,
-            },
-            _ => return Noted::Lost,
+        let name = word(command);
+        let place = match &*name {
+            "SETRANGE" => number(2).map(|from| from..from + command.arg_len(3)),
+            "SETBIT" => number(2).map(|bit| bit / 8..bit / 8 + 1),
+            "BITFIELD" => bits(command),
+            _ => None,
         };
+        if place.is_none() && name != "APPEND" {
+            return Noted::Lost;
+        }
         self.grown = true;
         self.written.extend(place);
         if self.written.len() > PLACES_MAX {

@@ -78,8 +78,7 @@ impl<'a, M: Member, S: Servers, N: Net> Way<'a, M, S, N> {
 
     /// Fails if the target may evict keys, which may be why an operator has paused the moves.
     pub(super) async fn refuse_evicting_target(&mut self) -> Result<(), Trouble> {
-        let info = self.target.all_well(vec![request(&["INFO", "memory"])]).await?.pop();
-        let info = info.map(Value::into_text).unwrap_or_default();
+        let info = self.target.info(&["memory"]).await?;
         if field(&info, "maxmemory") == "0" || field(&info, "maxmemory_policy") == "noeviction" {
             return Ok(());
         }
@@ -103,8 +102,7 @@ impl<'a, M: Member, S: Servers, N: Net> Way<'a, M, S, N> {
         }
         // A new connection is accepted after those of earlier MIGRATEs, so it finds them.
         let mut link = self.mover.open(&self.migration.target).await?;
-        let list = link.all_well(vec![request(&["CLIENT", "LIST"])]).await?.pop();
-        let list = list.map(Value::into_text).unwrap_or_default();
+        let list = link.text(&["CLIENT", "LIST"]).await?;
         let kill = |id| request(&["CLIENT", "KILL", "ID", id]);
         link.all_well(list.lines().filter_map(of_migrate).map(kill).collect()).await?;
         let mark = request(&["EVAL", MARK, "1", CLEAN_KEY, target, &self.source.run_id]);

@@ -17,7 +17,6 @@ use codis_proto::meta::v1 as pb;
 use codis_state::{actions, identity, ranges};
 use futures_util::future::join_all;
 use pb::SlotStep;
-use pb::command::Change;
 use pb::slot_action::Phase;
 
 use super::exclusion::Moment;
@@ -160,7 +159,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 let _inside = enter()?;
                 // Proxies wait for this, even if the leader finds no keys.
                 way.clean().await?;
-                let (_, page) = walk.next(&mut way.source, Vec::new()).await?;
+                let page = walk.next(&mut way.source).await?;
                 let Page { database, mut keys } = page.unwrap_or_default();
                 keys.retain(|key| migration.has(key));
                 found += keys.len();
@@ -187,15 +186,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     ) -> Result<(), Lost> {
         for &phase_epoch in slots.values().collect::<BTreeSet<_>>() {
             let slots = slots.iter().filter(|(_, epoch)| **epoch == phase_epoch);
-            let change = pb::SlotActionAdvance {
-                slots: slots.map(|(slot, _)| *slot).collect(),
-                step: step.into(),
-                phase_epoch,
-                reason: reason.to_owned(),
-                targets: Vec::new(),
-                receipts: Vec::new(),
-            };
-            let _ = self.member.step(Change::SlotActionAdvance(change), 0).await?;
+            self.advance(&slots.map(|(slot, _)| *slot).collect(), step, phase_epoch, reason)
+                .await?;
         }
         Ok(())
     }
