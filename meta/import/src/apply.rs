@@ -19,7 +19,7 @@ use crate::lane::Lane;
 use crate::origin::Origin;
 use crate::wire::{is, is_any};
 use crate::write::write_copies;
-use crate::{ImportError, Shared};
+use crate::{ImportError, Result, Shared};
 use codis_replication::Command;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
@@ -106,7 +106,7 @@ impl Applier {
     /// # Errors
     /// The command empties a whole database. That cannot be repeated, because the target may have
     /// other keys there.
-    pub(crate) fn take(&mut self, command: &Command<'_>) -> Result<(), ImportError> {
+    pub(crate) fn take(&mut self, command: &Command<'_>) -> Result<()> {
         let meaning = self.commands.read(command, self.database);
         match meaning {
             Meaning::Nothing => return Ok(()),
@@ -254,7 +254,7 @@ impl Applier {
     }
 
     /// Sends the gathered commands, and copies the keys that must be copied again.
-    pub(crate) async fn flush(&mut self, origin: &mut Origin) -> Result<(), ImportError> {
+    pub(crate) async fn flush(&mut self, origin: &mut Origin) -> Result<()> {
         self.gathered = (0, 0);
         let began = Instant::now();
         for (database, batch) in mem::take(&mut self.batches) {
@@ -291,7 +291,7 @@ impl Applier {
         self.copy_keys(origin).await
     }
 
-    async fn run_fan_outs(&mut self) -> Result<(), ImportError> {
+    async fn run_fan_outs(&mut self) -> Result<()> {
         for args in mem::take(&mut self.fan_outs) {
             let shared = self.shared.clone();
             let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
@@ -301,7 +301,7 @@ impl Applier {
         Ok(())
     }
 
-    async fn copy_keys(&mut self, origin: &mut Origin) -> Result<(), ImportError> {
+    async fn copy_keys(&mut self, origin: &mut Origin) -> Result<()> {
         let mut databases: BTreeMap<u64, Vec<Vec<u8>>> = BTreeMap::new();
         for (database, key) in mem::take(&mut self.again) {
             databases.entry(database).or_default().push(key);

@@ -1,9 +1,9 @@
 //! What the target's servers report at the start and at the end of an import, and how much must be
 //! compared as a result.
 
-use crate::ImportError;
 use crate::compare::Depth;
 use crate::lane::Lane;
+use crate::{ImportError, Result};
 use codis_client::Value;
 use codis_conventions::info::{field, fields, keyspace, part};
 use serde::{Deserialize, Serialize};
@@ -52,7 +52,7 @@ pub(crate) struct Doubt {
 
 impl Census {
     /// Asks every master. `None` if one does not tell.
-    pub(crate) async fn take(lane: &mut Lane) -> Result<Option<Self>, ImportError> {
+    pub(crate) async fn take(lane: &mut Lane) -> Result<Option<Self>> {
         let slots = lane.call(0, &[b"SLOTSMAPPING"]).await?.into_list();
         let master = |slot: Value| slot.into_list().into_iter().nth(1)?.into_bytes();
         let mut masters: BTreeSet<Vec<u8>> = slots.into_iter().filter_map(master).collect();

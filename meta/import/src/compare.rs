@@ -1,11 +1,11 @@
 //! Compares keys of the target with what they should be.
 
-use crate::ImportError;
 use crate::expiry::now_ms;
 use crate::lane::Lane;
 use crate::large;
 use crate::wire::Pipeline;
 use crate::write::Item;
+use crate::{ImportError, Result};
 use codis_client::Value;
 use codis_replication::value::{Digest, Digester};
 use codis_replication::{Kind, payload};
@@ -174,7 +174,7 @@ pub(crate) async fn compare(
     database: u64,
     keys: Vec<Wanted>,
     is_strict: bool,
-) -> Result<Vec<Different>, ImportError> {
+) -> Result<Vec<Different>> {
     let in_pieces = |key: &Wanted| key.digest.and_then(|it| it.collection).filter(|_| key.is_large);
     let mut questions = Pipeline::default();
     for key in &keys {
@@ -227,7 +227,7 @@ pub(crate) async fn exist<T: AsRef<[u8]>>(
     lane: &mut Lane,
     database: u64,
     keys: &[T],
-) -> Result<Vec<bool>, ImportError> {
+) -> Result<Vec<bool>> {
     let mut found = Vec::with_capacity(keys.len());
     for some in keys.chunks(1000) {
         let mut questions = Pipeline::default();

@@ -1,9 +1,9 @@
 //! Finds all masters of a Redis Cluster from one of its nodes.
 
-use crate::ImportError;
 use crate::origin::Origin;
 use crate::server::Server;
 use crate::wire;
+use crate::{ImportError, Result};
 use codis_client::Value;
 use codis_service::tls;
 use std::io;
@@ -13,7 +13,7 @@ use std::io;
 ///
 /// # Errors
 /// A server does not answer, or its cluster has no slots.
-pub async fn discover(named: Vec<Server>) -> Result<Vec<Server>, ImportError> {
+pub async fn discover(named: Vec<Server>) -> Result<Vec<Server>> {
     let mut found: Vec<Server> = Vec::new();
     for server in named {
         // A running import retries. Before it starts, an error most likely means a wrong address or
@@ -45,12 +45,12 @@ pub async fn discover(named: Vec<Server>) -> Result<Vec<Server>, ImportError> {
 ///
 /// # Errors
 /// No proxy accepts a connection. The error is that of the last proxy tried.
-pub async fn check_target(proxies: &[Server]) -> Result<(), ImportError> {
+pub async fn check_target(proxies: &[Server]) -> Result<()> {
     first_proxy(proxies).await.map(drop)
 }
 
 /// The first proxy that accepts a connection.
-pub(crate) async fn first_proxy(proxies: &[Server]) -> Result<&Server, ImportError> {
+pub(crate) async fn first_proxy(proxies: &[Server]) -> Result<&Server> {
     let mut last = ImportError::Target("there is no proxy".to_owned());
     for proxy in proxies {
         match greet(proxy).await {
@@ -91,7 +91,7 @@ async fn greet(server: &Server) -> io::Result<()> {
     wire::good(wire::call(&mut wire::connect(server).await?, &[b"PING"]).await?).map(drop)
 }
 
-async fn masters(server: &Server, origin: &mut Origin) -> Result<Vec<Server>, ImportError> {
+async fn masters(server: &Server, origin: &mut Origin) -> Result<Vec<Server>> {
     let slots = origin.call(&[b"CLUSTER", b"SLOTS"]).await?.into_list();
     let masters: Vec<Server> =
         slots.into_iter().filter_map(|range| master(range, server)).collect();

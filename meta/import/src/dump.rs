@@ -3,10 +3,10 @@
 use crate::lane::Lane;
 use crate::origin::Origin;
 use crate::write::write_copies;
-use crate::{ImportError, Shared, functions};
+use crate::{Result, Shared, functions};
 
 /// Copies every key that exists all the while.
-pub(crate) async fn copy_all(shared: &Shared, origin: &mut Origin) -> Result<(), ImportError> {
+pub(crate) async fn copy_all(shared: &Shared, origin: &mut Origin) -> Result<()> {
     let mut lane = Lane::new(shared.proxies.clone(), 0);
     for code in origin.libraries().await? {
         functions::load(&mut lane, shared, code.as_bytes()).await?;

@@ -6,6 +6,9 @@ use codis_conventions::text::count;
 use std::io;
 use std::path::Path;
 
+/// The result of a step of an import.
+pub type Result<T, E = ImportError> = std::result::Result<T, E>;
+
 /// Why an import failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {

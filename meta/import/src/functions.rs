@@ -1,7 +1,7 @@
 //! Function libraries and scripts, which belong to no key.
 
 use crate::lane::Lane;
-use crate::{ImportError, OnConflict, Shared};
+use crate::{OnConflict, Result, Shared};
 use codis_client::Value;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 const SHOWN_BYTES: usize = 100;
 
 /// Loads a library of a snapshot.
-pub(crate) async fn load(lane: &mut Lane, shared: &Shared, code: &[u8]) -> Result<(), ImportError> {
+pub(crate) async fn load(lane: &mut Lane, shared: &Shared, code: &[u8]) -> Result<()> {
     // Unlike keys, a library that is there with other code may be the target's own.
     match shared.on_conflict {
         OnConflict::Replace => run(lane, shared, &[b"FUNCTION", b"LOAD", b"REPLACE", code]).await,
@@ -21,11 +21,7 @@ pub(crate) async fn load(lane: &mut Lane, shared: &Shared, code: &[u8]) -> Resul
 ///
 /// All masters of a Redis Cluster have the same libraries, and clients send such commands to each.
 /// So it is no problem if another source has changed the target in the same way before.
-pub(crate) async fn run(
-    lane: &mut Lane,
-    shared: &Shared,
-    args: &[&[u8]],
-) -> Result<(), ImportError> {
+pub(crate) async fn run(lane: &mut Lane, shared: &Shared, args: &[&[u8]]) -> Result<()> {
     let Value::Error(error) = lane.call(0, args).await? else {
         return Ok(());
     };
@@ -48,7 +44,7 @@ pub(crate) async fn run(
 }
 
 /// Whether the target has a library with this code.
-async fn is_loaded(lane: &mut Lane, code: &[u8]) -> Result<bool, ImportError> {
+async fn is_loaded(lane: &mut Lane, code: &[u8]) -> Result<bool> {
     // It begins with `#!lua name=NAME`.
     let mut words = first_line(code).split(u8::is_ascii_whitespace);
     let Some(name) = words.find_map(|word| word.strip_prefix(b"name=")) else {

@@ -1,7 +1,7 @@
 //! A list of keys in a temporary file, so that its length does not matter for the memory.
 
-use crate::ImportError;
 use crate::expiry::hash;
+use crate::{ImportError, Result};
 use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Seek as _, Write as _};
@@ -29,7 +29,7 @@ impl KeyLog {
         self.file.is_none()
     }
 
-    pub(crate) fn add(&mut self, database: u64, key: &[u8]) -> Result<(), ImportError> {
+    pub(crate) fn add(&mut self, database: u64, key: &[u8]) -> Result<()> {
         if self.recent.len() == RECENT_MAX {
             self.recent.clear();
         }
@@ -48,7 +48,7 @@ impl KeyLog {
     }
 
     /// Ends the list, to read it.
-    pub(crate) fn into_keys(self) -> Result<Keys, ImportError> {
+    pub(crate) fn into_keys(self) -> Result<Keys> {
         let rewound = self.file.map(|file| {
             let mut file = file.into_inner()?;
             file.rewind().map(|()| BufReader::new(file))
@@ -72,7 +72,7 @@ pub(crate) struct Keys {
 
 impl Keys {
     /// The next keys; `None` at the end.
-    pub(crate) fn batch(&mut self) -> Result<Option<Batch>, ImportError> {
+    pub(crate) fn batch(&mut self) -> Result<Option<Batch>> {
         self.read_batch().map_err(|error| ImportError::no_room(&self.folder, &error))
     }
 

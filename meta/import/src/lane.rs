@@ -1,9 +1,9 @@
 //! A connection to the product, which switches to another proxy when it is lost.
 
-use crate::ImportError;
 use crate::server::Server;
 use crate::wire::{self, Pipeline, VALUES_BYTES_MAX};
 use crate::write::passing;
+use crate::{ImportError, Result};
 use codis_client::{Socket, Value};
 use std::io;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// The replies to several requests, in their order.
-pub(crate) type Replies = Result<Vec<Value>, ImportError>;
+pub(crate) type Replies = Result<Vec<Value>>;
 
 /// One connection at a time, to one of the proxies.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ impl Lane {
         &mut self,
         database: u64,
         requests: &Pipeline,
-    ) -> Result<Result<Vec<Value>, Lost>, ImportError> {
+    ) -> Result<Result<Vec<Value>, Lost>> {
         let (wire, count) = (self.ready(database).await?, requests.count);
         wire.limit_replies(VALUES_BYTES_MAX);
         let mut answered = Vec::with_capacity(count);
@@ -75,11 +75,7 @@ impl Lane {
     }
 
     /// Sends one request that may run twice.
-    pub(crate) async fn call(
-        &mut self,
-        database: u64,
-        args: &[&[u8]],
-    ) -> Result<Value, ImportError> {
+    pub(crate) async fn call(&mut self, database: u64, args: &[&[u8]]) -> Result<Value> {
         Ok(self.ask(database, &Pipeline::of(args)).await?.pop().unwrap_or(Value::Nil))
     }
 
@@ -104,7 +100,7 @@ impl Lane {
 
     /// The connection, with this database selected. A refused SELECT is always an error, because
     /// the following requests would go to another database.
-    async fn ready(&mut self, database: u64) -> Result<&mut Socket, ImportError> {
+    async fn ready(&mut self, database: u64) -> Result<&mut Socket> {
         let give_up = Instant::now() + PATIENCE;
         loop {
             let why = match self.try_ready(database).await {

@@ -1,6 +1,6 @@
 //! Writes and reads large keys in pieces, so that no server is blocked for long.
 
-use crate::ImportError;
+use crate::Result;
 use crate::lane::Lane;
 use crate::wire::{Pipeline, scanned};
 use crate::write::Item;
@@ -27,7 +27,7 @@ pub(crate) fn is_large(kind: Kind, bytes: usize) -> bool {
 }
 
 /// The result of a write. The inner error says why this key cannot be written.
-pub(crate) type Written = Result<Result<(), String>, ImportError>;
+pub(crate) type Written = Result<Result<(), String>>;
 
 /// Writes one key while its value arrives. Whatever the target has under its name is replaced.
 #[derive(Debug)]
@@ -138,7 +138,7 @@ pub(crate) async fn write_stream(
     lane: &mut Lane,
     database: u64,
     item: &Item,
-) -> Result<Option<Result<(), String>>, ImportError> {
+) -> Result<Option<Result<(), String>>> {
     let Some((frame, mut rest)) = item.payload.as_deref().and_then(SplitStream::of) else {
         return Ok(None);
     };
@@ -181,7 +181,7 @@ pub(crate) async fn write_item(
     lane: &mut Lane,
     database: u64,
     item: &Item,
-) -> Result<Option<Result<(), String>>, ImportError> {
+) -> Result<Option<Result<(), String>>> {
     let Some((kind, value)) = item.payload.as_deref().and_then(payload::open) else {
         return Ok(None);
     };
@@ -204,7 +204,7 @@ pub(crate) async fn read(
     (database, key): (u64, &[u8]),
     collection: Collection,
     mut visit: impl FnMut(Vec<Element>),
-) -> Result<bool, ImportError> {
+) -> Result<bool> {
     let (command, count) = (collection.read_command().as_bytes(), PIECE_ELEMENTS.to_string());
     let (mut cursor, mut from, mut has_times) =
         (Some(b"0".to_vec()), 0, collection == Collection::Hash);
@@ -257,7 +257,7 @@ pub(crate) async fn digest(
     place: (u64, &[u8]),
     collection: Collection,
     horizon_ms: u64,
-) -> Result<Option<Digest>, ImportError> {
+) -> Result<Option<Digest>> {
     let mut digest = Digest::of_empty(collection);
     let add = |piece: Vec<Element>| piece.iter().for_each(|it| digest.add(it, horizon_ms));
     Ok(read(lane, place, collection, add).await?.then_some(digest))

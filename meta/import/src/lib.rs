@@ -56,7 +56,7 @@ mod write;
 
 pub use compare::Differences;
 pub use discover::{check_target, discover};
-pub use error::ImportError;
+pub use error::{ImportError, Result};
 pub use file::import_file;
 pub use progress::{Phase, Progress, Seen, SourceProgress, printable};
 pub use scope::Scope;
@@ -129,7 +129,7 @@ impl Settings {
     }
 
     /// Checks the rights at the first proxy that answers, and counts the target's keys.
-    async fn prepare_target(&self) -> Result<Option<Census>, ImportError> {
+    async fn prepare_target(&self) -> Result<Option<Census>> {
         let proxy = discover::first_proxy(&self.proxies).await?;
         rights::check(proxy, Side::Target, self.scope.takes_all()).await.map_err(|error| {
             ImportError::Proxy { address: proxy.address.clone(), why: error.to_string() }
@@ -220,7 +220,7 @@ pub async fn import(
     settings: &Settings,
     progress: Arc<Progress>,
     stop: watch::Receiver<bool>,
-) -> Result<Outcome, ImportError> {
+) -> Result<Outcome> {
     // The folder may be needed only hours later.
     let folder = &settings.folder;
     tempfile::tempfile_in(folder).map_err(|error| ImportError::no_room(folder, &error))?;
@@ -302,7 +302,7 @@ pub async fn import(
     Ok(outcome)
 }
 
-fn save_state(shared: &Shared, settings: &Settings) -> Result<(), ImportError> {
+fn save_state(shared: &Shared, settings: &Settings) -> Result<()> {
     // In this order, because all keys that were skipped before a position must be known there.
     let mut state = shared.state.lock().clone();
     // Read later than the positions, so that no problem before them is missing.

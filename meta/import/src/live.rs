@@ -12,7 +12,7 @@ use crate::source::Source;
 use crate::state::Position;
 use crate::target::Target;
 use crate::write::Existing;
-use crate::{ImportError, Outcome, Shared, dump};
+use crate::{ImportError, Outcome, Result, Shared, dump};
 use codis_replication::link::{LinkError, LinkEvent, Start};
 use codis_replication::rdb::Event;
 use std::sync::Arc;
@@ -98,7 +98,7 @@ impl Lag {
 
 impl Live {
     /// Runs until told to stop. `from` is the position of an earlier import.
-    pub(crate) async fn run(mut self, from: Option<Position>) -> Result<Ended, ImportError> {
+    pub(crate) async fn run(mut self, from: Option<Position>) -> Result<Ended> {
         let target = Target::of(&self.shared.proxies).await;
         let target = target.map_err(|error| ImportError::Target(error.to_string()))?;
         let mut origin = target.connect(&self.server).await.map_err(|why| self.failed(why))?;
@@ -165,7 +165,7 @@ impl Live {
         source: &Arc<Source>,
         start: Start,
         since: Option<&str>,
-    ) -> Result<Feed, ImportError> {
+    ) -> Result<Feed> {
         let give_up = Instant::now() + PATIENCE;
         loop {
             match Feed::open(source, start.clone(), &self.shared.folder).await {
@@ -186,11 +186,7 @@ impl Live {
     }
 
     /// Copies the snapshot, and sets the `database` that is selected after it.
-    async fn snapshot(
-        &mut self,
-        feed: &mut Feed,
-        database: &mut u64,
-    ) -> Result<Copied, ImportError> {
+    async fn snapshot(&mut self, feed: &mut Feed, database: &mut u64) -> Result<Copied> {
         let existing = if self.shared.is_resumed { Existing::Outdated } else { Existing::Conflict };
         let mut snapshot = Snapshot::new(self.shared.clone(), self.server.database, existing);
         loop {
@@ -231,7 +227,7 @@ impl Live {
         applier: &mut Applier,
         origin: &mut Origin,
         slots: Option<String>,
-    ) -> Result<Outcome, ImportError> {
+    ) -> Result<Outcome> {
         let mut stopping = Stopping::No;
         let mut looked: Option<Instant> = None;
         let (mut lag, mut slots_checked) = (Lag::default(), Instant::now());
@@ -288,7 +284,7 @@ impl Live {
         feed: &mut Feed,
         applier: &mut Applier,
         origin: &mut Origin,
-    ) -> Result<bool, ImportError> {
+    ) -> Result<bool> {
         let mut is_idle = false;
         while !applier.is_full() && !is_idle {
             match feed.link.next().map_err(|error| self.failed(error))? {
@@ -309,7 +305,7 @@ impl Live {
         (offset, is_idle): (u64, bool),
         applier: &Applier,
         origin: &mut Origin,
-    ) -> Result<Stopping, ImportError> {
+    ) -> Result<Stopping> {
         Ok(match stopping {
             Stopping::No if *self.stop.borrow() => Stopping::UpTo(origin.offset().await?),
             Stopping::UpTo(end) if offset >= end => {

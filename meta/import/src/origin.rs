@@ -1,7 +1,6 @@
 //! Asks a source for what its stream does not contain: the positions of keys in commands, and the
 //! current value of a key.
 
-use crate::ImportError;
 use crate::census::Count;
 use crate::commands::Commands;
 use crate::expiry::now_ms;
@@ -10,6 +9,7 @@ use crate::server::Server;
 use crate::source::{Source, histories_in, master_in, offset_in, slots_in};
 use crate::wire::{self, Pipeline, VALUES_BYTES_MAX, good, scanned};
 use crate::write::{Item, passing};
+use crate::{ImportError, Result};
 use codis_client::{Socket, Value};
 use codis_conventions::info::{field, keyspace, part};
 use codis_replication::link::Temporary;
@@ -150,7 +150,7 @@ impl Origin {
         Ok(replies)
     }
 
-    pub(crate) async fn call(&mut self, args: &[&[u8]]) -> Result<Value, ImportError> {
+    pub(crate) async fn call(&mut self, args: &[&[u8]]) -> Result<Value> {
         let reply = self.run(&Pipeline::of(args)).await?.pop().unwrap_or(Value::Nil);
         good(reply).map_err(|error| self.failed(format!("{}: {error}", args[0].escape_ascii())))
     }
@@ -171,18 +171,14 @@ impl Origin {
         &mut self,
         database: u64,
         cursor: &[u8],
-    ) -> Result<(Option<Vec<u8>>, Vec<Vec<u8>>), ImportError> {
+    ) -> Result<(Option<Vec<u8>>, Vec<Vec<u8>>)> {
         let scan = Pipeline::of(&[b"SCAN", cursor, b"COUNT", b"500"]);
         let reply = good(self.ask(database, &scan).await?.pop().unwrap_or(Value::Nil));
         reply.map(scanned).map_err(|error| self.failed(format!("SCAN: {error}")))
     }
 
     /// Which of these keys exist.
-    pub(crate) async fn exist(
-        &mut self,
-        database: u64,
-        keys: &[Vec<u8>],
-    ) -> Result<Vec<bool>, ImportError> {
+    pub(crate) async fn exist(&mut self, database: u64, keys: &[Vec<u8>]) -> Result<Vec<bool>> {
         let mut found = Vec::with_capacity(keys.len());
         for some in keys.chunks(1000) {
             let mut questions = Pipeline::default();
@@ -194,14 +190,14 @@ impl Origin {
     }
 
     /// The databases that are copied and have keys, with their counts.
-    pub(crate) async fn counts(&mut self) -> Result<Vec<(u64, Count)>, ImportError> {
+    pub(crate) async fn counts(&mut self) -> Result<Vec<(u64, Count)>> {
         let info = self.call(&[b"INFO", b"keyspace"]).await?.into_text();
         let copied = keyspace(&info).filter(|(database, _)| self.has(*database));
         Ok(copied.map(|(database, counts)| (database, Count::parse(counts))).collect())
     }
 
     /// Whether any key or field has a time to live.
-    pub(crate) async fn has_expiring(&mut self) -> Result<bool, ImportError> {
+    pub(crate) async fn has_expiring(&mut self) -> Result<bool> {
         let info = self.call(&[b"INFO", b"keyspace"]).await?.into_text();
         let names = ["expires", "subexpiry", "keys_with_volatile_items"];
         let has = |counts| names.iter().filter_map(|name| part(counts, name)).any(|it| it != "0");
@@ -209,13 +205,13 @@ impl Origin {
     }
 
     /// The replication ids under which it continues a link.
-    pub(crate) async fn histories(&mut self) -> Result<Vec<String>, ImportError> {
+    pub(crate) async fn histories(&mut self) -> Result<Vec<String>> {
         let info = self.call(&[b"INFO", b"replication"]).await?.into_text();
         Ok(histories_in(&info).map(str::to_owned).collect())
     }
 
     /// The slots of its shard; `None` unless it is a node of a Redis Cluster.
-    pub(crate) async fn slots(&mut self) -> Result<Option<String>, ImportError> {
+    pub(crate) async fn slots(&mut self) -> Result<Option<String>> {
         if !self.is_cluster().await? {
             return Ok(None);
         }
@@ -223,7 +219,7 @@ impl Origin {
     }
 
     /// The code of its function libraries.
-    pub(crate) async fn libraries(&mut self) -> Result<Vec<String>, ImportError> {
+    pub(crate) async fn libraries(&mut self) -> Result<Vec<String>> {
         let libraries = self.call(&[b"FUNCTION", b"LIST", b"WITHCODE"]).await?.into_list();
         Ok(libraries
             .into_iter()
@@ -231,25 +227,25 @@ impl Origin {
             .collect())
     }
 
-    pub(crate) async fn commands(&mut self) -> Result<Commands, ImportError> {
+    pub(crate) async fn commands(&mut self) -> Result<Commands> {
         Ok(Commands::new(self.call(&[b"COMMAND"]).await?))
     }
 
     /// The settings to change while the source begins a snapshot. Since Redis 7.0 it waits 5 s for
     /// more replicas before that. Empty if it does not wait, or does not tell its settings.
-    pub(crate) async fn snapshot_settings(&mut self) -> Result<Vec<Temporary>, ImportError> {
+    pub(crate) async fn snapshot_settings(&mut self) -> Result<Vec<Temporary>> {
         let ask = Pipeline::of(&[b"CONFIG", b"GET", b"repl-diskless-sync*"]);
         Ok(without_delay(&self.run(&ask).await?.pop().map(Value::into_texts).unwrap_or_default()))
     }
 
     /// The current offset of the source's stream.
-    pub(crate) async fn offset(&mut self) -> Result<u64, ImportError> {
+    pub(crate) async fn offset(&mut self) -> Result<u64> {
         let info = self.call(&[b"INFO", b"replication"]).await?.into_text();
         offset_in(&info).ok_or_else(|| self.failed(NO_OFFSET))
     }
 
     /// Learns which servers may replace the source: its replicas, and those of its master.
-    pub(crate) async fn find_peers(&mut self) -> Result<(), ImportError> {
+    pub(crate) async fn find_peers(&mut self) -> Result<()> {
         let info = self.call(&[b"INFO", b"replication"]).await?.into_text();
         self.source.note(&info);
         if let Some(master) = master_in(&info) {
@@ -261,7 +257,7 @@ impl Origin {
     }
 
     /// The current state of the source's stream.
-    pub(crate) async fn present(&mut self) -> Result<Present, ImportError> {
+    pub(crate) async fn present(&mut self) -> Result<Present> {
         let info = self.call(&[b"INFO"]).await?.into_text();
         self.evicted = field(&info, "evicted_keys").map(str::to_owned);
         // Before Redis 4.0, the id is that of the process.
@@ -292,17 +288,14 @@ impl Origin {
     }
 
     /// Whether it has evicted keys since the end of the import. Reads can cause that.
-    pub(crate) async fn has_evicted(&mut self) -> Result<bool, ImportError> {
+    pub(crate) async fn has_evicted(&mut self) -> Result<bool> {
         let Some(before) = self.evicted.clone() else { return Ok(false) };
         let info = self.call(&[b"INFO", b"stats"]).await?.into_text();
         Ok(field(&info, "evicted_keys").is_some_and(|now| now != before))
     }
 
     /// The keys of a command according to the source; `None` if it cannot tell.
-    pub(crate) async fn keys_of(
-        &mut self,
-        args: &[Vec<u8>],
-    ) -> Result<Option<Vec<Vec<u8>>>, ImportError> {
+    pub(crate) async fn keys_of(&mut self, args: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>> {
         let mut whole: Vec<&[u8]> = vec![b"COMMAND", b"GETKEYS"];
         whole.extend(args.iter().map(Vec::as_slice));
         Ok(match self.run(&Pipeline::of(&whole)).await?.pop() {
@@ -314,7 +307,7 @@ impl Origin {
     }
 
     /// Whether it is a node of a Redis Cluster.
-    pub(crate) async fn is_cluster(&mut self) -> Result<bool, ImportError> {
+    pub(crate) async fn is_cluster(&mut self) -> Result<bool> {
         if let Some(known) = self.is_cluster {
             return Ok(known);
         }
@@ -337,7 +330,7 @@ impl Origin {
         &mut self,
         database: u64,
         keys: &mut Vec<Vec<u8>>,
-    ) -> Result<Vec<Copy>, ImportError> {
+    ) -> Result<Vec<Copy>> {
         let some = keys.split_off(keys.len().saturating_sub(self.keys));
         // In a cluster, a transaction may only have keys of one slot.
         let at_once = if self.is_cluster().await? { 1 } else { some.len().max(1) };
@@ -380,11 +373,7 @@ impl Origin {
     }
 
     /// Runs transactions that read values, and returns the replies to EXEC.
-    async fn read(
-        &mut self,
-        database: u64,
-        reads: &Pipeline,
-    ) -> Result<Vec<Vec<Value>>, ImportError> {
+    async fn read(&mut self, database: u64, reads: &Pipeline) -> Result<Vec<Vec<Value>>> {
         self.expects_values = true;
         let replies = self.ask(database, reads).await;
         self.expects_values = false;

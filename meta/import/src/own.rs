@@ -5,7 +5,7 @@
 
 use crate::lane::Lane;
 use crate::wire::scanned;
-use crate::{ImportError, Settings};
+use crate::{ImportError, Result, Settings};
 use codis_conventions::info::keyspace;
 use crc_fast::{CrcAlgorithm, Digest};
 use std::io::ErrorKind;
@@ -42,7 +42,7 @@ impl OwnKeys {
     }
 
     /// Lists the keys that the import may write, and saves them.
-    pub(crate) async fn scan(settings: &Settings) -> Result<Self, ImportError> {
+    pub(crate) async fn scan(settings: &Settings) -> Result<Self> {
         let (mut lane, mut hashes) = (Lane::new(settings.proxies.clone().into(), 0), Vec::new());
         let info =
             ImportError::of_target(lane.call(0, &[b"INFO", b"keyspace"]).await?)?.into_text();
@@ -77,7 +77,7 @@ impl OwnKeys {
     }
 
     /// Those that an earlier import has saved.
-    pub(crate) fn load(settings: &Settings) -> Result<Self, ImportError> {
+    pub(crate) fn load(settings: &Settings) -> Result<Self> {
         match std::fs::read(path(settings)) {
             Ok(bytes) => {
                 Ok(Self::new(bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect()))

@@ -9,7 +9,7 @@ use crate::key_log::KeyLog;
 use crate::lane::Lane;
 use crate::origin::Origin;
 use crate::verify::Verifier;
-use crate::{ImportError, OnConflict, Shared};
+use crate::{ImportError, OnConflict, Result, Shared};
 
 /// How much must be compared. `copied` are the keys that the target should have gained, or `None`
 /// if their number is unknown.
@@ -17,7 +17,7 @@ pub(crate) async fn doubt(
     lane: &mut Lane,
     shared: &Shared,
     copied: Option<&Counts>,
-) -> Result<Option<Doubt>, ImportError> {
+) -> Result<Option<Doubt>> {
     let (before, now) = (shared.census.as_ref(), Census::take(lane).await?);
     let shortfall = || now.as_ref()?.shortfall(before?, copied?);
     Ok(Census::losses(before, now.as_ref()).or_else(shortfall))
@@ -45,7 +45,7 @@ pub(crate) fn note_other_keys(shared: &Shared) {
 }
 
 /// The result of the comparison.
-pub(crate) fn verdict(differences: Differences, doubt: Option<Doubt>) -> Result<(), ImportError> {
+pub(crate) fn verdict(differences: Differences, doubt: Option<Doubt>) -> Result<()> {
     match differences.count {
         0 => Ok(()),
         _ => Err(ImportError::Differs { differences, cause: doubt.map(|doubt| doubt.why) }),
@@ -54,10 +54,7 @@ pub(crate) fn verdict(differences: Differences, doubt: Option<Doubt>) -> Result<
 
 /// Compares the target with sources whose clients have stopped. Each comes with the keys whose
 /// writes had an unexpected reply.
-pub(crate) async fn sources(
-    shared: &Shared,
-    sources: Vec<(Origin, KeyLog)>,
-) -> Result<(), ImportError> {
+pub(crate) async fn sources(shared: &Shared, sources: Vec<(Origin, KeyLog)>) -> Result<()> {
     let (mut origins, suspects): (Vec<Origin>, Vec<KeyLog>) = sources.into_iter().unzip();
     if !shared.own.are_replaced() {
         note_other_keys(shared);

@@ -4,7 +4,7 @@ use crate::functions;
 use crate::lane::Lane;
 use crate::large::{Large, is_large};
 use crate::write::{Existing, Item, VALUE_BYTES_MAX, may_write, too_large, write, wrote_large};
-use crate::{ImportError, Shared};
+use crate::{ImportError, Result, Shared};
 use codis_replication::rdb::{Event, Key, Kind};
 use codis_replication::{payload, rewrite};
 use std::mem;
@@ -30,7 +30,7 @@ pub(crate) struct Snapshot {
     /// Changes the times of fields.
     pub(crate) field_time: Option<fn(u64) -> u64>,
     idle: Vec<Lane>,
-    at_work: JoinSet<(Lane, Result<(), ImportError>)>,
+    at_work: JoinSet<(Lane, Result<()>)>,
     /// The key whose value is being read.
     open: Option<(Kind, u64, Item)>,
     /// That key, once it has turned out to be large.
@@ -179,7 +179,7 @@ impl Snapshot {
     }
 
     /// Sends the gathered keys as soon as a connection is free.
-    pub(crate) async fn flush(&mut self) -> Result<(), ImportError> {
+    pub(crate) async fn flush(&mut self) -> Result<()> {
         for code in mem::take(&mut self.functions) {
             let mut lane = self.free_lane().await?;
             functions::load(&mut lane, &self.shared, &code).await?;
@@ -213,11 +213,7 @@ impl Snapshot {
     }
 
     /// Writes what has arrived of a large key. Returns it unless that was the end of it.
-    async fn write_pieces(
-        &self,
-        lane: &mut Lane,
-        pieces: Pieces,
-    ) -> Result<Option<Pieces>, ImportError> {
+    async fn write_pieces(&self, lane: &mut Lane, pieces: Pieces) -> Result<Option<Pieces>> {
         let Pieces { mut large, written, is_whole } = pieces;
         let (database, name) = (large.database, large.item.name.clone());
         if written == 0 && !may_write(lane, &self.shared, (database, &name), self.existing).await? {
@@ -234,7 +230,7 @@ impl Snapshot {
     }
 
     /// Sends everything, and waits until it is written.
-    pub(crate) async fn finish(mut self) -> Result<(), ImportError> {
+    pub(crate) async fn finish(mut self) -> Result<()> {
         while !self.batch.is_empty() || !self.functions.is_empty() {
             self.flush().await?;
         }
@@ -244,7 +240,7 @@ impl Snapshot {
         Ok(())
     }
 
-    async fn free_lane(&mut self) -> Result<Lane, ImportError> {
+    async fn free_lane(&mut self) -> Result<Lane> {
         if let Some(lane) = self.idle.pop() {
             return Ok(lane);
         }
@@ -255,9 +251,7 @@ impl Snapshot {
     }
 }
 
-fn ended(
-    done: Result<(Lane, Result<(), ImportError>), tokio::task::JoinError>,
-) -> Result<Lane, ImportError> {
+fn ended(done: Result<(Lane, Result<()>), tokio::task::JoinError>) -> Result<Lane> {
     let (lane, written) = done.map_err(|error| ImportError::Target(error.to_string()))?;
     written.map(|()| lane)
 }

@@ -1,7 +1,7 @@
 //! Saves the progress of an import in a file, so that another one can continue it.
 
-use crate::ImportError;
 use crate::census::Census;
+use crate::{ImportError, Result};
 use codis_service::release::{self, NewerFormat};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
@@ -92,7 +92,7 @@ impl State {
         path: &Path,
         sources: &[Named],
         (resumes, skips): (bool, bool),
-    ) -> Result<Self, ImportError> {
+    ) -> Result<Self> {
         let failed = |why: String| ImportError::state(path, why);
         let text = match std::fs::read(path) {
             Ok(text) => text,
@@ -164,7 +164,7 @@ impl State {
     }
 
     /// Writes a new file, and replaces the old one when it is complete.
-    pub(crate) fn write(&self, path: &Path) -> Result<(), ImportError> {
+    pub(crate) fn write(&self, path: &Path) -> Result<()> {
         let folder =
             path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let written = || -> std::io::Result<()> {
@@ -199,7 +199,7 @@ impl Skipped {
     ///
     /// # Errors
     /// The file cannot be made, or that of an earlier import cannot be removed.
-    pub(crate) fn begin(state: &Path, may_skip: bool) -> Result<Self, ImportError> {
+    pub(crate) fn begin(state: &Path, may_skip: bool) -> Result<Self> {
         let path = beside(state);
         let begun = match may_skip {
             true => File::create(&path).map(drop),
@@ -217,7 +217,7 @@ impl Skipped {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub(crate) fn load(state: &Path) -> Result<Option<Self>, ImportError> {
+    pub(crate) fn load(state: &Path) -> Result<Option<Self>> {
         let path = beside(state);
         let text = match std::fs::read(&path) {
             Ok(text) => text,
@@ -254,7 +254,7 @@ impl Skipped {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub(crate) fn save(&mut self, state: &Path) -> Result<(), ImportError> {
+    pub(crate) fn save(&mut self, state: &Path) -> Result<()> {
         if self.unsaved.is_empty() {
             return Ok(());
         }

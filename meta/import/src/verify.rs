@@ -7,7 +7,7 @@ use crate::compare::{Depth, Differences, Different, EXTRA, Wanted, compare, exis
 use crate::lane::Lane;
 use crate::origin::Origin;
 use crate::wire::scanned;
-use crate::{ImportError, Scope, Server};
+use crate::{ImportError, Result, Scope, Server};
 use codis_conventions::info::keyspace;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -47,7 +47,7 @@ pub async fn verify(
     proxies: Vec<Server>,
     scope: &Scope,
     compared: &Compared,
-) -> Result<Differences, ImportError> {
+) -> Result<Differences> {
     let mut verifier = Verifier {
         lane: Lane::new(proxies.into(), 0),
         origins: sources.into_iter().map(Origin::new).collect(),
@@ -76,7 +76,7 @@ pub(crate) struct Verifier<'a> {
 
 impl Verifier<'_> {
     /// Looks up the keys of the sources in the target.
-    pub(crate) async fn sources(&mut self) -> Result<(), ImportError> {
+    pub(crate) async fn sources(&mut self) -> Result<()> {
         for source in 0..self.origins.len() {
             for (database, _) in self.origins[source].counts().await? {
                 self.source(source, database).await?;
@@ -85,7 +85,7 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    async fn source(&mut self, source: usize, database: u64) -> Result<(), ImportError> {
+    async fn source(&mut self, source: usize, database: u64) -> Result<()> {
         let to = self.scope.database(database);
         let (mut cursor, mut suspects) = (Some(b"0".to_vec()), Vec::new());
         let (mut count, mut bytes) = (0, 0);
@@ -122,7 +122,7 @@ impl Verifier<'_> {
         source: usize,
         database: u64,
         keys: Vec<Vec<u8>>,
-    ) -> Result<(), ImportError> {
+    ) -> Result<()> {
         self.compared.keys.fetch_add(keys.len() as u64, Relaxed);
         let suspects = self.compare(source, database, keys).await?;
         self.check_again(source, database, suspects).await
@@ -134,7 +134,7 @@ impl Verifier<'_> {
         source: usize,
         database: u64,
         mut suspects: Vec<Different>,
-    ) -> Result<(), ImportError> {
+    ) -> Result<()> {
         for _ in 0..LOOKS {
             self.compared.suspects.store(suspects.len() as u64, Relaxed);
             if suspects.is_empty() {
@@ -148,7 +148,7 @@ impl Verifier<'_> {
         self.name(database, suspects).await
     }
 
-    async fn name(&mut self, database: u64, mut keys: Vec<Different>) -> Result<(), ImportError> {
+    async fn name(&mut self, database: u64, mut keys: Vec<Different>) -> Result<()> {
         for origin in &mut self.origins {
             // The target may keep what a source evicts after the import.
             if keys.iter().any(|(_, how)| *how == EXTRA) && origin.has_evicted().await? {
@@ -165,7 +165,7 @@ impl Verifier<'_> {
         source: usize,
         database: u64,
         mut keys: Vec<Vec<u8>>,
-    ) -> Result<Vec<Different>, ImportError> {
+    ) -> Result<Vec<Different>> {
         let mut different = Vec::new();
         while !keys.is_empty() {
             let wanted = self.read(source, database, &mut keys).await?;
@@ -180,21 +180,17 @@ impl Verifier<'_> {
         source: usize,
         database: u64,
         keys: &mut Vec<Vec<u8>>,
-    ) -> Result<Vec<Wanted>, ImportError> {
+    ) -> Result<Vec<Wanted>> {
         let copies = self.origins[source].copy(database, keys).await?;
         Ok(copies.iter().map(|copy| Wanted::of(&copy.item).with_skew(copy.skew_ms)).collect())
     }
 
-    async fn differing(
-        &mut self,
-        database: u64,
-        keys: Vec<Wanted>,
-    ) -> Result<Vec<Different>, ImportError> {
+    async fn differing(&mut self, database: u64, keys: Vec<Wanted>) -> Result<Vec<Different>> {
         compare(&mut self.lane, database, keys, self.depth == Depth::Values).await
     }
 
     /// Looks up the keys of the target in the sources, in each database that an import writes to.
-    pub(crate) async fn target(&mut self) -> Result<(), ImportError> {
+    pub(crate) async fn target(&mut self) -> Result<()> {
         let info = ImportError::of_target(self.lane.call(0, &[b"INFO", b"keyspace"]).await?)?;
         let filled: BTreeSet<u64> = keyspace(&info.into_text()).map(|(number, _)| number).collect();
         for database in filled {
@@ -206,7 +202,7 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    async fn target_database(&mut self, database: u64, sources: &[u64]) -> Result<(), ImportError> {
+    async fn target_database(&mut self, database: u64, sources: &[u64]) -> Result<()> {
         let mut cursor = Some(b"0".to_vec());
         let mut suspects = Vec::new();
         while let Some(at) = cursor.take() {
@@ -238,11 +234,7 @@ impl Verifier<'_> {
     }
 
     /// The keys that no source has.
-    async fn missing(
-        &mut self,
-        databases: &[u64],
-        mut keys: Vec<Vec<u8>>,
-    ) -> Result<Vec<Vec<u8>>, ImportError> {
+    async fn missing(&mut self, databases: &[u64], mut keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>> {
         for origin in &mut self.origins {
             for database in databases {
                 if origin.has(*database) {

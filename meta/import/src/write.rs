@@ -5,7 +5,7 @@ use crate::expiry::Subject;
 use crate::lane::{Lane, PATIENCE, PAUSE};
 use crate::large;
 use crate::wire::Pipeline;
-use crate::{ImportError, OnConflict, Shared};
+use crate::{ImportError, OnConflict, Result, Shared};
 use codis_client::Value;
 use codis_conventions::errors::ErrorClass;
 use codis_replication::payload;
@@ -144,7 +144,7 @@ pub(crate) async fn write(
     database: u64,
     mut items: Vec<Item>,
     existing: Existing,
-) -> Result<(), ImportError> {
+) -> Result<()> {
     items.iter().for_each(|item| item.note(shared, database, item.kind()));
     let is_large =
         |item: &mut Item| item.kind().is_some_and(|kind| large::is_large(kind, size(item)));
@@ -169,7 +169,7 @@ pub(crate) async fn write_copies(
     shared: &Shared,
     database: u64,
     mut items: Vec<Item>,
-) -> Result<(), ImportError> {
+) -> Result<()> {
     let is_own = |item: &mut Item| {
         shared.on_conflict != OnConflict::Replace && shared.own.has(database, &item.name)
     };
@@ -185,7 +185,7 @@ pub(crate) async fn may_write(
     shared: &Shared,
     (database, key): (u64, &[u8]),
     existing: Existing,
-) -> Result<bool, ImportError> {
+) -> Result<bool> {
     let replaces = existing == Existing::Outdated || shared.on_conflict == OnConflict::Replace;
     if replaces || exist(lane, database, &[key]).await? == [false] {
         return Ok(true);
@@ -200,7 +200,7 @@ pub(crate) async fn wrote_large(
     (database, key): (u64, &[u8]),
     (kind, bytes): (&str, u64),
     written: Result<(), String>,
-) -> Result<(), ImportError> {
+) -> Result<()> {
     let Err(why) = written else {
         shared.progress.keys.fetch_add(1, Relaxed);
         shared.progress.bytes.fetch_add(bytes, Relaxed);
@@ -220,7 +220,7 @@ async fn restore(
     database: u64,
     mut items: Vec<Item>,
     existing: Existing,
-) -> Result<(), ImportError> {
+) -> Result<()> {
     items.retain(|item| {
         let fits = size(item) <= VALUE_BYTES_MAX;
         if !fits {
@@ -291,13 +291,13 @@ fn older(item: &Item) -> Option<Vec<u8>> {
 }
 
 /// Whether the target has exactly this key.
-async fn is_there(lane: &mut Lane, database: u64, item: &Item) -> Result<bool, ImportError> {
+async fn is_there(lane: &mut Lane, database: u64, item: &Item) -> Result<bool> {
     let wanted = Wanted::of(item);
     Ok(compare(lane, database, vec![wanted], true).await?.is_empty())
 }
 
 /// Handles a key that the target has already, unless it is to be replaced.
-pub(crate) fn conflict(shared: &Shared, database: u64, name: &[u8]) -> Result<(), ImportError> {
+pub(crate) fn conflict(shared: &Shared, database: u64, name: &[u8]) -> Result<()> {
     if shared.on_conflict == OnConflict::Stop {
         return Err(ImportError::Conflict { key: name.escape_ascii().to_string(), database });
     }

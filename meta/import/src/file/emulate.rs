@@ -8,10 +8,10 @@ use crate::expiry::Time;
 use crate::lane::Lane;
 use crate::wire::is;
 use crate::write::{Existing, Item, write};
-use crate::{ImportError, Shared};
+use crate::{Result, Shared};
 use codis_client::Value;
 
-type Emulated = Result<bool, ImportError>;
+type Emulated = Result<bool>;
 
 /// Returns whether that was possible.
 pub(super) async fn emulate(

@@ -11,7 +11,7 @@ use crate::lane::Lane;
 use crate::verify::{SAMPLE_BYTES, SAMPLE_KEYS};
 use crate::wire::{is, is_any, number};
 use crate::write::Item;
-use crate::{ImportError, Shared};
+use crate::{Result, Shared};
 use codis_replication::payload;
 use codis_replication::rdb::{Event, Key};
 use std::collections::{BTreeMap, HashMap};
@@ -109,7 +109,7 @@ impl Sample {
     }
 
     /// Compares the sample with the target.
-    pub(super) async fn compare(self, shared: &Shared) -> Result<Differences, ImportError> {
+    pub(super) async fn compare(self, shared: &Shared) -> Result<Differences> {
         let mut comparison = Comparison::new(shared, Depth::Sample);
         for (database, wanted) in self.keys.into_values() {
             comparison.add(database, wanted).await?;
@@ -139,11 +139,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// A part of a snapshot. A key is compared if it has a `database` of the target.
-    pub(super) async fn event(
-        &mut self,
-        event: Event<'_>,
-        database: Option<u64>,
-    ) -> Result<(), ImportError> {
+    pub(super) async fn event(&mut self, event: Event<'_>, database: Option<u64>) -> Result<()> {
         match (event, database) {
             (Event::Key(key), Some(database)) if self.depth == Depth::Values => {
                 self.open.begin(database, &key, BATCH_WITHIN_MS);
@@ -167,7 +163,7 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    pub(super) async fn add(&mut self, database: u64, wanted: Wanted) -> Result<(), ImportError> {
+    pub(super) async fn add(&mut self, database: u64, wanted: Wanted) -> Result<()> {
         if self.shared.is_skipped(database, &wanted.name) {
             return Ok(());
         }
@@ -180,7 +176,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    async fn flush(&mut self) -> Result<(), ImportError> {
+    async fn flush(&mut self) -> Result<()> {
         self.size = (0, 0);
         for (database, mut keys) in std::mem::take(&mut self.batches) {
             self.shared.progress.compared.keys.fetch_add(keys.len() as u64, Relaxed);
@@ -198,7 +194,7 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    pub(super) async fn finish(mut self) -> Result<Differences, ImportError> {
+    pub(super) async fn finish(mut self) -> Result<Differences> {
         self.flush().await.map(|()| self.differences)
     }
 }

@@ -9,7 +9,7 @@ use crate::expiry::{Subject, Time, now_ms};
 use crate::key_log::KeyLog;
 use crate::lane::Lane;
 use crate::wire::{Pipeline, is};
-use crate::{ImportError, large};
+use crate::{ImportError, Result, large};
 use codis_client::Value;
 use codis_replication::rewrite::with_field_times;
 use codis_replication::value::{Collection, Element, expire_field};
@@ -52,18 +52,14 @@ impl Hold {
     }
 
     /// Gives a key of a snapshot its time for the target.
-    pub(super) fn snapshot_key(
-        &mut self,
-        database: u64,
-        key: &mut Key<'_>,
-    ) -> Result<(), ImportError> {
+    pub(super) fn snapshot_key(&mut self, database: u64, key: &mut Key<'_>) -> Result<()> {
         let held = key.expires_at_ms.map(|time| self.key(database, key.name, time));
         key.expires_at_ms = held.transpose()?;
         if key.kind.has_field_times() { self.hash(database, key.name) } else { Ok(()) }
     }
 
     /// The time of a key for the target.
-    fn key(&mut self, database: u64, key: &[u8], time_ms: u64) -> Result<u64, ImportError> {
+    fn key(&mut self, database: u64, key: &[u8], time_ms: u64) -> Result<u64> {
         if time_ms > self.end_ms {
             return Ok(time_ms);
         }
@@ -71,12 +67,12 @@ impl Hold {
     }
 
     /// The fields of a hash get [`shifted`] times.
-    fn hash(&mut self, database: u64, key: &[u8]) -> Result<(), ImportError> {
+    fn hash(&mut self, database: u64, key: &[u8]) -> Result<()> {
         self.hashes.add(database, key)
     }
 
     /// A key gets the value and the times of another one.
-    pub(super) fn inherit(&mut self, database: u64, key: &[u8]) -> Result<(), ImportError> {
+    pub(super) fn inherit(&mut self, database: u64, key: &[u8]) -> Result<()> {
         let logs = [&mut self.keys, &mut self.hashes].into_iter();
         logs.filter(|log| !log.is_empty()).try_for_each(|log| log.add(database, key))
     }
@@ -87,7 +83,7 @@ impl Hold {
         &mut self,
         database: u64,
         words: &[&[u8]],
-    ) -> Result<Option<(usize, u64)>, ImportError> {
+    ) -> Result<Option<(usize, u64)>> {
         let is_held =
             |time: &Time| !time.is_relative && !time.is_in_seconds && !is(words[0], "SPEXPIREAT");
         let Some(time) = Time::of(words.iter().copied()).filter(is_held) else { return Ok(None) };
@@ -99,11 +95,7 @@ impl Hold {
     }
 
     /// The payload of a RESTORE for the target, if it has fields that expire.
-    pub(super) fn restore(
-        &mut self,
-        database: u64,
-        words: &[&[u8]],
-    ) -> Result<Option<Vec<u8>>, ImportError> {
+    pub(super) fn restore(&mut self, database: u64, words: &[&[u8]]) -> Result<Option<Vec<u8>>> {
         let opened =
             words.get(3).filter(|_| is(words[0], "RESTORE")).and_then(|it| payload::open(it));
         let Some((kind, value)) =
@@ -115,7 +107,7 @@ impl Hold {
     }
 
     /// Gives keys and fields their real times. Those that have expired are deleted by that.
-    pub(super) async fn release(self, lane: &mut Lane) -> Result<(), ImportError> {
+    pub(super) async fn release(self, lane: &mut Lane) -> Result<()> {
         let mut hashes = self.hashes.into_keys()?;
         while let Some((database, keys)) = hashes.batch()? {
             release_fields(lane, database, &keys).await?;
@@ -139,7 +131,7 @@ pub(super) async fn expiry_times<T: AsRef<[u8]>>(
     lane: &mut Lane,
     database: u64,
     keys: &[T],
-) -> Result<Vec<Option<u64>>, ImportError> {
+) -> Result<Vec<Option<u64>>> {
     let mut questions = Pipeline::default();
     for key in keys {
         questions.add(&[b"PEXPIRETIME", key.as_ref()]);
@@ -155,11 +147,7 @@ pub(super) async fn expiry_times<T: AsRef<[u8]>>(
     replies.as_chunks().0.iter().map(time).collect()
 }
 
-async fn release_fields(
-    lane: &mut Lane,
-    database: u64,
-    keys: &[Vec<u8>],
-) -> Result<(), ImportError> {
+async fn release_fields(lane: &mut Lane, database: u64, keys: &[Vec<u8>]) -> Result<()> {
     let mut writes = Pipeline::default();
     for key in keys {
         large::read(lane, (database, key), Collection::Hash, |piece| {
@@ -174,7 +162,7 @@ async fn release_fields(
     write(lane, database, &writes).await
 }
 
-async fn write(lane: &mut Lane, database: u64, writes: &Pipeline) -> Result<(), ImportError> {
+async fn write(lane: &mut Lane, database: u64, writes: &Pipeline) -> Result<()> {
     let mut replies = lane.ask(database, writes).await?.into_iter();
     replies.try_for_each(|reply| ImportError::of_target(reply).map(drop))
 }

@@ -1,7 +1,7 @@
 //! Finds the files of an import, and reads them whatever their compression.
 
 use super::manifest;
-use crate::ImportError;
+use crate::{ImportError, Result};
 use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::os::unix::fs::FileExt as _;
@@ -26,7 +26,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    pub(super) fn open(path: &Path) -> Result<Self, ImportError> {
+    pub(super) fn open(path: &Path) -> Result<Self> {
         File::open(path)
             .and_then(|file| Self::of(path, file))
             .map_err(|error| ImportError::file(path, error))
@@ -63,16 +63,13 @@ impl Part {
     }
 
     /// The beginning of its contents.
-    pub(super) fn head(&self) -> Result<Vec<u8>, ImportError> {
+    pub(super) fn head(&self) -> Result<Vec<u8>> {
         let read = self.contents(Arc::default()).and_then(|mut contents| piece(&mut contents));
         read.map_err(|error| self.failed(&error))
     }
 
     /// Reads its contents on a thread of their own.
-    pub(super) fn pieces(
-        &self,
-        read: Arc<AtomicU64>,
-    ) -> mpsc::Receiver<Result<Vec<u8>, ImportError>> {
+    pub(super) fn pieces(&self, read: Arc<AtomicU64>) -> mpsc::Receiver<Result<Vec<u8>>> {
         let (part, (sender, receiver)) = (self.clone(), mpsc::channel(4));
         std::thread::spawn(move || {
             let sent = part.contents(read).and_then(|mut contents| {
@@ -122,7 +119,7 @@ impl Read for Raw {
 }
 
 /// The files that `path` stands for, in order. A pipe is first copied to a file in `folder`.
-pub(super) async fn parts(path: &Path, folder: &Path) -> Result<Vec<Part>, ImportError> {
+pub(super) async fn parts(path: &Path, folder: &Path) -> Result<Vec<Part>> {
     if path.is_dir() {
         return manifest::parts(&manifest::only_one_in(path)?);
     }
@@ -139,7 +136,7 @@ pub(super) async fn parts(path: &Path, folder: &Path) -> Result<Vec<Part>, Impor
     }
 }
 
-async fn spooled(path: &Path, folder: &Path) -> Result<Part, ImportError> {
+async fn spooled(path: &Path, folder: &Path) -> Result<Part> {
     let is_stdin = path == Path::new("-");
     let name = if is_stdin { "standard input".into() } else { path.to_owned() };
     let (folder, (sender, receiver)) = (folder.to_owned(), oneshot::channel());

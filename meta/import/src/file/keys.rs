@@ -4,7 +4,7 @@ use super::records::{Content, Cursor};
 use crate::commands::{Commands, Meaning};
 use crate::lane::Lane;
 use crate::wire::{is_any, number};
-use crate::{ImportError, Shared};
+use crate::{ImportError, Result, Shared};
 use codis_client::Value;
 use codis_replication::Writes;
 
@@ -36,7 +36,7 @@ pub(super) struct Finder {
 }
 
 impl Finder {
-    pub(super) async fn new(shared: &Shared) -> Result<Self, ImportError> {
+    pub(super) async fn new(shared: &Shared) -> Result<Self> {
         let mut lane = Lane::new(shared.proxies.clone(), 0);
         let commands = Commands::new(ImportError::of_target(lane.call(0, &[b"COMMAND"]).await?)?);
         Ok(Self { commands, lane })
@@ -48,7 +48,7 @@ impl Finder {
         shared: &Shared,
         words: &[&'a [u8]],
         place: &Cursor,
-    ) -> Result<Vec<Use<'a>>, ImportError> {
+    ) -> Result<Vec<Use<'a>>> {
         let name = words[0];
         let used = |key: &'a [u8], database: Option<u64>, is_written| {
             let scratch = database.and_then(|database| place.scratch(database));

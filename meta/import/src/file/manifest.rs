@@ -1,7 +1,7 @@
 //! The manifest, which lists the parts of an append-only file since Redis 7.0.
 
 use super::input::Part;
-use crate::ImportError;
+use crate::{ImportError, Result};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
@@ -64,7 +64,7 @@ fn words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
 }
 
 /// The files that a manifest lists: the base, and then the increments.
-fn listed(manifest: &Path) -> Result<Vec<PathBuf>, ImportError> {
+fn listed(manifest: &Path) -> Result<Vec<PathBuf>> {
     let mut entries = Vec::new();
     for line in lines(&Part::open(manifest)?.head()?) {
         let invalid = || format!("'{}' is not a valid line of a manifest", line.escape_ascii());
@@ -83,7 +83,7 @@ fn listed(manifest: &Path) -> Result<Vec<PathBuf>, ImportError> {
 }
 
 /// Opens the files that a manifest lists.
-pub(super) fn parts(manifest: &Path) -> Result<Vec<Part>, ImportError> {
+pub(super) fn parts(manifest: &Path) -> Result<Vec<Part>> {
     listed(manifest)?.iter().map(|path| Part::open(path)).collect()
 }
 
@@ -102,7 +102,7 @@ fn manifests_in(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
 }
 
 /// The manifest of a folder.
-pub(super) fn only_one_in(folder: &Path) -> Result<PathBuf, ImportError> {
+pub(super) fn only_one_in(folder: &Path) -> Result<PathBuf> {
     let why = match &manifests_in(folder).map_err(|error| ImportError::file(folder, error))?[..] {
         [only] => return Ok(only.clone()),
         [] => "it has no manifest: name the folder appendonlydir, or a file".to_owned(),
@@ -119,7 +119,7 @@ pub(super) fn only_one_in(folder: &Path) -> Result<PathBuf, ImportError> {
 }
 
 /// Refuses a file that has only a part of a server's data.
-pub(super) fn refuse_part(path: &Path) -> Result<(), ImportError> {
+pub(super) fn refuse_part(path: &Path) -> Result<()> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let name =
         [".gz", ".zst", ".lz4"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(&name);

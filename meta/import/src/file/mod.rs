@@ -27,7 +27,7 @@ use crate::snapshot::Snapshot;
 use crate::state::State;
 use crate::wire::{Pipeline, is_any};
 use crate::write::{Existing, conflict};
-use crate::{ImportError, OnConflict, Settings, Shared, functions, reconcile};
+use crate::{ImportError, OnConflict, Result, Settings, Shared, functions, reconcile};
 use codis_replication::rdb::{Event, Key};
 use evidence::{Comparison, Sample, stated};
 use input::Part;
@@ -48,11 +48,7 @@ const CONFLICT_KEYS: usize = 10_000;
 ///
 /// # Errors
 /// The reason why it ended early, or why the target does not have the file's data.
-pub async fn import_file(
-    path: &Path,
-    settings: &Settings,
-    progress: Arc<Progress>,
-) -> Result<(), ImportError> {
+pub async fn import_file(path: &Path, settings: &Settings, progress: Arc<Progress>) -> Result<()> {
     progress.add_source(&path.display().to_string());
     let parts = input::parts(path, &settings.folder).await?;
     let outline = Records::outline(&parts, &progress).await?;
@@ -96,8 +92,8 @@ impl Files {
     /// the command. The keys come in batches.
     async fn written_keys(
         &self,
-        mut visit: impl AsyncFnMut(Vec<(u64, Vec<u8>, u64)>) -> Result<(), ImportError>,
-    ) -> Result<(), ImportError> {
+        mut visit: impl AsyncFnMut(Vec<(u64, Vec<u8>, u64)>) -> Result<()>,
+    ) -> Result<()> {
         let mut finder = Finder::new(&self.shared).await?;
         let mut batch = Vec::new();
         let take = async |record: Record<'_>| {
@@ -118,7 +114,7 @@ impl Files {
     }
 
     /// Handles the keys of commands that the target has already. RESTORE finds those of snapshots.
-    async fn meet_conflicts(&self) -> Result<(), ImportError> {
+    async fn meet_conflicts(&self) -> Result<()> {
         let (shared, mut lane) = (&self.shared, Lane::new(self.shared.proxies.clone(), 0));
         self.written_keys(async |batch| {
             let mut databases: BTreeMap<u64, BTreeSet<Vec<u8>>> = BTreeMap::new();
@@ -143,7 +139,7 @@ impl Files {
         .await
     }
 
-    async fn write(&self, replay: &mut Replay<'_>, sample: &mut Sample) -> Result<(), ImportError> {
+    async fn write(&self, replay: &mut Replay<'_>, sample: &mut Sample) -> Result<()> {
         let (shared, holds) = (&self.shared, self.outline.has_commands);
         let mut snapshot = None;
         let mut lane = Lane::new(shared.proxies.clone(), 0);
@@ -218,7 +214,7 @@ impl Files {
         event: &mut Event<'_>,
         replay: &mut Replay<'_>,
         sample: &mut Sample,
-    ) -> Result<(), ImportError> {
+    ) -> Result<()> {
         match event {
             Event::Value { bytes, last } => sample.value(bytes, *last),
             Event::Key(key) => {
@@ -234,7 +230,7 @@ impl Files {
     }
 
     /// Gives the verdict.
-    async fn judge(&self, sample: Sample) -> Result<(), ImportError> {
+    async fn judge(&self, sample: Sample) -> Result<()> {
         let shared = &self.shared;
         reconcile::note_other_keys(shared);
         let counts = (!self.outline.has_commands).then_some(&sample.counts);
@@ -261,7 +257,7 @@ impl Files {
     }
 
     /// Compares every key whose value the file has. Also returns the number of the others.
-    async fn compare(&self, depth: Depth) -> Result<(Differences, usize), ImportError> {
+    async fn compare(&self, depth: Depth) -> Result<(Differences, usize)> {
         // The position of the last command for each key.
         let mut last: HashMap<u64, u64> = HashMap::new();
         if self.outline.has_commands {

@@ -5,9 +5,9 @@
 //! FLUSHALL, FLUSHDB and SWAPDB never run on the target, which may have other keys.
 
 use super::input::Part;
-use crate::ImportError;
 use crate::progress::{Phase, Progress};
 use crate::wire::{is, number};
+use crate::{ImportError, Result};
 use codis_replication::rdb::{Event, Key, RdbReader};
 use codis_replication::stream::ARGUMENT_BYTES_MAX;
 use codis_replication::{Command, CommandStream};
@@ -159,7 +159,7 @@ pub(super) struct Records<'a> {
     progress: &'a Progress,
     /// How many bytes of the files have been read.
     read: Arc<AtomicU64>,
-    pieces: Option<mpsc::Receiver<Result<Vec<u8>, ImportError>>>,
+    pieces: Option<mpsc::Receiver<Result<Vec<u8>>>>,
     state: State,
     snapshot: RdbReader,
     is_key_left_out: bool,
@@ -176,10 +176,7 @@ pub(super) struct Records<'a> {
 
 impl<'a> Records<'a> {
     /// Reads the files once. This also finds damage before anything is written.
-    pub(super) async fn outline(
-        parts: &'a [Part],
-        progress: &'a Progress,
-    ) -> Result<Outline, ImportError> {
+    pub(super) async fn outline(parts: &'a [Part], progress: &'a Progress) -> Result<Outline> {
         let mut records = Self::new(parts, progress, None);
         records.for_each(async |_| Ok(())).await?;
         Ok(records.found)
@@ -212,8 +209,8 @@ impl<'a> Records<'a> {
     /// Reads the files to their end.
     pub(super) async fn for_each(
         &mut self,
-        mut visit: impl AsyncFnMut(Record<'_>) -> Result<(), ImportError>,
-    ) -> Result<(), ImportError> {
+        mut visit: impl AsyncFnMut(Record<'_>) -> Result<()>,
+    ) -> Result<()> {
         loop {
             if let Some(record) = self.next()? {
                 visit(record).await?;
@@ -224,7 +221,7 @@ impl<'a> Records<'a> {
     }
 
     /// The next record. After `None`, call [`Self::more`].
-    fn next(&mut self) -> Result<Option<Record<'_>>, ImportError> {
+    fn next(&mut self) -> Result<Option<Record<'_>>> {
         let Some(part) = self.parts.first() else { return Ok(None) };
         match self.state {
             State::Snapshot if !self.snapshot.is_at_end() => {
@@ -284,7 +281,7 @@ impl<'a> Records<'a> {
     }
 
     /// Reads on. Returns `false` at the end of the last file.
-    async fn more(&mut self) -> Result<bool, ImportError> {
+    async fn more(&mut self) -> Result<bool> {
         let Some(part) = self.parts.first() else { return Ok(false) };
         if self.state == State::Snapshot && self.snapshot.is_at_end() {
             self.state = State::Behind;

@@ -13,7 +13,7 @@ use crate::expiry::hash;
 use crate::lane::Lane;
 use crate::wire::{Pipeline, is, is_any};
 use crate::write::passing;
-use crate::{ImportError, Shared};
+use crate::{ImportError, Result, Shared};
 use codis_client::Value;
 use codis_conventions::slots;
 use codis_replication::{CommandStream, payload};
@@ -59,11 +59,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Runs a command with these keys, now or later.
-    pub(super) async fn run(
-        &mut self,
-        words: Words<'_>,
-        keys: &[Use<'_>],
-    ) -> Result<(), ImportError> {
+    pub(super) async fn run(&mut self, words: Words<'_>, keys: &[Use<'_>]) -> Result<()> {
         let has_all = self.shared.scope.takes_all() && keys.iter().all(|it| it.scratch.is_none());
         let names = self.scratch.names(keys)?;
         let (mut words, mut keys): (Words<'_>, _) = (words, keys.to_vec());
@@ -141,7 +137,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Sends the batches.
-    pub(super) async fn flush(&mut self) -> Result<(), ImportError> {
+    pub(super) async fn flush(&mut self) -> Result<()> {
         for (database, batch) in std::mem::take(&mut self.batches) {
             let replies = all_once(&mut self.lane, database, &batch).await?;
             self.shared.progress.commands.fetch_add(replies.len() as u64, Relaxed);
@@ -189,18 +185,14 @@ impl<'a> Replay<'a> {
     }
 
     /// Deletes the keys that were needed for a while, and gives the others their real times.
-    pub(super) async fn release(mut self) -> Result<(), ImportError> {
+    pub(super) async fn release(mut self) -> Result<()> {
         self.scratch.delete(&mut self.lane).await?;
         self.hold.release(&mut self.lane).await
     }
 }
 
 /// Sends requests that must not run twice.
-async fn all_once(
-    lane: &mut Lane,
-    database: u64,
-    requests: &Pipeline,
-) -> Result<Vec<Value>, ImportError> {
+async fn all_once(lane: &mut Lane, database: u64, requests: &Pipeline) -> Result<Vec<Value>> {
     let failed =
         |why: &str| ImportError::Unproven(format!("the target has failed meanwhile ({why})"));
     let replies = lane.run(database, requests).await?.map_err(|lost| failed(&lost.why))?;
@@ -208,10 +200,6 @@ async fn all_once(
 }
 
 /// The same for one request.
-pub(super) async fn once(
-    lane: &mut Lane,
-    database: u64,
-    request: &[&[u8]],
-) -> Result<Value, ImportError> {
+pub(super) async fn once(lane: &mut Lane, database: u64, request: &[&[u8]]) -> Result<Value> {
     Ok(all_once(lane, database, &Pipeline::of(request)).await?.pop().unwrap_or(Value::Nil))
 }

@@ -6,11 +6,11 @@
 use super::keys::Use;
 use super::portable::Words;
 use super::records::Content;
-use crate::ImportError;
 use crate::expiry::now_ms;
 use crate::key_log::KeyLog;
 use crate::lane::Lane;
 use crate::wire::is_any;
+use crate::{ImportError, Result};
 use std::path::Path;
 
 /// The database of the target that has them.
@@ -30,24 +30,20 @@ impl Scratch {
     }
 
     /// The name of a key in the target.
-    pub(super) fn name(
-        &mut self,
-        (database, since): Content,
-        key: &[u8],
-    ) -> Result<Vec<u8>, ImportError> {
+    pub(super) fn name(&mut self, (database, since): Content, key: &[u8]) -> Result<Vec<u8>> {
         let name = [format!("codis-import:{}:{database}:{since}:", self.began_ms).as_bytes(), key]
             .concat();
         self.written.add(DATABASE, &name).map(|()| name)
     }
 
     /// The names of those keys of a command that have another one in the target.
-    pub(super) fn names(&mut self, keys: &[Use<'_>]) -> Result<Vec<Option<Vec<u8>>>, ImportError> {
+    pub(super) fn names(&mut self, keys: &[Use<'_>]) -> Result<Vec<Option<Vec<u8>>>> {
         keys.iter()
             .map(|it| it.scratch.map(|content| self.name(content, it.key)).transpose())
             .collect()
     }
 
-    pub(super) async fn delete(self, lane: &mut Lane) -> Result<(), ImportError> {
+    pub(super) async fn delete(self, lane: &mut Lane) -> Result<()> {
         let mut written = self.written.into_keys()?;
         while let Some((database, keys)) = written.batch()? {
             let unlink: Vec<&[u8]> =
