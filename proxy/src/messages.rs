@@ -174,22 +174,7 @@ pub enum ShardMessage {
 #[derive(Debug)]
 pub enum ControlMessage {
     /// A client's command needs all shards. The reply is exactly one [`ShardMessage::Answer`].
-    Ask {
-        /// The shard that asks.
-        shard: usize,
-        /// See [`ShardMessage::Answer`].
-        session: SessionId,
-        /// The client's id.
-        client: u64,
-        /// See [`ShardMessage::Answer`].
-        sequence: u32,
-        /// The command.
-        question: Question,
-        /// The request's arguments, the command's name first.
-        args: Vec<Vec<u8>>,
-        /// The protocol version for the reply.
-        protocol: Protocol,
-    },
+    Ask(Ask),
     /// Resolve `address` (`host:port`). The reply is a [`ShardMessage::Resolved`].
     Resolve {
         /// The shard that asks.
@@ -254,6 +239,25 @@ pub enum ControlMessage {
         /// What failed and what to do.
         reason: String,
     },
+}
+
+/// A client's request that needs every shard.
+#[derive(Debug)]
+pub struct Ask {
+    /// The shard that asks.
+    pub shard: usize,
+    /// See [`ShardMessage::Answer`].
+    pub session: SessionId,
+    /// The client's id.
+    pub client: u64,
+    /// See [`ShardMessage::Answer`].
+    pub sequence: u32,
+    /// The command.
+    pub question: Question,
+    /// The request's arguments, the command's name first.
+    pub args: Vec<Vec<u8>>,
+    /// The protocol version for the reply.
+    pub protocol: Protocol,
 }
 
 /// The commands that need every shard. The shard that asks has checked their arity.

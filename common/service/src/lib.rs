@@ -1,15 +1,17 @@
 //! Code shared by `codis-proxy` and `codis-meta` as long-running programs: settings files, the log,
-//! addresses, flags, cores, data directories, backoff, an HTTP client, pages for Prometheus, and
-//! the measurement of replica lag. Nothing here knows about Raft, Redis's protocol or the other
-//! crates.
+//! addresses, flags, cores, data directories, backoff, an HTTP client, pages for Prometheus, the
+//! formats of Codis's HTTP interfaces, and the measurement of replica lag. Nothing here knows about
+//! Raft, Redis's protocol or the other crates.
 
 pub mod address;
 pub mod backoff;
+pub mod compat;
 pub mod config;
 pub mod cores;
 pub mod data_dir;
 pub mod exposition;
 pub mod flags;
+pub mod hex;
 pub mod http;
 pub mod lag;
 pub mod latency;

@@ -82,6 +82,18 @@ impl From<Page> for Response {
     }
 }
 
+/// A JSON page, formatted for people.
+pub fn json(status: StatusCode, page: &impl serde::Serialize) -> Response {
+    match serde_json::to_vec_pretty(page) {
+        Ok(mut body) => {
+            body.push(b'\n');
+            let kind = [("content-type", "application/json; charset=utf-8")];
+            (status, kind, body).into_response()
+        }
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};

@@ -5,7 +5,10 @@
 //! that hold connections open for nothing push out their own connections.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::{IpAddr, Ipv6Addr};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 /// The connections of unauthenticated clients, each with the value that ends it.
 #[derive(Debug)]
@@ -68,6 +71,55 @@ fn place(address: IpAddr) -> IpAddr {
             Ipv6Addr::from_bits(address.to_bits() & !u128::from(u64::MAX)).into()
         }
         address => address,
+    }
+}
+
+/// A port whose clients never authenticate, with one task per connection.
+#[derive(Debug)]
+pub struct Acceptor {
+    listener: TcpListener,
+    open: Unauthenticated<AbortHandle>,
+    ended: JoinSet<u64>,
+}
+
+impl Acceptor {
+    /// Accepts from `listener`, with the limits of [`Unauthenticated::new`].
+    #[must_use]
+    pub fn new(listener: TcpListener, all_max: usize, by_address_max: usize) -> Self {
+        let open = Unauthenticated::new(all_max, by_address_max);
+        Self { listener, open, ended: JoinSet::new() }
+    }
+
+    /// Passes each connection to `spawn`, until accepting fails. It may be cancelled at any time.
+    pub async fn run(&mut self, spawn: impl Fn(TcpStream) -> JoinHandle<()>) -> io::Error {
+        loop {
+            let (stream, from) = tokio::select! {
+                accepted = self.listener.accept() => match accepted {
+                    Ok(accepted) => accepted,
+                    Err(error) => return error,
+                },
+                Some(Ok(number)) = self.ended.join_next() => {
+                    self.open.forget(number);
+                    continue;
+                }
+            };
+            let connection = spawn(stream);
+            let (number, one_too_many) = self.open.come(from.ip(), connection.abort_handle());
+            if let Some(connection) = one_too_many {
+                connection.abort();
+            }
+            self.ended.spawn(async move {
+                // An error means that it was aborted or panicked. It has ended either way.
+                let _ = connection.await;
+                number
+            });
+        }
+    }
+
+    /// Closes the port, and waits for the open connections to end.
+    pub async fn finish(mut self) {
+        drop(self.listener);
+        while self.ended.join_next().await.is_some() {}
     }
 }
 

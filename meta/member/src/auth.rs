@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use codis_service::hex::hex;
 use hmac::{Hmac, Mac as _};
 use sha2::Sha256;
 use subtle::ConstantTimeEq;
@@ -101,7 +102,7 @@ impl Guard {
         let key = self.token.header.as_ref().map_or(&[][..], |header| header.as_bytes());
         let mut seal = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
         seal.update(text.as_bytes());
-        seal.finalize().into_bytes().iter().map(|byte| format!("{byte:02x}")).collect()
+        hex(&seal.finalize().into_bytes())
     }
 
     /// Checks whether a call with this metadata is allowed.

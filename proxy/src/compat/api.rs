@@ -1,20 +1,19 @@
 //! Codis's JSON pages and API calls, with its keys, meanings and status codes.
 
 use super::{fillslots, sentinels};
-use crate::control::facts::{CODIS_VERSION, Model, hex, time_text};
-use crate::control::http::{BODY_BYTES_MAX, BODY_TIMEOUT, json};
+use crate::control::facts::{CODIS_VERSION, Model};
+use crate::control::http::{BODY_BYTES_MAX, BODY_TIMEOUT};
 use crate::control::link;
 use crate::control::state::{Snapshot, State};
 use crate::control::totals::{STATES, shard_ops};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{self, Path};
-use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, put};
+use codis_service::compat::{Failure, page, time_text, xauth};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use sha2::{Digest, Sha256};
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
 use time::OffsetDateTime;
@@ -22,14 +21,14 @@ use time::OffsetDateTime;
 /// The state as handlers receive it.
 type Shared = extract::State<Arc<State>>;
 
+/// The reply to a call that can fail.
+type Reply = Result<Response, Failure>;
+
 /// A bit in Codis's flags for stats: include counters by command.
 const FLAG_COMMANDS: u32 = 1;
 
 /// Every flag.
 const FLAGS_ALL: u32 = u32::MAX;
-
-/// Codis's status code for an error. Its clients check for it.
-const STATUS_ERROR: u16 = 800;
 
 /// The routes, with the same methods as in Codis.
 pub(crate) fn routes() -> Router<Arc<State>> {
@@ -50,7 +49,8 @@ pub(crate) fn routes() -> Router<Arc<State>> {
         .route("/api/proxy/fillslots/{xauth}", put(fill_slots))
         .route("/api/proxy/sentinels/{xauth}", put(set_sentinels))
         .route("/api/proxy/sentinels/{xauth}/rewatch", put(rewatch_sentinels))
-        .route("/api/proxy/forcegc/{xauth}", put(force_gc))
+        // There is no garbage collector, so this only checks the xauth.
+        .route("/api/proxy/forcegc/{xauth}", put(xping))
 }
 
 /// `/proxy`
@@ -281,12 +281,12 @@ fn overview_of<'a>(state: &'a State, snapshot: &'a Snapshot) -> Overview<'a> {
 /// `GET /proxy`
 async fn overview(extract::State(state): Shared) -> Response {
     let snapshot = state.snapshot().await;
-    json(StatusCode::OK, &overview_of(&state, &snapshot))
+    page(&overview_of(&state, &snapshot))
 }
 
 /// `GET /proxy/model`
 async fn model(extract::State(state): Shared) -> Response {
-    json(StatusCode::OK, &state.facts.model(&state.config()))
+    page(&state.facts.model(&state.config()))
 }
 
 /// `GET /proxy/stats`
@@ -296,120 +296,88 @@ async fn stats(extract::State(state): Shared) -> Response {
 
 async fn stats_page(state: &Arc<State>, flags: u32) -> Response {
     let snapshot = state.snapshot().await;
-    json(StatusCode::OK, &Stats::of(state, &snapshot, flags & FLAG_COMMANDS != 0))
+    page(&Stats::of(state, &snapshot, flags & FLAG_COMMANDS != 0))
 }
 
 /// `GET /proxy/slots`
 async fn slots(extract::State(state): Shared) -> Response {
-    json(StatusCode::OK, &fillslots::to_json(&state.topology()))
+    page(&fillslots::to_json(&state.topology()))
 }
 
 /// `GET /api/proxy/xping/{xauth}`
-async fn xping(state: Shared, Path(xauth): Path<String>) -> Response {
-    match verify(&state, &xauth) {
-        Ok(()) => done(),
-        Err(refused) => refused,
-    }
+async fn xping(state: Shared, Path(xauth): Path<String>) -> Reply {
+    verify(&state, &xauth)?;
+    done()
 }
 
 /// `GET /api/proxy/stats/{xauth}`: without counters by command, as in Codis.
-async fn stats_with_xauth(state: Shared, Path(xauth): Path<String>) -> Response {
-    match verify(&state, &xauth) {
-        Ok(()) => stats_page(&state, 0).await,
-        Err(refused) => refused,
-    }
+async fn stats_with_xauth(state: Shared, Path(xauth): Path<String>) -> Reply {
+    verify(&state, &xauth)?;
+    Ok(stats_page(&state, 0).await)
 }
 
 /// `GET /api/proxy/stats/{xauth}/{flags}`
-async fn stats_with_flags(state: Shared, Path((xauth, flags)): Path<(String, String)>) -> Response {
-    if let Err(refused) = verify(&state, &xauth) {
-        return refused;
-    }
-    match flags.parse() {
-        Ok(flags) => stats_page(&state, flags).await,
-        Err(_) => failure(&format!(
-            "\"{flags}\" is not a valid number for flags; 1 adds counters by command"
-        )),
-    }
+async fn stats_with_flags(state: Shared, Path((xauth, flags)): Path<(String, String)>) -> Reply {
+    verify(&state, &xauth)?;
+    let flags = flags.parse().map_err(|_| {
+        Failure(format!("\"{flags}\" is not a valid number for flags; 1 adds counters by command"))
+    })?;
+    Ok(stats_page(&state, flags).await)
 }
 
 /// `GET /api/proxy/slots/{xauth}`
-async fn slots_with_xauth(state: Shared, Path(xauth): Path<String>) -> Response {
-    match verify(&state, &xauth) {
-        Ok(()) => slots(state).await,
-        Err(refused) => refused,
-    }
+async fn slots_with_xauth(state: Shared, Path(xauth): Path<String>) -> Reply {
+    verify(&state, &xauth)?;
+    Ok(slots(state).await)
 }
 
 /// `PUT /api/proxy/start/{xauth}`: a dashboard sends this after the slots. From then on it does not
 /// send them again by itself.
-async fn start(state: Shared, Path(xauth): Path<String>) -> Response {
-    if let Err(refused) = verify(&state, &xauth) {
-        return refused;
-    }
+async fn start(state: Shared, Path(xauth): Path<String>) -> Reply {
+    verify(&state, &xauth)?;
     state.set_started();
     done()
 }
 
 /// `PUT /api/proxy/stats/reset/{xauth}`
-async fn reset_stats(state: Shared, Path(xauth): Path<String>) -> Response {
-    if let Err(refused) = verify(&state, &xauth) {
-        return refused;
-    }
+async fn reset_stats(state: Shared, Path(xauth): Path<String>) -> Reply {
+    verify(&state, &xauth)?;
     tracing::warn!("the counters were reset through the admin pages");
     state.reset_stats();
     done()
 }
 
 /// `PUT /api/proxy/shutdown/{xauth}`: stops the proxy like SIGTERM.
-async fn shutdown(state: Shared, Path(xauth): Path<String>) -> Response {
-    if let Err(refused) = verify(&state, &xauth) {
-        return refused;
-    }
+async fn shutdown(state: Shared, Path(xauth): Path<String>) -> Reply {
+    verify(&state, &xauth)?;
     tracing::warn!("the proxy was told to shut down through the admin pages");
     state.end();
     done()
 }
 
 /// `PUT /api/proxy/loglevel/{xauth}/{level}`
-async fn log_level(state: Shared, Path((xauth, level)): Path<(String, String)>) -> Response {
-    if let Err(refused) = verify(&state, &xauth) {
-        return refused;
-    }
-    match level.parse() {
-        Ok(level) => {
-            state.log.set_level(level);
-            tracing::warn!("the log level was set to {level} through the admin pages");
-            done()
-        }
-        Err(error) => failure(&format!("level \"{level}\": {error}")),
-    }
+async fn log_level(state: Shared, Path((xauth, level)): Path<(String, String)>) -> Reply {
+    verify(&state, &xauth)?;
+    let level = level.parse().map_err(|error| Failure(format!("level \"{level}\": {error}")))?;
+    state.log.set_level(level);
+    tracing::warn!("the log level was set to {level} through the admin pages");
+    done()
 }
 
 /// `PUT /api/proxy/fillslots/{xauth}`: the body is a list of slots to change.
-async fn fill_slots(state: Shared, Path(xauth): Path<String>, body: Body) -> Response {
-    if let Err(refused) = verify(&state, &xauth) {
-        return refused;
-    }
+async fn fill_slots(state: Shared, Path(xauth): Path<String>, body: Body) -> Reply {
+    verify(&state, &xauth)?;
     if state.link().is_some() {
-        return failure(
-            "this proxy follows a metadata group, which assigns the slots: change them there with \
-             codis-admin",
-        );
+        let why = "this proxy follows a metadata group, which assigns the slots: change them there \
+                   with codis-admin";
+        return Err(Failure(why.into()));
     }
-    let slots = match read_body(body).await {
-        Ok(slots) => slots,
-        Err(error) => return failure(&error),
-    };
-    match fillslots::merge(&state.topology(), &slots) {
-        Ok(topology) => {
-            tracing::warn!("slots were filled through the admin pages: epoch {}", topology.epoch);
-            state.sentinels.forget_switch();
-            state.install_topology(topology);
-            done()
-        }
-        Err(error) => failure(&error),
-    }
+    let slots = read_body(body).await.map_err(Failure)?;
+    let topology = fillslots::merge(&state.topology(), &slots).map_err(Failure)?;
+    tracing::warn!("slots were filled through the admin pages: epoch {}", topology.epoch);
+    state.sentinels.forget_switch();
+    state.install_topology(topology);
+    done()
 }
 
 /// The sentinels that a Codis dashboard sends.
@@ -420,43 +388,26 @@ struct SentinelsGiven {
 }
 
 /// `PUT /api/proxy/sentinels/{xauth}`: the body lists the sentinels to ask for the masters.
-async fn set_sentinels(
-    extract::State(state): Shared,
-    Path(xauth): Path<String>,
-    body: Body,
-) -> Response {
-    if let Err(refused) = verify(&state, &xauth) {
-        return refused;
+async fn set_sentinels(state: Shared, Path(xauth): Path<String>, body: Body) -> Reply {
+    verify(&state, &xauth)?;
+    let body = read_body(body).await.map_err(Failure)?;
+    let SentinelsGiven { servers } =
+        serde_json::from_str(&body).map_err(|error| Failure(error.to_string()))?;
+    if !servers.is_empty() && state.link().is_some() {
+        let why = "this proxy follows a metadata group, which decides the masters: add sentinels \
+                   there with codis-admin";
+        return Err(Failure(why.into()));
     }
-    let given = read_body(body).await.and_then(|body| {
-        serde_json::from_str::<SentinelsGiven>(&body).map_err(|error| error.to_string())
-    });
-    match given {
-        Ok(given) if !given.servers.is_empty() && state.link().is_some() => failure(
-            "this proxy follows a metadata group, which decides the masters: add sentinels there \
-             with codis-admin",
-        ),
-        Ok(given) => {
-            tracing::warn!("sentinels were set through the admin pages: {:?}", given.servers);
-            sentinels::follow(&state, given.servers);
-            done()
-        }
-        Err(error) => failure(&error),
-    }
-}
-
-/// `PUT /api/proxy/sentinels/{xauth}/rewatch`
-async fn rewatch_sentinels(extract::State(state): Shared, Path(xauth): Path<String>) -> Response {
-    if let Err(refused) = verify(&state, &xauth) {
-        return refused;
-    }
-    sentinels::follow(&state, state.sentinels.shown().servers);
+    tracing::warn!("sentinels were set through the admin pages: {servers:?}");
+    sentinels::follow(&state, servers);
     done()
 }
 
-/// `PUT /api/proxy/forcegc/{xauth}`: does nothing, because there is no garbage collector.
-async fn force_gc(state: Shared, xauth: Path<String>) -> Response {
-    xping(state, xauth).await
+/// `PUT /api/proxy/sentinels/{xauth}/rewatch`
+async fn rewatch_sentinels(state: Shared, Path(xauth): Path<String>) -> Reply {
+    verify(&state, &xauth)?;
+    sentinels::follow(&state, state.sentinels.shown().servers);
+    done()
 }
 
 /// Reads a UTF-8 body, within the limits.
@@ -473,45 +424,17 @@ async fn read_body(body: Body) -> Result<String, String> {
 }
 
 /// Codis's reply to a successful call.
-fn done() -> Response {
-    json(StatusCode::OK, &"OK")
+fn done() -> Reply {
+    Ok(page(&"OK"))
 }
 
-/// Codis's reply to a failed call.
-fn failure(cause: &str) -> Response {
-    let status = StatusCode::from_u16(STATUS_ERROR).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    json(status, &serde_json::json!({ "Cause": cause, "Stack": null }))
-}
-
-/// Checks that `given` is the xauth of this proxy. The error is the reply to send.
-#[expect(clippy::result_large_err, reason = "the error is the answer, made once for a request")]
-fn verify(state: &State, given: &str) -> Result<(), Response> {
+/// Checks that `given` is the xauth of this proxy.
+fn verify(state: &State, given: &str) -> Result<(), Failure> {
     let config = state.config();
     let product_auth = config.product_auth.expose();
-    let right = xauth(&[&config.product_name, product_auth, &state.facts.token.get()]);
+    let right = xauth(&[config.product_name.as_str(), product_auth, &state.facts.token.get()]);
     if right.as_bytes().ct_eq(given.as_bytes()).into() {
         return Ok(());
     }
-    Err(failure("invalid xauth, please check product name & auth"))
-}
-
-/// Codis's proof that a caller knows the product's name and password, and the proxy's token.
-pub(crate) fn xauth(segments: &[&str]) -> String {
-    let mut hash = Sha256::new();
-    hash.update("Codis-XAuth");
-    for segment in segments {
-        hash.update(format!("-[{segment}]"));
-    }
-    hex(&hash.finalize()[..16])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_xauth_is_the_first_half_of_a_hash_over_the_segments_in_brackets() {
-        // printf 'Codis-XAuth-[codis-demo]-[secret]-[token]' | sha256sum | cut -c1-32
-        assert_eq!(xauth(&["codis-demo", "secret", "token"]), "50debcc96c30473b86fc626959d13cb8");
-    }
+    Err(Failure("invalid xauth, please check product name & auth".into()))
 }

@@ -1,13 +1,10 @@
 //! The address that the proxy listens on.
 
-use super::{ProxyConfig, Written};
+use super::ProxyConfig;
 use crate::address::host_port;
-use codis_service::config::{Setting, take_text};
-use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
-use std::str::FromStr;
 
 /// The kind of socket that the proxy listens on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -23,38 +20,10 @@ pub enum ProtoType {
     Unix,
 }
 
-impl ProtoType {
-    /// Every type with its name in the file.
-    const NAMES: [(&'static str, Self); 4] =
-        [("tcp", Self::Tcp), ("tcp4", Self::Tcp4), ("tcp6", Self::Tcp6), ("unix", Self::Unix)];
-}
-
-impl Setting for ProtoType {
-    fn take(&mut self, given: &Written) -> Result<(), String> {
-        take_text(self, given, "one of \"tcp\", \"tcp4\", \"tcp6\", \"unix\"", false)
-    }
-
-    fn written(&self) -> Written {
-        Written::Text(self.to_string())
-    }
-}
-
-impl fmt::Display for ProtoType {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let named = Self::NAMES.iter().find(|(_, proto)| proto == self);
-        f.write_str(named.expect("every type has a name").0)
-    }
-}
-
-impl FromStr for ProtoType {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let named = Self::NAMES.iter().find(|(name, _)| *name == text);
-        named.map(|&(_, proto)| proto).ok_or_else(|| {
-            format!("\"{text}\" is not one of \"tcp\", \"tcp4\", \"tcp6\", \"unix\"")
-        })
-    }
+codis_service::choices! {
+    ProtoType { Tcp = "tcp", Tcp4 = "tcp4", Tcp6 = "tcp6", Unix = "unix" }
+    needs: "one of \"tcp\", \"tcp4\", \"tcp6\", \"unix\"",
+    unknown: |text| format!("\"{text}\" is not one of \"tcp\", \"tcp4\", \"tcp6\", \"unix\""),
 }
 
 /// The address for clients: `proto_type` and `proxy_addr` together.

@@ -1,10 +1,5 @@
 //! A setting that is "on" or "off".
 
-use super::Written;
-use codis_service::config::{Setting, take_text};
-use std::fmt;
-use std::str::FromStr;
-
 /// Whether something is done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Switch {
@@ -23,33 +18,8 @@ impl Switch {
     }
 }
 
-impl Setting for Switch {
-    fn take(&mut self, given: &Written) -> Result<(), String> {
-        take_text(self, given, "\"on\" or \"off\"", false)
-    }
-
-    fn written(&self) -> Written {
-        Written::Text(self.to_string())
-    }
-}
-
-impl fmt::Display for Switch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Off => "off",
-            Self::On => "on",
-        })
-    }
-}
-
-impl FromStr for Switch {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text {
-            "off" => Ok(Self::Off),
-            "on" => Ok(Self::On),
-            _ => Err(format!("\"{text}\" is neither \"on\" nor \"off\"")),
-        }
-    }
+codis_service::choices! {
+    Switch { Off = "off", On = "on" }
+    needs: "\"on\" or \"off\"",
+    unknown: |text| format!("\"{text}\" is neither \"on\" nor \"off\""),
 }

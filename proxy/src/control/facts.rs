@@ -2,7 +2,9 @@
 
 use crate::config::ProxyConfig;
 use codis_conventions::identity::{TOKEN_BYTES, TOKEN_DIGITS};
-use codis_service::address::host_port;
+use codis_service::address::{self, host_port};
+use codis_service::compat::time_text;
+use codis_service::hex::hex;
 use parking_lot::Mutex;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
@@ -10,8 +12,6 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use time::OffsetDateTime;
-use time::format_description::FormatItem;
-use time::macros::format_description;
 use tokio::time::Instant;
 
 /// The version of Redis whose commands, replies and INFO fields the proxy follows. Client libraries
@@ -152,8 +152,7 @@ impl Facts {
             if let (Ok((host, _)), Some((_, port))) =
                 (host_port(proxy), self.proxy_tls_addr.rsplit_once(':'))
             {
-                let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-                self.proxy_tls_addr = format!("{host}:{port}");
+                self.proxy_tls_addr = address::join(host, port);
             }
         }
         self
@@ -222,14 +221,6 @@ impl Model<'_> {
     }
 }
 
-/// Formats a time as Codis does.
-pub(crate) fn time_text(at: OffsetDateTime) -> String {
-    const FORMAT: &[FormatItem<'_>] = format_description!(
-        "[year]-[month]-[day] [hour]:[minute]:[second].[subsecond digits:9] +0000 UTC"
-    );
-    at.format(FORMAT).unwrap_or_default()
-}
-
 /// The address at which others reach a socket bound to `bound`: "any address" becomes the machine's
 /// name.
 fn reachable(bound: SocketAddr, hostname: &str) -> String {
@@ -249,15 +240,6 @@ fn random_hex(bytes: usize) -> String {
         fastrand::Rng::new().fill(&mut random);
     }
     hex(&random)
-}
-
-/// `bytes` in lower-case hexadecimal.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(digit).collect()
-}
-
-fn digit(nibble: u8) -> char {
-    char::from(b"0123456789abcdef"[usize::from(nibble)])
 }
 
 #[cfg(test)]

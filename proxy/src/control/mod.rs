@@ -46,9 +46,9 @@ pub use shards::{ShardGone, ShardMailbox};
 use crate::clients::shard_of;
 use crate::compat::{jodis, report, sentinels};
 use crate::config::ProxyConfig;
-use crate::ids::{BackendId, SessionId};
+use crate::ids::BackendId;
 use crate::logging::{Level, LogControl};
-use crate::messages::{ControlMessage, ShardMessage};
+use crate::messages::{Ask, ControlMessage, ShardMessage};
 use crate::successor::Handover;
 use crate::topology::{Address, Topology};
 use aside::Aside;
@@ -309,18 +309,7 @@ async fn serve(
                 Some(ControlMessage::Failed { shard, reason }) => {
                     break Exit::Failed(format!("shard {shard}: {reason}"));
                 }
-                Some(ControlMessage::Ask {
-                    shard,
-                    session,
-                    client,
-                    sequence,
-                    question,
-                    args,
-                    protocol,
-                }) => {
-                    let ask = Ask { shard, session, client, sequence, question, args, protocol };
-                    answering.take(ask);
-                }
+                Some(ControlMessage::Ask(ask)) => answering.take(ask),
                 Some(ControlMessage::Resolve { shard, backend, address }) => {
                     answering.resolve(shard, backend, address);
                 }
@@ -415,17 +404,6 @@ async fn evict_clients(state: &State) {
             return;
         }
     }
-}
-
-/// A client's request that needs every shard: see [`ControlMessage::Ask`].
-struct Ask {
-    shard: usize,
-    session: SessionId,
-    client: u64,
-    sequence: u32,
-    question: crate::messages::Question,
-    args: Vec<Vec<u8>>,
-    protocol: crate::resp::Protocol,
 }
 
 /// Answers the questions of shards, each in its own task.

@@ -439,6 +439,6 @@ impl Running {
 
     /// The value that authenticates a caller of the API.
     pub(crate) fn xauth(&self) -> String {
-        crate::compat::api::xauth(&["codis-demo", "pw-of-the-product", &self.token])
+        codis_service::compat::xauth(&["codis-demo", "pw-of-the-product", &self.token])
     }
 }

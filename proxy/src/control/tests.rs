@@ -4,7 +4,7 @@ use super::testing::{Manner, Running, Seen, fixture, fixture_with};
 use super::{Exit, Signal};
 use crate::config::{ByteSize, MemoryLimit, Period, ProxyConfig};
 use crate::ids::{Id, SessionId};
-use crate::messages::{ControlMessage, MonitorLines, Question};
+use crate::messages::{Ask, ControlMessage, MonitorLines, Question};
 use crate::resp::Protocol;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,7 +18,15 @@ fn session() -> SessionId {
 fn ask(shard: usize, sequence: u32, question: Question, request: &str) -> ControlMessage {
     let args = request.split(' ').map(|arg| arg.as_bytes().to_vec()).collect();
     let protocol = Protocol::Resp2;
-    ControlMessage::Ask { shard, session: session(), client: 1, sequence, question, args, protocol }
+    ControlMessage::Ask(Ask {
+        shard,
+        session: session(),
+        client: 1,
+        sequence,
+        question,
+        args,
+        protocol,
+    })
 }
 
 #[tokio::test(start_paused = true)]

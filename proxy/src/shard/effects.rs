@@ -5,7 +5,7 @@ use super::{Shard, User, options};
 use crate::clients;
 use crate::engine::Effect;
 use crate::ids::{BackendId, SessionId};
-use crate::messages::ControlMessage;
+use crate::messages::{Ask, ControlMessage};
 use crate::net::Token;
 use crate::resp::write;
 use std::time::Duration;
@@ -87,16 +87,8 @@ impl Shard {
                 }
                 Effect::Ask { session, client, sequence, question, args, protocol } => {
                     let shard = self.number;
-                    let ask = ControlMessage::Ask {
-                        shard,
-                        session,
-                        client,
-                        sequence,
-                        question,
-                        args,
-                        protocol,
-                    };
-                    self.tell(ask);
+                    let ask = Ask { shard, session, client, sequence, question, args, protocol };
+                    self.tell(ControlMessage::Ask(ask));
                 }
             }
         }

@@ -3,6 +3,7 @@
 use super::patterns::without_prefix;
 use super::{KeyPattern, User};
 use codis_conventions::reserved;
+use codis_service::hex::hex;
 use sha2::{Digest, Sha256};
 
 /// Commands that the proxy itself sends on a connection of such a user. Scripts cannot misuse them:
@@ -56,7 +57,7 @@ fn digest(texts: &[&[u8]]) -> String {
         hash.update(text);
         hash.update([0]);
     }
-    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(&hash.finalize())
 }
 
 impl KeyPattern {
@@ -95,12 +96,8 @@ impl User {
         let kind = digest(&[&[product_auth.as_bytes()], &said[..]].concat());
         let name = format!("codis:{}:{}", self.name, &kind[..16]);
         let password = digest(&[b"a user of codis", product_auth.as_bytes(), name.as_bytes()]);
-        let first = ["reset".into(), "on".into(), format!("#{}", sha256(&password))];
+        let first = ["reset".into(), "on".into(), format!("#{}", hex(&Sha256::digest(&password)))];
         rules[0].words.splice(0..0, first.map(String::into_bytes));
         ServerUser { name, password, rules }
     }
-}
-
-fn sha256(text: &str) -> String {
-    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
 }

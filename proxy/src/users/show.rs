@@ -1,6 +1,7 @@
 //! Shows users as ACL LIST and ACL GETUSER do.
 
 use super::{KeyPattern, User};
+use codis_service::hex::hex;
 
 impl KeyPattern {
     pub(super) fn shown(&self) -> String {
@@ -29,8 +30,7 @@ impl User {
     /// The hashes of its passwords, in hex.
     #[must_use]
     pub fn passwords(&self) -> Vec<String> {
-        let hex = |hash: &[u8; 32]| hash.iter().map(|byte| format!("{byte:02x}")).collect();
-        self.passwords.iter().map(hex).collect()
+        self.passwords.iter().map(|hash| hex(hash)).collect()
     }
 
     /// Its command rules.

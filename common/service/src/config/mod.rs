@@ -4,9 +4,10 @@
 //! and the table of keys are generated from that list, and so are the checks of single values. Its
 //! [`Configuration`] checks for invalid combinations.
 //!
-//! `units`, `secret` and `value` are the types that a setting can have. `file` reads a file and
-//! collects all its errors. `show` writes settings back.
+//! `units`, `secret`, `choices` and `value` are the types that a setting can have. `file` reads a
+//! file and collects all its errors. `show` writes settings back.
 
+mod choices;
 mod file;
 mod limits;
 mod secret;

@@ -152,37 +152,6 @@ impl Trust {
         matches!(fields.get_extension::<SubjectAltName>(), Ok(None))
             && (self.pins(der, &certificate) || (is_its && self.has_issued(&certificate)))
     }
-
-    fn verify_tls12(
-        &self,
-        message: &[u8],
-        der: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let Some(certificate) = version_1(der) else {
-            return crypto::verify_tls12_signature(message, der, signed, &self.algorithms);
-        };
-        let schemes = self.algorithms.mapping.iter().filter(|(one, _)| *one == signed.scheme);
-        let algorithms = schemes.flat_map(|(_, algorithms)| algorithms.iter().copied());
-        match is_signed_by(&certificate, algorithms, message, signed.signature()) {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(CertificateError::BadSignature.into()),
-        }
-    }
-
-    fn verify_tls13(
-        &self,
-        message: &[u8],
-        der: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        match version_1(der).as_ref().and_then(public_key) {
-            Some(key) => {
-                crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
-            }
-            None => crypto::verify_tls13_signature(message, der, signed, &self.algorithms),
-        }
-    }
 }
 
 /// The certificate, if it has X.509 version 1, which has no extensions.
@@ -217,7 +186,15 @@ macro_rules! signatures {
             der: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.verify_tls12(message, der, signed)
+            let Some(certificate) = version_1(der) else {
+                return crypto::verify_tls12_signature(message, der, signed, &self.algorithms);
+            };
+            let schemes = self.algorithms.mapping.iter().filter(|(one, _)| *one == signed.scheme);
+            let algorithms = schemes.flat_map(|(_, algorithms)| algorithms.iter().copied());
+            match is_signed_by(&certificate, algorithms, message, signed.signature()) {
+                true => Ok(HandshakeSignatureValid::assertion()),
+                false => Err(CertificateError::BadSignature.into()),
+            }
         }
 
         fn verify_tls13_signature(
@@ -226,7 +203,15 @@ macro_rules! signatures {
             der: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.verify_tls13(message, der, signed)
+            match version_1(der).as_ref().and_then(public_key) {
+                Some(key) => crypto::verify_tls13_signature_with_raw_key(
+                    message,
+                    &key,
+                    signed,
+                    &self.algorithms,
+                ),
+                None => crypto::verify_tls13_signature(message, der, signed, &self.algorithms),
+            }
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

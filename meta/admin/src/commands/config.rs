@@ -4,6 +4,7 @@ use super::Session;
 use crate::cli::Wait;
 use crate::{Failure, output};
 use clap::Subcommand;
+use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
 use std::collections::BTreeMap;
 
@@ -32,9 +33,10 @@ impl Session {
     pub(super) async fn config(&mut self, command: ConfigCommand) -> Result<(), Failure> {
         match command {
             ConfigCommand::Get { names } => {
-                let request = api::GetSettingsRequest {};
-                let call = self.client.call(request, async |api, q| api.get_settings(q).await);
-                let settings = chosen(call.await?, &names)?;
+                let settings = chosen(
+                    self.client.call(api::GetSettingsRequest {}, Api::get_settings).await?,
+                    &names,
+                )?;
                 self.output.answer("codis.admin.v1.Settings", &settings, || {
                     output::settings(&settings.settings)
                 })
@@ -43,8 +45,7 @@ impl Session {
                 let values = pairs(&settings)?;
                 let call = self.change(wait);
                 let request = api::SetSettingsRequest { call, values: values.clone() };
-                let call = self.client.call(request, async |api, q| api.set_settings(q).await);
-                let changed = call.await?;
+                let changed = self.client.call(request, Api::set_settings).await?;
                 let said = values.iter().map(|(name, value)| match value.as_str() {
                     "" => format!("{name} has its default value again"),
                     value => format!("{name} is {value}"),

@@ -6,7 +6,7 @@ use super::release::Release;
 use crate::cli::{Consent, TakeOver, Wait};
 use crate::{Failure, confirm, output};
 use clap::Subcommand;
-use codis_member::client::{ClientError, Retry};
+use codis_member::client::{Api, ClientError, Retry};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use meta::command::Change;
@@ -212,8 +212,7 @@ impl Session {
                 }
                 let call = self.change(wait);
                 let request = api::AddServerRequest { call, gid, addr: addr.clone(), datacenter };
-                let call = self.client.call(request, async |api, q| api.add_server(q).await);
-                let changed = call.await?;
+                let changed = self.client.call(request, Api::add_server).await?;
                 self.changed(&format!("{addr} is a server of group {gid}"), &changed)
             }
             GroupCommand::Del { gid: group, addr: address, force, consent, wait } => {
@@ -231,10 +230,8 @@ impl Session {
                 }
                 let call = self.change(wait);
                 let request = api::PromoteServerRequest { call, gid, addr: addr.clone(), force };
-                let call = self
-                    .client
-                    .call_for(PROMOTION_TIME, request, async |api, q| api.promote_server(q).await);
-                let changed = call.await?;
+                let changed =
+                    self.client.call_for(PROMOTION_TIME, request, Api::promote_server).await?;
                 self.changed(&format!("{addr} is the master of group {gid}"), &changed)
             }
             GroupCommand::Sync { addr, detach, take_over, consent } => {
@@ -267,8 +264,7 @@ impl Session {
     /// operator agrees.
     async fn take_over(&mut self, addr: &str, given: bool) -> Result<(), Failure> {
         let mut request = api::TakeOverRequest { addr: addr.to_owned(), confirm: false };
-        let call = self.client.call(request.clone(), async |api, q| api.take_over(q).await);
-        let found = call.await?;
+        let found = self.client.call(request.clone(), Api::take_over).await?;
         // The operator decides by this, so it is printed in each format.
         self.output.line("codis.admin.v1.TakenOver", &found, || output::left(addr, &found))?;
         if found.marks.is_empty() {
@@ -276,15 +272,13 @@ impl Session {
         }
         confirm::ask(&format!("this takes {addr} over"), given)?;
         request.confirm = true;
-        let call = self.client.call(request, async |api, q| api.take_over(q).await);
-        let taken = call.await?;
+        let taken = self.client.call(request, Api::take_over).await?;
         let done = || format!("{addr} is taken over");
         self.output.line("codis.admin.v1.TakenOver", &taken, done)
     }
 
     pub(super) async fn groups(&mut self) -> Result<api::Groups, Failure> {
-        let request = api::ListGroupsRequest {};
-        Ok(self.client.call(request, async |api, q| api.list_groups(q).await).await?)
+        Ok(self.client.call(api::ListGroupsRequest {}, Api::list_groups).await?)
     }
 
     /// Asks for confirmation if the server has data, because the sync deletes it.
@@ -310,7 +304,7 @@ impl Session {
 
     /// Starts a sync, or joins the running one, and shows its progress.
     async fn sync(&mut self, addr: &str, detach: bool) -> Result<(), Failure> {
-        let call = Some(self.client.change(Duration::ZERO));
+        let call = self.named();
         let request = api::SyncServerRequest { call, addr: addr.to_owned() };
         let mut bar = output::SyncBar::new(&self.output, addr);
         loop {

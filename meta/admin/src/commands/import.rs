@@ -5,7 +5,6 @@ use crate::Failure;
 use crate::output::ImportBar;
 use clap::{ArgGroup, Args, ValueEnum};
 use codis_import::{Compared, ImportError, Outcome, Progress, Server, Settings};
-use codis_proto::admin::v1 as api;
 use codis_service::tls::{Dialing, ServerTls, TlsKeys};
 use std::future::Future;
 use std::path::{Path, PathBuf};
@@ -305,8 +304,7 @@ impl Session {
     async fn proxies(&mut self, scope: &Scope) -> Result<Vec<Server>, Failure> {
         let mut proxies = scope.to.clone();
         if proxies.is_empty() {
-            let request = api::ListProxiesRequest {};
-            let known = self.client.call(request, async |api, q| api.list_proxies(q).await).await?;
+            let known = self.list_proxies().await?;
             let models = known
                 .proxies
                 .into_iter()

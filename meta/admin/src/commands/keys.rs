@@ -3,6 +3,7 @@
 use super::Session;
 use crate::{Failure, output};
 use clap::Subcommand;
+use codis_member::client::Api;
 use codis_member::load;
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::Stats;
@@ -23,8 +24,7 @@ pub(crate) enum KeysCommand {
 impl Session {
     pub(super) async fn keys(&mut self, command: KeysCommand) -> Result<(), Failure> {
         let request = api::GetStatusRequest { brief: true };
-        let status =
-            self.client.call(request, async |api, request| api.get_status(request).await).await?;
+        let status = self.client.call(request, Api::get_status).await?;
         let proxies = status.proxies.unwrap_or_default().proxies;
         // What a lost proxy reported last is outdated.
         let connected = || proxies.iter().filter(|proxy| proxy.connected);

@@ -4,7 +4,7 @@ use super::Session;
 use crate::cli::{Consent, seconds};
 use crate::{Failure, confirm, output};
 use clap::Subcommand;
-use codis_member::client::ClientError;
+use codis_member::client::{Api, ClientError};
 use codis_proto::admin::v1 as api;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -87,17 +87,14 @@ impl Session {
             MetaCommand::Add { id, addr, wait } => {
                 let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
                 let request = api::AddMemberRequest { id, addr, wait_ms, call: self.named() };
-                let call =
-                    self.client.call_for(wait, request, async |api, q| api.add_member(q).await);
-                let members = call.await?;
+                let members = self.client.call_for(wait, request, Api::add_member).await?;
                 self.members(&members)
             }
             MetaCommand::Remove { id, consent } => {
                 let what = format!("this removes member {id} from the metadata group");
                 confirm::ask(&what, consent.confirm)?;
                 let request = api::RemoveMemberRequest { id, call: self.named() };
-                let call = self.client.call(request, async |api, q| api.remove_member(q).await);
-                let members = match call.await {
+                let members = match self.client.call(request, Api::remove_member).await {
                     // An earlier attempt, whose reply was lost, has removed the member.
                     Err(ClientError::RefusedAgain(status)) if status.code() == Code::NotFound => {
                         self.list_members().await?
@@ -108,9 +105,7 @@ impl Session {
             }
             MetaCommand::Transfer { to } => {
                 let request = api::TransferLeadershipRequest { to };
-                let call =
-                    self.client.call(request, async |api, q| api.transfer_leadership(q).await);
-                let members = call.await?;
+                let members = self.client.call(request, Api::transfer_leadership).await?;
                 self.members(&members)
             }
             MetaCommand::Backup { file, force } => self.backup(&file, force).await,
@@ -124,7 +119,7 @@ impl Session {
 
     async fn list_members(&mut self) -> Result<api::Members, Failure> {
         let request = api::GetMembersRequest { local: false };
-        Ok(self.client.call(request, async |api, q| api.get_members(q).await).await?)
+        Ok(self.client.call(request, Api::get_members).await?)
     }
 
     /// The members as seen by the leader. Without a leader, the members that respond, as they see
@@ -137,9 +132,8 @@ impl Session {
         if matches!(error, Failure::Call(ClientError::Unreachable(_))) {
             let request = api::GetMembersRequest { local: true };
             let time = LOCAL_TIMEOUT.min(self.timeout);
-            let call =
-                self.client.call_each(time, request, async |api, q| api.get_members(q).await);
-            if let Some(members) = alone(call.await) {
+            let views = self.client.call_each(time, request, Api::get_members).await;
+            if let Some(members) = alone(views) {
                 self.members(&members)?;
             }
         }

@@ -28,7 +28,7 @@ use crate::cli::{Cli, Command, Group, Wait};
 use crate::output::{self, Output};
 use crate::top;
 use codis_member::auth::Token;
-use codis_member::client::Client;
+use codis_member::client::{Api, Client};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::command::Change;
 use codis_state::changes::describe;
@@ -105,12 +105,7 @@ fn password(group: &Group) -> Result<String, Failure> {
 
 impl Session {
     async fn status(&mut self, check: bool) -> Result<(), Failure> {
-        let status = self
-            .client
-            .call(api::GetStatusRequest::default(), async |api, request| {
-                api.get_status(request).await
-            })
-            .await?;
+        let status = self.client.call(api::GetStatusRequest::default(), Api::get_status).await?;
         self.output.answer("codis.admin.v1.Status", &status, || output::status(&status))?;
         match status.severe_warnings {
             1 if check => Err(Failure::Said("1 severe warning".to_owned())),
@@ -145,7 +140,7 @@ impl Session {
         let what = codis_problems::english(&describe(&change));
         let request =
             api::ChangeRequest { force, ..api::ChangeRequest::new(self.change(wait), change) };
-        let changed = self.client.call(request, async |api, q| api.change(q).await).await?;
+        let changed = self.client.call(request, Api::change).await?;
         self.changed(&what, &changed)
     }
 

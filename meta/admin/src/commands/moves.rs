@@ -7,6 +7,7 @@ use crate::output::{self, MoveBar};
 use crate::{Failure, output::Progress};
 use clap::{Args, ValueEnum};
 use codis_conventions::text::count;
+use codis_member::client::Api;
 use codis_problems::{Code, Notes as _, problem};
 use codis_proto::admin::v1 as api;
 use std::collections::BTreeMap;
@@ -100,21 +101,18 @@ impl From<By> for api::rebalance_request::By {
 
 impl Session {
     pub(super) async fn moves(&mut self) -> Result<api::Moves, Failure> {
-        let request = api::GetMovesRequest {};
-        Ok(self.client.call(request, async |api, q| api.get_moves(q).await).await?)
+        Ok(self.client.call(api::GetMovesRequest {}, Api::get_moves).await?)
     }
 
     pub(super) async fn list_slots(&mut self) -> Result<api::Slots, Failure> {
-        let request = api::ListSlotsRequest {};
-        Ok(self.client.call(request, async |api, q| api.list_slots(q).await).await?)
+        Ok(self.client.call(api::ListSlotsRequest {}, Api::list_slots).await?)
     }
 
     pub(super) async fn pause(&mut self, paused: bool) -> Result<(), Failure> {
-        let call = Some(self.client.change(Duration::ZERO));
+        let call = self.named();
         let values = BTreeMap::from([("migration_disabled".to_owned(), paused.to_string())]);
         let request = api::SetSettingsRequest { call, values };
-        let call = self.client.call(request, async |api, q| api.set_settings(q).await);
-        let changed = call.await?;
+        let changed = self.client.call(request, Api::set_settings).await?;
         self.changed(if paused { "moves are paused" } else { "moves are resumed" }, &changed)
     }
 
@@ -174,8 +172,7 @@ impl Session {
         &mut self,
         request: &api::MigrateSlotsRequest,
     ) -> Result<api::MovesChecked, Failure> {
-        let call = self.client.call(request.clone(), async |api, q| api.check_moves(q).await);
-        Ok(call.await?)
+        Ok(self.client.call(request.clone(), Api::check_moves).await?)
     }
 
     /// Asks for confirmation if these moves would break requests or leave keys behind. If nobody
@@ -212,8 +209,7 @@ impl Session {
     ) -> Result<(), Failure> {
         let by = api::rebalance_request::By::from(by);
         let request = api::RebalanceRequest { by: by.into(), drain_gid };
-        let call = self.client.call_for(PLAN_TIME, request, async |api, q| api.rebalance(q).await);
-        let mut plan = call.await?;
+        let mut plan = self.client.call_for(PLAN_TIME, request, Api::rebalance).await?;
         let mut no_room = Vec::new();
         if !plan.moves.is_empty() {
             let moves = plan.moves.clone();
@@ -271,10 +267,9 @@ impl Session {
         what: &str,
         follow: Follow,
     ) -> Result<(), Failure> {
-        let call = Some(self.client.change(Duration::ZERO));
+        let call = self.named();
         let request = api::MigrateSlotsRequest { call, ..request };
-        let call = self.client.call(request, async |api, q| api.migrate_slots(q).await);
-        let changed = call.await?;
+        let changed = self.client.call(request, Api::migrate_slots).await?;
         let text = || output::changed(what, &changed);
         let name = "codis.admin.v1.Changed";
         // With --wait there are several JSON documents, so each is on one line.

@@ -6,6 +6,7 @@ use crate::cli::Consent;
 use crate::confirm::{self, Answer};
 use crate::{Failure, output};
 use clap::{Args, Subcommand};
+use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use codis_state::placement::{programs, shown};
@@ -141,9 +142,8 @@ impl Session {
 
     /// Shows rules for recently refused requests, and adds them if the operator agrees.
     async fn suggest(&mut self, consent: Consent, detach: bool) -> Result<(), Failure> {
-        let request = api::SuggestPlacementRequest {};
-        let call = self.client.call(request, async |api, q| api.suggest_placement(q).await);
-        let found = call.await?;
+        let found =
+            self.client.call(api::SuggestPlacementRequest {}, Api::suggest_placement).await?;
         let rules: Vec<_> = found.suggestions.iter().flat_map(|one| &one.rules).cloned().collect();
         if self.output.is_for_people() || !consent.confirm || rules.is_empty() {
             let text = || output::suggestions(&found);
@@ -167,8 +167,7 @@ impl Session {
     }
 
     pub(super) async fn get_placement(&mut self) -> Result<meta::Placement, Failure> {
-        let request = api::GetPlacementRequest {};
-        Ok(self.client.call(request, async |api, q| api.get_placement(q).await).await?)
+        Ok(self.client.call(api::GetPlacementRequest {}, Api::get_placement).await?)
     }
 
     async fn edit_placement(
@@ -176,9 +175,9 @@ impl Session {
         remove: Vec<meta::PlacementRule>,
         add: Vec<meta::PlacementRule>,
     ) -> Result<api::Changed, Failure> {
-        let call = Some(self.client.change(Duration::ZERO));
+        let call = self.named();
         let request = api::EditPlacementRequest { call, remove, add };
-        Ok(self.client.call(request, async |api, q| api.edit_placement(q).await).await?)
+        Ok(self.client.call(request, Api::edit_placement).await?)
     }
 
     /// The rules after the pending change, or the current ones if there is none.

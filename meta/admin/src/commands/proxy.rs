@@ -4,6 +4,7 @@ use super::Session;
 use crate::cli::{Consent, Wait};
 use crate::{Failure, confirm, output};
 use clap::{Args, Subcommand};
+use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::Presence;
 use std::collections::BTreeMap;
@@ -67,17 +68,14 @@ impl Session {
     pub(super) async fn proxy(&mut self, command: ProxyCommand) -> Result<(), Failure> {
         match command {
             ProxyCommand::List => {
-                let request = api::ListProxiesRequest {};
-                let call = self.client.call(request, async |api, q| api.list_proxies(q).await);
-                let proxies = call.await?;
+                let proxies = self.list_proxies().await?;
                 self.output
                     .answer("codis.admin.v1.Proxies", &proxies, || output::proxies(&proxies, None))
             }
             ProxyCommand::Reload { which } => {
                 for token in self.which(which).await? {
                     let request = api::ReloadProxyRequest { token: token.clone() };
-                    let call = self.client.call(request, async |api, q| api.reload_proxy(q).await);
-                    let done = call.await?;
+                    let done = self.client.call(request, Api::reload_proxy).await?;
                     self.done(&format!("proxy {token} has reloaded its configuration"), &done)?;
                 }
                 Ok(())
@@ -87,10 +85,8 @@ impl Session {
                 for token in self.which(which).await? {
                     let process = processes.get(&token).copied().unwrap_or_default();
                     let request = api::RestartProxyRequest { token: token.clone(), process };
-                    let call = self
-                        .client
-                        .call_for(RESTART_TIME, request, async |api, q| api.restart_proxy(q).await);
-                    let done = call.await?;
+                    let done =
+                        self.client.call_for(RESTART_TIME, request, Api::restart_proxy).await?;
                     self.done(&format!("proxy {token} has been replaced by a new process"), &done)?;
                 }
                 Ok(())
@@ -103,11 +99,14 @@ impl Session {
                 confirm::ask(&what, consent.confirm)?;
                 let call = self.change(wait);
                 let request = api::RemoveProxyRequest { call, token: token.clone(), force };
-                let call = self.client.call(request, async |api, q| api.remove_proxy(q).await);
-                let changed = call.await?;
+                let changed = self.client.call(request, Api::remove_proxy).await?;
                 self.changed(&format!("proxy {token} is removed"), &changed)
             }
         }
+    }
+
+    pub(super) async fn list_proxies(&mut self) -> Result<api::Proxies, Failure> {
+        Ok(self.client.call(api::ListProxiesRequest {}, Api::list_proxies).await?)
     }
 
     /// The tokens of the selected proxies.
@@ -115,8 +114,7 @@ impl Session {
         if !which.all {
             return Ok(which.token);
         }
-        let request = api::ListProxiesRequest {};
-        let proxies = self.client.call(request, async |api, q| api.list_proxies(q).await).await?;
+        let proxies = self.list_proxies().await?;
         let tokens = online(proxies);
         if tokens.is_empty() {
             return Err(Failure::Said("no proxy is online".to_owned()));
@@ -126,8 +124,7 @@ impl Session {
 
     /// The process of each proxy, by token.
     async fn processes(&mut self) -> Result<BTreeMap<String, u64>, Failure> {
-        let request = api::ListProxiesRequest {};
-        let proxies = self.client.call(request, async |api, q| api.list_proxies(q).await).await?;
+        let proxies = self.list_proxies().await?;
         let models = proxies.proxies.into_iter().filter_map(|proxy| proxy.model);
         Ok(models.map(|model| (model.token, model.process)).collect())
     }

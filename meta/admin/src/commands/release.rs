@@ -6,6 +6,7 @@ use crate::cli::{Consent, Wait};
 use crate::{Failure, confirm, output};
 use clap::Args;
 use codis_conventions::text::count;
+use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use meta::command::Change;
@@ -77,10 +78,7 @@ impl Session {
         &mut self,
         request: &api::ReleaseServersRequest,
     ) -> Result<api::Released, Failure> {
-        let call = self
-            .client
-            .call_for(RELEASE_TIME, request.clone(), async |api, q| api.release_servers(q).await);
-        Ok(call.await?)
+        Ok(self.client.call_for(RELEASE_TIME, request.clone(), Api::release_servers).await?)
     }
 
     /// The servers of a group, master first, and its slots. Refuses a group that is changing.
@@ -127,7 +125,7 @@ impl Session {
         for change in offline.chain(servers) {
             let request =
                 api::ChangeRequest { force, ..api::ChangeRequest::new(self.named(), change) };
-            let made = self.client.call(request, async |api, q| api.change(q).await).await;
+            let made = self.client.call(request, Api::change).await;
             made.map_err(|error| {
                 let what = format!("{error}. Repeat this command until group {group} is gone");
                 unfinished(&what, addrs.iter())
@@ -135,7 +133,7 @@ impl Session {
         }
         let last = Change::GroupRemove(meta::GroupRemove { group });
         let request = api::ChangeRequest::new(self.change(Wait { no_wait: false }), last);
-        let changed = self.client.call(request, async |api, q| api.change(q).await).await;
+        let changed = self.client.call(request, Api::change).await;
         let changed = changed.map_err(|error| unfinished(&error.to_string(), addrs.iter()))?;
         self.output.said(&output::changed(&format!("group {group} is removed"), &changed));
         Ok(())

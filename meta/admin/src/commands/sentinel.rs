@@ -4,6 +4,7 @@ use super::Session;
 use crate::cli::Wait;
 use crate::{Failure, output};
 use clap::Subcommand;
+use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
 
 #[derive(Debug, Subcommand)]
@@ -38,29 +39,25 @@ impl Session {
     pub(super) async fn sentinel(&mut self, command: SentinelCommand) -> Result<(), Failure> {
         match command {
             SentinelCommand::List => {
-                let request = api::ListSentinelsRequest {};
-                let call = self.client.call(request, async |api, q| api.list_sentinels(q).await);
-                let sentinels = call.await?;
+                let sentinels =
+                    self.client.call(api::ListSentinelsRequest {}, Api::list_sentinels).await?;
                 self.show_sentinels(&sentinels)
             }
             SentinelCommand::Add { addr, wait } => {
                 let request =
                     api::AddSentinelRequest { call: self.change(wait), addr: addr.clone() };
-                let call = self.client.call(request, async |api, q| api.add_sentinel(q).await);
-                let changed = call.await?;
+                let changed = self.client.call(request, Api::add_sentinel).await?;
                 self.changed(&format!("{addr} monitors the master of every group"), &changed)
             }
             SentinelCommand::Del { addr, wait } => {
                 let request =
                     api::RemoveSentinelRequest { call: self.change(wait), addr: addr.clone() };
-                let call = self.client.call(request, async |api, q| api.remove_sentinel(q).await);
-                let changed = call.await?;
+                let changed = self.client.call(request, Api::remove_sentinel).await?;
                 self.changed(&format!("{addr} monitors no master of this product"), &changed)
             }
             SentinelCommand::Resync => {
-                let request = api::ResyncSentinelsRequest {};
-                let call = self.client.call(request, async |api, q| api.resync_sentinels(q).await);
-                let sentinels = call.await?;
+                let sentinels =
+                    self.client.call(api::ResyncSentinelsRequest {}, Api::resync_sentinels).await?;
                 self.show_sentinels(&sentinels)
             }
         }

@@ -5,6 +5,7 @@ use super::moves::{By, Follow, Which};
 use crate::cli::{Consent, Wait};
 use crate::{Failure, confirm, output};
 use clap::{Args, Subcommand};
+use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use meta::command::Change;
@@ -112,8 +113,7 @@ impl Session {
             SlotsCommand::Assign { range, gid, wait } => {
                 let call = self.change(wait);
                 let request = api::AssignSlotsRequest { call, beg: range.beg, end: range.end, gid };
-                let call = self.client.call(request, async |api, q| api.assign_slots(q).await);
-                let changed = call.await?;
+                let changed = self.client.call(request, Api::assign_slots).await?;
                 let what = format!("slots {} to {} are on group {gid}", range.beg, range.end);
                 self.changed(&what, &changed)
             }

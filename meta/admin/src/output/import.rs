@@ -1,11 +1,10 @@
 //! The progress of an import.
 
-use super::Output;
 use super::tables::bytes;
+use super::{Output, progress_bar};
 use codis_conventions::text::count;
 use codis_import::{Phase, Progress, Seen, SourceProgress};
-use indicatif::{ProgressBar, ProgressDrawTarget};
-use std::io::IsTerminal as _;
+use indicatif::ProgressBar;
 use std::time::{Duration, Instant};
 
 /// How often a line is printed if there is no terminal.
@@ -24,11 +23,8 @@ pub(crate) struct ImportBar {
 
 impl ImportBar {
     pub(crate) fn new(output: &Output) -> Self {
-        let shown = output.is_for_people() && std::io::stderr().is_terminal();
-        let target =
-            if shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
         let now = Instant::now();
-        let bar = ProgressBar::with_draw_target(None, target);
+        let bar = progress_bar(output.is_for_people());
         Self { bar, printed: now, last: (now, 0), rate: 0, troubles: 0, notes: 0 }
     }
 

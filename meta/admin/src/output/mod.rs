@@ -15,9 +15,10 @@ mod words;
 
 use crate::Failure;
 use codis_member::json;
+use indicatif::{ProgressBar, ProgressDrawTarget};
 use prost::Message;
 use std::fmt::Display;
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 
 pub(crate) use cross_slot::{parted, suggestions};
 pub(crate) use import::ImportBar;
@@ -124,16 +125,20 @@ pub(crate) fn complain(failure: &Failure, json: bool) {
         }
         return;
     }
-    let (code, rule) = match failure {
-        Failure::Call(error) => (error.code(), error.rule()),
-        Failure::Said(_) => ("FAILED".to_owned(), None),
+    let (code, rule, problem) = match failure {
+        Failure::Call(error) => (error.code(), error.rule(), error.problem()),
+        Failure::Said(_) => ("FAILED".to_owned(), None, None),
     };
-    let problem = match failure {
-        Failure::Call(error) => error.problem().as_ref().map(json::of_problem),
-        Failure::Said(_) => None,
-    };
+    let problem = problem.as_ref().map(json::of_problem);
     let error = serde_json::json!({
         "error": failure.to_string(), "code": code, "refusal": rule, "problem": problem,
     });
     eprintln!("{error}");
+}
+
+/// A bar on stderr. It is hidden unless it is `for_people` and stderr is a terminal.
+fn progress_bar(for_people: bool) -> ProgressBar {
+    let shown = for_people && std::io::stderr().is_terminal();
+    let target = if shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
+    ProgressBar::with_draw_target(None, target)
 }

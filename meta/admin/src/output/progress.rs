@@ -1,10 +1,9 @@
 //! The progress of a sync.
 
-use super::Output;
+use super::{Output, progress_bar};
 use crate::Failure;
 use codis_proto::admin::v1 as api;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use std::io::IsTerminal as _;
+use indicatif::{ProgressBar, ProgressStyle};
 use std::time::Duration;
 
 /// A progress bar on a terminal, else lines of text.
@@ -18,10 +17,7 @@ pub(crate) struct SyncBar<'a> {
 impl<'a> SyncBar<'a> {
     /// The progress of a sync of `addr` that has not started.
     pub(crate) fn new(output: &'a Output, addr: &str) -> Self {
-        let shown = output.is_for_people() && std::io::stderr().is_terminal();
-        let target =
-            if shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
-        let bar = ProgressBar::with_draw_target(None, target);
+        let bar = progress_bar(output.is_for_people());
         bar.enable_steady_tick(Duration::from_millis(200));
         Self { output, addr: addr.to_owned(), bar, last: None }
     }

@@ -1,15 +1,14 @@
 //! The progress of moves, for commands that wait for them.
 
-use super::Output;
 use super::moves::{left, micros, time, unsafe_move};
 use super::tables::bytes;
+use super::{Output, progress_bar};
 use crate::Failure;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressStyle};
 use meta::slot_action::Phase;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 /// How often a line is printed if there is no terminal.
@@ -126,10 +125,7 @@ pub(crate) struct MoveBar {
 
 impl MoveBar {
     pub(crate) fn new(for_people: bool) -> Self {
-        let shown = for_people && std::io::stderr().is_terminal();
-        let target =
-            if shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
-        let bar = ProgressBar::with_draw_target(None, target);
+        let bar = progress_bar(for_people);
         let style = ProgressStyle::with_template("[{bar:20}] {pos}/{len} slots, {msg}");
         bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
         let (causes, evicting) = Default::default();

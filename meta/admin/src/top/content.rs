@@ -2,7 +2,7 @@
 
 use codis_member::load::{self, Meter, Rates};
 use codis_proto::admin::v1 as api;
-use codis_proto::link::v1::{BusyClient, Stats};
+use codis_proto::link::v1::BusyClient;
 use codis_proto::meta::v1::Presence;
 use codis_service::latency::percentile_us;
 use indicatif::{BinaryBytes, FormattedDuration};
@@ -110,7 +110,7 @@ fn milliseconds(latencies: &[u64], percent: f64) -> String {
 }
 
 fn load_of_all(rates: &Rates, proxies: &[api::Proxy], groups: &[api::Group]) -> String {
-    let clients: u64 = present(proxies).map(|(stats, _)| stats.sessions_alive).sum();
+    let clients: u64 = load::present(proxies).map(|(stats, _)| stats.sessions_alive).sum();
     let masters = || groups.iter().filter_map(|group| group.servers.first()?.facts.as_ref());
     format!(
         "{} requests/s   {} errors/s   {} median   {} p99   {} clients   {} keys   {}",
@@ -122,12 +122,6 @@ fn load_of_all(rates: &Rates, proxies: &[api::Proxy], groups: &[api::Group]) -> 
         count(masters().map(|facts| facts.keys).sum()),
         BinaryBytes(masters().map(|facts| facts.used_memory_bytes).sum()),
     )
-}
-
-/// The counters of the connected proxies, with their addresses.
-fn present(proxies: &[api::Proxy]) -> impl Iterator<Item = (&Stats, &str)> {
-    let connected = proxies.iter().filter(|proxy| proxy.connected);
-    connected.filter_map(|proxy| Some((proxy.stats.as_ref()?, &*proxy.model.as_ref()?.proxy_addr)))
 }
 
 fn moves(moves: Option<&api::Moves>) -> List {
@@ -263,7 +257,7 @@ fn proxies_list(proxies: &[api::Proxy], meter: &Meter) -> List {
 }
 
 fn hot_keys(proxies: &[api::Proxy]) -> List {
-    let all = present(proxies).flat_map(|(stats, _)| &stats.hot_keys);
+    let all = load::present(proxies).flat_map(|(stats, _)| &stats.hot_keys);
     let row = |hot: codis_proto::link::v1::HotKey| {
         let key = load::shown(&hot.key, KEY_CHARS_MAX);
         let cached = plain(if hot.cached { "yes" } else { "" });
@@ -283,7 +277,7 @@ fn hot_keys(proxies: &[api::Proxy]) -> List {
 }
 
 fn big_keys(proxies: &[api::Proxy]) -> List {
-    let all = present(proxies).flat_map(|(stats, _)| &stats.big_keys);
+    let all = load::present(proxies).flat_map(|(stats, _)| &stats.big_keys);
     let row = |big: codis_proto::link::v1::BigKey| {
         let key = load::shown(&big.key, KEY_CHARS_MAX);
         vec![plain(key), plain(big.database), plain(BinaryBytes(big.bytes)), plain(big.server)]
@@ -296,7 +290,7 @@ fn big_keys(proxies: &[api::Proxy]) -> List {
 }
 
 fn clients(proxies: &[api::Proxy]) -> List {
-    let all = present(proxies)
+    let all = load::present(proxies)
         .flat_map(|(stats, proxy)| stats.busy_clients.iter().map(move |client| (client, proxy)));
     let row = |(client, proxy): (&BusyClient, &str)| {
         vec![

@@ -7,7 +7,7 @@ mod draw;
 
 use crate::Failure;
 use crate::output::Output;
-use codis_member::client::{Client, ClientError};
+use codis_member::client::{Api, Client, ClientError};
 use codis_member::load::Meter;
 use codis_proto::admin::v1 as api;
 use content::Content;
@@ -70,7 +70,7 @@ pub(crate) async fn run(
 
 async fn status(client: &mut Client) -> Result<api::Status, ClientError> {
     let request = api::GetStatusRequest { brief: true };
-    client.call(request, async |api, request| api.get_status(request).await).await
+    client.call(request, Api::get_status).await
 }
 
 /// Requests the status at each interval, until the receiver is gone.

@@ -13,8 +13,8 @@ use axum::http::uri::Authority;
 use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use codis_service::compat::Failure;
 
-use super::topom::failure;
 use crate::config::HttpCompat;
 use crate::server::http::access;
 use crate::server::serving::Services;
@@ -61,10 +61,9 @@ pub(super) async fn unless_off(
     next: Next,
 ) -> Response {
     if services.http_compat() == HttpCompat::Off {
-        return failure(
-            "Codis's HTTP interface is disabled here (http_compat = \"off\"): use codis-admin of \
-             this release",
-        );
+        let why = "Codis's HTTP interface is disabled here (http_compat = \"off\"): use codis-admin \
+                   of this release";
+        return Failure(why.into()).into_response();
     }
     next.run(request).await
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use codis_proto::meta::v1 as pb;
 use serde::Serialize;
 
-use super::shapes::is_zero_u32;
+use super::shapes::is_zero;
 
 /// A slot, in the form that Codis's dashboard sent to proxies.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
@@ -15,12 +15,12 @@ pub(super) struct MappedSlot {
     locked: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     backend_addr: String,
-    #[serde(skip_serializing_if = "is_zero_u32")]
+    #[serde(skip_serializing_if = "is_zero")]
     backend_addr_group_id: u32,
     /// Only during a move of the first release, while the slot's keys are on two groups.
     #[serde(skip_serializing_if = "String::is_empty")]
     migrate_from: String,
-    #[serde(skip_serializing_if = "is_zero_u32")]
+    #[serde(skip_serializing_if = "is_zero")]
     migrate_from_group_id: u32,
     /// Codis's value for moving one key at a time, without blocking the server for long.
     forward_method: u8,

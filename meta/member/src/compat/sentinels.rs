@@ -9,7 +9,6 @@ use serde::Serialize;
 use tonic::{Request, Status};
 
 use super::shapes::RemoteError;
-use crate::server::admin::AdminService;
 use crate::server::serving::{Services, Serving};
 use codis_raft::node::unix_ms;
 use codis_reconcile::SentinelSeen;
@@ -58,8 +57,7 @@ impl Sentinels {
         if servers.is_empty() {
             return Ok(Self::default());
         }
-        let admin = AdminService::new(services.clone());
-        let listed = admin.list_sentinels(Request::new(api::ListSentinelsRequest {})).await?;
+        let listed = services.list_sentinels(Request::new(api::ListSentinelsRequest {})).await?;
         let mut sentinels = listed.into_inner().sentinels.into_iter();
         let out_of_sync = sentinels.any(|sentinel| !sentinel.trouble.is_empty());
         let serving = services.begun()?;

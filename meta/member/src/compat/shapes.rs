@@ -8,13 +8,11 @@ use std::time::{Duration, SystemTime};
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_service::compat::time_text;
 use codis_state::settings::{self, Setting};
 use pb::{promotion, slot_action};
 use serde::Serialize;
 use serde_json::value::RawValue;
-use time::OffsetDateTime;
-use time::format_description::BorrowedFormatItem;
-use time::macros::format_description;
 
 use super::sentinels::Sentinels;
 use crate::server::serving::About;
@@ -168,16 +166,12 @@ struct Action {
     index: u64,
     #[serde(skip_serializing_if = "str::is_empty")]
     state: &'static str,
-    #[serde(skip_serializing_if = "is_zero_u32")]
+    #[serde(skip_serializing_if = "is_zero")]
     target_id: u32,
 }
 
-fn is_zero(number: &u64) -> bool {
-    *number == 0
-}
-
-pub(super) fn is_zero_u32(number: &u32) -> bool {
-    *number == 0
+pub(super) fn is_zero<N: Default + PartialEq>(number: &N) -> bool {
+    *number == N::default()
 }
 
 #[derive(Serialize)]
@@ -429,14 +423,6 @@ impl SlotAction {
             executor: migrating.count(),
         }
     }
-}
-
-/// A point in time in Codis's format.
-fn time_text(at: SystemTime) -> String {
-    const FORMAT: &[BorrowedFormatItem<'_>] = format_description!(
-        "[year]-[month]-[day] [hour]:[minute]:[second].[subsecond digits:9] +0000 UTC"
-    );
-    OffsetDateTime::from(at).format(FORMAT).unwrap_or_default()
 }
 
 /// A point in time reported by a proxy; the Unix epoch if it is out of range.

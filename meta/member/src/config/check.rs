@@ -3,20 +3,9 @@
 use super::MetaConfig;
 use super::members::{self, Entry};
 use crate::auth::Token;
+use crate::daemon::Times;
 use codis_service::address::host_port;
 use codis_service::config::{Configuration, Fault, Table};
-use std::time::Duration;
-
-/// The times of a member, counted in ticks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ticks {
-    /// How long a tick is.
-    pub tick: Duration,
-    /// `election_timeout`, rounded up.
-    pub election: usize,
-    /// `heartbeat_interval`.
-    pub heartbeat: usize,
-}
 
 /// Ticks per heartbeat. Two, so that random election timeouts can differ by less than a heartbeat.
 const HEARTBEAT_TICKS: u32 = 2;
@@ -27,10 +16,10 @@ const HEARTBEATS_IN_ELECTION: u32 = 3;
 impl MetaConfig {
     /// The times, counted in ticks.
     #[must_use]
-    pub fn ticks(&self) -> Ticks {
+    pub fn ticks(&self) -> Times {
         let tick = self.heartbeat_interval.0 / HEARTBEAT_TICKS;
         let election = self.election_timeout.0.as_nanos().div_ceil(tick.as_nanos().max(1));
-        Ticks {
+        Times {
             tick,
             election: usize::try_from(election).unwrap_or(usize::MAX),
             heartbeat: HEARTBEAT_TICKS as usize,

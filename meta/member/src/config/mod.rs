@@ -15,7 +15,6 @@ mod settings;
 mod tests;
 
 pub use crate::compat::HttpCompat;
-pub use check::Ticks;
 pub use codis_service::config::{
     ConfigError, Configuration, Key, Period, Secret, Table, load, parse, to_json,
 };

@@ -1,4 +1,5 @@
 use super::*;
+use crate::daemon::Times;
 use codis_service::config::Written;
 use codis_state::settings::{SPECS, Values};
 use std::collections::BTreeMap;
@@ -230,9 +231,9 @@ fn each_bad_value_has_its_own_message() {
 #[test]
 fn times_are_counted_in_ticks_of_half_a_heartbeat() {
     let ticks = MetaConfig::default().ticks();
-    assert_eq!(ticks, Ticks { tick: Duration::from_millis(100), election: 10, heartbeat: 2 });
+    assert_eq!(ticks, Times { tick: Duration::from_millis(100), election: 10, heartbeat: 2 });
     let ticks = read("election_timeout = \"250ms\"\nheartbeat_interval = \"60ms\"\n").ticks();
-    assert_eq!(ticks, Ticks { tick: Duration::from_millis(30), election: 9, heartbeat: 2 });
+    assert_eq!(ticks, Times { tick: Duration::from_millis(30), election: 9, heartbeat: 2 });
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use super::{Plan, Times, run_plan};
-use crate::config::{HttpCompat, MetaConfig, Ticks};
+use super::{Plan, run_plan};
+use crate::config::{HttpCompat, MetaConfig};
 use crate::server::Tls;
 use codis_reconcile::{ServerDialer, TlsSettings};
 
@@ -27,7 +27,6 @@ impl Plan {
     /// # Errors
     /// Which setting cannot be used: a sentence for the operator.
     pub fn of(config: &MetaConfig) -> Result<Self, String> {
-        let Ticks { tick, election, heartbeat } = config.ticks();
         // `MetaConfig::check` cannot check this: a member inside a proxy gets its password from the
         // proxy.
         if config.http_compat == HttpCompat::Password && config.product_auth.is_empty() {
@@ -45,7 +44,7 @@ impl Plan {
             own: config.own_member(),
             founders: config.founding_members(),
             settings: config.initial_settings(),
-            times: Times { tick, heartbeat, election },
+            times: config.ticks(),
             tls: tls(config)?,
             servers: server_dialer(config)?,
             dns: (!config.dns_addr.is_empty())

@@ -10,7 +10,7 @@ use pb::command::Change;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::plan::Plan;
-use codis_raft::node::{ChangeError, Gone, Node, Standing, unix_ms};
+use codis_raft::node::{ChangeError, Node, Standing, unix_ms};
 
 /// The limit for one attempt, and the pause before the next.
 const ATTEMPT: Duration = Duration::from_secs(5);
@@ -19,10 +19,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Makes sure that the group has a product and that it is this member's. Then reports that the
 /// member has begun, and watches over its thread. Returns the reason why the process has to end.
 pub(super) async fn attend(plan: &Plan, node: &Node) -> String {
-    match begin(plan, node).await {
-        Ok(()) => {}
-        Err(Trouble::Fatal(reason)) => return reason,
-        Err(Trouble::Gone(_)) => return Gone.to_string(),
+    if let Err(reason) = begin(plan, node).await {
+        return reason;
     }
     // The thread ends before the process only after a panic.
     let mut standing = node.standing();
@@ -31,31 +29,20 @@ pub(super) async fn attend(plan: &Plan, node: &Node) -> String {
         .to_owned()
 }
 
-/// Why a member cannot continue.
-enum Trouble {
-    Fatal(String),
-    Gone(Gone),
-}
-
-impl From<Gone> for Trouble {
-    fn from(gone: Gone) -> Self {
-        Trouble::Gone(gone)
-    }
-}
-
-async fn begin(plan: &Plan, node: &Node) -> Result<(), Trouble> {
+async fn begin(plan: &Plan, node: &Node) -> Result<(), String> {
     let mut standing = node.standing();
     loop {
-        let product = node.read_stale(|state| state.data().product.clone()).await?;
+        let product = node.read_stale(|state| state.data().product.clone()).await;
+        let product = product.map_err(|gone| gone.to_string())?;
         if product == plan.product {
             break;
         }
         if !product.is_empty() {
-            return Err(Trouble::Fatal(format!(
+            return Err(format!(
                 "the group holds product {product:?}, but this member is configured for {:?}: \
                  correct product_name, or the member's data_dir",
                 plan.product
-            )));
+            ));
         }
         let leads = standing.borrow_and_update().leads;
         // The log of a member that has just started may create the product yet.
@@ -71,7 +58,7 @@ async fn begin(plan: &Plan, node: &Node) -> Result<(), Trouble> {
 
 /// Creates the product, with its first settings and the placement rules of well-known programs. The
 /// caller checks the state for the result.
-async fn create_product(plan: &Plan, node: &Node) -> Result<(), Trouble> {
+async fn create_product(plan: &Plan, node: &Node) -> Result<(), String> {
     let change = Change::ProductCreate(pb::ProductCreate {
         name: plan.product.clone(),
         cluster: fastrand::u64(1..),
@@ -87,7 +74,7 @@ async fn create_product(plan: &Plan, node: &Node) -> Result<(), Trouble> {
         // An earlier leader created the product, possibly under another name. The caller sees that
         // in the state.
         Err(ChangeError::Refused(Refusal { code: Code::ProductMismatch, .. })) => {}
-        Err(ChangeError::Refused(refusal)) => return Err(Trouble::Fatal(refusal.message)),
+        Err(ChangeError::Refused(refusal)) => return Err(refusal.message),
         Err(error) => tracing::warn!("product {:?} was not created: {error}", plan.product),
     }
     Ok(())

@@ -8,7 +8,8 @@ mod meter;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use codis_proto::link::v1::{BigKey, BusyClient, HotKey, KeyWriter};
+use codis_proto::admin::v1 as api;
+use codis_proto::link::v1::{BigKey, BusyClient, HotKey, KeyWriter, Stats};
 
 pub use meter::{Meter, Rates};
 
@@ -90,6 +91,12 @@ pub fn shown(key: &[u8], max: usize) -> String {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text,
     }
+}
+
+/// The counters of the connected proxies, with their addresses.
+pub fn present(proxies: &[api::Proxy]) -> impl Iterator<Item = (&Stats, &str)> {
+    let connected = proxies.iter().filter(|proxy| proxy.connected);
+    connected.filter_map(|proxy| Some((proxy.stats.as_ref()?, &*proxy.model.as_ref()?.proxy_addr)))
 }
 
 #[cfg(test)]

@@ -11,12 +11,11 @@ use tonic_health::pb::health_server::Health as HealthCalls;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use tonic_health::server::{HealthReporter, HealthService};
 
-use super::admin::AdminService;
 use super::serving::Services;
 use crate::auth::Guard;
 
 /// The services whose health is reported: the whole port, and the operators' service.
-const NAMES: [&str; 2] = ["", AdminServer::<AdminService>::NAME];
+const NAMES: [&str; 2] = ["", AdminServer::<Services>::NAME];
 
 /// How often the health is checked. Polling is cheaper than waiting for changes: the member's
 /// standing changes with every log entry.

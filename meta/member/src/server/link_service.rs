@@ -10,26 +10,15 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::serving::Services;
 
-/// The gRPC service for proxies.
-pub(super) struct LinkService {
-    services: Services,
-}
-
-impl LinkService {
-    pub(super) fn new(services: Services) -> Self {
-        Self { services }
-    }
-}
-
 #[tonic::async_trait]
-impl Link for LinkService {
+impl Link for Services {
     type FollowStream = Pin<Box<dyn Stream<Item = Result<MemberMessage, Status>> + Send + 'static>>;
 
     async fn follow(
         &self,
         request: Request<Streaming<ProxyMessage>>,
     ) -> Result<Response<Self::FollowStream>, Status> {
-        let links = Arc::clone(&self.services.begun()?.links);
+        let links = Arc::clone(&self.begun()?.links);
         let outbox = links.admit(request.into_inner()).await?;
         Ok(Response::new(Box::pin(outbox)))
     }

@@ -8,31 +8,19 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::refused::stopping;
 use super::serving::Services;
-use crate::transport::MemberService;
+
+impl Services {
+    /// See [`crate::transport::MemberService::take_callers`].
+    #[must_use]
+    pub fn take_callers(&self) -> BTreeMap<u64, String> {
+        self.member.take_callers()
+    }
+}
 
 /// The transport's service, with streams that end when the port is about to close. Other members
 /// keep their streams open for as long as they can, and the port would wait for them.
-pub(super) struct StoppableMemberService {
-    member: MemberService,
-    services: Services,
-}
-
-impl StoppableMemberService {
-    pub(super) fn new(services: Services) -> Self {
-        Self { member: services.member(), services }
-    }
-}
-
-impl Services {
-    /// See [`MemberService::take_callers`].
-    #[must_use]
-    pub fn take_callers(&self) -> BTreeMap<u64, String> {
-        self.member().take_callers()
-    }
-}
-
 #[tonic::async_trait]
-impl Member for StoppableMemberService {
+impl Member for Services {
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
         self.member.hello(request).await
     }
@@ -43,7 +31,7 @@ impl Member for StoppableMemberService {
     ) -> Result<Response<Delivered>, Status> {
         tokio::select! {
             delivered = self.member.deliver(request) => delivered,
-            () = self.services.stopped() => Err(stopping()),
+            () = self.stopped() => Err(stopping()),
         }
     }
 }

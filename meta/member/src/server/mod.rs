@@ -156,12 +156,9 @@ pub async fn serve(
 /// Every service, with its authentication check.
 fn routes(services: &Services) -> Result<(Routes, HealthReporter), ServeError> {
     let guard = accept::Authenticate(services.guard());
-    let admin = AdminServer::new(admin::AdminService::new(services.clone()))
-        .max_decoding_message_size(REQUEST_BYTES_MAX);
-    let link = LinkServer::new(link_service::LinkService::new(services.clone()))
-        .max_decoding_message_size(REQUEST_BYTES_MAX);
-    let member = MemberServer::new(member_service::StoppableMemberService::new(services.clone()))
-        .max_decoding_message_size(REQUEST_BYTES_MAX);
+    let admin = AdminServer::new(services.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+    let link = LinkServer::new(services.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+    let member = MemberServer::new(services.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
     let reporter = HealthReporter::new();
     let health = health::Health::new(&reporter, services.guard());
     let describe = || {

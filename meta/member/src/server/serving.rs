@@ -81,7 +81,7 @@ enum Stage {
 #[derive(Clone)]
 pub struct Services {
     stage: Arc<watch::Sender<Stage>>,
-    member: MemberService,
+    pub(super) member: MemberService,
     token: Token,
     http_compat: HttpCompat,
     ending: Arc<Notify>,
@@ -177,11 +177,6 @@ impl Services {
             Stage::Starting(reason) => Err(unavailable(&problem!(MemberStarting { reason }))),
             Stage::Stopping => Err(stopping()),
         }
-    }
-
-    /// The service for other members.
-    pub(super) fn member(&self) -> MemberService {
-        self.member.clone()
     }
 
     /// Waits until the port is about to close.

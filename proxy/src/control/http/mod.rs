@@ -21,14 +21,13 @@ use crate::compat::api;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::middleware::from_fn_with_state;
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::{Redirect, Response};
 use axum::routing::get;
-use codis_service::pages::Pages;
-use codis_service::unauthenticated::Unauthenticated;
+use codis_service::pages::{Pages, json};
+use codis_service::unauthenticated::Acceptor;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use serde::Serialize;
 use std::io;
 use std::net::TcpListener;
 use std::pin::pin;
@@ -36,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -127,18 +126,6 @@ fn hint(status: StatusCode, error: &str) -> Response {
     json(status, &serde_json::json!({ "error": error, "pages": PAGES }))
 }
 
-/// A JSON page, formatted for people.
-pub(crate) fn json(status: StatusCode, page: &impl Serialize) -> Response {
-    match serde_json::to_vec_pretty(page) {
-        Ok(mut body) => {
-            body.push(b'\n');
-            let kind = [("content-type", "application/json; charset=utf-8")];
-            (status, kind, body).into_response()
-        }
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
-    }
-}
-
 /// The running server.
 pub(super) struct Server {
     accepting: JoinHandle<()>,
@@ -169,38 +156,18 @@ async fn accept(
     router: Router,
     mut finish: watch::Receiver<bool>,
 ) {
-    let mut open = Unauthenticated::new(CONNECTIONS_MAX, CONNECTIONS_BY_ADDRESS_MAX);
-    let mut ended = JoinSet::new();
+    let mut acceptor = Acceptor::new(listener, CONNECTIONS_MAX, CONNECTIONS_BY_ADDRESS_MAX);
+    let finishing = finish.clone();
+    let spawn = |stream| serve(stream, router.clone(), finishing.clone());
     loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            Some(Ok(number)) = ended.join_next() => {
-                open.forget(number);
-                continue;
-            }
+        let error = tokio::select! {
+            error = acceptor.run(spawn) => error,
             _ = finish.wait_for(|finish| *finish) => break,
         };
-        match accepted {
-            Ok((stream, from)) => {
-                let connection = serve(stream, router.clone(), finish.clone());
-                let (number, one_too_many) = open.come(from.ip(), connection.abort_handle());
-                if let Some(connection) = one_too_many {
-                    connection.abort();
-                }
-                ended.spawn(async move {
-                    // It does not matter how it ended.
-                    let _ = connection.await;
-                    number
-                });
-            }
-            Err(error) => {
-                warn!("cannot accept a connection to the admin pages: {error}");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        warn!("cannot accept a connection to the admin pages: {error}");
+        tokio::time::sleep(ACCEPT_PAUSE).await;
     }
-    drop(listener);
-    while ended.join_next().await.is_some() {}
+    acceptor.finish().await;
 }
 
 /// Serves one connection in its own task. A client that connected just before the end still gets

@@ -32,11 +32,7 @@ pub(super) fn registration(config: &ProxyConfig, facts: &Facts) -> pb::ProxyRegi
 /// registration.
 fn shown(text: &str) -> String {
     let mut shown: String = text.chars().map(|c| if c.is_control() { '?' } else { c }).collect();
-    let mut end = shown.len().min(TEXT_BYTES_MAX);
-    while !shown.is_char_boundary(end) {
-        end -= 1;
-    }
-    shown.truncate(end);
+    shown.truncate(shown.floor_char_boundary(TEXT_BYTES_MAX));
     shown
 }
 

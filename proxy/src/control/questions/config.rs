@@ -2,8 +2,7 @@
 //! the Redis settings that clients ask for, with the names and units of Redis.
 
 use super::super::state::State;
-use super::reply::{self, push_bulk};
-use super::{Refusal, text};
+use super::{Refusal, reply, text};
 use crate::command::glob_matches;
 use crate::config::{ByteSize, FILE_ONLY, MemoryLimit, Period, ProxyConfig, SetError};
 use crate::descriptors;
@@ -127,8 +126,8 @@ pub(super) fn get(state: &State, patterns: &[Vec<u8>], protocol: Protocol) -> Ve
     let mut reply = Vec::new();
     write::map(&mut reply, protocol, wanted.len());
     for (name, value) in wanted {
-        push_bulk(&mut reply, name.as_bytes());
-        push_bulk(&mut reply, value.as_bytes());
+        write::bulk(&mut reply, name.as_bytes());
+        write::bulk(&mut reply, value.as_bytes());
     }
     reply
 }

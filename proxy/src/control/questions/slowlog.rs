@@ -1,10 +1,10 @@
 //! `SLOWLOG GET`, `LEN` and `RESET`.
 
 use super::super::state::State;
-use super::reply::{self, push_array, push_bulk, push_integer};
-use super::{Refusal, integer};
+use super::{Refusal, integer, reply};
 use crate::clients::SlowEntry;
 use crate::messages::ShardMessage;
+use crate::resp::write;
 
 /// How many entries `SLOWLOG GET` returns by default.
 const COUNT_DEFAULT: usize = 10;
@@ -20,7 +20,7 @@ pub(super) async fn get(state: &State, options: &[Vec<u8>]) -> Result<Vec<u8>, R
     let entries = state.shards.slowlog().await?;
     let shown = count.min(entries.len());
     let mut reply = Vec::with_capacity(shown * 128);
-    push_array(&mut reply, shown);
+    write::array(&mut reply, shown);
     for entry in &entries[..shown] {
         push_entry(&mut reply, entry);
     }
@@ -29,16 +29,16 @@ pub(super) async fn get(state: &State, options: &[Vec<u8>]) -> Result<Vec<u8>, R
 
 /// Appends an entry with the six fields of Redis 7.
 fn push_entry(reply: &mut Vec<u8>, entry: &SlowEntry) {
-    push_array(reply, 6);
-    push_integer(reply, entry.id);
-    push_integer(reply, entry.unix_time_s);
-    push_integer(reply, entry.duration_us);
-    push_array(reply, entry.args.len());
+    write::array(reply, 6);
+    write::integer(reply, entry.id as i64);
+    write::integer(reply, entry.unix_time_s as i64);
+    write::integer(reply, entry.duration_us as i64);
+    write::array(reply, entry.args.len());
     for arg in &entry.args {
-        push_bulk(reply, arg);
+        write::bulk(reply, arg);
     }
-    push_bulk(reply, entry.addr.as_bytes());
-    push_bulk(reply, entry.name.as_bytes());
+    write::bulk(reply, entry.addr.as_bytes());
+    write::bulk(reply, entry.name.as_bytes());
 }
 
 /// `SLOWLOG LEN`

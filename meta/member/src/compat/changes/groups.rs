@@ -17,7 +17,7 @@ impl Calls {
     /// `group/...`
     pub(super) async fn group(&self, path: &[&str]) -> Reply {
         let gid = |text| number("a group", text);
-        let (admin, call) = (&self.admin, self.call());
+        let call = self.call();
         match *path {
             ["create", group] => {
                 self.change(Change::GroupCreate(pb::GroupCreate { group: gid(group)? })).await
@@ -28,7 +28,7 @@ impl Calls {
             ["add", group, addr, ref datacenter @ ..] if datacenter.len() <= 1 => {
                 let (addr, datacenter) = (addr.to_owned(), datacenter.concat());
                 let request = api::AddServerRequest { call, gid: gid(group)?, addr, datacenter };
-                done(admin.add_server(Request::new(request)).await)
+                done(self.services.add_server(Request::new(request)).await)
             }
             ["del", group, addr] => {
                 let change = pb::ServerRemove { group: gid(group)?, address: addr.to_owned() };
@@ -37,7 +37,7 @@ impl Calls {
             ["promote", group, addr] => {
                 let (gid, addr) = (gid(group)?, addr.to_owned());
                 let request = api::PromoteServerRequest { call, gid, addr, force: false };
-                done(admin.promote_server(Request::new(request)).await)
+                done(self.services.promote_server(Request::new(request)).await)
             }
             ["replica-groups", group, addr, enabled] => {
                 let enabled = switch("replica-groups", enabled)?;
@@ -66,7 +66,7 @@ impl Calls {
     }
 
     async fn groups(&self) -> Result<Vec<api::Group>, Status> {
-        let groups = self.admin.list_groups(Request::new(api::ListGroupsRequest {})).await?;
+        let groups = self.services.list_groups(Request::new(api::ListGroupsRequest {})).await?;
         Ok(groups.into_inner().groups)
     }
 
@@ -140,7 +140,7 @@ impl Calls {
             )));
         }
         let request = api::SyncServerRequest { call: self.call(), addr: address };
-        let mut progress = self.admin.sync_server(Request::new(request)).await?.into_inner();
+        let mut progress = self.services.sync_server(Request::new(request)).await?.into_inner();
         // The first message arrives at once, and the sync continues without a listener.
         progress.next().await.transpose()?;
         ok()

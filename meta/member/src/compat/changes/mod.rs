@@ -1,10 +1,10 @@
 //! The changes of Codis's dashboard: `PUT /api/topom/...`.
 //!
-//! Each becomes a call of the operators' service ([`AdminService`]), which checks it and forwards
-//! it to the leader; there are no rules here. This file handles requests in general and the calls
-//! about the member itself. `groups`, `proxies`, `sentinels` and `slots` have the calls on those. A
-//! call returns when the change is made and the proxies have applied it. Where the behaviour
-//! differs from Codis, the log says so.
+//! Each becomes a call of the operators' service, which checks it and forwards it to the leader;
+//! there are no rules here. This file handles requests in general and the calls about the member
+//! itself. `groups`, `proxies`, `sentinels` and `slots` have the calls on those. A call returns
+//! when the change is made and the proxies have applied it. Where the behaviour differs from Codis,
+//! the log says so.
 
 mod groups;
 mod proxies;
@@ -21,15 +21,15 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::command::Change;
+use codis_service::compat::page;
 use codis_service::logging;
 use serde_json::Value;
 use tokio::time::timeout;
 use tonic::{Code, Request, Status};
 
 use super::access;
-use super::topom::{answered, verify};
+use super::topom::{Failed, verify};
 use crate::server::accept;
-use crate::server::admin::AdminService;
 use crate::server::serving::{Services, Serving};
 
 /// How long a call waits for the proxies to apply a change. Codis's tools wait for a minute.
@@ -46,7 +46,6 @@ type Reply = Result<Value, Status>;
 struct Calls {
     /// Who makes them, for the history.
     operator: String,
-    admin: AdminService,
     services: Services,
     serving: Arc<Serving>,
 }
@@ -77,8 +76,8 @@ pub(super) async fn answer(
         let of = of.map(|of| format!(" for {}", of.escape_debug())).unwrap_or_default();
         tracing::info!("Codis's HTTP interface: request {call:?} from {from}{of}");
         let operator = format!("{from}{of}, Codis's HTTP interface");
-        let (admin, serving) = (AdminService::new(services.clone()), services.begun()?);
-        Calls { operator, admin, services, serving }.make(&call, &body).await
+        let serving = services.begun()?;
+        Calls { operator, services, serving }.make(&call, &body).await
     };
     match reply.await {
         Err(status) if status.code() == Code::Unimplemented => {
@@ -88,7 +87,7 @@ pub(super) async fn answer(
             ))
             .await
         }
-        reply => answered(reply),
+        reply => reply.map(|content| page(&content)).map_err(Failed).into_response(),
     }
 }
 
@@ -132,7 +131,7 @@ impl Calls {
 
     async fn change_with(&self, call: Option<api::Call>, change: Change) -> Reply {
         let request = api::ChangeRequest::new(call, change);
-        done(self.admin.change(Request::new(request)).await)
+        done(self.services.change(Request::new(request)).await)
     }
 
     /// Makes the call that is named by a path without its xauth.

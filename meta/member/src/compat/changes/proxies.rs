@@ -8,13 +8,13 @@ use axum::body::to_bytes;
 use axum::http::{Method, Request as HttpRequest, StatusCode};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_service::compat::xauth;
 use pb::Presence;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Status};
 
 use super::{Calls, Reply, done, note, ok, switch, unknown};
-use crate::compat::topom::xauth;
 
 /// How long a proxy may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -104,7 +104,7 @@ impl Calls {
             ));
         }
         let request = api::RemoveProxyRequest { call: self.call(), token: token.to_owned(), force };
-        done(self.admin.remove_proxy(Request::new(request)).await)
+        done(self.services.remove_proxy(Request::new(request)).await)
     }
 
     /// Tells a proxy to shut down, and waits until it has signed off.

@@ -12,13 +12,13 @@ impl Calls {
         match *path {
             ["add", addr] => {
                 let request = api::AddSentinelRequest { call: self.call(), addr: addr.to_owned() };
-                done(self.admin.add_sentinel(Request::new(request)).await)
+                done(self.services.add_sentinel(Request::new(request)).await)
             }
             // An unreachable sentinel is removed without `force` as well.
             ["del", addr, _force] => {
                 let request =
                     api::RemoveSentinelRequest { call: self.call(), addr: addr.to_owned() };
-                done(self.admin.remove_sentinel(Request::new(request)).await)
+                done(self.services.remove_sentinel(Request::new(request)).await)
             }
             ["resync-all"] => self.resync_sentinels().await,
             _ => unknown(),
@@ -27,7 +27,7 @@ impl Calls {
 
     async fn resync_sentinels(&self) -> Reply {
         let request = Request::new(api::ResyncSentinelsRequest {});
-        let sentinels = self.admin.resync_sentinels(request).await?.into_inner().sentinels;
+        let sentinels = self.services.resync_sentinels(request).await?.into_inner().sentinels;
         let troubled = sentinels.iter().filter(|sentinel| !sentinel.trouble.is_empty());
         let troubles: Vec<String> =
             troubled.map(|one| format!("{}: {}", one.addr, one.trouble)).collect();

@@ -64,12 +64,12 @@ impl Calls {
     async fn set(&self, setting: Setting, value: String) -> Reply {
         let values = BTreeMap::from([(SPECS[setting as usize].name.to_owned(), value)]);
         let request = api::SetSettingsRequest { call: self.call(), values };
-        done(self.admin.set_settings(Request::new(request)).await)
+        done(self.services.set_settings(Request::new(request)).await)
     }
 
     /// The group of each slot, and whether the slot is moving.
     async fn all_slots(&self) -> Result<Vec<(u32, bool)>, Status> {
-        let slots = self.admin.list_slots(Request::new(api::ListSlotsRequest {})).await?;
+        let slots = self.services.list_slots(Request::new(api::ListSlotsRequest {})).await?;
         let slots = slots.into_inner().slots;
         Ok(slots.iter().map(|slot| (slot.group, slot.action.is_some())).collect())
     }
@@ -119,7 +119,7 @@ impl Calls {
         if !moves.is_empty() {
             let call = self.call_among_several();
             let request = api::MigrateSlotsRequest { call, moves, ..Default::default() };
-            done(self.admin.migrate_slots(Request::new(request)).await)?;
+            done(self.services.migrate_slots(Request::new(request)).await)?;
         }
         let offline: Vec<(u32, u32)> = offline.iter().map(|one| (one.slot, one.to)).collect();
         self.assign(&offline).await
@@ -138,7 +138,7 @@ impl Calls {
                 }
                 gid => {
                     let request = api::AssignSlotsRequest { call, beg, end, gid };
-                    done(self.admin.assign_slots(Request::new(request)).await)
+                    done(self.services.assign_slots(Request::new(request)).await)
                 }
             };
             answer.map_err(|status| {

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use codis_proto::member::v1::{HelloReply, HelloRequest};
 use codis_state::{State, VERSION};
+use futures_util::future::join_all;
 use sha2::{Digest, Sha256};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
@@ -320,26 +320,13 @@ async fn ask_all(
     others: &BTreeMap<u64, String>,
     dialer: &Dialer,
 ) -> BTreeMap<u64, Answer> {
-    let mut asked = JoinSet::new();
-    for (&id, address) in others {
-        let (address, dialer) = (address.clone(), dialer.clone());
-        let request = HelloRequest {
-            product: founders.product.clone(),
-            id: founders.me,
-            group: founders.group,
-        };
-        asked.spawn(async move {
-            let answer = timeout(ASK_TIMEOUT, ask(&address, &dialer, request)).await;
-            (id, answer.unwrap_or_else(|_elapsed| Err("it did not answer in time".to_owned())))
-        });
-    }
-    let mut answers = BTreeMap::new();
-    while let Some(joined) = asked.join_next().await {
-        if let Ok((id, answer)) = joined {
-            answers.insert(id, answer);
-        }
-    }
-    answers
+    let asked = others.iter().map(|(&id, address)| async move {
+        let Founders { product, me, group, .. } = founders;
+        let request = HelloRequest { product: product.clone(), id: *me, group: *group };
+        let answer = timeout(ASK_TIMEOUT, ask(address, dialer, request)).await;
+        (id, answer.unwrap_or_else(|_elapsed| Err("it did not answer in time".to_owned())))
+    });
+    join_all(asked).await.into_iter().collect()
 }
 
 async fn ask(address: &str, dialer: &Dialer, request: HelloRequest) -> Answer {

@@ -50,21 +50,10 @@ use super::serving::Services;
 type Answer<T> = Result<Response<T>, Status>;
 type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send + 'static>>;
 
-/// The operators' service.
-pub(crate) struct AdminService {
-    services: Services,
-}
-
-impl AdminService {
-    pub(crate) fn new(services: Services) -> Self {
-        Self { services }
-    }
-}
-
 /// Answers a call here.
 macro_rules! here {
-    ($self:ident, $request:ident, $answer:path) => {{
-        let serving = $self.services.begun()?;
+    ($self:ident, $request:ident, $method:ident, $answer:path) => {{
+        let serving = $self.begun()?;
         Ok(Response::new($answer(&serving, $request).await?))
     }};
 }
@@ -72,7 +61,7 @@ macro_rules! here {
 /// Answers a call here if this member is the leader, and passes it on otherwise.
 macro_rules! on_leader {
     ($self:ident, $request:ident, $method:ident, $answer:path) => {{
-        let serving = $self.services.begun()?;
+        let serving = $self.begun()?;
         match forward::route(&serving, $request)? {
             Route::Here(request) => Ok(Response::new($answer(&serving, request).await?)),
             Route::Leader(mut leader, request) => {
@@ -85,7 +74,7 @@ macro_rules! on_leader {
 /// The same for a call whose reply is a stream.
 macro_rules! streamed_by_leader {
     ($self:ident, $request:ident, $method:ident, $answer:path) => {{
-        let serving = $self.services.begun()?;
+        let serving = $self.begun()?;
         match forward::route(&serving, $request)? {
             Route::Here(request) => Ok(Response::new($answer(&serving, request).await?)),
             Route::Leader(mut leader, request) => {
@@ -98,267 +87,76 @@ macro_rules! streamed_by_leader {
     }};
 }
 
-#[tonic::async_trait]
-impl api::admin_server::Admin for AdminService {
-    type WatchStream = BoxStream<api::WatchEvent>;
-    type SyncServerStream = BoxStream<api::SyncProgress>;
-    type BackupStream = BoxStream<api::BackupChunk>;
-
-    async fn get_status(&self, request: Request<api::GetStatusRequest>) -> Answer<api::Status> {
-        on_leader!(self, request, get_status, status::get)
-    }
-
-    async fn watch(&self, request: Request<api::WatchRequest>) -> Answer<Self::WatchStream> {
-        here!(self, request, watch::watch)
-    }
-
-    async fn get_history(&self, request: Request<api::GetHistoryRequest>) -> Answer<api::History> {
-        here!(self, request, history::list)
-    }
-
-    async fn change(&self, request: Request<api::ChangeRequest>) -> Answer<api::Changed> {
-        here!(self, request, change::requested)
-    }
-
-    async fn list_groups(&self, request: Request<api::ListGroupsRequest>) -> Answer<api::Groups> {
-        on_leader!(self, request, list_groups, groups::list)
-    }
-
-    async fn add_server(&self, request: Request<api::AddServerRequest>) -> Answer<api::Changed> {
-        on_leader!(self, request, add_server, groups::add_server)
-    }
-
-    async fn promote_server(
-        &self,
-        request: Request<api::PromoteServerRequest>,
-    ) -> Answer<api::Changed> {
-        here!(self, request, promote::promote)
-    }
-
-    async fn sync_server(
-        &self,
-        request: Request<api::SyncServerRequest>,
-    ) -> Answer<Self::SyncServerStream> {
-        streamed_by_leader!(self, request, sync_server, sync::sync)
-    }
-
-    async fn release_servers(
-        &self,
-        request: Request<api::ReleaseServersRequest>,
-    ) -> Answer<api::Released> {
-        on_leader!(self, request, release_servers, groups::release)
-    }
-
-    async fn take_over(&self, request: Request<api::TakeOverRequest>) -> Answer<api::TakenOver> {
-        on_leader!(self, request, take_over, groups::take_over)
-    }
-
-    async fn list_slots(&self, request: Request<api::ListSlotsRequest>) -> Answer<api::Slots> {
-        here!(self, request, slots::list)
-    }
-
-    async fn assign_slots(
-        &self,
-        request: Request<api::AssignSlotsRequest>,
-    ) -> Answer<api::Changed> {
-        on_leader!(self, request, assign_slots, slots::assign)
-    }
-
-    async fn migrate_slots(
-        &self,
-        request: Request<api::MigrateSlotsRequest>,
-    ) -> Answer<api::Changed> {
-        on_leader!(self, request, migrate_slots, moves::migrate)
-    }
-
-    async fn get_moves(&self, request: Request<api::GetMovesRequest>) -> Answer<api::Moves> {
-        on_leader!(self, request, get_moves, moves::list)
-    }
-
-    async fn rebalance(
-        &self,
-        request: Request<api::RebalanceRequest>,
-    ) -> Answer<api::RebalancePlan> {
-        on_leader!(self, request, rebalance, rebalance::plan)
-    }
-
-    async fn get_placement(
-        &self,
-        request: Request<api::GetPlacementRequest>,
-    ) -> Answer<pb::Placement> {
-        here!(self, request, placement::get)
-    }
-
-    async fn edit_placement(
-        &self,
-        request: Request<api::EditPlacementRequest>,
-    ) -> Answer<api::Changed> {
-        here!(self, request, placement::edit)
-    }
-
-    async fn suggest_placement(
-        &self,
-        request: Request<api::SuggestPlacementRequest>,
-    ) -> Answer<api::PlacementSuggestions> {
-        on_leader!(self, request, suggest_placement, cross_slot::suggest)
-    }
-
-    async fn check_moves(
-        &self,
-        request: Request<api::MigrateSlotsRequest>,
-    ) -> Answer<api::MovesChecked> {
-        on_leader!(self, request, check_moves, cross_slot::check_moves)
-    }
-
-    async fn list_sentinels(
-        &self,
-        request: Request<api::ListSentinelsRequest>,
-    ) -> Answer<api::Sentinels> {
-        on_leader!(self, request, list_sentinels, sentinels::list)
-    }
-
-    async fn add_sentinel(
-        &self,
-        request: Request<api::AddSentinelRequest>,
-    ) -> Answer<api::Changed> {
-        on_leader!(self, request, add_sentinel, sentinels::add)
-    }
-
-    async fn remove_sentinel(
-        &self,
-        request: Request<api::RemoveSentinelRequest>,
-    ) -> Answer<api::Changed> {
-        on_leader!(self, request, remove_sentinel, sentinels::remove)
-    }
-
-    async fn resync_sentinels(
-        &self,
-        request: Request<api::ResyncSentinelsRequest>,
-    ) -> Answer<api::Sentinels> {
-        on_leader!(self, request, resync_sentinels, sentinels::resync)
-    }
-
-    async fn list_proxies(
-        &self,
-        request: Request<api::ListProxiesRequest>,
-    ) -> Answer<api::Proxies> {
-        on_leader!(self, request, list_proxies, proxies::list)
-    }
-
-    async fn remove_proxy(
-        &self,
-        request: Request<api::RemoveProxyRequest>,
-    ) -> Answer<api::Changed> {
-        here!(self, request, proxies::remove)
-    }
-
-    async fn reload_proxy(
-        &self,
-        request: Request<api::ReloadProxyRequest>,
-    ) -> Answer<api::ProxyDone> {
-        on_leader!(self, request, reload_proxy, proxies::reload)
-    }
-
-    async fn restart_proxy(
-        &self,
-        request: Request<api::RestartProxyRequest>,
-    ) -> Answer<api::ProxyDone> {
-        on_leader!(self, request, restart_proxy, proxies::restart)
-    }
-
-    async fn find_proxies(
-        &self,
-        request: Request<api::FindProxiesRequest>,
-    ) -> Answer<api::FoundProxies> {
-        on_leader!(self, request, find_proxies, proxies::find)
-    }
-
-    async fn get_members(&self, request: Request<api::GetMembersRequest>) -> Answer<api::Members> {
-        if request.get_ref().local {
-            return here!(self, request, members::list);
+/// Answers a call here if it asks for this member's own view, and on the leader otherwise.
+macro_rules! on_leader_unless_local {
+    ($self:ident, $request:ident, $method:ident, $answer:path) => {
+        match $request.get_ref().local {
+            true => here!($self, $request, $method, $answer),
+            false => on_leader!($self, $request, $method, $answer),
         }
-        on_leader!(self, request, get_members, members::list)
-    }
+    };
+}
 
-    async fn add_member(&self, request: Request<api::AddMemberRequest>) -> Answer<api::Members> {
-        on_leader!(self, request, add_member, members::add)
-    }
+/// Implements the operators' service. A row has a call of `admin.proto`, the macro above that says
+/// where it is answered, and the function that answers it.
+macro_rules! calls {
+    ($($method:ident($request:ty) -> $reply:ty = $route:ident($answer:path);)+) => {
+        #[tonic::async_trait]
+        impl api::admin_server::Admin for Services {
+            type WatchStream = BoxStream<api::WatchEvent>;
+            type SyncServerStream = BoxStream<api::SyncProgress>;
+            type BackupStream = BoxStream<api::BackupChunk>;
 
-    async fn remove_member(
-        &self,
-        request: Request<api::RemoveMemberRequest>,
-    ) -> Answer<api::Members> {
-        on_leader!(self, request, remove_member, members::remove)
-    }
+            $(async fn $method(&self, request: Request<$request>) -> Answer<$reply> {
+                $route!(self, request, $method, $answer)
+            })+
+        }
+    };
+}
 
-    async fn transfer_leadership(
-        &self,
-        request: Request<api::TransferLeadershipRequest>,
-    ) -> Answer<api::Members> {
-        here!(self, request, members::transfer)
-    }
-
-    async fn backup(&self, request: Request<api::BackupRequest>) -> Answer<Self::BackupStream> {
-        streamed_by_leader!(self, request, backup, backup::backup)
-    }
-
-    async fn restore(&self, request: Request<Streaming<api::BackupChunk>>) -> Answer<api::Changed> {
-        here!(self, request, backup::restore)
-    }
-
-    async fn get_settings(
-        &self,
-        request: Request<api::GetSettingsRequest>,
-    ) -> Answer<api::Settings> {
-        here!(self, request, settings::list)
-    }
-
-    async fn set_settings(
-        &self,
-        request: Request<api::SetSettingsRequest>,
-    ) -> Answer<api::Changed> {
-        here!(self, request, settings::set)
-    }
-
-    async fn create_group(
-        &self,
-        request: Request<api::CreateGroupRequest>,
-    ) -> Answer<api::Changed> {
-        here!(self, request, deprecated::change)
-    }
-
-    async fn remove_group(
-        &self,
-        request: Request<api::RemoveGroupRequest>,
-    ) -> Answer<api::Changed> {
-        here!(self, request, deprecated::change)
-    }
-
-    async fn remove_server(
-        &self,
-        request: Request<api::RemoveServerRequest>,
-    ) -> Answer<api::Changed> {
-        here!(self, request, deprecated::change)
-    }
-
-    async fn set_replica_reads(
-        &self,
-        request: Request<api::SetReplicaReadsRequest>,
-    ) -> Answer<api::Changed> {
-        here!(self, request, deprecated::change)
-    }
-
-    async fn offline_slots(
-        &self,
-        request: Request<api::OfflineSlotsRequest>,
-    ) -> Answer<api::Changed> {
-        here!(self, request, deprecated::change)
-    }
-
-    async fn cancel_slots(
-        &self,
-        request: Request<api::CancelSlotsRequest>,
-    ) -> Answer<api::Changed> {
-        here!(self, request, deprecated::change)
-    }
+calls! {
+    get_status(api::GetStatusRequest) -> api::Status = on_leader(status::get);
+    watch(api::WatchRequest) -> BoxStream<api::WatchEvent> = here(watch::watch);
+    get_history(api::GetHistoryRequest) -> api::History = here(history::list);
+    change(api::ChangeRequest) -> api::Changed = here(change::requested);
+    list_groups(api::ListGroupsRequest) -> api::Groups = on_leader(groups::list);
+    add_server(api::AddServerRequest) -> api::Changed = on_leader(groups::add_server);
+    promote_server(api::PromoteServerRequest) -> api::Changed = here(promote::promote);
+    sync_server(api::SyncServerRequest) -> BoxStream<api::SyncProgress> =
+        streamed_by_leader(sync::sync);
+    release_servers(api::ReleaseServersRequest) -> api::Released = on_leader(groups::release);
+    take_over(api::TakeOverRequest) -> api::TakenOver = on_leader(groups::take_over);
+    list_slots(api::ListSlotsRequest) -> api::Slots = here(slots::list);
+    assign_slots(api::AssignSlotsRequest) -> api::Changed = on_leader(slots::assign);
+    migrate_slots(api::MigrateSlotsRequest) -> api::Changed = on_leader(moves::migrate);
+    get_moves(api::GetMovesRequest) -> api::Moves = on_leader(moves::list);
+    rebalance(api::RebalanceRequest) -> api::RebalancePlan = on_leader(rebalance::plan);
+    get_placement(api::GetPlacementRequest) -> pb::Placement = here(placement::get);
+    edit_placement(api::EditPlacementRequest) -> api::Changed = here(placement::edit);
+    suggest_placement(api::SuggestPlacementRequest) -> api::PlacementSuggestions =
+        on_leader(cross_slot::suggest);
+    check_moves(api::MigrateSlotsRequest) -> api::MovesChecked = on_leader(cross_slot::check_moves);
+    list_sentinels(api::ListSentinelsRequest) -> api::Sentinels = on_leader(sentinels::list);
+    add_sentinel(api::AddSentinelRequest) -> api::Changed = on_leader(sentinels::add);
+    remove_sentinel(api::RemoveSentinelRequest) -> api::Changed = on_leader(sentinels::remove);
+    resync_sentinels(api::ResyncSentinelsRequest) -> api::Sentinels = on_leader(sentinels::resync);
+    list_proxies(api::ListProxiesRequest) -> api::Proxies = on_leader(proxies::list);
+    remove_proxy(api::RemoveProxyRequest) -> api::Changed = here(proxies::remove);
+    reload_proxy(api::ReloadProxyRequest) -> api::ProxyDone = on_leader(proxies::reload);
+    restart_proxy(api::RestartProxyRequest) -> api::ProxyDone = on_leader(proxies::restart);
+    find_proxies(api::FindProxiesRequest) -> api::FoundProxies = on_leader(proxies::find);
+    get_members(api::GetMembersRequest) -> api::Members = on_leader_unless_local(members::list);
+    add_member(api::AddMemberRequest) -> api::Members = on_leader(members::add);
+    remove_member(api::RemoveMemberRequest) -> api::Members = on_leader(members::remove);
+    transfer_leadership(api::TransferLeadershipRequest) -> api::Members = here(members::transfer);
+    backup(api::BackupRequest) -> BoxStream<api::BackupChunk> = streamed_by_leader(backup::backup);
+    restore(Streaming<api::BackupChunk>) -> api::Changed = here(backup::restore);
+    get_settings(api::GetSettingsRequest) -> api::Settings = here(settings::list);
+    set_settings(api::SetSettingsRequest) -> api::Changed = here(settings::set);
+    create_group(api::CreateGroupRequest) -> api::Changed = here(deprecated::change);
+    remove_group(api::RemoveGroupRequest) -> api::Changed = here(deprecated::change);
+    remove_server(api::RemoveServerRequest) -> api::Changed = here(deprecated::change);
+    set_replica_reads(api::SetReplicaReadsRequest) -> api::Changed = here(deprecated::change);
+    offline_slots(api::OfflineSlotsRequest) -> api::Changed = here(deprecated::change);
+    cancel_slots(api::CancelSlotsRequest) -> api::Changed = here(deprecated::change);
 }

@@ -53,11 +53,10 @@ pub(super) async fn plan(
         By::Slots => plan::even_slots(&groups, &slots),
         By::Bytes | By::Keys => plan::even_weights(&groups, &slots),
     };
-    let planned = |one: &Move| api::PlannedMove { slot: one.slot, from: one.from, to: one.to };
     Ok(api::RebalancePlan {
         epoch: look.epoch,
         shares: shares(&groups, &slots, &moves),
-        moves: moves.iter().map(planned).collect(),
+        moves,
         notes: texts(&look.notes),
         problems: look.notes,
     })
@@ -85,10 +84,7 @@ fn even_all(groups: &BTreeSet<u32>, slots: &[pb::Slot]) -> Vec<api::PlannedMove>
         moves.push(api::PlannedMove { slot: slot.number, from: 0, to });
         (slot.group, slot.moves) = (to, true);
     }
-    let evened = plan::even_slots(groups, &slots);
-    let evened =
-        evened.iter().map(|one| api::PlannedMove { slot: one.slot, from: one.from, to: one.to });
-    moves.extend(evened);
+    moves.extend(plan::even_slots(groups, &slots));
     moves
 }
 

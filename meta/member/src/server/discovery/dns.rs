@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use codis_proto::admin::v1::{FoundProxies, FoundProxy};
 use codis_service::address::host_port;
-use codis_service::unauthenticated::Unauthenticated;
-use parking_lot::{Mutex, MutexGuard};
+use codis_service::unauthenticated::Acceptor;
+use parking_lot::Mutex;
 use simple_dns::rdata::{A, AAAA, NS, RData, SOA, SRV};
 use simple_dns::{
     CLASS, Name, OPCODE, Packet, PacketFlag, QCLASS, QTYPE, RCODE, ResourceRecord, TYPE,
@@ -174,34 +174,12 @@ impl Dns {
     }
 
     async fn serve_connections(self, listener: TcpListener) {
-        let mut open = Unauthenticated::new(CONNECTIONS_MAX, CONNECTIONS_BY_ADDRESS_MAX);
-        let mut ended = JoinSet::new();
+        let mut acceptor = Acceptor::new(listener, CONNECTIONS_MAX, CONNECTIONS_BY_ADDRESS_MAX);
+        let spawn = |stream| tokio::spawn(self.clone().serve_connection(stream));
         loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                Some(Ok(number)) = ended.join_next() => {
-                    open.forget(number);
-                    continue;
-                }
-            };
-            match accepted {
-                Ok((stream, from)) => {
-                    let connection = tokio::spawn(self.clone().serve_connection(stream));
-                    let (number, one_too_many) = open.come(from.ip(), connection.abort_handle());
-                    if let Some(connection) = one_too_many {
-                        connection.abort();
-                    }
-                    ended.spawn(async move {
-                        // An error means that it was aborted or panicked. It has ended either way.
-                        let _ = connection.await;
-                        number
-                    });
-                }
-                Err(error) => {
-                    warn!("cannot accept a DNS connection: {error}");
-                    tokio::time::sleep(PAUSE).await;
-                }
-            }
+            let error = acceptor.run(spawn).await;
+            warn!("cannot accept a DNS connection: {error}");
+            tokio::time::sleep(PAUSE).await;
         }
     }
 
@@ -394,7 +372,7 @@ impl Dns {
         let is_known = |(at, addresses): &&mut (Instant, Vec<IpAddr>)| {
             !addresses.is_empty() || at.elapsed() < HOST_UNKNOWN
         };
-        if let Some((at, addresses)) = self.hosts().get_mut(host).filter(is_known) {
+        if let Some((at, addresses)) = self.hosts.lock().get_mut(host).filter(is_known) {
             if at.elapsed() >= HOST_FRESH {
                 *at = Instant::now();
                 tokio::spawn(self.clone().look_up(host.to_owned()));
@@ -408,7 +386,7 @@ impl Dns {
     /// Failures are remembered too, so that an unknown host does not delay every answer.
     async fn look_up(self, host: String) -> Vec<IpAddr> {
         let found = timeout(HOST_TIMEOUT, lookup_host((host.clone(), 0))).await;
-        let mut hosts = self.hosts();
+        let mut hosts = self.hosts.lock();
         let addresses: Vec<IpAddr> = match found {
             Ok(Ok(found)) => {
                 let own = if is_loopback(&host) { None } else { self.own_address() };
@@ -431,10 +409,6 @@ impl Dns {
         let members = Arc::clone(&serving.node.members().borrow());
         let (host, _) = host_port(members.addresses.get(&serving.node.id())?).ok()?;
         Some(host.to_owned())
-    }
-
-    fn hosts(&self) -> MutexGuard<'_, Hosts> {
-        self.hosts.lock()
     }
 }
 

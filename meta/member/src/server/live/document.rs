@@ -4,7 +4,7 @@
 //! because pages receive every change. `assets/live.js` describes the fields.
 
 use codis_proto::admin::v1 as api;
-use codis_proto::link::v1::{BigKey, BusyClient, HotKey, SlowRequest, Stats};
+use codis_proto::link::v1::{BigKey, BusyClient, HotKey, SlowRequest};
 use codis_proto::meta::v1 as pb;
 use pb::promotion;
 use pb::slot_action::Phase;
@@ -270,14 +270,8 @@ fn slow(proxies: &[api::Proxy]) -> Value {
     all.into_iter().map(one).collect()
 }
 
-/// The counters of the proxies that are connected.
-fn present(proxies: &[api::Proxy]) -> impl Iterator<Item = (&Stats, &str)> {
-    let connected = proxies.iter().filter(|proxy| proxy.connected);
-    connected.filter_map(|proxy| Some((proxy.stats.as_ref()?, &*proxy.model.as_ref()?.proxy_addr)))
-}
-
 fn hot_keys(proxies: &[api::Proxy]) -> Value {
-    let all = present(proxies).flat_map(|(stats, _)| &stats.hot_keys);
+    let all = load::present(proxies).flat_map(|(stats, _)| &stats.hot_keys);
     let one = |hot: HotKey| {
         json!([
             hot.database,
@@ -290,7 +284,7 @@ fn hot_keys(proxies: &[api::Proxy]) -> Value {
 }
 
 fn big_keys(proxies: &[api::Proxy]) -> Value {
-    let all = present(proxies).flat_map(|(stats, _)| &stats.big_keys);
+    let all = load::present(proxies).flat_map(|(stats, _)| &stats.big_keys);
     let one = |big: BigKey| {
         json!([big.database, load::shown(&big.key, KEY_CHARS_MAX), rounded(big.bytes), big.server])
     };
@@ -298,7 +292,7 @@ fn big_keys(proxies: &[api::Proxy]) -> Value {
 }
 
 fn busy_clients(proxies: &[api::Proxy]) -> Value {
-    let all = present(proxies)
+    let all = load::present(proxies)
         .flat_map(|(stats, proxy)| stats.busy_clients.iter().map(move |client| (client, proxy)));
     let one = |(client, proxy): (&BusyClient, &str)| {
         let BusyClient { addr, name, user, ops_per_s, bytes_per_s } = client;

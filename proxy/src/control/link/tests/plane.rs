@@ -5,7 +5,7 @@ use super::super::*;
 use super::nobody;
 use crate::control::testing::{Manner, Running, Seen, fixture};
 use crate::control::{Exit, Signal};
-use crate::messages::{ControlMessage, Question};
+use crate::messages::{Ask, ControlMessage, Question};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::Status as Rpc;
@@ -121,7 +121,15 @@ async fn operators_see_the_state_of_the_link_and_cannot_bypass_the_group_with_fi
     let (shard, client, sequence) = (0, 1, 9);
     let (question, args) = (Question::Info, vec![b"INFO".to_vec(), b"meta".to_vec()]);
     let protocol = crate::resp::Protocol::Resp2;
-    running.say(ControlMessage::Ask { shard, session, client, sequence, question, args, protocol });
+    running.say(ControlMessage::Ask(Ask {
+        shard,
+        session,
+        client,
+        sequence,
+        question,
+        args,
+        protocol,
+    }));
     let info = loop {
         if let (_, Seen::Answer { reply, .. }) = running.next().await {
             break reply;

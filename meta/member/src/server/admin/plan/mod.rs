@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(super) use codis_proto::admin::v1::PlannedMove as Move;
+
 /// A slot that is assigned to a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Slot {
@@ -14,14 +16,6 @@ pub(super) struct Slot {
     pub(super) weight: u64,
     /// The slot is moving already, so the plan leaves it alone.
     pub(super) moves: bool,
-}
-
-/// A move to make.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Move {
-    pub(super) slot: u32,
-    pub(super) from: u32,
-    pub(super) to: u32,
 }
 
 /// Plans the fewest moves after which the slot counts of any two groups differ by at most 1, as far

@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use codis_problems::{catalogue, phrases};
+use codis_service::hex::hex;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use sha2::{Digest, Sha256};
@@ -47,8 +48,7 @@ struct Asset {
 
 impl Asset {
     fn new(kind: &'static str, text: Cow<'static, str>) -> Self {
-        let hash: String =
-            Sha256::digest(text.as_bytes())[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = hex(&Sha256::digest(text.as_bytes())[..8]);
         let policy = format!(
             "default-src 'none'; script-src {}; style-src {}; connect-src 'self'; \
              base-uri 'none'; form-action 'none'; frame-ancestors 'none'",

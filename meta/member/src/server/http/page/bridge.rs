@@ -23,7 +23,6 @@ use tonic::{Code, Status, Streaming};
 use super::super::access;
 use crate::client::ClientError;
 use crate::json::{attached, descriptions, of_dynamic};
-use crate::server::admin::AdminService;
 use crate::server::serving::Services;
 use crate::server::{ANSWER_BYTES_MAX, REQUEST_BYTES_MAX};
 
@@ -79,7 +78,7 @@ async fn begin(
     let request = DynamicMessage::deserialize(method.input(), fields).map_err(wrong)?;
     let path = format!("/{SERVICE}/{}", method.name()).parse::<PathAndQuery>();
     let path = path.map_err(|error| Status::internal(error.to_string()))?;
-    let service = AdminServer::new(AdminService::new(services.clone()));
+    let service = AdminServer::new(services.clone());
     let mut client = Grpc::new(service)
         .max_decoding_message_size(ANSWER_BYTES_MAX)
         .max_encoding_message_size(ANSWER_BYTES_MAX);
