@@ -26,7 +26,7 @@ proto: ## Regenerate the Rust types of the .proto files
 	CODIS_WRITE_PROTO=1 cargo test --locked -q -p codis-proto --test generated
 
 commands: ## Regenerate the command table and docs/reference/commands.md from the checked-in classes and facts
-	CODIS_WRITE_COMMANDS=1 cargo test --locked -q -p codis-proxy --test commands the_page_and_the_table
+	cargo run --locked -q -p codis-proxy --example gen_commands
 
 settings: ## Regenerate the tables of docs/reference/proxy-settings.md from proxy/src/config/settings.rs
 	CODIS_WRITE_SETTINGS=1 cargo test --locked -q -p codis-proxy --lib the_page_says_what_the_table_of_settings

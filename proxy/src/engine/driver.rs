@@ -232,7 +232,7 @@ impl Engine {
 
     /// Counts a client whose TLS handshake has failed for this reason.
     pub fn on_client_tls_failed(&mut self, session: SessionId, reason: &str) {
-        self.logins.on_client_tls_failed(&mut self.core, session, reason);
+        self.access.on_client_tls_failed(&mut self.core, session, reason);
     }
 
     /// Sets which shards have monitoring clients.

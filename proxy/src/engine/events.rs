@@ -98,7 +98,9 @@ impl Engine {
             Role::Subscriber => self.pubsub.on_feed_lost(&mut self.core, backend),
             _ => self.cache.on_source_lost(&mut self.core, backend),
         }
-        self.core.close_if_retired(backend);
+        if self.core.backends.contains(backend) {
+            self.core.close_if_retired(backend);
+        }
     }
 
     fn on_confirmed(&mut self, backend: BackendId, round: u64, error: Option<&[u8]>) {
@@ -217,7 +219,7 @@ impl Engine {
             .min(self.pause.due_us())
             .min(self.blocking.due_us())
             .min(self.cache.due_us())
-            .min(self.logins.due_us())
+            .min(self.access.due_us())
             .min(self.pubsub.due_us())
             .min(self.drain_due_us());
         (next != u64::MAX).then_some(next)
@@ -236,7 +238,7 @@ impl Engine {
         if self.cache.due_us() <= now_us {
             self.cache.end_late_waits(&mut self.core);
         }
-        self.logins.log_due_failures(&self.core);
+        self.access.log_due_failures(&self.core);
         if self.pubsub.due_us() <= now_us {
             self.pubsub.retry_refused(&mut self.core);
         }

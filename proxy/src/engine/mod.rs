@@ -40,9 +40,9 @@ pub use inspect::audit::Audit;
 pub use settings::{HotKeySettings, Settings};
 
 use self::core::Core;
+use crate::engine::commands::acl::Access;
 use crate::engine::commands::figures::InfoTotals;
 use crate::engine::commands::learn::Learned;
-use crate::engine::commands::logins::Logins;
 use crate::engine::commands::pause::Pause;
 use crate::engine::features::blocking::Blocking;
 use crate::engine::features::cache::Cache;
@@ -72,7 +72,7 @@ pub struct Engine {
     learned: Learned,
     info_totals: InfoTotals,
     pause: Pause,
-    logins: Logins,
+    access: Access,
 
     monitors: Monitors,
     slowlog: Slowlog,
@@ -106,7 +106,7 @@ impl Engine {
             learned: Learned::default(),
             info_totals: InfoTotals::default(),
             pause: Pause::default(),
-            logins: Logins::default(),
+            access: Access::default(),
             monitors: Monitors::default(),
             slowlog: Slowlog::default(),
             traffic,

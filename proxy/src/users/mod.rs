@@ -165,7 +165,13 @@ impl User {
         self.enabled && self.no_password
     }
 
-    /// Whether the user has all permissions, so that no checks are needed.
+    /// Whether the engine has to check each request of the user.
+    #[must_use]
+    pub fn needs_checks(&self) -> bool {
+        !self.is_all_powerful()
+    }
+
+    /// Whether the user has all permissions.
     #[must_use]
     pub fn is_all_powerful(&self) -> bool {
         self.commands.is_all()

@@ -47,11 +47,7 @@ fn the_page_and_the_table_say_what_the_classes_say() {
     let read = |path: &str| std::fs::read(root.join(path)).expect("a checked-in file");
     let facts = facts_of(&read("src/command/commands.resp"));
     let made = generate(REDIS_VERSION, SERVERS, facts).expect("all is classified");
-    if std::env::var_os("CODIS_WRITE_COMMANDS").is_some() {
-        let write = |path: &str, text: &str| std::fs::write(root.join(path), text);
-        write("src/command/table.rs", &made.table).expect("the table can be written");
-        write("../docs/reference/commands.md", &made.page).expect("the page can be written");
-    }
+    assert!(read("src/command/commands.resp") == made.entries, "commands.resp is stale: {HOW}");
     assert!(read("src/command/table.rs") == made.table.as_bytes(), "table.rs is stale: {HOW}");
     assert!(
         read("../docs/reference/commands.md") == made.page.as_bytes(),

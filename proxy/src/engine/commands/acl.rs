@@ -3,9 +3,9 @@
 //! Sessions of users with all permissions are never checked.
 
 use super::local::{NO_PASSWORD, NOT_AN_INTEGER, SYNTAX, WRONG_PASSWORD, ok};
+use super::logins::Failures;
 use crate::clients::CutReason;
 use crate::command::{self, CATEGORIES, Local, LookupError};
-use crate::engine::commands::logins::Logins;
 use crate::engine::core::connections::answers::Answer;
 use crate::engine::core::{Backend, Core, Flags, Role};
 use crate::engine::settings::Settings;
@@ -44,7 +44,14 @@ fn acl_cat(request: &Request<'_>, out: &mut Vec<u8>) -> Result<(), String> {
     Ok(())
 }
 
-impl Logins {
+/// What a shard keeps about users and their logins.
+#[derive(Debug, Default)]
+pub(crate) struct Access {
+    pub(super) failed_logins: Failures,
+    pub(super) failed_tls: Failures,
+}
+
+impl Access {
     pub(crate) fn auth(
         &mut self,
         core: &mut Core,
@@ -91,14 +98,11 @@ pub(crate) fn on_client_named(core: &mut Core, session: SessionId, name: &str) {
 
 fn become_user(core: &mut Core, session: SessionId, user: u16) {
     core.act_as_nobody(session);
-    let restricted = !core.settings.users.get(user).is_all_powerful();
+    let needs_checks = core.settings.users.get(user).needs_checks();
     let target = &mut core.sessions[session];
     target.user = user;
     target.flags.insert(Flags::AUTHENTICATED);
-    target.flags.remove(Flags::RESTRICTED);
-    if restricted {
-        target.flags.insert(Flags::RESTRICTED);
-    }
+    target.flags.set(Flags::CHECKED_USER, needs_checks);
 }
 
 /// Sets the user of a new session, or of one that sent RESET.
@@ -120,19 +124,13 @@ pub(crate) fn take_settings(core: &mut Core, settings: Settings) -> bool {
     let needs_no_password = core.settings.users.get(0).needs_no_password();
     let sessions: Vec<SessionId> = core.sessions.iter().map(|(session, _)| session).collect();
     for session in sessions {
-        let (is_gone, restricted) = {
-            let user = core.user(session);
-            (user.is_nobody(), !user.is_all_powerful())
-        };
-        if is_gone {
+        let needs_checks = core.user(session).needs_checks();
+        if core.user(session).is_nobody() {
             core.cut(session, CutReason::Killed);
             continue;
         }
         let target = &mut core.sessions[session];
-        target.flags.remove(Flags::RESTRICTED);
-        if restricted {
-            target.flags.insert(Flags::RESTRICTED);
-        }
+        target.flags.set(Flags::CHECKED_USER, needs_checks);
         if target.user == 0 && needs_no_password {
             target.flags.insert(Flags::AUTHENTICATED);
         }

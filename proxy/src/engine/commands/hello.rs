@@ -92,7 +92,7 @@ impl Engine {
 
     fn greet(&mut self, session: SessionId, hello: &Hello<'_>) -> Answer {
         if let Some((user, password)) = hello.credentials {
-            self.logins.authenticate(&mut self.core, session, user, password)?;
+            self.access.authenticate(&mut self.core, session, user, password)?;
             self.handle_events();
         }
         if !self.core.sessions[session].flags.contains(Flags::AUTHENTICATED) {

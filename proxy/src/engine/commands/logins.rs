@@ -1,6 +1,7 @@
 //! Logs clients that could not log in or set up TLS: the first one immediately, later ones combined
 //! into one line per interval.
 
+use super::acl::Access;
 use crate::clients::CutReason;
 use crate::engine::core::Core;
 use crate::ids::SessionId;
@@ -13,16 +14,9 @@ const PAUSE_US: u64 = 10_000_000;
 /// How many addresses a line names. Further ones are counted as others.
 const ADDRESSES_MAX: usize = 8;
 
-/// The clients that could not log in or set up TLS.
-#[derive(Debug, Default)]
-pub(crate) struct Logins {
-    failed: Failures,
-    failed_tls: Failures,
-}
-
 /// Failures that have yet to be logged.
 #[derive(Debug, Default)]
-struct Failures {
+pub(super) struct Failures {
     /// When the next line may be written; 0 if there was none recently.
     next_us: u64,
     /// By address; `None` for a unix socket.
@@ -61,13 +55,13 @@ impl Failures {
     }
 }
 
-impl Logins {
+impl Access {
     /// Counts a login with a wrong name or password.
     #[cold]
     pub(super) fn note_failed_login(&mut self, core: &mut Core, session: SessionId) {
         core.stats.shard.failed_logins += 1;
         let peer = core.sessions[session].peer;
-        self.failed.add(peer.map(|peer| peer.ip()));
+        self.failed_logins.add(peer.map(|peer| peer.ip()));
         self.log_due_failures(core);
     }
 
@@ -93,7 +87,7 @@ impl Logins {
 
     /// Writes the line that is due.
     fn log_failed_logins(&mut self, core: &Core) {
-        let (count, from) = self.failed.take(core.now_us);
+        let (count, from) = self.failed_logins.take(core.now_us);
         tracing::warn!(
             shard = core.shard,
             count,
@@ -102,14 +96,14 @@ impl Logins {
         );
     }
 
-    /// When [`Logins::log_due_failures`] is due; `u64::MAX` for never.
+    /// When [`Access::log_due_failures`] is due; `u64::MAX` for never.
     pub(crate) fn due_us(&self) -> u64 {
-        self.failed.due_us().min(self.failed_tls.due_us())
+        self.failed_logins.due_us().min(self.failed_tls.due_us())
     }
 
     /// Writes the lines that are due.
     pub(crate) fn log_due_failures(&mut self, core: &Core) {
-        if self.failed.due_us() <= core.now_us {
+        if self.failed_logins.due_us() <= core.now_us {
             self.log_failed_logins(core);
         }
         if self.failed_tls.due_us() <= core.now_us {

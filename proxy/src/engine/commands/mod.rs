@@ -11,5 +11,5 @@ pub(super) mod figures;
 mod hello;
 pub(super) mod learn;
 pub(super) mod local;
-pub(super) mod logins;
+mod logins;
 pub(super) mod pause;

@@ -45,7 +45,7 @@ impl Engine {
         {
             return Some(self.core.reject(session, id, "NOAUTH Authentication required."));
         }
-        if flags.contains(Flags::RESTRICTED) {
+        if flags.contains(Flags::CHECKED_USER) {
             // New rules apply from the next request on. This one may have taken something already.
             let refused = match self.has_begun(session) {
                 true => None,

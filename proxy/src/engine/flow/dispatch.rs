@@ -91,7 +91,7 @@ impl Engine {
         }
         match local {
             Local::Auth => self.core.wait_to_change_user(session).unwrap_or_else(|| {
-                let answer = self.logins.auth(&mut self.core, session, request);
+                let answer = self.access.auth(&mut self.core, session, request);
                 self.handle_events();
                 self.core.answer(session, id, answer)
             }),

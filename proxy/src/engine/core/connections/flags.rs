@@ -49,8 +49,8 @@ bitflags::bitflags! {
         const NO_TOUCH = 1 << 20;
         /// CLIENT CACHING was sent. It applies to the next request.
         const CACHING = 1 << 21;
-        /// Its user does not have all permissions.
-        const RESTRICTED = 1 << 22;
+        /// Its user's requests have to be checked.
+        const CHECKED_USER = 1 << 22;
         /// Clients are paused: its requests may have to wait.
         const HELD = 1 << 23;
         /// READONLY: its reads may go to replicas, whatever the settings say.
@@ -79,7 +79,7 @@ impl Flags {
         .union(Self::SUBSCRIBED_RESP2)
         .union(Self::MONITORED)
         .union(Self::MONITOR)
-        .union(Self::RESTRICTED)
+        .union(Self::CHECKED_USER)
         .union(Self::HELD)
         .union(Self::BEHIND)
         .union(Self::CACHING)

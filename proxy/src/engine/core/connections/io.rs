@@ -16,7 +16,7 @@ impl Core {
     ) -> SessionId {
         let user = self.settings.users.get(0);
         flags.set(Flags::AUTHENTICATED, user.needs_no_password());
-        flags.set(Flags::RESTRICTED, !user.is_all_powerful());
+        flags.set(Flags::CHECKED_USER, user.needs_checks());
         flags.set(Flags::NEEDS_CHECKS, self.needs_checks());
         let none_yet = crate::command::ids::PING;
         let mut session = Session::new(client, peer, flags, self.now_s(), none_yet);

@@ -61,7 +61,10 @@ impl Core {
             ids::WATCH => SCRIPTS.iter().any(|script| self.user(session).may_run(*script)),
             id => SCRIPTS.contains(&id),
         };
-        if !scripts || self.sessions[session].flags.contains(Flags::ACTS) {
+        if !scripts
+            || !self.is_restricted(session)
+            || self.sessions[session].flags.contains(Flags::ACTS)
+        {
             return None;
         }
         if let Some(flow) = self.wait_until_quiet(session) {
@@ -94,7 +97,7 @@ impl Core {
         id: CommandId,
         backend: BackendId,
     ) -> Option<Flow> {
-        if !self.sessions[session].flags.contains(Flags::RESTRICTED) {
+        if !self.is_restricted(session) {
             return None;
         }
         // The user of the connection is known only after the handshake.
@@ -117,6 +120,12 @@ impl Core {
             target.address
         );
         Some(self.reject(session, id, &text))
+    }
+
+    /// Whether servers have to check the scripts of a session.
+    pub(crate) fn is_restricted(&self, session: SessionId) -> bool {
+        self.sessions[session].flags.contains(Flags::CHECKED_USER)
+            && !self.user(session).is_all_powerful()
     }
 
     pub(crate) fn user(&self, session: SessionId) -> &User {

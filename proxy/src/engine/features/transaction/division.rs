@@ -334,7 +334,7 @@ pub(super) fn restricts_scripts(
     session: SessionId,
     transaction: &Transaction,
 ) -> bool {
-    core.sessions[session].flags.contains(Flags::RESTRICTED) && transaction.runs_script()
+    core.is_restricted(session) && transaction.runs_script()
 }
 
 /// Decides which servers run the requests of a transaction. The guard always has a part, which
