@@ -22,7 +22,7 @@ fn main() -> io::Result<()> {
     let mut addresses = std::env::args().skip(1);
     let Some(address) = addresses.next() else {
         let facts = facts::checked_in(&std::fs::read(command.join("commands.resp"))?)?;
-        return write(&command, REDIS_VERSION, SERVERS, facts);
+        return write(&command, REDIS_VERSION, SERVERS, facts::with_added(facts));
     };
     let mut client = server::Client::new(TcpStream::connect(&address)?);
     let version = facts::version(&mut client)?;
