@@ -14,7 +14,7 @@ run: ## Run two Redis masters with replicas, the proxy and its metadata group on
 	@$(BOUND) scripts/run.sh
 
 test: ## Run all tests; installs redis-server, valgrind and iproute2 if they are missing
-	@scripts/test.sh $(if $(LINT),--lint)
+	@scripts/test.sh $(if $(filter 1,$(LINT)),--lint)
 
 lint: ## Check formatting, links, Rust, JavaScript, Python, and shell scripts if shellcheck is installed
 	@scripts/lint.sh
