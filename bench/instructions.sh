@@ -10,6 +10,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+# Incremental compilation inlines less.
+export CARGO_INCREMENTAL=0
 file=bench/instructions.txt
 target=${CARGO_TARGET_DIR:-target}
 few=50

@@ -91,7 +91,7 @@ impl Routes {
     }
 
     /// [`Routes::shortcut`] for a request with one key when there are placement rules. The slot is
-    /// the one computed from the key's name.
+    /// the one computed from the key's name. Without rules, there are no such shortcuts.
     #[inline(always)]
     pub(crate) fn shortcut_by_rules(
         &self,
@@ -101,8 +101,7 @@ impl Routes {
         row: Row,
     ) -> Option<BackendId> {
         // Reserved keys are checked by name, and a MOVE concerns two databases.
-        if !self.has_rules || key.starts_with(&reserved::PREFIX.as_bytes()[..2]) || id == ids::MOVE
-        {
+        if key.starts_with(&reserved::PREFIX.as_bytes()[..2]) || id == ids::MOVE {
             return None;
         }
         let placed = self.topology.placement.slot(database.into(), key);
