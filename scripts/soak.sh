@@ -40,7 +40,7 @@ simulation() {
     local -x SEEDS=${SEEDS:-1000000}
     local -x SEED=${SEED:-$(date +%s%N)}
     echo "$SEEDS seeds, starting with $SEED"
-    cargo test --locked --release -p codis-simulation -- --nocapture --include-ignored
+    cargo test --locked --release -p codis-simulation -- --nocapture
     # Failovers have as many short histories. The long ones have thousands of steps each.
     cargo test --locked --release -p codis-reconcile --lib -- --nocapture in_many_short_histories
     SEEDS=$((SEEDS / 1000 + 1)) \

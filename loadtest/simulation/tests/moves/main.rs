@@ -92,7 +92,6 @@ fn a_seed_runs_the_same_way_each_time() {
 }
 
 #[test]
-#[ignore = "takes minutes; `make soak` runs it"]
 fn every_broken_rule_is_found() {
     let first = SEEDS.range(1).start;
     let found = |bug: Bug| {
