@@ -17,7 +17,7 @@ impl Engine {
         flags.set(Flags::HELD, self.pause.is_on());
         flags.set(Flags::MONITORED, self.monitors.on());
         let session = self.core.open_session(client, peer, flags);
-        self.drain_newcomer(session);
+        self.drain.on_session(&self.core, session);
         session
     }
 

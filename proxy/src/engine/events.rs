@@ -221,7 +221,7 @@ impl Engine {
             .min(self.cache.due_us())
             .min(self.access.due_us())
             .min(self.pubsub.due_us())
-            .min(self.drain_due_us());
+            .min(self.drain.due_us());
         (next != u64::MAX).then_some(next)
     }
 
@@ -242,7 +242,7 @@ impl Engine {
         if self.pubsub.due_us() <= now_us {
             self.pubsub.retry_refused(&mut self.core);
         }
-        if self.drain_due_us() <= now_us {
+        if self.drain.due_us() <= now_us {
             self.continue_draining();
         }
         self.core.run_timers();

@@ -78,7 +78,7 @@ pub struct Engine {
     slowlog: Slowlog,
     traffic: Traffic,
 
-    drain: Option<Drain>,
+    drain: Drain,
     /// The session that is being resumed.
     running: Option<SessionId>,
     /// The parser's memory, kept between requests.
@@ -110,7 +110,7 @@ impl Engine {
             monitors: Monitors::default(),
             slowlog: Slowlog::default(),
             traffic,
-            drain: None,
+            drain: Drain::default(),
             running: None,
             progress: Progress::default(),
         }

@@ -104,7 +104,7 @@ impl Engine {
     /// old ones. It has to close their sockets.
     pub fn restart(&mut self) {
         let mut fresh = Self {
-            drain: self.drain.as_ref().map(|drain| drain.emptied()),
+            drain: self.drain.emptied(),
             slowlog: mem::take(&mut self.slowlog),
             pubsub: self.pubsub.emptied(),
             monitors: self.monitors.elsewhere_alone(),

@@ -10,7 +10,7 @@ use crate::engine::Engine;
 use crate::engine::commands::acl::become_default;
 use crate::engine::commands::local::name_session;
 use crate::engine::core::connections::answers::Answer;
-use crate::engine::core::{Call, Core, Flags, Flow, Lane};
+use crate::engine::core::{Call, Core, Flags, Flow, Lane, Session};
 use crate::ids::SessionId;
 use crate::resp::request::strict_integer;
 use crate::resp::{Protocol, Request, write};
@@ -106,27 +106,7 @@ impl Engine {
             self.core.sessions[session].speak(protocol);
             self.trackers.on_protocol(&mut self.core, session, present);
         }
-        let target = &self.core.sessions[session];
-        let (protocol, client) = (target.protocol, target.client);
-        let mut out = Vec::new();
-        write::map(&mut out, protocol, 7);
-        for (key, value) in
-            [("server", "redis"), ("version", &self.core.settings.config.session_redis_version)]
-        {
-            write::bulk(&mut out, key.as_bytes());
-            write::bulk(&mut out, value.as_bytes());
-        }
-        for (key, value) in [("proto", i64::from(protocol.version())), ("id", client as i64)] {
-            write::bulk(&mut out, key.as_bytes());
-            write::integer(&mut out, value);
-        }
-        for (key, value) in [("mode", "standalone"), ("role", "master")] {
-            write::bulk(&mut out, key.as_bytes());
-            write::bulk(&mut out, value.as_bytes());
-        }
-        write::bulk(&mut out, b"modules");
-        write::array(&mut out, 0);
-        Ok(out)
+        Ok(greeting(&self.core, session))
     }
 
     /// Runs RESET, which restores the initial state of the session.
@@ -137,19 +117,48 @@ impl Engine {
             return flow;
         }
         self.end_session(session);
-        let target = &mut self.core.sessions[session];
-        target.read_from_replicas(None);
-        target.select(0);
-        target.leave_untouched(false);
-        target.speak(Protocol::Resp2);
-        if let Some(identity) = &mut target.identity {
-            identity.name.clear();
-        }
-        for flag in [Flags::REPLY_OFF, Flags::NO_EVICT] {
-            target.flags.remove(flag);
-        }
+        reset_options(&mut self.core.sessions[session]);
         become_default(&mut self.core, session);
         self.core.answer(session, id, Ok(b"+RESET\r\n".to_vec()))
+    }
+}
+
+/// The reply to HELLO.
+fn greeting(core: &Core, session: SessionId) -> Vec<u8> {
+    let target = &core.sessions[session];
+    let (protocol, client) = (target.protocol, target.client);
+    let mut out = Vec::new();
+    write::map(&mut out, protocol, 7);
+    for (key, value) in
+        [("server", "redis"), ("version", &core.settings.config.session_redis_version)]
+    {
+        write::bulk(&mut out, key.as_bytes());
+        write::bulk(&mut out, value.as_bytes());
+    }
+    for (key, value) in [("proto", i64::from(protocol.version())), ("id", client as i64)] {
+        write::bulk(&mut out, key.as_bytes());
+        write::integer(&mut out, value);
+    }
+    for (key, value) in [("mode", "standalone"), ("role", "master")] {
+        write::bulk(&mut out, key.as_bytes());
+        write::bulk(&mut out, value.as_bytes());
+    }
+    write::bulk(&mut out, b"modules");
+    write::array(&mut out, 0);
+    out
+}
+
+/// Restores what a client can set on its connection.
+fn reset_options(target: &mut Session) {
+    target.read_from_replicas(None);
+    target.select(0);
+    target.leave_untouched(false);
+    target.speak(Protocol::Resp2);
+    if let Some(identity) = &mut target.identity {
+        identity.name.clear();
+    }
+    for flag in [Flags::REPLY_OFF, Flags::NO_EVICT] {
+        target.flags.remove(flag);
     }
 }
 

@@ -3,8 +3,7 @@
 
 use crate::command::{self, CommandId, ids};
 use crate::engine::Engine;
-use crate::engine::core::servers::table::Route;
-use crate::engine::core::{Call, Core, Flags, Flow, Server, runs_script};
+use crate::engine::core::{Call, Flags, Flow, runs_script};
 use crate::engine::features::pubsub::{self, subscribes};
 use crate::engine::inspect::monitor;
 use crate::ids::SessionId;
@@ -115,26 +114,11 @@ impl Engine {
             return None;
         }
         let slots = self.slots_concerned(call)?;
-        if writes && let Some(master) = master_that(&self.core, &slots, Server::lacks_replicas) {
-            let master = &self.core.routes.servers[usize::from(master)];
-            let text = format!(
-                "NOREPLICAS Not enough good replicas to write: {} has fewer than the {} that \
-                 write_acks requires",
-                master.address(),
-                master.write_acks.replicas
-            );
-            return Some(self.refuse(session, id, &text));
-        }
-        if let Some(master) = master_that(&self.core, &slots, Server::may_be_stale) {
-            let text = format!(
-                "MASTERDOWN {} may have been replaced: it has lost its replicas, and this proxy \
-                 cannot reach the metadata group; use another proxy",
-                self.core.routes.servers[usize::from(master)].address()
-            );
+        if let Some(text) = self.core.why_unsafe(&slots, writes) {
             return Some(self.refuse(session, id, &text));
         }
         let is_queued = id != ids::EXEC && self.core.sessions[session].flags.contains(Flags::MULTI);
-        let master = master_that(&self.core, &slots, |server| !server.health.abandoned.is_empty())?;
+        let master = self.core.master_that(&slots, |server| !server.health.abandoned.is_empty())?;
         if !writes || is_queued {
             return None;
         }
@@ -205,18 +189,4 @@ impl Engine {
     fn commands_of(&self, session: SessionId, id: CommandId) -> Vec<CommandId> {
         if id == ids::EXEC { self.transactions.queued_commands(session) } else { vec![id] }
     }
-}
-
-/// The first master of these slots that meets a condition.
-fn master_that(core: &Core, slots: &SlotSet, meets: fn(&Server) -> bool) -> Option<u16> {
-    let servers = &core.routes.servers;
-    // FLUSHALL and similar commands.
-    if *slots == SlotSet::default() {
-        return servers.iter().position(meets).map(|index| index as u16);
-    }
-    let master = |slot: u16| match core.routes.slots[usize::from(slot)] {
-        Route::Server { master, .. } => Some(master),
-        _ => None,
-    };
-    slots.iter().filter_map(master).find(|master| meets(&servers[usize::from(*master)]))
 }

@@ -9,7 +9,7 @@
 //! Some clients are never quiet. After half of the time, their new requests are no longer read.
 
 use crate::engine::Engine;
-use crate::engine::core::{Flags, Stall};
+use crate::engine::core::{Core, Flags, Stall};
 use crate::engine::effect::Effect;
 use crate::ids::SessionId;
 use std::collections::VecDeque;
@@ -26,21 +26,21 @@ const PAUSE_US_MAX: u64 = 1_000;
 const IDLE_S: u32 = 2;
 const CHECK_US: u64 = 1_000_000;
 
-/// A drain under way.
-#[derive(Debug)]
+/// The drain of a shard.
+#[derive(Debug, Default)]
 pub(crate) struct Drain {
     /// The sessions to close, each with its time, the earliest first.
     waiting: VecDeque<(u64, SessionId)>,
-    /// From this time on, new requests are no longer read.
-    hurry_us: u64,
+    /// From this time on, new requests are no longer read. `None` before the drain.
+    hurry_us: Option<u64>,
 }
 
 impl Drain {
-    fn new(sessions: Vec<SessionId>, now_us: u64, patience_us: u64) -> Self {
-        let pause_us = (SPREAD_US / sessions.len().max(1) as u64).min(PAUSE_US_MAX);
-        let times = (0..).map(|place| now_us + place * pause_us);
-        let hurry_us = now_us.saturating_add(patience_us / 2);
-        Self { waiting: times.zip(sessions).collect(), hurry_us }
+    fn begin(&mut self, core: &Core, patience_us: u64) {
+        let pause_us = (SPREAD_US / core.sessions.len().max(1) as u64).min(PAUSE_US_MAX);
+        let times = (0..).map(|place| core.now_us + place * pause_us);
+        self.waiting = times.zip(core.sessions.iter().map(|(session, _)| session)).collect();
+        self.hurry_us = Some(core.now_us.saturating_add(patience_us / 2));
     }
 
     /// The same drain for an engine that has lost its sessions.
@@ -48,81 +48,76 @@ impl Drain {
         Self { waiting: VecDeque::new(), hurry_us: self.hurry_us }
     }
 
-    fn due_us(&self) -> u64 {
-        self.waiting.front().map_or(u64::MAX, |(at, _)| *at).min(self.hurry_us)
-    }
-}
-
-impl Engine {
-    /// Closes every session at its next quiet moment. `patience_us` is the time until the driver
-    /// closes the sessions that are left.
-    pub fn drain(&mut self, patience_us: u64) {
-        let sessions = self.core.sessions.iter().map(|(session, _)| session).collect();
-        self.drain = Some(Drain::new(sessions, self.core.now_us, patience_us));
-        self.continue_draining();
-        self.handle_events();
+    /// When [`Engine::continue_draining`] is due next.
+    pub(crate) fn due_us(&self) -> u64 {
+        let next_us = self.waiting.front().map_or(u64::MAX, |(at, _)| *at);
+        next_us.min(self.hurry_us.unwrap_or(u64::MAX))
     }
 
     /// Schedules the end of a session that opens while the proxy drains. Its connection was
     /// accepted before the drain, so it gets time for a request.
-    pub(in crate::engine) fn drain_newcomer(&mut self, session: SessionId) {
-        let at = self.core.now_us + SPREAD_US;
-        if let Some(drain) = &mut self.drain {
-            drain.waiting.push_back((at, session));
+    pub(crate) fn on_session(&mut self, core: &Core, session: SessionId) {
+        if self.hurry_us.is_some() {
+            self.waiting.push_back((core.now_us + SPREAD_US, session));
         }
     }
 
-    /// When [`Self::continue_draining`] is due next.
-    pub(in crate::engine) fn drain_due_us(&self) -> u64 {
-        self.drain.as_ref().map_or(u64::MAX, Drain::due_us)
-    }
-
-    /// Closes the sessions whose time has come. After half of the drain, stops reading requests.
-    pub(in crate::engine) fn continue_draining(&mut self) {
-        while let Some(drain) = &mut self.drain
-            && let Some((_, session)) =
-                drain.waiting.pop_front_if(|(at, _)| *at <= self.core.now_us)
-        {
-            self.release_session(session);
-        }
-        if let Some(drain) = &mut self.drain
-            && drain.hurry_us <= self.core.now_us
-        {
-            drain.hurry_us = u64::MAX;
-            drain.waiting.clear();
-            self.hurry();
-        }
-    }
-
-    /// Marks a session to be closed at its next quiet moment, or closes it now if it is quiet.
-    fn release_session(&mut self, session: SessionId) {
-        let Some(target) = self.core.sessions.get_mut(session) else { return };
-        if target.flags.contains(Flags::DEAD) {
-            return;
-        }
-        target.flags.insert(Flags::LEAVING);
-        if target.stall == Stall::Blocked {
-            self.blocking.release_wait(&mut self.core, session, false);
-        } else if target.stall == Stall::None && target.is_drained() && target.is_quiet() {
-            if (self.core.now_us / 1_000_000) as u32 - target.active_s < IDLE_S {
+    /// Marks the sessions whose time has come, and closes those that are quiet. Stops at one that
+    /// is blocked, and returns it.
+    fn release_due(&mut self, core: &mut Core) -> Option<SessionId> {
+        while let Some((_, session)) = self.waiting.pop_front_if(|(at, _)| *at <= core.now_us) {
+            let Some(target) = core.sessions.get_mut(session) else { continue };
+            if target.flags.contains(Flags::DEAD) {
+                continue;
+            }
+            target.flags.insert(Flags::LEAVING);
+            if target.stall == Stall::Blocked {
+                return Some(session);
+            }
+            if target.stall != Stall::None || !target.is_drained() || !target.is_quiet() {
+                continue;
+            }
+            if (core.now_us / 1_000_000) as u32 - target.active_s < IDLE_S {
                 // Its next request is probably on its way.
-                if let Some(drain) = &mut self.drain {
-                    drain.waiting.push_back((self.core.now_us + CHECK_US, session));
-                }
-                return;
+                self.waiting.push_back((core.now_us + CHECK_US, session));
+                continue;
             }
             target.flags.insert(Flags::DEAD);
-            target.release(&mut self.core.pool);
-            self.core.effects.push(Effect::CloseClient { session });
+            target.release(&mut core.pool);
+            core.effects.push(Effect::CloseClient { session });
         }
+        None
     }
 
-    /// Whether a session is closed as soon as the `bytes` that were taken last are sent. The driver
-    /// can then send the FIN in the same packet.
-    #[must_use]
-    pub fn ends_with_output(&self, session: SessionId, bytes: usize) -> bool {
-        self.drain.is_some()
-            && self.core.sessions.get(session).is_some_and(|session| {
+    /// After half of the drain, stops reading requests. Returns the sessions with work that is half
+    /// done, such as a blocking command or the replies of a transaction, or with requests that had
+    /// to wait. These end as if their clients had sent their last byte.
+    fn hurry(&mut self, core: &mut Core) -> Vec<SessionId> {
+        let Some(hurry_us) = self.hurry_us.as_mut().filter(|at| **at <= core.now_us) else {
+            return Vec::new();
+        };
+        *hurry_us = u64::MAX;
+        self.waiting.clear();
+        let mut sessions: Vec<SessionId> = core.sessions.iter().map(|(id, _)| id).collect();
+        sessions.retain(|&session| {
+            let target = &mut core.sessions[session];
+            if target.flags.contains(Flags::DEAD) {
+                return false;
+            }
+            target.flags.insert(Flags::LEAVING);
+            let waits = target.stall != Stall::None && !target.input.is_empty();
+            let is_busy = target.has_state() || waits;
+            if !is_busy {
+                core.close_when_drained(session);
+            }
+            is_busy
+        });
+        sessions
+    }
+
+    fn ends_with_output(&self, core: &Core, session: SessionId, bytes: usize) -> bool {
+        self.hurry_us.is_some()
+            && core.sessions.get(session).is_some_and(|session| {
                 session.flags.intersects(Flags::LEAVING | Flags::CLOSING)
                     && session.stall == Stall::None
                     && session.in_flight() == 0
@@ -130,24 +125,31 @@ impl Engine {
                     && session.may_leave()
             })
     }
+}
 
-    /// Answers the requests that have arrived, and reads no more.
-    fn hurry(&mut self) {
-        let sessions: Vec<SessionId> =
-            self.core.sessions.iter().map(|(session, _)| session).collect();
-        for session in sessions {
-            let target = &mut self.core.sessions[session];
-            if target.flags.contains(Flags::DEAD) {
-                continue;
-            }
-            target.flags.insert(Flags::LEAVING);
-            // Finish work that is half done, such as a blocking command or the replies of a
-            // transaction, and requests that had to wait.
-            let waits = target.stall != Stall::None && !target.input.is_empty();
-            match target.has_state() || waits {
-                true => self.on_client_eof(session),
-                false => self.core.close_when_drained(session),
-            }
+impl Engine {
+    /// Closes every session at its next quiet moment. `patience_us` is the time until the driver
+    /// closes the sessions that are left.
+    pub fn drain(&mut self, patience_us: u64) {
+        self.drain.begin(&self.core, patience_us);
+        self.continue_draining();
+        self.handle_events();
+    }
+
+    /// Closes the sessions whose time has come.
+    pub(in crate::engine) fn continue_draining(&mut self) {
+        while let Some(blocked) = self.drain.release_due(&mut self.core) {
+            self.blocking.release_wait(&mut self.core, blocked, false);
         }
+        for session in self.drain.hurry(&mut self.core) {
+            self.on_client_eof(session);
+        }
+    }
+
+    /// Whether a session is closed as soon as the `bytes` that were taken last are sent. The driver
+    /// can then send the FIN in the same packet.
+    #[must_use]
+    pub fn ends_with_output(&self, session: SessionId, bytes: usize) -> bool {
+        self.drain.ends_with_output(&self.core, session, bytes)
     }
 }

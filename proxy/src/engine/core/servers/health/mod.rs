@@ -26,8 +26,10 @@ pub(crate) use silence::command_of_exec;
 use crate::command::ids;
 use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::servers::abandoned::Abandoned;
-use crate::engine::core::{Backend, Core, InFlight, Kind, Role};
+use crate::engine::core::servers::table::Route;
+use crate::engine::core::{Backend, Core, InFlight, Kind, Role, Server};
 use crate::ids::BackendId;
+use crate::slots::SlotSet;
 use codis_service::lag::Offsets;
 use isolation::Isolation;
 use lag::Freshness;
@@ -73,6 +75,39 @@ pub(crate) struct Health {
 }
 
 impl Core {
+    /// The error for a write to these slots that could not be confirmed, or for a read that could
+    /// be stale.
+    pub(crate) fn why_unsafe(&self, slots: &SlotSet, writes: bool) -> Option<String> {
+        if writes && let Some(master) = self.master_that(slots, Server::lacks_replicas) {
+            let master = &self.routes.servers[usize::from(master)];
+            return Some(format!(
+                "NOREPLICAS Not enough good replicas to write: {} has fewer than the {} that \
+                 write_acks requires",
+                master.address(),
+                master.write_acks.replicas
+            ));
+        }
+        let master = self.master_that(slots, Server::may_be_stale)?;
+        Some(format!(
+            "MASTERDOWN {} may have been replaced: it has lost its replicas, and this proxy \
+             cannot reach the metadata group; use another proxy",
+            self.routes.address(master)
+        ))
+    }
+
+    /// The first master of these slots that meets a condition. No slots stand for all servers.
+    pub(crate) fn master_that(&self, slots: &SlotSet, meets: fn(&Server) -> bool) -> Option<u16> {
+        let servers = &self.routes.servers;
+        if *slots == SlotSet::default() {
+            return servers.iter().position(meets).map(|index| index as u16);
+        }
+        let master = |slot: u16| match self.routes.slots[usize::from(slot)] {
+            Route::Server { master, .. } => Some(master),
+            _ => None,
+        };
+        slots.iter().filter_map(master).find(|master| meets(&servers[usize::from(*master)]))
+    }
+
     /// Checks a server's role if that is due. Returns when the next check is due.
     pub(super) fn check_role(&mut self, backend: BackendId) -> u64 {
         let target = &self.backends[backend];
