@@ -17,9 +17,9 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// Starts a metadata group with one member.
+    /// Starts a metadata group with this number of members.
     #[must_use]
-    pub fn cluster(&self) -> Cluster {
-        Cluster::start(MemberOptions::founders(&self.meta, 1), &self.admin, "")
+    pub fn cluster(&self, members: usize) -> Cluster {
+        Cluster::start(MemberOptions::founders(&self.meta, members), &self.admin, "")
     }
 }

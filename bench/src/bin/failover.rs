@@ -193,7 +193,7 @@ fn servers(replicas: usize) -> Vec<Redis> {
 /// Starts two proxies with two shards each, and a metadata member.
 fn codis(options: &Options) -> Bed {
     let servers = servers(options.write_acks + 1);
-    let mut cluster = options.programs.cluster();
+    let mut cluster = options.programs.cluster(1);
     servers[1..].iter().for_each(wait_for_link);
     cluster.add_group(1, &Vec::from_iter(servers.iter().map(Redis::address)), 0..=1023);
     cluster.admin.run(&format!("config set write_acks {}", options.write_acks));

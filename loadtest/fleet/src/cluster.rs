@@ -5,15 +5,16 @@ use crate::releases::{Installed, Release};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::{PASSWORD, Server};
 use crate::status::Status;
-use codis_testbed::{Admin, Client, Host, Network, Process, Ran, eventually};
+use codis_testbed::{Admin, ClusterError, Host, MemberOptions, Network, Node, Process};
+use codis_testbed::{ProxyOptions, Ran, Site, even_slots};
 use std::fs;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
 const PROXIES: usize = 2;
-const MEMBER_PORT: u16 = 18080;
+const PRODUCT: &str = "fleet";
 const PROXY_PORT: u16 = 19000;
 pub(crate) const PROXY_ADMIN_PORT: u16 = 11080;
 
@@ -22,22 +23,11 @@ pub(crate) struct Cluster {
     pub(crate) setup: Setup,
     pub(crate) installed: Installed,
     pub(crate) servers: Vec<Server>,
-    pub(crate) members: Vec<Program>,
-    pub(crate) proxies: Vec<Program>,
+    pub(crate) members: Vec<Node>,
+    pub(crate) proxies: Vec<Node>,
     pub(crate) admin: Admin,
     pub(crate) folder: PathBuf,
-    programs: PathBuf,
     network: Network,
-}
-
-/// A member or a proxy.
-#[derive(Debug)]
-pub(crate) struct Program {
-    pub(crate) host: Host,
-    pub(crate) address: String,
-    pub(crate) process: Option<Process>,
-    pub(crate) log: PathBuf,
-    command: (PathBuf, Vec<String>),
 }
 
 /// Adds a line to the history, with the time of day in UTC as in the programs' logs.
@@ -53,35 +43,14 @@ pub(crate) fn last_lines(output: &str) -> String {
     lines[lines.len().saturating_sub(3)..].join(" | ")
 }
 
-impl Program {
-    fn new(
-        program: &Path,
-        args: &[&str],
-        host: Host,
-        port: u16,
-        logs: &Path,
-        config: &str,
-    ) -> Self {
-        let name = program.file_name().unwrap_or_default().display();
-        let folder = logs.join(format!("{name}-{}", host.ip()));
-        let (file, data) = (folder.join("config.toml"), folder.join("data"));
-        fs::create_dir(&folder).expect("the folder of the seed can be written");
-        fs::write(&file, format!("{config}data_dir = {data:?}\n")).expect("it can be written");
-        let mut args: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
-        args.extend(["-c".to_owned(), file.display().to_string()]);
-        let (command, address) = (host.command(program, &args), format!("{}:{port}", host.ip()));
-        Self { host, address, process: None, log: folder.join("log"), command }
-    }
+/// Kills a member or a proxy, and waits until its port is closed.
+pub(crate) fn kill(program: &mut Node) {
+    assert!(program.kill_and_close(), "something still listens on {}", program.address);
+}
 
-    pub(crate) fn start(&mut self) {
-        self.process = Some(Process::start(&self.command.0, &self.command.1, &self.log));
-    }
-
-    pub(crate) fn kill(&mut self) {
-        self.process = None;
-        // The kernel closes the sockets of an io_uring some time after the process is gone.
-        eventually("the port is closed", || Client::try_connect(&self.address).is_err());
-    }
+/// Starts a member or a proxy again, without waiting for it.
+pub(crate) fn relaunch(program: &mut Node) {
+    program.relaunch().unwrap_or_else(ClusterError::panic)
 }
 
 impl Cluster {
@@ -94,60 +63,45 @@ impl Cluster {
         folder: &Path,
     ) -> Checked<Self> {
         let network = Network::new();
-        let hosts: Vec<Host> = (0..setup.members).map(|_| network.host()).collect();
-        let addresses: Vec<_> =
-            hosts.iter().map(|on| format!("{}:{MEMBER_PORT}", on.ip())).collect();
-        let admin = Admin::new(&programs.join("codis-admin"), &addresses);
+        let site = |program: &str, host: Arc<Host>| {
+            let name = format!("{program}-{}", host.ip());
+            Site { folder: Some(folder.join(&name)), name, host: Some(host) }
+        };
+        let hosts: Vec<_> = (0..setup.members).map(|_| Arc::new(network.host())).collect();
+        let mut founders = MemberOptions::founders_on(&programs.join("codis-meta"), &hosts);
+        for (member, host) in founders.iter_mut().zip(hosts) {
+            (member.product, member.site) = (PRODUCT.to_owned(), site("codis-meta", host));
+        }
+        let password = if setup.password { PASSWORD } else { "" };
+        let mut product =
+            codis_testbed::Cluster::start(founders, &programs.join("codis-admin"), password);
         let mut cluster = Self {
             setup: setup.clone(),
             installed: installed.clone(),
             servers: Vec::new(),
             members: Vec::new(),
             proxies: Vec::new(),
-            admin: if setup.password { admin.with_auth(PASSWORD) } else { admin },
+            admin: product.admin.clone(),
             folder: folder.to_owned(),
-            programs: programs.to_owned(),
             network,
         };
-        cluster.start_members(hosts, &addresses);
         for (gid, releases) in (1..).zip(&setup.groups) {
             for release in releases {
                 cluster.start_server(gid, *release);
             }
         }
-        cluster.form_groups()?;
-        (0..PROXIES).for_each(|_| cluster.start_proxy(&addresses));
+        cluster.form_groups(&product)?;
+        let proxies = [(); PROXIES].map(|()| ProxyOptions {
+            product: PRODUCT.to_owned(),
+            ports: Some((PROXY_PORT, PROXY_ADMIN_PORT)),
+            is_patient: false,
+            site: site("codis-proxy", Arc::new(cluster.network.host())),
+            ..product.proxy_options(&programs.join("codis-proxy")).shards(1)
+        });
+        product.try_add_proxies(&proxies).unwrap_or_else(ClusterError::panic::<()>);
+        cluster.members = product.group.members.into_iter().map(Node::from).collect();
+        cluster.proxies = product.proxies.into_iter().map(Node::from).collect();
         Ok(cluster)
-    }
-
-    fn product(&self) -> String {
-        let password = if self.setup.password { PASSWORD } else { "" };
-        format!("product_name = \"fleet\"\nproduct_auth = {password:?}\nprotected_mode = false\n")
-    }
-
-    fn start_members(&mut self, hosts: Vec<Host>, addresses: &[String]) {
-        let all: Vec<_> = (1..).zip(addresses).map(|(id, at)| format!("{id}@{at}")).collect();
-        for (host, address) in hosts.into_iter().zip(addresses) {
-            let config = format!("{}admin_addr = {address:?}\nmembers = {all:?}\n", self.product());
-            let program = self.programs.join("codis-meta");
-            let mut member = Program::new(&program, &[], host, MEMBER_PORT, &self.folder, &config);
-            member.start();
-            self.members.push(member);
-        }
-    }
-
-    fn start_proxy(&mut self, members: &[String]) {
-        let (host, product) = (self.network.host(), self.product());
-        let ip = host.ip();
-        let config = format!(
-            "{product}proxy_addr = \"{ip}:{PROXY_PORT}\"\nadmin_addr = \
-             \"{ip}:{PROXY_ADMIN_PORT}\"\nmeta_addr = {members:?}\n"
-        );
-        let program = self.programs.join("codis-proxy");
-        let mut proxy =
-            Program::new(&program, &["--ncpu=1"], host, PROXY_PORT, &self.folder, &config);
-        proxy.start();
-        self.proxies.push(proxy);
     }
 
     /// Starts an empty server that is meant for a group, and returns its address.
@@ -169,7 +123,7 @@ impl Cluster {
         server
     }
 
-    fn form_groups(&self) -> Checked {
+    fn form_groups(&self, product: &codis_testbed::Cluster) -> Checked {
         let Setup { keep_diverged, migration_snapshot, .. } = self.setup;
         let mut settings = format!(
             "config set migration_big_bytes=32kb failover_keep_diverged={keep_diverged} \
@@ -179,15 +133,16 @@ impl Cluster {
             settings += " migration_async_numkeys=64 migration_interval=50ms";
         }
         self.must(&settings)?;
-        let (admin, count) = (&self.admin, self.setup.groups.len() as u64);
+        let count = self.setup.groups.len();
         std::thread::scope(|scope| {
-            let form = |gid: u64| {
-                let servers = self.servers.iter().filter(|server| server.gid == gid);
+            let form = |gid: u32| {
+                let servers = self.servers.iter().filter(|server| server.gid == u64::from(gid));
                 let servers: Vec<String> = servers.map(Server::address).collect();
-                let slots = 1024 * (gid - 1) / count..1024 * gid / count;
-                scope.spawn(move || form_group(admin, gid, &servers, slots))
+                scope.spawn(move || {
+                    product.try_add_group(gid, &servers, even_slots(gid, count), must)
+                })
             };
-            let threads: Vec<_> = (1..=count).map(form).collect();
+            let threads: Vec<_> = (1..=count as u32).map(form).collect();
             threads.into_iter().try_for_each(|thread| thread.join().expect("it does not panic"))
         })
     }
@@ -204,12 +159,8 @@ impl Cluster {
 
     /// Starts a command of `codis-admin` in the background. Its output replaces the file `log`.
     pub(crate) fn spawn(&self, line: &str, log: &Path) -> Process {
-        let members: Vec<&str> = self.members.iter().map(|one| one.address.as_str()).collect();
-        let mut args = vec![format!("--meta={}", members.join(","))];
-        args.extend(self.setup.password.then(|| format!("--auth={PASSWORD}")));
-        args.extend(codis_testbed::split_words(line));
         fs::write(log, "").expect("the folder of the seed can be written");
-        Process::start(&self.programs.join("codis-admin"), &args, log)
+        self.admin.spawn(line, log)
     }
 
     /// The status, once the metadata group answers.
@@ -237,7 +188,7 @@ impl Cluster {
         self.servers.iter_mut().filter(|server| !server.removed)
     }
 
-    pub(crate) fn programs(&mut self) -> impl Iterator<Item = &mut Program> {
+    pub(crate) fn programs(&mut self) -> impl Iterator<Item = &mut Node> {
         self.members.iter_mut().chain(&mut self.proxies)
     }
 
@@ -245,24 +196,14 @@ impl Cluster {
     pub(crate) fn hosts(&self) -> Vec<(String, &Host)> {
         let programs = self.members.iter().chain(&self.proxies);
         let servers = self.servers.iter().map(|server| (server.address(), &server.host));
-        servers.chain(programs.map(|program| (program.address.clone(), &program.host))).collect()
+        let programs = programs.filter_map(|one| Some((one.address.clone(), one.host()?)));
+        servers.chain(programs).collect()
     }
 
     /// How many keys all servers have evicted so far.
     pub(crate) fn evicted(&self) -> u64 {
         self.servers.iter().map(Server::evicted).sum()
     }
-}
-
-fn form_group(admin: &Admin, gid: u64, servers: &[String], slots: Range<u64>) -> Checked {
-    must(admin, &format!("group create --gid {gid}"))?;
-    for server in servers {
-        must(admin, &format!("group add --gid {gid} --addr {server}"))?;
-    }
-    for replica in &servers[1..] {
-        must(admin, &format!("group sync --addr {replica} --confirm"))?;
-    }
-    must(admin, &format!("slots assign --beg {} --end {} --gid {gid}", slots.start, slots.end - 1))
 }
 
 fn run(admin: &Admin, line: &str) -> Ran {

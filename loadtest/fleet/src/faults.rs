@@ -1,12 +1,12 @@
 //! Faults and their repair, and which writes Redis itself may lose in each.
 
 use crate::clients::Session;
-use crate::cluster::{Cluster, PROXY_ADMIN_PORT, Program, say};
+use crate::cluster::{Cluster, PROXY_ADMIN_PORT, kill, relaunch, say};
 use crate::draw::{Disk, Fault, Persistence, Victim};
 use crate::operator::{POLL_INTERVAL, follows};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::status::Status;
-use codis_testbed::{Host, Process, http_get};
+use codis_testbed::{Host, Node, http_get};
 use fastrand::Rng;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -109,7 +109,7 @@ impl Strike<'_> {
         .clone()
     }
 
-    fn program(&mut self, address: &str) -> Option<&mut Program> {
+    fn program(&mut self, address: &str) -> Option<&mut Node> {
         self.cluster.programs().find(|program| program.address == address)
     }
 
@@ -187,7 +187,7 @@ impl Strike<'_> {
         let must_fail_over = stays_down && self.must_fail_over(&address);
         let on_disk = self.on_disk(disk);
         if let Some(program) = self.program(&address) {
-            program.kill();
+            kill(program);
         } else {
             let server = self.cluster.server_mut(&address);
             server.note_evictions();
@@ -203,7 +203,7 @@ impl Strike<'_> {
         }
         say(&format!("{address} starts"));
         if let Some(program) = self.program(&address) {
-            program.start();
+            relaunch(program);
             return Ok(Vec::new());
         }
         self.cluster.server_mut(&address).start();
@@ -229,14 +229,14 @@ impl Strike<'_> {
         cluster.servers_in_use().for_each(|server| server.note_evictions());
         // Nothing may react to the death of another process.
         cluster.servers_in_use().for_each(|server| server.freeze());
-        cluster.programs().for_each(|program| program.process = None);
+        cluster.programs().for_each(Node::kill);
         cluster.servers_in_use().for_each(|server| server.kill());
-        cluster.programs().for_each(Program::kill);
+        cluster.programs().for_each(kill);
         let until = (!cluster.setup.config_renamed).then(Instant::now);
         say("the power has failed");
         let servers_first = rng.bool();
         if !servers_first {
-            cluster.programs().for_each(Program::start);
+            cluster.programs().for_each(relaunch);
         }
         let mut servers: Vec<_> = cluster.servers_in_use().collect();
         rng.shuffle(&mut servers);
@@ -246,7 +246,7 @@ impl Strike<'_> {
             server.start();
         }
         if servers_first {
-            cluster.programs().for_each(Program::start);
+            cluster.programs().for_each(relaunch);
         }
         status.groups.iter().map(|group| Damage { gid: group.gid, survives, until }).collect()
     }
@@ -254,13 +254,8 @@ impl Strike<'_> {
     fn set_frozen(&mut self, address: &str, frozen: bool) {
         say(&format!("{address} is {}", if frozen { "frozen" } else { "thawed" }));
         match self.program(address) {
-            Some(program) => {
-                program.process.iter().for_each(if frozen {
-                    Process::freeze
-                } else {
-                    Process::thaw
-                });
-            }
+            Some(program) if frozen => program.freeze(),
+            Some(program) => program.thaw(),
             None if frozen => self.cluster.server(address).freeze(),
             None => self.cluster.server(address).thaw(),
         }

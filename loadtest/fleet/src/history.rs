@@ -1,7 +1,7 @@
 //! The history of one seed: episodes, each followed by healing and a check of all data.
 
 use crate::clients::{Clients, Session};
-use crate::cluster::{Cluster, say};
+use crate::cluster::{Cluster, kill, say};
 use crate::draw::{Episode, Operation, Persistence, Plan};
 use crate::faults::{Damage, Strike, Survives};
 use crate::imports;
@@ -265,9 +265,10 @@ fn choose_groups(status: &Status, episode: &Episode, rng: &mut Rng) -> Groups {
 /// effect, whatever the product has written there. This ends the history.
 fn check_passwords(cluster: &mut Cluster) -> Checked {
     for program in cluster.programs() {
-        program.kill();
-        if fs::read_to_string(&program.log).is_ok_and(|log| log.contains(PASSWORD)) {
-            let how = format!("the password is in {}", program.log.display());
+        kill(program);
+        let log = program.folder().join("log");
+        if fs::read_to_string(&log).is_ok_and(|log| log.contains(PASSWORD)) {
+            let how = format!("the password is in {}", log.display());
             return Err(Rule::Passwords.broken(how));
         }
     }

@@ -1,9 +1,9 @@
 //! The releases of Redis and Valkey, and where they are installed.
 
+use codis_testbed::installed_release;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Release {
@@ -41,18 +41,7 @@ pub(crate) struct Installed(BTreeMap<Release, PathBuf>);
 impl Installed {
     /// Finds those of `scripts/servers.sh`, or else in `PATH`.
     pub(crate) fn find() -> Self {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/servers.sh");
-        let find = |release: Release| {
-            let name = release.to_string();
-            let (family, version) = name.split_once('-')?;
-            let in_path = || {
-                let program = format!("{family}-server");
-                output(&program, &["--version"])?
-                    .contains(&format!(" v={version}."))
-                    .then_some(program)
-            };
-            Some((release, output(script, &["path", &name]).or_else(in_path)?.into()))
-        };
+        let find = |release: Release| Some((release, installed_release(&release.to_string())?));
         Self(Release::ALL.into_iter().filter_map(find).collect())
     }
 
@@ -67,10 +56,4 @@ impl Installed {
     pub(crate) fn program(&self, release: Release) -> &Path {
         &self.0[&release]
     }
-}
-
-/// What a program prints, if it succeeds.
-fn output(program: &str, args: &[&str]) -> Option<String> {
-    let output = Command::new(program).args(args).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

@@ -1,6 +1,6 @@
 //! Runs codis-admin as an operator would.
 
-use crate::split_words;
+use crate::{ClusterError, Process, split_words};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -45,28 +45,50 @@ impl Admin {
         self
     }
 
+    /// `host:port` of each member that it connects to.
+    #[must_use]
+    pub fn members(&self) -> &[String] {
+        &self.members
+    }
+
+    fn args(&self, line: &str) -> Vec<String> {
+        let mut args = vec![format!("--meta={}", self.members.join(","))];
+        args.extend(self.auth.iter().map(|auth| format!("--auth={auth}")));
+        args.extend(self.ca.iter().map(|ca| format!("--tls-ca={}", ca.display())));
+        args.extend(split_words(line));
+        args
+    }
+
+    /// Starts a command in the background. Its output is appended to the file `log`.
+    #[must_use]
+    pub fn spawn(&self, line: &str, log: &Path) -> Process {
+        Process::start(&self.binary, &self.args(line), log)
+    }
+
     /// Runs a command, written as after `codis-admin --meta=...`.
     ///
     /// # Panics
     /// When the program cannot be run.
     #[must_use]
     pub fn try_run(&self, line: &str) -> Ran {
-        let mut command = Command::new(&self.binary);
-        command.arg(format!("--meta={}", self.members.join(",")));
-        if let Some(auth) = &self.auth {
-            command.arg(format!("--auth={auth}"));
-        }
-        if let Some(ca) = &self.ca {
-            command.arg("--tls-ca").arg(ca);
-        }
-        let output = command
-            .args(split_words(line))
-            .stdin(Stdio::null())
-            .output()
-            .unwrap_or_else(|error| panic!("cannot run {}: {error}", self.binary.display()));
+        self.output(line).unwrap_or_else(ClusterError::panic)
+    }
+
+    fn output(&self, line: &str) -> Result<Ran, ClusterError> {
+        let output = Command::new(&self.binary).args(self.args(line)).stdin(Stdio::null()).output();
+        let output = output.map_err(ClusterError::file("cannot run", &self.binary))?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let (out, err) = (text(&output.stdout), text(&output.stderr));
-        Ran { code: output.status.code(), out, err }
+        Ok(Ran { code: output.status.code(), out, err })
+    }
+
+    /// Runs a command and returns its output.
+    ///
+    /// # Errors
+    /// The command fails. The error has the output.
+    pub fn operate(&self, line: &str) -> Result<String, ClusterError> {
+        let Ran { code, out, err } = self.output(line)?;
+        if code == Some(0) { Ok(out) } else { Err(ClusterError::admin(line, (err + &out).trim())) }
     }
 
     /// Runs a command and returns its output.

@@ -2,13 +2,14 @@
 //!
 //! [`Redis`], [`Proxy`] and [`Member`] start the real programs on free ports of this machine, and
 //! stop them when dropped. [`Client`] speaks RESP to them. [`Admin`] acts as an operator.
-//! [`Cluster`] puts these together to a whole product.
+//! [`Cluster`] puts these together to a whole product; each of its processes is a [`Node`].
 //! [`CodisServer`] emulates the Redis of Codis 3.2. [`Relay`] sits between two programs, and cuts,
 //! delays or swallows their traffic. A [`Sandbox`] can have machines ([`Host`]) whose cables can be
 //! cut, and disks ([`SmallDisk`]) that can be filled. [`Seeds`] runs simulations.
 //!
-//! This is test equipment: it panics with a clear message if something cannot be set up, because
-//! nobody could handle an error. It knows only the command lines of the programs, not their code.
+//! This is test equipment: it panics with a clear message if something cannot be set up. Only
+//! [`Cluster`] and [`Node`] also return errors, because `codis-loadtest cluster` reports them. It
+//! knows only the command lines of the programs, not their code.
 
 mod admin;
 mod client;
@@ -18,6 +19,7 @@ mod http;
 mod limits;
 mod member;
 mod network;
+mod node;
 mod ports;
 mod process;
 mod proxy;
@@ -31,12 +33,13 @@ mod value;
 
 pub use admin::{Admin, Ran};
 pub use client::{Client, encode, split_words};
-pub use cluster::Cluster;
+pub use cluster::{Cluster, ClusterError, even_slots};
 pub use codis_server::CodisServer;
 pub use http::{HttpAnswer, http_get, http_request, metric_by_label, metric_sum};
 pub use limits::{cores, need_open_files, try_open_files};
 pub use member::{Member, MemberGroup, MemberOptions};
 pub use network::{Host, Network};
+pub use node::{Node, NodeFolder, Site};
 pub use ports::free_port;
 pub use process::{CpuTime, Orphan, Process, beside};
 pub use proxy::{Proxy, ProxyOptions, SlotRange, slots_over};

@@ -1,12 +1,9 @@
 //! Members of the metadata group.
 
 use crate::proxy::PRODUCT;
-use crate::{Host, PATIENCE, Process, free_port};
-use std::net::TcpStream;
+use crate::{ClusterError, Host, Node, Process, Site, free_port};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tempfile::TempDir;
 
 /// The options of a [`Member`].
 #[derive(Debug, Clone)]
@@ -23,8 +20,8 @@ pub struct MemberOptions {
     pub members: Vec<String>,
     /// `data_dir`; if `None`, it is in the member's own folder.
     pub data_dir: Option<PathBuf>,
-    /// The host that it runs on; `None` for this machine.
-    pub host: Option<Arc<Host>>,
+    /// Where it runs.
+    pub site: Site,
 }
 
 impl MemberOptions {
@@ -38,16 +35,21 @@ impl MemberOptions {
             address: format!("127.0.0.1:{}", free_port()),
             members: Vec::new(),
             data_dir: None,
-            host: None,
+            site: Site::temporary("codis-meta"),
         }
     }
 
     /// The founding members of a group, on free ports of the loopback interface.
     #[must_use]
     pub fn founders(binary: &Path, count: usize) -> Vec<Self> {
-        let all = (0..count).map(|_| Self::alone(binary)).collect();
+        Self::founding((0..count).map(|_| Self::alone(binary)).collect())
+    }
+
+    /// Makes these members the founders of one group.
+    #[must_use]
+    pub fn founding(all: Vec<Self>) -> Vec<Self> {
         // A single member lists nobody.
-        if count == 1 { all } else { Self::name_each_other(all) }
+        if all.len() == 1 { all } else { Self::name_each_other(all) }
     }
 
     /// The founding members of a group, each on its own host.
@@ -55,7 +57,7 @@ impl MemberOptions {
     pub fn founders_on(binary: &Path, hosts: &[Arc<Host>]) -> Vec<Self> {
         let on = |host: &Arc<Host>| Self {
             address: format!("{}:18080", host.ip()),
-            host: Some(Arc::clone(host)),
+            site: Site { host: Some(Arc::clone(host)), ..Site::temporary("codis-meta") },
             ..Self::alone(binary)
         };
         Self::name_each_other(hosts.iter().map(on).collect())
@@ -83,9 +85,13 @@ impl MemberOptions {
 #[derive(Debug)]
 pub struct Member {
     options: MemberOptions,
-    // Dropped before its folder, which has its output.
-    process: Process,
-    folder: TempDir,
+    node: Node,
+}
+
+impl From<Member> for Node {
+    fn from(member: Member) -> Self {
+        member.node
+    }
 }
 
 impl Member {
@@ -106,10 +112,19 @@ impl Member {
     /// The program cannot be run.
     #[must_use]
     pub fn launch(options: MemberOptions) -> Self {
-        let folder = TempDir::with_prefix("codis-meta-").expect("a temporary folder can be made");
-        write_config(&options, folder.path());
-        let process = run(&options, folder.path());
-        Self { options, process, folder }
+        Self::try_launch(options).unwrap_or_else(ClusterError::panic)
+    }
+
+    fn try_launch(options: MemberOptions) -> Result<Self, ClusterError> {
+        let MemberOptions { binary, product, config, address, members, site, .. } = &options;
+        let folder = site.prepare()?;
+        let (open, data_dir) = (site.protected_mode(), data_dir(&options, &folder.path));
+        let text = format!(
+            "{config}{open}product_name = {product:?}\nadmin_addr = {address:?}\ndata_dir = \
+             {data_dir:?}\nmembers = {members:?}\n"
+        );
+        let args = vec!["-c".to_owned(), folder.write("meta.toml", &text)?];
+        Ok(Self { node: folder.launch(address, binary, args)?, options })
     }
 
     /// `host:port` for all connections to it.
@@ -121,7 +136,7 @@ impl Member {
     /// The host that it runs on, if it is not this machine.
     #[must_use]
     pub fn host(&self) -> Option<&Host> {
-        self.options.host.as_deref()
+        self.node.host()
     }
 
     /// The options that it was started with.
@@ -133,30 +148,29 @@ impl Member {
     /// The directory of its log and its snapshot.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
-        data_dir(&self.options, self.folder.path())
+        data_dir(&self.options, self.node.folder())
     }
 
     /// Its process, to freeze or inspect.
     #[must_use]
     pub fn process(&self) -> &Process {
-        &self.process
+        &self.node.process
     }
 
     /// Its process, to wait for.
     #[must_use]
     pub fn process_mut(&mut self) -> &mut Process {
-        &mut self.process
+        &mut self.node.process
     }
 
     /// Kills it (SIGKILL). Its data stays.
     pub fn kill(&mut self) {
-        self.process.kill();
+        self.node.kill();
     }
 
     /// Restarts it with the same data, without waiting for it.
     pub fn relaunch(&mut self) {
-        self.process.kill();
-        self.process = run(&self.options, self.folder.path());
+        self.node.relaunch().unwrap_or_else(ClusterError::panic)
     }
 
     /// Restarts it with the same data, and waits until it accepts connections.
@@ -173,19 +187,7 @@ impl Member {
     /// # Panics
     /// It ends, or takes too long. The message has its output.
     pub fn wait_until_it_listens(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
-        while let Err(error) = TcpStream::connect(&self.options.address) {
-            if let Some(status) = self.process.ended() {
-                panic!("the member ended ({status}); it printed: {}", self.process.printed());
-            }
-            let printed = || self.process.printed();
-            assert!(
-                Instant::now() < deadline,
-                "no connection ({error}); it printed: {}",
-                printed()
-            );
-            std::thread::sleep(Duration::from_millis(2));
-        }
+        self.node.wait_until_it_listens().unwrap_or_else(ClusterError::panic)
     }
 }
 
@@ -203,10 +205,15 @@ impl MemberGroup {
     /// One of them does not start. The message has its output.
     #[must_use]
     pub fn start(founders: Vec<MemberOptions>) -> Self {
+        Self::try_start(founders).unwrap_or_else(ClusterError::panic)
+    }
+
+    pub(crate) fn try_start(founders: Vec<MemberOptions>) -> Result<Self, ClusterError> {
         // Start all of them first, because they wait for each other.
-        let mut members: Vec<Member> = founders.into_iter().map(Member::launch).collect();
-        members.iter_mut().for_each(Member::wait_until_it_listens);
-        Self { members }
+        let members = founders.into_iter().map(Member::try_launch);
+        let mut members = members.collect::<Result<Vec<_>, _>>()?;
+        members.iter_mut().try_for_each(|member| member.node.wait_until_it_listens())?;
+        Ok(Self { members })
     }
 
     /// `host:port` of each member.
@@ -218,30 +225,6 @@ impl MemberGroup {
 
 fn data_dir(options: &MemberOptions, folder: &Path) -> PathBuf {
     options.data_dir.clone().unwrap_or_else(|| folder.join("data"))
-}
-
-fn write_config(options: &MemberOptions, folder: &Path) {
-    let MemberOptions { product, config, address, members, .. } = options;
-    let data_dir = data_dir(options, folder);
-    // Members on a separate network have no password, but need to reach each other.
-    let open = if options.host.is_some() { "protected_mode = false\n" } else { "" };
-    let text = format!(
-        "{config}{open}product_name = \"{product}\"\nadmin_addr = \"{address}\"\ndata_dir = \
-         {data_dir:?}\nmembers = {members:?}\n"
-    );
-    std::fs::write(folder.join("meta.toml"), text).expect("the folder can be written");
-}
-
-fn run(options: &MemberOptions, folder: &Path) -> Process {
-    let args = ["-c".to_owned(), folder.join("meta.toml").display().to_string()];
-    let log = folder.join("output");
-    match &options.host {
-        None => Process::start(&options.binary, &args, &log),
-        Some(host) => {
-            let (program, args) = host.command(&options.binary, &args);
-            Process::start(&program, &args, &log)
-        }
-    }
 }
 
 #[cfg(test)]

@@ -101,9 +101,8 @@ impl Process {
     /// The program cannot be started.
     #[must_use]
     pub fn start_on_core(core: usize, program: &Path, args: &[String], log: &Path) -> Self {
-        let mut bound = vec!["-c".to_owned(), core.to_string(), program.display().to_string()];
-        bound.extend_from_slice(args);
-        Self::start(Path::new("taskset"), &bound, log)
+        let (program, args) = on_core(core, program, args);
+        Self::start(&program, &args, log)
     }
 
     /// The process id.
@@ -274,6 +273,12 @@ pub fn beside(binary: &Path, name: &str) -> PathBuf {
         program.display()
     );
     program
+}
+
+/// The command line to run `program` on only one core.
+pub(crate) fn on_core(core: usize, program: &Path, args: &[String]) -> (PathBuf, Vec<String>) {
+    let bound = ["-c".to_owned(), core.to_string(), program.display().to_string()];
+    ("taskset".into(), [&bound, args].concat())
 }
 
 type Job = (Command, Sender<io::Result<Child>>);

@@ -1,12 +1,13 @@
 //! Runs the proxy.
 
-use crate::{Client, HttpAnswer, PATIENCE, Process, eventually, free_port, http_get};
+use crate::process::on_core;
+use crate::{
+    Client, ClusterError, HttpAnswer, Node, Process, Site, even_slots, free_port, http_get,
+};
 use std::fmt::Write;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
-use tempfile::TempDir;
 
 /// A range of slots served by one server.
 #[derive(Debug, Clone)]
@@ -32,6 +33,8 @@ pub struct ProxyOptions {
     /// Which server serves which slot. The other slots are offline. If this is empty, the proxy is
     /// started without `--fillslots`, and gets its slots from a metadata group.
     pub slots: Vec<SlotRange>,
+    /// `meta_addr`.
+    pub members: Vec<String>,
     /// `product_name`.
     pub product: String,
     /// Lines for the configuration file, before the generated ones.
@@ -44,6 +47,13 @@ pub struct ProxyOptions {
     pub unix: bool,
     /// Listen on one socket for IPv4 and IPv6.
     pub both_families: bool,
+    /// The port for clients and the admin port; `None` for free ones.
+    pub ports: Option<(u16, u16)>,
+    /// Raise `backend_ping_timeout`, unless `config` mentions it. On a machine that runs many
+    /// tests, a server may not get its core for a second.
+    pub is_patient: bool,
+    /// Where it runs.
+    pub site: Site,
 }
 
 impl ProxyOptions {
@@ -62,13 +72,17 @@ impl ProxyOptions {
             args: Vec::new(),
             unix: false,
             both_families: false,
+            members: Vec::new(),
+            ports: None,
+            is_patient: true,
+            site: Site::temporary("codis-proxy"),
         }
     }
 
     /// A proxy with one shard that follows the metadata group with these members.
     #[must_use]
     pub fn following(binary: &Path, members: &[String]) -> Self {
-        Self::over(binary, &[]).set(&format!("meta_addr = {members:?}"))
+        Self { members: members.to_vec(), ..Self::over(binary, &[]) }
     }
 
     /// Adds a line to the configuration file.
@@ -89,13 +103,11 @@ impl ProxyOptions {
 }
 
 fn split_evenly(backends: &[String]) -> Vec<SlotRange> {
-    let count = backends.len();
-    let range = |(i, backend): (usize, &String)| SlotRange {
-        slots: 1024 * i / count..1024 * (i + 1) / count,
-        backend: backend.clone(),
-        group: u32::try_from(i + 1).expect("there are few backends"),
+    let range = |(group, backend): (u32, &String)| {
+        let (first, last) = even_slots(group, backends.len()).into_inner();
+        SlotRange { slots: first as usize..last as usize + 1, backend: backend.clone(), group }
     };
-    backends.iter().enumerate().map(range).collect()
+    (1..).zip(backends).map(range).collect()
 }
 
 /// The default `product_name` of proxies and members.
@@ -105,11 +117,16 @@ pub(crate) const PRODUCT: &str = "test";
 #[derive(Debug)]
 pub struct Proxy {
     port: u16,
+    address: String,
     admin: String,
-    options: ProxyOptions,
-    // Dropped before its folder, which has its output.
-    process: Process,
-    folder: TempDir,
+    unix: bool,
+    pub(crate) node: Node,
+}
+
+impl From<Proxy> for Node {
+    fn from(proxy: Proxy) -> Self {
+        proxy.node
+    }
 }
 
 impl Proxy {
@@ -130,11 +147,34 @@ impl Proxy {
     /// The program cannot be run.
     #[must_use]
     pub fn launch(options: &ProxyOptions) -> Self {
-        let folder = TempDir::with_prefix("codis-proxy-").expect("a temporary folder can be made");
-        let (port, admin) = (free_port(), format!("127.0.0.1:{}", free_port()));
-        write_files(options, folder.path(), port, &admin);
-        let process = run(options, folder.path());
-        Self { port, admin, options: options.clone(), process, folder }
+        Self::try_launch(options).unwrap_or_else(ClusterError::panic)
+    }
+
+    pub(crate) fn try_launch(options: &ProxyOptions) -> Result<Self, ClusterError> {
+        let folder = options.site.prepare()?;
+        let ip = options.site.host.as_ref().map_or("127.0.0.1".to_owned(), |host| host.ip());
+        let (port, admin) = options.ports.unwrap_or_else(|| (free_port(), free_port()));
+        let (address, admin) = (format!("{ip}:{port}"), format!("{ip}:{admin}"));
+        let socket = folder.path.join("proxy.sock").display().to_string();
+        let (kind, listen) = match options.unix {
+            true => ("unix", &socket),
+            false if options.both_families => ("tcp", &format!(":{port}")),
+            false => ("tcp4", &address),
+        };
+        let text = config(options, &folder.path, kind, listen, &admin);
+        let file = folder.write("proxy.toml", &text)?;
+        let mut args = vec![format!("--ncpu={}", options.ncpu), "-c".to_owned(), file];
+        if !options.slots.is_empty() {
+            let file = folder.write("slots.json", &slots_json(&options.slots))?;
+            args.push(format!("--fillslots={file}"));
+        }
+        args.extend_from_slice(&options.args);
+        let (program, args) = match options.core {
+            None => (options.binary.clone(), args),
+            Some(core) => on_core(core, &options.binary, &args),
+        };
+        let node = folder.launch(if options.unix { &socket } else { &address }, &program, args)?;
+        Ok(Self { port, address, admin, unix: options.unix, node })
     }
 
     /// Restarts it with the same files and addresses, and waits until it accepts connections.
@@ -142,18 +182,15 @@ impl Proxy {
     /// # Panics
     /// It does not start. The message has its output.
     pub fn restart(&mut self) {
-        self.process.kill();
-        // The kernel closes the sockets of an io_uring some time after the process is gone. Until
-        // then, a connection would be accepted and then reset.
-        eventually("nothing listens any more", || self.try_client().is_err());
-        self.process = run(&self.options, self.folder.path());
+        assert!(self.node.kill_and_close(), "something still listens on {}", self.node.address);
+        self.node.relaunch().unwrap_or_else(ClusterError::panic::<()>);
         self.wait_until_ready();
     }
 
-    /// `127.0.0.1:port` for clients.
+    /// `host:port` for clients.
     #[must_use]
     pub fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.port)
+        self.address.clone()
     }
 
     /// The port for clients.
@@ -165,7 +202,7 @@ impl Proxy {
     /// The folder with its files.
     #[must_use]
     pub fn folder(&self) -> &Path {
-        self.folder.path()
+        self.node.folder()
     }
 
     /// A new connection to it.
@@ -175,7 +212,7 @@ impl Proxy {
     #[must_use]
     pub fn client(&self) -> Client {
         self.try_client().unwrap_or_else(|error| {
-            panic!("cannot connect to the proxy: {error}; it printed: {}", self.process.printed())
+            panic!("cannot connect to the proxy: {error}; it printed: {}", self.process().printed())
         })
     }
 
@@ -184,14 +221,14 @@ impl Proxy {
     /// # Errors
     /// Those of the operating system.
     pub fn try_client(&self) -> std::io::Result<Client> {
-        if self.options.unix {
-            Client::try_connect_unix(&self.folder.path().join("proxy.sock"))
+        if self.unix {
+            Client::try_connect_unix(Path::new(&self.node.address))
         } else {
             Client::try_connect(self.address())
         }
     }
 
-    /// `127.0.0.1:port` for its admin pages.
+    /// `host:port` for its admin pages.
     #[must_use]
     pub fn admin_address(&self) -> &str {
         &self.admin
@@ -214,13 +251,13 @@ impl Proxy {
     /// Its process, to signal or inspect.
     #[must_use]
     pub fn process(&self) -> &Process {
-        &self.process
+        &self.node.process
     }
 
     /// Its process, to wait for.
     #[must_use]
     pub fn process_mut(&mut self) -> &mut Process {
-        &mut self.process
+        &mut self.node.process
     }
 
     /// Waits until it accepts connections.
@@ -228,56 +265,22 @@ impl Proxy {
     /// # Panics
     /// It ends, or takes too long. The message has its output.
     pub fn wait_until_ready(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
-        while let Err(error) = self.try_client() {
-            if let Some(status) = self.process.ended() {
-                panic!("the proxy ended ({status}); it printed: {}", self.process.printed());
-            }
-            let printed = || self.process.printed();
-            assert!(
-                Instant::now() < deadline,
-                "no connection ({error}); it printed: {}",
-                printed()
-            );
-            std::thread::sleep(Duration::from_millis(2));
-        }
+        self.node.wait_until_it_listens().unwrap_or_else(ClusterError::panic)
     }
 }
 
-fn write_files(options: &ProxyOptions, folder: &Path, port: u16, admin: &str) {
-    let ProxyOptions { config, product, tables, .. } = options;
-    let (kind, listen) = match options.unix {
-        true => ("unix", folder.join("proxy.sock").display().to_string()),
-        false if options.both_families => ("tcp", format!(":{port}")),
-        false => ("tcp4", format!("127.0.0.1:{port}")),
+fn config(options: &ProxyOptions, folder: &Path, kind: &str, listen: &str, admin: &str) -> String {
+    let ProxyOptions { config, product, members, tables, .. } = options;
+    let patience = match options.is_patient && !config.contains("backend_ping_timeout") {
+        true => "backend_ping_timeout = \"10s\"\n",
+        false => "",
     };
-    // On a machine that runs many tests, a server may not get its core for a second.
-    let patience = match config.contains("backend_ping_timeout") {
-        true => "",
-        false => "backend_ping_timeout = \"10s\"\n",
-    };
-    let config = format!(
-        "{config}{patience}product_name = \"{product}\"\nproto_type = \"{kind}\"\nproxy_addr = \
-         \"{listen}\"\nadmin_addr = \"{admin}\"\ndata_dir = {:?}\n{tables}",
-        folder.join("data")
-    );
-    std::fs::write(folder.join("proxy.toml"), config).expect("the folder can be written");
-    std::fs::write(folder.join("slots.json"), slots_json(&options.slots))
-        .expect("the folder can be written");
-}
-
-fn run(options: &ProxyOptions, folder: &Path) -> Process {
-    let path = |name: &str| folder.join(name).display().to_string();
-    let mut args = vec![format!("--ncpu={}", options.ncpu), "-c".to_owned(), path("proxy.toml")];
-    if !options.slots.is_empty() {
-        args.push(format!("--fillslots={}", path("slots.json")));
-    }
-    args.extend_from_slice(&options.args);
-    let log = folder.join("output");
-    match options.core {
-        None => Process::start(&options.binary, &args, &log),
-        Some(core) => Process::start_on_core(core, &options.binary, &args, &log),
-    }
+    let meta = if members.is_empty() { "" } else { &format!("meta_addr = {members:?}\n") };
+    let (open, data_dir) = (options.site.protected_mode(), folder.join("data"));
+    format!(
+        "{config}{patience}{open}product_name = {product:?}\nproto_type = {kind:?}\nproxy_addr = \
+         {listen:?}\nadmin_addr = {admin:?}\ndata_dir = {data_dir:?}\n{meta}{tables}"
+    )
 }
 
 /// Codis's list of slots, as expected by `--fillslots`, with the slots spread evenly over servers.

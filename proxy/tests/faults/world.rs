@@ -70,9 +70,7 @@ impl World {
             .build()
             .expect("a runtime can be made");
         for ((gid, pair), slots) in (1..).zip(servers.chunks(2)).zip([0..=449, 450..=899]) {
-            let replica = pair[1].address();
-            cluster.add_group(gid, &[pair[0].address(), replica.clone()], slots);
-            cluster.admin.run(&format!("group sync --addr {replica} --confirm"));
+            cluster.add_group(gid, &[pair[0].address(), pair[1].address()], slots);
         }
         cluster.add_proxies(2, &cluster.proxy_options(Path::new(PROXY)).shards(cores().min(2)));
         let Cluster { proxies, group, .. } = cluster;

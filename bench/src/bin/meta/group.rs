@@ -1,11 +1,9 @@
 //! A metadata group with real members, and real servers and proxies if needed.
 
+use codis_bench::Programs;
 use codis_proto::admin::v1 as pb;
 use codis_proto::admin::v1::admin_client::AdminClient;
-use codis_proto::meta::v1::GroupCreate;
-use codis_proto::meta::v1::command::Change;
-use codis_testbed::{Member, MemberGroup, MemberOptions, Proxy, ProxyOptions, Redis};
-use std::path::Path;
+use codis_testbed::{Cluster, Member, Redis};
 use std::time::Duration;
 use tonic::transport::Channel;
 
@@ -17,9 +15,9 @@ pub(crate) type Client = AdminClient<Channel>;
 
 /// Members on free ports, and a server that is the master of group 1.
 pub(crate) struct Group {
-    members: MemberGroup,
+    cluster: Cluster,
     leader: usize,
-    _master: Redis,
+    master: Redis,
 }
 
 /// The resources used by a process.
@@ -31,36 +29,19 @@ pub(crate) struct Used {
 
 impl Group {
     /// Starts the members, waits for a leader, and creates group 1. A single member stays empty.
-    pub(crate) async fn start(binary: &Path, count: usize) -> Self {
-        let members = MemberGroup::start(MemberOptions::founders(binary, count));
-        let mut group = Self { members, leader: 0, _master: Redis::start() };
+    pub(crate) async fn start(programs: &Programs, count: usize) -> Self {
+        let mut group =
+            Self { cluster: programs.cluster(count), leader: 0, master: Redis::start() };
         group.until_led().await;
         if count > 1 {
-            let mut client = group.client().await;
-            let change = Change::GroupCreate(GroupCreate { group: 1 });
-            let request = pb::ChangeRequest::new(None, change);
-            client.change(request).await.expect("the group is new");
-            let addr = group._master.address();
-            let request = pb::AddServerRequest { gid: 1, addr, ..pb::AddServerRequest::default() };
-            client.add_server(request).await.expect("the server is sound");
+            group.cluster.add_group(1, &[group.master.address()], None);
         }
         group
     }
 
     /// Starts proxies with two shards each that follow the group.
-    pub(crate) async fn with_proxies(&self, binary: &Path, count: usize) -> Vec<Proxy> {
-        let options = ProxyOptions::following(binary, &self.members.addresses()).shards(2);
-        let proxies = (0..count).map(|_| Proxy::start(&options)).collect();
-        let mut client = self.client().await;
-        loop {
-            let answer = client.list_proxies(pb::ListProxiesRequest {}).await;
-            let proxies = answer.expect("the group is led").into_inner().proxies;
-            if proxies.iter().filter(|proxy| proxy.connected).count() == count {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        proxies
+    pub(crate) fn add_proxies(&mut self, programs: &Programs, count: usize) {
+        self.cluster.add_proxies(count, &self.cluster.proxy_options(&programs.proxy).shards(2));
     }
 
     /// Connects to the leader.
@@ -71,12 +52,12 @@ impl Group {
     }
 
     pub(crate) fn leader_address(&self) -> String {
-        self.members.members[self.leader].address().to_owned()
+        self.cluster.group.members[self.leader].address().to_owned()
     }
 
     /// The resources used by the leader's process.
     pub(crate) fn leader_process(&self) -> Used {
-        let process = self.members.members[self.leader].process();
+        let process = self.cluster.group.members[self.leader].process();
         Used { resident_bytes: process.resident_bytes(), cpu_ns: process.cpu_time().total_ns }
     }
 
@@ -93,7 +74,7 @@ impl Group {
 
     /// The leader, and the slots from a linearizable read.
     async fn ask(&self) -> Option<(usize, pb::Slots)> {
-        let url = format!("http://{}", self.members.members[0].address());
+        let url = format!("http://{}", self.cluster.group.members[0].address());
         let channel = Channel::from_shared(url).ok()?.connect().await.ok()?;
         let mut client = AdminClient::new(channel);
         let members = client.get_members(pb::GetMembersRequest { local: true }).await.ok()?;
@@ -113,6 +94,6 @@ impl Group {
     }
 
     fn member(&mut self, id: usize) -> &mut Member {
-        &mut self.members.members[id - 1]
+        &mut self.cluster.group.members[id - 1]
     }
 }

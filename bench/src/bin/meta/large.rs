@@ -2,13 +2,13 @@
 
 use crate::group::{Group, PRODUCT};
 use crate::ms;
+use codis_bench::Programs;
 
 use codis_member::backup::Backup;
 use codis_proto::admin::v1 as admin;
 use codis_proto::meta::v1 as meta;
 use codis_state::{State, VERSION};
 use meta::command::Change;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 const GROUPS: u32 = 500;
@@ -18,8 +18,8 @@ const SLOTS: u32 = 1024;
 
 /// Starts a member with the large state and all slots on the move, prints its address, and keeps it
 /// running until the standard input ends. So other programs can measure it.
-pub(crate) async fn hold(binary: &Path) {
-    let group = Group::start(binary, 1).await;
+pub(crate) async fn hold(programs: &Programs) {
+    let group = Group::start(programs, 1).await;
     restore(&group, &large(true)).await;
     println!("{}", group.leader_address());
     let _ = tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new())).await;
@@ -39,13 +39,13 @@ async fn restore(group: &Group, state: &State) {
 }
 
 /// Prints a section with a table.
-pub(crate) async fn measure(binary: &Path) {
+pub(crate) async fn measure(programs: &Programs) {
     let state = large(false);
     println!("## {SLOTS} slots, {GROUPS} groups of {SERVERS_A_GROUP} servers, {PROXIES} proxies\n");
     println!("| | |\n|---|--:|");
     println!("| snapshot, bytes | {} |", state.snapshot().len());
 
-    let mut group = Group::start(binary, 1).await;
+    let mut group = Group::start(programs, 1).await;
     let began = Instant::now();
     restore(&group, &state).await;
     println!("| restoring it into a new group, ms | {} |", elapsed_ms(began));

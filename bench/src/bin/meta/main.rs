@@ -46,21 +46,21 @@ fn main() {
         .build()
         .expect("the system gives a runtime");
     if options.hold {
-        return runtime.block_on(large::hold(&options.programs.meta));
+        return runtime.block_on(large::hold(&options.programs));
     }
     println!("# The metadata group\n\n{}.\n", describe_machine(&[]));
     runtime.block_on(async {
         reach_of_changes(&options).await;
         cost_of_streams(&options).await;
-        large::measure(&options.programs.meta).await;
+        large::measure(&options.programs).await;
     });
 }
 
 /// Measures the time from the call to the acknowledgement of every shard, then the maximum rate of
 /// changes.
 async fn reach_of_changes(options: &Options) {
-    let group = Group::start(&options.programs.meta, 3).await;
-    let _proxies = group.with_proxies(&options.programs.proxy, 2).await;
+    let mut group = Group::start(&options.programs, 3).await;
+    group.add_proxies(&options.programs, 2);
     println!("## Three members, two proxies with two shards each\n");
     println!("| | changes/s | p50 ms | p99 ms | max ms |\n|---|--:|--:|--:|--:|");
 
@@ -88,7 +88,7 @@ async fn reach_of_changes(options: &Options) {
 
 /// Measures the cost of many proxies for the leader.
 async fn cost_of_streams(options: &Options) {
-    let group = Group::start(&options.programs.meta, 3).await;
+    let group = Group::start(&options.programs, 3).await;
     println!("## {} proxies' streams on one leader\n", options.streams);
     println!("| | |\n|---|--:|");
     streams::measure(&group, options.streams).await;

@@ -24,7 +24,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts it, and writes keys of 100 bytes in the slots to migrate.
     pub(crate) fn start(options: &Options) -> Self {
-        let mut cluster = options.programs.cluster();
+        let mut cluster = options.programs.cluster(1);
         let server = || {
             let program = options.valkey.clone();
             Redis::start_with(RedisOptions { program, ..RedisOptions::default() })

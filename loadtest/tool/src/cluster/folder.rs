@@ -1,7 +1,7 @@
 //! The folder of a cluster. It is removed when its owner ends.
 
 use super::ClusterError;
-use std::io;
+use codis_testbed::Site;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -24,11 +24,11 @@ impl Folder {
             None => tempfile::Builder::new()
                 .prefix("codis-cluster-")
                 .tempdir()
-                .map_err(failed("cannot make a folder in", &std::env::temp_dir()))?
+                .map_err(ClusterError::file("cannot make a folder in", &std::env::temp_dir()))?
                 .keep(),
             Some(path) => {
                 make_empty(path)?;
-                path.canonicalize().map_err(failed("cannot use", path))?
+                path.canonicalize().map_err(ClusterError::file("cannot use", path))?
             }
         };
         let guard = if keep { None } else { Some(guard(&path)?) };
@@ -41,11 +41,9 @@ impl Folder {
         &self.path
     }
 
-    /// Creates a subfolder.
-    pub(super) fn subfolder(&self, name: &str) -> Result<PathBuf, ClusterError> {
-        let path = self.path.join(name);
-        std::fs::create_dir_all(&path).map_err(failed("cannot make", &path))?;
-        Ok(path)
+    /// The site of a process that has its files in `subfolder`.
+    pub(super) fn site(&self, name: String, subfolder: &str) -> Site {
+        Site { name, folder: Some(self.path.join(subfolder)), host: None }
     }
 }
 
@@ -61,9 +59,10 @@ impl Drop for Folder {
 }
 
 fn make_empty(path: &Path) -> Result<(), ClusterError> {
-    std::fs::create_dir_all(path).map_err(failed("cannot make", path))?;
-    let mut entries = std::fs::read_dir(path).map_err(failed("cannot read", path))?;
-    if entries.next().is_some() { Err(ClusterError::NotEmpty(path.to_owned())) } else { Ok(()) }
+    std::fs::create_dir_all(path).map_err(ClusterError::file("cannot make", path))?;
+    let mut entries = std::fs::read_dir(path).map_err(ClusterError::file("cannot read", path))?;
+    let full = format!("{} is not empty: give an empty or a new folder", path.display());
+    if entries.next().is_some() { Err(ClusterError(full)) } else { Ok(()) }
 }
 
 /// Starts the guard in its own session, so that it survives signals to the owner's process group.
@@ -71,17 +70,12 @@ fn guard(path: &Path) -> Result<Child, ClusterError> {
     let mut command = Command::new("setsid");
     command.args(["sh", "-c", GUARD]).arg(path);
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-    command.spawn().map_err(failed("cannot start the guard (setsid, sh) of", path))
-}
-
-fn failed(what: &'static str, path: &Path) -> impl Fn(io::Error) -> ClusterError {
-    let path = path.to_owned();
-    move |why| ClusterError::Folder { what, path: path.clone(), why }
+    command.spawn().map_err(ClusterError::file("cannot start the guard (setsid, sh) of", path))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ClusterError, Folder};
+    use super::Folder;
 
     #[test]
     fn a_folder_is_removed_with_its_owner_unless_it_is_kept() {
@@ -89,10 +83,13 @@ mod tests {
         let (gone, kept) = (outer.path().join("gone"), outer.path().join("kept"));
         for (path, keep) in [(&gone, false), (&kept, true)] {
             let folder = Folder::make(Some(path), keep).expect("it can be made");
-            folder.subfolder("within").expect("it can be made");
+            folder.site("server".to_owned(), "within").prepare().expect("it can be made");
         }
         assert!(!gone.exists() && kept.join("within").exists());
         let refused = Folder::make(Some(&kept), false).expect_err("there is something in it");
-        assert!(matches!(refused, ClusterError::NotEmpty(_)), "{refused}");
+        assert!(
+            refused.0.ends_with("kept is not empty: give an empty or a new folder"),
+            "{refused}"
+        );
     }
 }

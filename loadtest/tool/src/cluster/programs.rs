@@ -34,7 +34,7 @@ impl Programs {
     pub(super) fn check(&self) -> Result<(), ClusterError> {
         for program in [&self.proxy, &self.meta, &self.admin] {
             if !program.is_file() {
-                return Err(ClusterError::Program(format!(
+                return Err(ClusterError(format!(
                     "{} is missing: build it with `cargo build --workspace --bins`, or name its \
                      folder with --bin-dir",
                     program.display()
@@ -43,7 +43,7 @@ impl Programs {
         }
         for program in [&self.redis_server, Path::new("setpriv"), Path::new("setsid")] {
             if !is_found(program) {
-                return Err(ClusterError::Program(format!(
+                return Err(ClusterError(format!(
                     "{} is not installed (or not in PATH)",
                     program.display()
                 )));

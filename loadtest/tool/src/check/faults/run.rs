@@ -84,13 +84,13 @@ impl<'a> Nemesis<'a> {
                     relay.cut_all();
                 }
             }
-            Action::Cut(victim) => cut_clients(self.node(victim).address()),
+            Action::Cut(victim) => cut_clients(&self.node(victim).address),
             Action::Migrate { first, last, gid } => {
                 self.operate(format!("slots migrate --beg {first} --end {last} --gid {gid}"));
             }
             Action::Promote(number) => {
                 let gid = self.cluster.group_of(number);
-                let address = self.cluster.servers[number - 1].address().to_owned();
+                let address = self.cluster.servers[number - 1].address.clone();
                 self.operate(format!("group promote --gid {gid} --addr {address}"));
             }
         }
@@ -107,15 +107,11 @@ impl<'a> Nemesis<'a> {
     }
 
     fn operate(&mut self, line: String) {
-        let (admin, asked) = (self.cluster.operator(), line.clone());
+        let (admin, asked) = (self.cluster.admin.clone(), line.clone());
         let running = thread::spawn(move || {
             let ran = admin.try_run(&asked);
             let said = format!("{}{}", ran.err, ran.out).trim().to_owned();
-            if ran.code == Some(0) {
-                Ok(said)
-            } else {
-                Err(ClusterError::Admin { line: asked, why: said })
-            }
+            if ran.code == Some(0) { Ok(said) } else { Err(ClusterError::admin(&asked, &said)) }
         });
         self.operations.push(Operation { line, running });
     }
@@ -142,20 +138,20 @@ impl<'a> Nemesis<'a> {
         // Killed processes are gone. A process that should be running but is not has failed.
         for node in self.cluster.nodes() {
             if let Some(why) = node.end() {
-                return Err(ClusterError::Ended { name: node.name().to_owned(), why });
+                return Err(ClusterError(format!("{} was not killed: {why}", node.name())));
             }
         }
         self.tell(begun, "restoring all processes", told);
         // Thaw frozen processes first, because the ones that start may need them.
         self.cluster.nodes().for_each(Node::thaw);
-        self.cluster.nodes().try_for_each(Node::heal)?;
+        self.cluster.nodes().try_for_each(Node::start_again)?;
         let deadline = Instant::now() + HEAL_PATIENCE;
         while !self.operations.is_empty() && Instant::now() < deadline {
             self.report_operations(begun, told);
             sleep(LOOK_EVERY);
         }
         loop {
-            let status = self.cluster.operate("--json slots status");
+            let status = self.cluster.admin.operate("--json slots status");
             let moves = |text: &str| {
                 let status: Option<serde_json::Value> = serde_json::from_str(text).ok();
                 status?.get("moves")?.as_array().map(Vec::len)
@@ -163,9 +159,8 @@ impl<'a> Nemesis<'a> {
             match &status {
                 Ok(text) if moves(text) == Some(0) => break,
                 Ok(text) if Instant::now() > deadline => {
-                    let (line, why) =
-                        ("slots status".to_owned(), format!("slots still move: {text}"));
-                    return Err(ClusterError::Admin { line, why });
+                    let why = format!("slots still move: {text}");
+                    return Err(ClusterError::admin("slots status", &why));
                 }
                 Err(_) if Instant::now() > deadline => return status.map(drop),
                 _ => sleep(Duration::from_millis(100)),
