@@ -499,10 +499,25 @@ async function pressRemedies(page, cluster) {
 /** The buttons for proxies, members, and of the frame. */
 async function pressOtherButtons(page, cluster) {
   const dialog = (name) => page.getByRole('dialog', { name, exact: true });
+  // A removed proxy stops, and `codis-loadtest cluster` ends if one of its own processes does.
+  const address = `127.0.0.1:${await freePort()}`;
+  const config = join(folder, 'proxy.toml');
+  writeFileSync(
+    config,
+    `product_name = "codis-demo"\nproxy_addr = "${address}"\n` +
+      `admin_addr = "127.0.0.1:${await freePort()}"\ndata_dir = "${join(folder, 'proxy')}"\n` +
+      `meta_addr = ${JSON.stringify(cluster.members)}\n`,
+  );
+  const proxy = start(join(dirname(loadtest), 'codis-proxy'), ['--ncpu=1', '-c', config], {
+    stdio: 'ignore',
+  });
   await go(page, 'Proxies');
-  await press(page, 'Remove…');
-  await press(dialog(`Remove the proxy at ${cluster.proxies[0].address}`), 'Remove');
+  const row = page.locator('tr', { hasText: address });
+  await press(row, 'Remove…');
+  await press(dialog(`Remove the proxy at ${address}`), 'Remove');
   await told(page, 'The proxy is removed.');
+  await row.waitFor({ state: 'detached' });
+  await eventually('the removed proxy stops', () => !running.has(proxy));
   await go(page, 'Members');
   const [saved] = await Promise.all([
     page.waitForEvent('download'),
