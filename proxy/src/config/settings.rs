@@ -24,6 +24,8 @@ const GB: u64 = 1 << 30;
 /// The longest time. A longer one probably has the wrong unit.
 const YEAR: Period = Period::from_secs(365 * 24 * 3600);
 const ANY_TIME: RangeInclusive<Period> = Period(Duration::ZERO)..=YEAR;
+/// The engine's times of requests in flight wrap after 71 minutes.
+const WAIT_MAX: Period = Period::from_secs(3600);
 /// The upper limit is that of Linux (`MAX_TCP_KEEPIDLE`).
 const KEEPALIVE: ZeroOr<Period> = ZeroOr(Period::from_secs(1)..=Period::from_secs(32_767));
 /// The largest size. The proxy would run out of memory long before.
@@ -140,6 +142,10 @@ settings! {
         /// proxy gets more time. See
         /// docs/operating/proxies.md#server-failures.
         (Live) backend_ping_timeout: Period = Period::from_secs(1), in ANY_TIME;
+        /// How long requests wait for a replica to take the place of a master that is down. 0 fails
+        /// them at once, and sends no read to a master twice. See
+        /// docs/operating/failover.md#what-clients-notice.
+        (Live) failover_wait: Period = Period::from_secs(5), in Period(Duration::ZERO)..=WAIT_MAX;
         /// Formerly the size of the buffer to read from a server.
         (Ignored(BUFFERS)) backend_recv_bufsize: ByteSize = ByteSize(128 * KB);
         /// How long a server may take to answer a request before its connection is closed and the

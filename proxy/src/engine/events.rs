@@ -42,6 +42,9 @@ impl Engine {
             Event::Connecting(backend) => self.trackers.connect_tracker(&mut self.core, backend),
             Event::Ready(backend) => self.on_connection_ready(backend),
             Event::Lost(lost) => self.on_connection_lost(&lost),
+            Event::Unanswered { backend, entry, error } => {
+                self.on_unanswered(backend, &entry, false, &error);
+            }
             Event::Ended(backend) => self.core.after_end(backend),
             Event::Retired(backend) => self.on_connection_retired(backend),
             Event::Confirmed { backend, round, error } => {
@@ -74,8 +77,12 @@ impl Engine {
                 self.on_unanswered(backend, &held.entry, false, &error);
             }
         }
+        let may_fail_over = self.core.may_fail_over(backend);
         for (place, entry) in lost.requests.iter().enumerate() {
-            self.on_unanswered(backend, entry, lost.streamed && place == 0, &lost.error);
+            let may_start_over = may_fail_over && !(lost.begun && place == 0);
+            if !may_start_over || !self.start_over(backend, entry, &lost.error) {
+                self.on_unanswered(backend, entry, lost.streamed && place == 0, &lost.error);
+            }
         }
         let Some(target) = self.core.backends.get(backend) else { return };
         match target.role {
@@ -149,6 +156,7 @@ impl Engine {
         let leaving = self.pubsub.slots_that_leave(&self.core, topology);
         self.fans.on_topology(&self.core.routes.topology, topology);
         let asks_more = self.core.install_topology(topology);
+        self.learned.on_topology();
         self.cache.on_topology(&mut self.core);
         self.trackers.on_topology(&mut self.core);
         self.core.retire_subscribers_of_replicas();
@@ -179,6 +187,7 @@ impl Engine {
         self.core.routes.forget_shortcuts();
         self.core.schedule_sweep();
         self.core.schedule_backends();
+        self.core.wake_parked();
         self.handle_events();
     }
 
@@ -202,7 +211,13 @@ impl Engine {
             self.core.settle();
             self.handle_events();
         }
-        while let Some(session) = self.core.resumable.pop_front() {
+        loop {
+            if self.core.resends.is_due {
+                self.core.resend();
+                self.handle_events();
+                continue;
+            }
+            let Some(session) = self.core.resumable.pop_front() else { break };
             self.resume(session);
         }
         self.monitors.send_monitor_lines(&mut self.core);

@@ -44,6 +44,8 @@ impl Engine {
         let topology = Arc::clone(&self.core.routes.topology);
         self.core.install_topology(&topology);
         self.handle_events();
+        self.core.fail_all_held();
+        self.handle_events();
         // Before the connections, whose questions to replicas are then for nobody.
         self.fans.give_up_lines(&mut self.core);
         self.handle_events();

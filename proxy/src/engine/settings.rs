@@ -55,6 +55,8 @@ pub struct Settings {
     pub ping_us: u64,
     /// See `backend_ping_timeout`; 0 for no timeout.
     pub ping_timeout_us: u64,
+    /// See `failover_wait`; 0 if requests do not wait.
+    pub failover_wait_us: u64,
     /// See `replica_lag_max`; 0 for no limit.
     pub replica_lag_us: u64,
     /// See `backend_number_databases`.
@@ -124,6 +126,7 @@ impl Settings {
             reconnect_us_max: us(config.backend_reconnect_max.0),
             ping_us: us(config.backend_ping_period.0),
             ping_timeout_us: us(config.backend_ping_timeout.0),
+            failover_wait_us: us(config.failover_wait.0),
             replica_lag_us: us(config.replica_lag_max.0),
             databases: u16::try_from(config.backend_number_databases).unwrap_or(u16::MAX),
             slow_us: config

@@ -4,6 +4,7 @@ mod abandoned;
 mod cache;
 mod cross_slot;
 mod drain;
+mod failover;
 mod fanout;
 mod fault;
 mod fence;

@@ -195,6 +195,8 @@ metrics! {
         Counter protocol_errors: "codis_protocol_errors_total", INFO "protocol_errors";
         /// Requests whose command neither the proxy nor a server knows.
         Counter unknown_commands: "codis_unknown_commands_total", INFO "unknown_commands";
+        /// Requests that were sent again after their connection was lost: reads, and unsent ones.
+        Counter requests_resent: "codis_requests_resent_total", INFO "requests_resent";
         /// Wrong user names and passwords of clients.
         Counter failed_logins: "codis_failed_logins_total", INFO "failed_logins";
         /// Requests answered from the cache for hot keys.

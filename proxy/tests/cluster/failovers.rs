@@ -3,7 +3,8 @@
 use crate::bed::{Bed, info, key_of};
 use crate::dataset::{assert_same, fill, snapshot};
 use crate::moves::{MOVED, count_moved, has_all};
-use codis_testbed::{Redis, RedisOptions, Relay, Value, eventually};
+use codis_testbed::{Client, Redis, RedisOptions, Relay, Value, eventually};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 /// The place of a group's master, and that of its replica, once the replica follows.
 fn roles(servers: &[Redis; 2]) -> [usize; 2] {
@@ -52,6 +53,74 @@ fn slots_arrive_whole_though_a_master_is_replaced_while_they_move() {
         let target = &bed.servers[to as usize - 1];
         assert_same(&before, &snapshot(&target[roles(target)[0]]));
     }
+}
+
+#[test]
+fn clients_of_a_killed_master_get_errors_only_for_writes_in_flight() {
+    let mut bed = Bed::start(1);
+    bed.sync();
+    let _ = bed.servers.each_ref().map(roles);
+    let (key, counter, other, list) = (key_of(1), key_of(2), key_of(600), key_of(3));
+    let client = || {
+        let mut client = bed.proxies[0].client();
+        // A busy machine may take longer than the default.
+        assert_eq!(client.run("CONFIG SET failover_wait 60s"), Value::ok());
+        client
+    };
+    let (mut waiter, mut subscriber, mut main) = (client(), client(), client());
+    assert_eq!(main.call(&["SET", &key, "v"]), Value::ok());
+    assert_eq!(main.run("WAIT 1 0"), Value::Integer(1));
+    waiter.send(format!("BLPOP {list} 0\r\n"));
+    let has_waiter =
+        |server: &Redis| server.client().run("INFO").text().contains("blocked_clients:1");
+    eventually("it blocks", || has_waiter(&bed.servers[0][0]));
+    // The requests of a client, and how many of its rounds may fail.
+    let loads = [
+        (format!("GET {key}"), 0),
+        (format!("MGET {key} {other}"), 0),
+        (format!("SUNION {{{key}}}set {{{other}}}set"), 0),
+        (format!("MULTI;GET {key};EXEC"), 0),
+        (format!("MULTI;GET {key};GET {other};EXEC"), 1),
+        ("DBSIZE".to_owned(), 0),
+        ("SCAN 0".to_owned(), 0),
+        (format!("INCR {counter}"), 1),
+        (format!("EVAL return(1) 1 {counter}"), 1),
+    ];
+    let clients: Vec<Client> = loads.iter().map(|_| client()).collect();
+    let (rounds, is_over) = (loads.each_ref().map(|_| AtomicUsize::new(0)), AtomicBool::new(false));
+    let all_go_on = || {
+        let before = rounds.each_ref().map(|count| count.load(SeqCst));
+        for (count, before) in rounds.iter().zip(before) {
+            eventually("every client is served", || count.load(SeqCst) > before + 2);
+        }
+    };
+    std::thread::scope(|scope| {
+        for ((mut client, (requests, allowed)), count) in
+            clients.into_iter().zip(&loads).zip(&rounds)
+        {
+            let is_over = &is_over;
+            scope.spawn(move || {
+                let mut errors = Vec::new();
+                // The limit ends the thread if the test has failed.
+                while !is_over.load(SeqCst) && count.fetch_add(1, SeqCst) < 200_000 {
+                    let replies = requests.split(';').map(|line| format!("{:?}", client.run(line)));
+                    errors.extend(replies.filter(|reply| reply.contains("ERR")));
+                }
+                assert!(errors.len() <= *allowed, "{requests}: {errors:?}");
+                assert!(errors.iter().all(|error| error.contains("connection lost")), "{errors:?}");
+            });
+        }
+        all_go_on();
+        bed.servers[0][0].kill();
+        subscriber.send(format!("SUBSCRIBE {key}\r\n"));
+        eventually("its replica is the master", || info(&bed.servers[0][1], "role") == "master");
+        all_go_on();
+        is_over.store(true, SeqCst);
+    });
+    assert_eq!(subscriber.read().items()[0], Value::bulk("subscribe"));
+    assert_eq!(main.call(&["PUBLISH", &key, "news"]), Value::Integer(1));
+    assert_eq!(main.call(&["RPUSH", &list, "job"]), Value::Integer(1));
+    assert_eq!(waiter.read(), Value::Array(vec![Value::bulk(&list), Value::bulk("job")]));
 }
 
 /// A machine that is gone may have its address, or its host name, given to another one.

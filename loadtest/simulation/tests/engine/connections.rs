@@ -259,6 +259,7 @@ impl World {
         // Requests on an abandoned connection may still be executed, although the client was told
         // that the connection was lost.
         let given_up = self.conns[conn].stage == Stage::Over || self.conns[conn].closing;
+        self.ledger.is_late = given_up;
         let mut context = Context {
             server: &self.servers[server],
             store: &mut self.stores[self.servers[server].dataset],

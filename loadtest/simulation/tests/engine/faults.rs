@@ -4,7 +4,34 @@ use crate::ledger::Checked;
 use crate::server::Stage;
 use crate::world::{Event, World};
 
+/// How long a master may be dead before it is replaced, in microseconds.
+pub(crate) const FAILOVER_US_MAX: u64 = 2_000_000;
+
 impl World {
+    /// Kills or freezes the first master of a dataset, and plans its replacement.
+    pub(crate) fn kill_master(&mut self, dataset: usize) {
+        let server = self.servers.iter().position(|it| it.dataset == dataset).expect("a master");
+        self.servers[server].faulty = true;
+        if self.rng.u8(..3) == 0 {
+            // It never continues with these connections, because it is fenced.
+            (self.servers[server].frozen, self.servers[server].kills) = (true, true);
+        } else {
+            self.servers[server].down = true;
+            for conn in 0..self.conns.len() {
+                if self.conns[conn].server == server && self.conns[conn].stage == Stage::Open {
+                    self.lose(conn);
+                }
+            }
+        }
+        let longest_us = [1_000, 100_000, FAILOVER_US_MAX][self.rng.usize(..3)];
+        let takes_us = self.rng.u64(1..longest_us);
+        if self.rng.bool() {
+            let locked_us = self.rng.u64(..takes_us);
+            self.at(self.now + locked_us, Event::Lock(dataset));
+        }
+        self.at(self.now + takes_us, Event::Promote(dataset));
+    }
+
     pub(crate) fn fault(&mut self) {
         let server = self.rng.usize(..self.servers.len());
         let long = [5_000, 60_000, 600_000][self.rng.usize(..3)];

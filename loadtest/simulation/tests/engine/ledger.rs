@@ -31,7 +31,7 @@ pub(crate) struct Run {
     pub(crate) order: u64,
     pub(crate) reply: Vec<u8>,
     /// The server that executed it.
-    server: usize,
+    pub(crate) server: usize,
 }
 
 /// A request that a server must execute.
@@ -107,6 +107,14 @@ pub(crate) struct Ledger {
     repeated: HashMap<(usize, usize, usize), Vec<Vec<u8>>>,
     /// Replicas serve reads. If one does not answer, another server is asked.
     pub(crate) replicas_read: bool,
+    /// `failover_wait` is on, so reads are sent again, and blocked clients go to the next master.
+    pub(crate) awaits_failovers: bool,
+    /// Every master that fails is replaced within `failover_wait`.
+    pub(crate) hides_failovers: bool,
+    /// The addresses of the servers.
+    pub(crate) addresses: Vec<String>,
+    /// What runs now is from a connection that its proxy has given up.
+    pub(crate) is_late: bool,
     pub(crate) orders: u64,
     /// The server that runs something now.
     pub(crate) server: usize,
@@ -166,7 +174,8 @@ impl Ledger {
                 asked.database
             ));
         }
-        if asked.refused && !runner.is_queued && !self.may_repeat(asked) {
+        let may_repeat = self.may_repeat(client, number);
+        if asked.refused && !runner.is_queued && !may_repeat && !self.is_late_pop(asked) {
             return Err(format!("{} ran though it was refused", shown()));
         }
         if asked.resp3 != runner.resp3 {
@@ -188,7 +197,11 @@ impl Ledger {
             keys.iter()
                 .try_for_each(|key| self.check_owner(asked, key, runner))
                 .map_err(|why| format!("{}: {why}", shown()))?;
-            if asked.runs[place].is_some() && !self.may_repeat(asked) {
+            if asked.runs[place].is_some()
+                && !may_repeat
+                && !self.has_lost_pop(asked)
+                && !self.is_late_pop(asked)
+            {
                 return Err(format!("{} ran twice", shown()));
             }
         }
@@ -259,7 +272,10 @@ impl Ledger {
     pub(crate) fn ran(&mut self, client: usize, number: usize, place: usize, reply: Vec<u8>) {
         self.orders += 1;
         let run = Run { order: self.orders, reply, server: self.server };
-        if let Some(before) = self.asked[client][number].runs[place].replace(run) {
+        let known = &mut self.asked[client][number].runs[place];
+        // The client gets no reply from a connection that was given up.
+        let other = if self.is_late && known.is_some() { Some(run) } else { known.replace(run) };
+        if let Some(before) = other {
             self.repeated.entry((client, number, place)).or_default().push(before.reply);
         }
     }
@@ -278,13 +294,6 @@ impl Ledger {
             all.find_map(|value| rest.strip_prefix(&value[..]))
         });
         rest.is_some_and(<[u8]>::is_empty)
-    }
-
-    /// Whether a request may be executed several times: a read that a replica may have left
-    /// unanswered.
-    fn may_repeat(&self, asked: &Asked) -> bool {
-        let is_read = !asked.write && !asked.waits;
-        self.replicas_read && is_read && asked.transaction.is_none()
     }
 
     /// The combined reply of the servers, if every part was executed.
@@ -318,7 +327,9 @@ impl Ledger {
         faulty: impl Fn(&str) -> bool,
         epoch_now: u64,
     ) -> Checked {
-        let may_repeat = self.may_repeat(&self.asked[client][number]);
+        let may_repeat = self.may_repeat(client, number);
+        let has_lost_pop = self.has_lost_pop(&self.asked[client][number]);
+        self.check_hidden(client, &[number], reply)?;
         let was_answered = self.was_answered(client, number, reply);
         let asked = &mut self.asked[client][number];
         let text = reply.escape_ascii().to_string();
@@ -331,7 +342,11 @@ impl Ledger {
             }
             if failure.starts_with(&format!("{address} is down")) {
                 asked.refused = asked.join == Join::Whole;
-                if asked.join == Join::Whole && asked.runs[0].is_some() && !may_repeat {
+                if asked.join == Join::Whole
+                    && asked.runs[0].is_some()
+                    && !may_repeat
+                    && !has_lost_pop
+                {
                     return Err(format!("{what} ran and was answered {short}"));
                 }
             } else if !failure.contains("the command may have run") {
@@ -350,7 +365,7 @@ impl Ledger {
             // A server sends this error only in the handshake, and the proxy forwards it.
             asked.refused = asked.join == Join::Whole;
             return match asked.runs[0] {
-                Some(_) if asked.refused && !may_repeat => {
+                Some(_) if asked.refused && !may_repeat && !has_lost_pop => {
                     Err(format!("{what} ran and was answered {short}"))
                 }
                 _ => Ok(()),
@@ -360,6 +375,7 @@ impl Ledger {
             asked.refused = true;
             return match asked.runs[0] {
                 None => Ok(()),
+                Some(_) if has_lost_pop => Ok(()),
                 Some(_) => Err(format!("{what} has taken an element and was answered nothing")),
             };
         }
@@ -378,9 +394,19 @@ impl Ledger {
             asked.refused = true;
             let asked = &self.asked[client][number];
             let excused = self.is_away(asked, &text, epoch_now);
-            if !excused || asked.runs.iter().any(Option::is_some) {
+            if !excused || asked.runs.iter().any(Option::is_some) && !has_lost_pop {
                 return Err(format!("{what} was answered {short}"));
             }
+            return Ok(());
+        }
+        if self.awaits_failovers
+            && asked.args[0].eq_ignore_ascii_case(b"WATCH")
+            && asked.runs[0].is_none()
+            && reply == b"+OK\r\n"
+            && self.addresses.iter().any(|address| faulty(address))
+        {
+            // Its connection was lost. The transaction must not run.
+            asked.acknowledged = true;
             return Ok(());
         }
         let any_error = |run: &Run| run.reply.starts_with(b"-") && run.reply == reply;

@@ -8,8 +8,8 @@
 //! BLPOP, and CLIENT TRACKING.
 //!
 //! The run checks the replies: each request gets one, in order, which is its server's reply or an
-//! error with a known cause. It checks the executions: nothing runs twice, on the wrong server, in
-//! the wrong database, or on a connection with the wrong protocol, and no refused request runs.
+//! error with a known cause. It checks the executions: no write runs twice, nothing runs on the
+//! wrong server, in the wrong database or with the wrong protocol, and no refused write runs.
 //! No write of a lost connection undoes a later one of its session. Transactions are executed
 //! completely or not at all, and each list element goes to one client. It also checks the engine's
 //! invariants between turns, its limits, and that nothing hangs or is left over.
@@ -24,6 +24,7 @@ mod client;
 mod connections;
 mod driver;
 mod executions;
+mod failovers;
 mod faults;
 mod ledger;
 mod operator;
@@ -57,6 +58,17 @@ fn every_request_has_exactly_one_answer_whatever_fails() {
     run_all("every_request_has_exactly_one_answer_whatever_fails", SEEDS.all, |seed| {
         checked(seed, Mode::Chaos, Bug::None).map(|outcome| outcome.replies)
     });
+}
+
+#[test]
+fn a_failover_fails_only_writes_in_flight() {
+    let test = "a_failover_fails_only_writes_in_flight";
+    let (count, [replies, resent]) = SEEDS.run(test, SEEDS.all / 4, |seed| {
+        let outcome = checked(seed, Mode::Failovers, Bug::None)?;
+        Ok([outcome.replies as u64, outcome.resent])
+    });
+    println!("{count} seeds, {replies} replies checked, {resent} requests sent again");
+    assert!(count < 100 || resent > 0, "no master died with requests in flight");
 }
 
 #[test]

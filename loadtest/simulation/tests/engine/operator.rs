@@ -91,6 +91,19 @@ impl Operator {
         self.slots.iter_mut().for_each(|(_, doing)| *doing = Doing::Stable);
     }
 
+    /// Locks or unlocks all slots of a dataset.
+    pub(crate) fn lock(&mut self, dataset: usize, is_locked: bool) {
+        for (_, doing) in self.slots.iter_mut().filter(|slot| slot.0 == dataset) {
+            *doing = if is_locked { Doing::Locked } else { Doing::Stable };
+        }
+    }
+
+    /// Replaces the master of a dataset by its first replica.
+    pub(crate) fn promote(&mut self, dataset: usize) {
+        self.datasets[dataset].swap(0, 1);
+        self.lock(dataset, false);
+    }
+
     /// Makes a random change.
     pub(crate) fn change(&mut self, rng: &mut fastrand::Rng) {
         let used = self.used[rng.usize(..self.used.len())];

@@ -51,7 +51,10 @@ impl World {
                 }
             }
         }
-        let faults = self.plan.server_faults + self.plan.topology_changes + self.plan.panics;
+        let faults = self.plan.server_faults
+            + self.plan.topology_changes
+            + self.plan.failovers
+            + self.plan.panics;
         let breaks = self.plan.settings.config.session_break_on_failure
             && (faults > 0 || self.plan.write_acks.replicas > 0);
         if self.abrupt > cuts && !breaks && !self.draining && self.restarts == 0 {
@@ -72,7 +75,10 @@ impl World {
             }
             CutReason::Killed => self.plan.kills > 0,
             CutReason::Fault => self.plan.panics > 0,
-            CutReason::Backend => self.plan.server_faults + self.plan.fences + self.plan.panics > 0,
+            CutReason::Backend => {
+                self.plan.server_faults + self.plan.fences + self.plan.failovers + self.plan.panics
+                    > 0
+            }
             CutReason::Idle => settings.session_recv_timeout_s > 0,
             CutReason::Unread => settings.session_send_timeout_s > 0 && self.plan.unread,
             CutReason::Output => settings.output_bytes_hard < 1 << 20,
@@ -84,7 +90,8 @@ impl World {
     /// proxy has closed sessions for a reason.
     pub(crate) fn check_runs(&self, has_cuts: bool) -> Checked {
         let plan = &self.plan;
-        let faults = plan.server_faults + plan.topology_changes + plan.kills + plan.panics;
+        let faults =
+            plan.server_faults + plan.topology_changes + plan.failovers + plan.kills + plan.panics;
         self.ledger.check_transactions(faults == 0)?;
         if faults > 0 || plan.drain {
             return Ok(());

@@ -78,6 +78,9 @@ impl Bug {
 pub(crate) enum Mode {
     /// All faults are possible.
     Chaos,
+    /// The only faults are masters that die and are replaced in time. Clients must notice nothing
+    /// but writes that were in flight.
+    Failovers,
     /// There are no faults, and every session has its own keys. Its replies depend on nothing else.
     Calm {
         /// Whether byte streams are cut and delayed at random.
@@ -120,6 +123,8 @@ pub(crate) struct Plan {
     /// Relays between proxies and servers fail too.
     pub(crate) relays: bool,
     pub(crate) topology_changes: usize,
+    /// How many masters die and are replaced.
+    pub(crate) failovers: usize,
     /// How many times a fence is raised.
     pub(crate) fences: usize,
     /// Some clients stop reading, temporarily or permanently.
@@ -150,7 +155,7 @@ impl Plan {
     pub(crate) fn new(seed: u64, mode: Mode, bug: Bug) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x9e37_79b9_7f4a_7c15);
         let rng = &mut rng;
-        let calm = mode != Mode::Chaos;
+        let calm = matches!(mode, Mode::Calm { .. });
         let large = rng.u8(..20) == 0;
         let password = rng.u8(..4) == 0;
         let mut plan = Self {
@@ -175,6 +180,7 @@ impl Plan {
             relays: false,
             fills: seed % 16 == 15 || bug == Bug::RefusalIgnored,
             topology_changes: 0,
+            failovers: 0,
             fences: 0,
             unread: !calm && rng.u8(..3) == 0,
             drain: !calm && rng.u8(..8) == 0,
@@ -230,7 +236,28 @@ impl Plan {
             plan.socket_bytes = 70_000;
             plan.settings.session_requests_max = 1;
         }
+        plan.settings.failover_wait_us = [0, 150_000, 5_000_000][rng.usize(..3)];
+        if !calm && rng.bool() {
+            plan.replicas = plan.replicas.max(1);
+        }
+        if mode == Mode::Failovers {
+            plan.only_failovers(rng);
+        }
         plan
+    }
+
+    fn only_failovers(&mut self, rng: &mut fastrand::Rng) {
+        (self.server_faults, self.topology_changes, self.fences, self.panics) = (0, 0, 0, 0);
+        (self.relays, self.fills, self.write_acks) = (false, false, WriteAcks::default());
+        self.failovers = rng.usize(1..=self.datasets);
+        self.replicas = self.replicas.max(1);
+        // Clients are busy for about as long.
+        self.chaos_us = self.chaos_us.min(20 * self.delay_us.max(10) * self.requests as u64);
+        let settings = &mut self.settings;
+        (settings.failover_wait_us, settings.config.backend_primary_only) = (5_000_000, true);
+        (settings.recv_timeout_us, settings.send_timeout_us) = (0, 0);
+        (settings.ping_timeout_us, settings.connect_timeout_us) = (1_000_000, 1_000_000);
+        settings.session_recv_timeout_s = 0;
     }
 
     fn choose_settings(&mut self, rng: &mut fastrand::Rng) {

@@ -111,6 +111,8 @@ impl Ledger {
         let what = format!("transaction {client}.{which}");
         let text = reply.escape_ascii().to_string();
         let short = &text[..text.len().min(300)];
+        let numbers: Vec<usize> = self.transactions[client][which].numbers().collect();
+        self.check_hidden(client, &numbers, reply)?;
         if let Some(start) = text.find("-ERR backend ")
             && (text.contains("the command may have run")
                 || text.contains("its part of the transaction"))
@@ -133,7 +135,6 @@ impl Ledger {
         let transaction = &self.transactions[client][which];
         let ran = transaction.has_run(&self.asked[client]);
         let ran = ran.map_err(|why| format!("{what} was answered {short}: {why}"))?;
-        let numbers: Vec<usize> = transaction.numbers().collect();
         if reply.starts_with(b"*") && !reply.starts_with(b"*-1") && !transaction.spoilt {
             let expected = self.expected_of(client, which);
             if expected.as_deref() != Some(reply) {

@@ -157,7 +157,7 @@ impl World {
         }
         self.check_waiter(conn, (client, number), &key)?;
         let reply = popped(&key, &element);
-        self.ledger.server = server;
+        (self.ledger.server, self.ledger.is_late) = (server, false);
         self.ledger.ran(client, number, 0, reply.clone());
         self.end_wait(conn, Some(reply));
         Ok(true)
@@ -169,7 +169,7 @@ impl World {
         let target = &self.conns[conn];
         let asked = &self.ledger.asked[client][number];
         let what = format!("request {client}.{number} (BLPOP)");
-        if asked.refused || asked.runs[0].is_some() {
+        if asked.refused || asked.runs[0].is_some() && !self.ledger.has_lost_pop(asked) {
             return Err(format!("{what} takes an element though it was answered"));
         }
         let server = &self.servers[target.server];

@@ -5,6 +5,7 @@
 //! hostile as possible.
 
 use crate::client::Client;
+use crate::faults::FAILOVER_US_MAX;
 use crate::ledger::{Checked, Ledger};
 use crate::operator::Operator;
 use crate::plan::{Bug, Mode, Plan};
@@ -45,6 +46,9 @@ pub(crate) enum Event {
     ServerAnswers(usize),
     Fault,
     Recover(usize),
+    MasterDies(usize),
+    Lock(usize),
+    Promote(usize),
     Kill,
     Panic(usize),
     Resolved(usize, BackendId, usize),
@@ -118,6 +122,8 @@ pub(crate) struct Outcome {
     pub(crate) received: Vec<Vec<u8>>,
     pub(crate) trace: u64,
     pub(crate) replies: usize,
+    /// Requests that were sent again.
+    pub(crate) resent: u64,
 }
 
 /// Runs one seed.
@@ -136,6 +142,7 @@ pub(crate) fn run(seed: u64, mode: Mode, bug: Bug) -> Checked<Outcome> {
             .map(|client| client.received.take().unwrap_or_default())
             .collect(),
         trace: world.trace,
+        resent: world.nodes.iter().map(|node| node.engine.stats().metrics.requests_resent).sum(),
         replies: world.clients.iter().map(|client| client.replies).sum(),
     })
 }
@@ -159,7 +166,7 @@ impl World {
                 faulty: false,
             })
         });
-        let servers = servers.collect();
+        let servers: Vec<Server> = servers.collect();
         let nodes = (0..plan.nodes).map(|shard| Node {
             engine: Guarded::new(
                 Engine::new(
@@ -195,6 +202,9 @@ impl World {
         let mut ledger = Ledger::default();
         ledger.write_acks = plan.write_acks.replicas > 0;
         ledger.replicas_read = plan.replicas > 0 && !plan.settings.config.backend_primary_only;
+        ledger.awaits_failovers = plan.settings.failover_wait_us > 0;
+        ledger.hides_failovers = plan.failovers > 0;
+        ledger.addresses = servers.iter().map(|server| server.address.clone()).collect();
         ledger.asked.resize_with(plan.clients, Vec::new);
         ledger.transactions.resize_with(plan.clients, Vec::new);
         Self {
@@ -251,6 +261,10 @@ impl World {
             let at = self.rng.u64(..self.plan.chaos_us);
             self.at(at, Event::Fault);
         }
+        for dataset in 0..self.plan.failovers {
+            let at = self.rng.u64(..self.plan.chaos_us / 2);
+            self.at(at, Event::MasterDies(dataset));
+        }
         for _ in 0..self.plan.topology_changes {
             let at = self.rng.u64(..self.plan.chaos_us);
             self.at(at, Event::Change);
@@ -273,7 +287,8 @@ impl World {
                 (self.rng.u64(..self.plan.chaos_us), self.rng.usize(..self.nodes.len()));
             self.at(at, Event::Panic(node));
         }
-        self.run_until(self.plan.chaos_us, |_| false)?;
+        let failover_us = if self.plan.failovers > 0 { FAILOVER_US_MAX } else { 0 };
+        self.run_until(self.plan.chaos_us + failover_us, |_| false)?;
         self.heal();
         let end = self.now + HEALED_US_MAX;
         self.run_until(end, |world| world.clients.iter().all(Client::is_quiet))?;
@@ -444,6 +459,15 @@ impl World {
             Event::ServerAnswers(conn) => self.server_answers(conn),
             Event::Fault => self.fault(),
             Event::Recover(server) => self.recover(server),
+            Event::MasterDies(dataset) => self.kill_master(dataset),
+            Event::Lock(dataset) => {
+                self.operator.lock(dataset, true);
+                self.publish();
+            }
+            Event::Promote(dataset) => {
+                self.operator.promote(dataset);
+                self.publish();
+            }
             Event::Kill => self.kill(),
             Event::Panic(node) => self.nodes[node].fuse = self.rng.u32(1..300),
             Event::Resolved(node, backend, server) => self.resolved(node, backend, server),

@@ -99,6 +99,22 @@ impl Learned {
         }
     }
 
+    /// Forgets errors, because other servers may answer by a new topology.
+    pub(crate) fn on_topology(&mut self) {
+        for known in self.known.iter_mut().filter(|known| matches!(known, Known::Failed(..))) {
+            *known = Known::Stale;
+        }
+    }
+
+    /// Lets the sessions that wait for a question ask again, because a master is lost.
+    pub(crate) fn ask_again(&mut self, core: &mut Core, place: u32) {
+        let known = &mut self.known[place as usize];
+        if let Known::Asked(asked) = known {
+            core.wake(std::mem::take(&mut asked.waiters), Stall::Learning);
+            *known = Known::Stale;
+        }
+    }
+
     /// For the engine's audit: how many replies to the question at this index are missing.
     pub(crate) fn missing(&self, place: usize) -> usize {
         match self.known.get(place) {
@@ -175,7 +191,7 @@ impl Learned {
             Handling::Unknown => Ok(None),
             Handling::Known(id) => Ok(Some(id)),
             Handling::Wait => Err(self.wait_for_command_info(core, session, &name)),
-            Handling::Failed(error) => Err(core.reject(session, ids::COMMAND_INFO, &error)),
+            Handling::Failed(error) => Err(refuse(core, session, &error)),
             Handling::Ask(place) => {
                 self.ask_masters(core, session, place, &name).map_or(Ok(None), Err)
             }
@@ -200,10 +216,8 @@ impl Learned {
         let down = asked.iter().find(is_down).map(|backend| core.down_text(*backend).into());
         asked.retain(|backend| core.backends[*backend].takes_requests());
         if asked.is_empty() {
-            // Reject it instead of counting a failure: a transaction cannot continue without this
-            // command.
             let text = core.down_text(first);
-            return Some(core.reject(session, ids::COMMAND_INFO, &text));
+            return Some(refuse(core, session, &text));
         }
         if let Some(full) = asked.iter().find(|backend| core.is_full(**backend)) {
             return Some(core.wait_for(session, *full));
@@ -254,6 +268,14 @@ impl Learned {
         };
         core.wake(waiters, Stall::Learning);
     }
+}
+
+/// Handles a request whose command no master could describe. It waits for a failover, or is
+/// rejected: a transaction cannot continue without it.
+fn refuse(core: &mut Core, session: SessionId, error: &str) -> Flow {
+    let masters: Vec<u16> = core.routes.masters().collect();
+    let waits = masters.into_iter().find_map(|server| core.await_master(session, server));
+    waits.unwrap_or_else(|| core.reject(session, ids::COMMAND_INFO, error))
 }
 
 #[cfg(test)]

@@ -29,13 +29,17 @@ impl Core {
     #[inline]
     pub(crate) fn due_us(&self) -> u64 {
         let timer = self.timers.peek().map_or(u64::MAX, |Reverse((at, _))| *at);
-        timer.min(self.sweep_us).min(self.settling.due_us())
+        timer.min(self.sweep_us).min(self.settling.due_us()).min(self.failover.due_us)
     }
 
     /// Runs the timers that are due, except those of backends.
     pub(crate) fn run_timers(&mut self) {
         if self.settling.due_us() <= self.now_us {
             self.settling.end_late_answers(self.now_us);
+        }
+        if self.failover.due_us <= self.now_us {
+            self.failover.due_us = u64::MAX;
+            self.wake_parked();
         }
         if self.sweep_us <= self.now_us {
             self.sweep();

@@ -26,6 +26,12 @@ pub(crate) enum Event {
     /// A connection has completed its handshake.
     Ready(BackendId),
     Lost(Lost),
+    /// A request of a lost connection has waited in vain to be sent again. The backend may be gone.
+    Unanswered {
+        backend: BackendId,
+        entry: InFlight,
+        error: Vec<u8>,
+    },
     /// A lost connection is closed. [`Core::after_end`] follows once its loss has been handled.
     Ended(BackendId),
     /// A subscriber or lookout connection gets no more requests. It is closed afterwards.
@@ -59,7 +65,9 @@ pub(crate) struct Lost {
     /// Writes that have run, and that replicas had yet to confirm.
     pub(crate) unconfirmed: VecDeque<Unconfirmed>,
     pub(crate) requests: VecDeque<InFlight>,
-    /// A part of the reply to the first request has been passed on.
+    /// A part of the reply to the first request has arrived.
+    pub(crate) begun: bool,
+    /// That part has been passed on.
     pub(crate) streamed: bool,
     /// The error reply for `requests`.
     pub(crate) error: Vec<u8>,

@@ -29,9 +29,11 @@ use crate::clients::CutReason;
 use crate::command::COMMANDS;
 use crate::engine::core::routing::cross_slot::CrossSlots;
 use crate::engine::core::routing::lending::Loan;
+use crate::engine::core::routing::resend::Resends;
 use crate::engine::core::routing::settle::Settling;
 use crate::engine::core::routing::split::{SpareParts, SplitRequest};
 use crate::engine::core::servers::dedicated::Leases;
+use crate::engine::core::servers::failover::Failover;
 use crate::engine::core::servers::scripts::Scripts;
 use crate::engine::core::servers::table::Routes;
 use crate::engine::{Effect, Settings};
@@ -68,6 +70,8 @@ pub(crate) struct Core {
 
     pub(crate) routes: Routes,
     pub(crate) settling: Settling,
+    failover: Failover,
+    pub(crate) resends: Resends,
     pub(crate) gathers: Slab<SplitRequest>,
     pub(crate) loans: BTreeMap<SessionId, Loan>,
     pub(crate) cross_slots: CrossSlots,
@@ -82,7 +86,7 @@ pub(crate) struct Core {
     dirty_backends: Vec<BackendId>,
     /// Sessions whose stall may be over.
     pub(crate) resumable: VecDeque<SessionId>,
-    /// Sessions that are waiting for a slot.
+    /// Sessions that are waiting for a slot, or for a failover.
     pub(crate) parked: Vec<SessionId>,
     timers: BinaryHeap<Reverse<(u64, BackendId)>>,
     pub(crate) sweep_us: u64,
@@ -139,6 +143,8 @@ impl Core {
             is_cut_off: false,
             routes: Routes::new(),
             settling: Settling::new(),
+            failover: Failover::default(),
+            resends: Resends::default(),
             gathers: Slab::new(),
             loans: BTreeMap::new(),
             cross_slots: CrossSlots::default(),

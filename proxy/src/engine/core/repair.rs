@@ -49,6 +49,8 @@ impl Core {
             // The driver may not have been asked yet.
             State::Closing => self.effects.push(Effect::CloseBackend { backend }),
             State::Connecting | State::Handshake(_) | State::Ready => {
+                // A request may be half written, or may have caused the panic.
+                self.backends[backend].handshake.is_refused = true;
                 self.fail_backend(backend, REASON);
             }
         }

@@ -1,6 +1,7 @@
 //! Passes each reply, and the loss of each request, to the feature that has sent the request.
 
 use crate::clients::CutReason;
+use crate::command::ids;
 use crate::engine::Engine;
 use crate::engine::core::servers::lookout;
 use crate::engine::core::{InFlight, Kind, Role};
@@ -78,6 +79,41 @@ impl Engine {
         }
     }
 
+    /// Lets what has sent a request to a lost master continue at the next one. Returns whether it
+    /// does.
+    pub(in crate::engine) fn start_over(
+        &mut self,
+        backend: BackendId,
+        entry: &InFlight,
+        error: &[u8],
+    ) -> bool {
+        match entry.kind {
+            Kind::Blocked { session } | Kind::StreamEnd { session } => {
+                self.blocking.on_master_lost(&mut self.core, backend, session, error)
+            }
+            Kind::OfSeveral { session, round, .. }
+                if self.core.backends[backend].role == Role::Lookout =>
+            {
+                self.blocking.look_again(&mut self.core, session, round);
+                true
+            }
+            Kind::Queued { session } => {
+                self.transactions.on_master_lost(&mut self.core, backend, session);
+                true
+            }
+            Kind::Learn { place } => {
+                self.learned.ask_again(&mut self.core, place);
+                true
+            }
+            // The watch is broken, so EXEC will say that a key has changed.
+            Kind::Reply { .. } if entry.command == ids::WATCH => {
+                self.on_answered(backend, entry, b"+OK\r\n");
+                true
+            }
+            _ => false,
+        }
+    }
+
     /// Tells what has sent a request that its reply will not arrive, or must not be passed on.
     pub(in crate::engine) fn on_unanswered(
         &mut self,
@@ -142,7 +178,10 @@ impl Engine {
                 }
                 self.core.count_error(error);
                 self.core.fail_request(session, sequence, entry.counted(), error);
-                if self.core.backends[backend].resp2_only && self.core.sessions.contains(session) {
+                let source = self.core.backends.get(backend);
+                if source.is_some_and(|source| source.resp2_only)
+                    && self.core.sessions.contains(session)
+                {
                     // It speaks RESP3 and has to start again in RESP2.
                     self.core.close_when_drained(session);
                 }

@@ -6,7 +6,7 @@
 
 use crate::command::ids;
 use crate::engine::Engine;
-use crate::engine::core::connections::in_flight::since_us;
+use crate::engine::core::connections::in_flight::{Repeat, since_us};
 use crate::engine::core::{Backend, Flags, InFlight, Kind, Session, Stall, State};
 use crate::ids::{BackendId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +39,7 @@ impl Engine {
     pub fn audit(&self) -> Result<Audit, String> {
         rule!(self.core.resumable.is_empty(), "some sessions were not resumed");
         rule!(!self.core.has_events(), "some events were not handled");
+        rule!(!self.core.resends.is_due, "held requests were not checked");
         let named = self.answered_later()?;
         let mut audit = Audit {
             questions: 0,
@@ -130,46 +131,45 @@ impl Engine {
         let mut several = BTreeSet::new();
         let mut parts = vec![0_u16; self.core.gathers.capacity()];
         let mut fans = vec![0_u16; self.fans.capacity()];
-        for (id, backend) in self.core.backends.iter() {
-            for entry in backend.owed() {
-                match entry.kind {
-                    Kind::Ping
-                    | Kind::Role
-                    | Kind::Learn { .. }
-                    | Kind::Figures
-                    | Kind::Weight
-                    | Kind::Cache
-                    | Kind::Swallow
-                    | Kind::Unblock { .. }
-                    | Kind::Topic { .. }
-                    | Kind::Flush { .. }
-                    | Kind::Acks { .. } => {}
-                    Kind::Fan { fan, .. } => {
-                        let fan = fan as usize;
-                        rule!(fan < fans.len(), "backend {id} has a part of no fan");
-                        fans[fan] += 1;
-                    }
-                    // These end with their session.
-                    Kind::Blocked { .. }
-                    | Kind::StreamEnd { .. }
-                    | Kind::OfSeveral { .. }
-                    | Kind::Queued { .. } => {}
-                    // The last of them completes the reply.
-                    Kind::ExecPart { session, .. } => _ = several.insert(session),
-                    Kind::Part { gather, .. } => {
-                        let gather = gather as usize;
-                        rule!(
-                            self.core.gathers.contains(gather),
-                            "backend {id} has a part of no split request"
-                        );
-                        parts[gather] += 1;
-                    }
-                    Kind::Reply { session, .. }
-                    | Kind::Silent { session, .. }
-                    | Kind::Whole { session, .. }
-                    | Kind::Exec { session, .. } => {
-                        *sessions.entry(session).or_default() += 1;
-                    }
+        let owed = self.core.backends.iter().flat_map(|(_, backend)| backend.owed());
+        for entry in owed.chain(self.core.resends.entries()) {
+            match entry.kind {
+                Kind::Ping
+                | Kind::Role
+                | Kind::Learn { .. }
+                | Kind::Figures
+                | Kind::Weight
+                | Kind::Cache
+                | Kind::Swallow
+                | Kind::Unblock { .. }
+                | Kind::Topic { .. }
+                | Kind::Flush { .. }
+                | Kind::Acks { .. } => {}
+                Kind::Fan { fan, .. } => {
+                    let fan = fan as usize;
+                    rule!(fan < fans.len(), "a backend has a part of no fan");
+                    fans[fan] += 1;
+                }
+                // These end with their session.
+                Kind::Blocked { .. }
+                | Kind::StreamEnd { .. }
+                | Kind::OfSeveral { .. }
+                | Kind::Queued { .. } => {}
+                // The last of them completes the reply.
+                Kind::ExecPart { session, .. } => _ = several.insert(session),
+                Kind::Part { gather, .. } => {
+                    let gather = gather as usize;
+                    rule!(
+                        self.core.gathers.contains(gather),
+                        "a backend has a part of no split request"
+                    );
+                    parts[gather] += 1;
+                }
+                Kind::Reply { session, .. }
+                | Kind::Silent { session, .. }
+                | Kind::Whole { session, .. }
+                | Kind::Exec { session, .. } => {
+                    *sessions.entry(session).or_default() += 1;
                 }
             }
         }
@@ -263,18 +263,20 @@ impl Engine {
         let limits = &self.core.settings;
         // A split request checks for room once, and a PING not at all, so the limit may be exceeded
         // by one. Subscriptions do not check either, and a fan-out checks once for all its parts.
+        // Requests that are sent again were within the limit of their first connection.
         let is_unbounded = |entry: &&InFlight| {
-            matches!(
-                entry.kind,
-                Kind::Role
-                    | Kind::Cache
-                    | Kind::Swallow
-                    | Kind::Unblock { .. }
-                    | Kind::Topic { .. }
-                    | Kind::Flush { .. }
-                    | Kind::Fan { .. }
-                    | Kind::Acks { .. }
-            )
+            entry.repeat != Repeat::No
+                || matches!(
+                    entry.kind,
+                    Kind::Role
+                        | Kind::Cache
+                        | Kind::Swallow
+                        | Kind::Unblock { .. }
+                        | Kind::Topic { .. }
+                        | Kind::Flush { .. }
+                        | Kind::Fan { .. }
+                        | Kind::Acks { .. }
+                )
         };
         let calls = backend.in_flight.iter().filter(is_unbounded).count();
         rule!(

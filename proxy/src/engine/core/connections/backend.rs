@@ -63,7 +63,7 @@ pub(crate) enum State {
     Down,
 }
 
-/// Bytes that were sent but not all answered. They are kept for the slow log.
+/// Bytes that were sent but not all answered. They are kept for the slow log, and to be sent again.
 #[derive(Debug)]
 struct Sent {
     /// The offset after the last byte.
@@ -111,6 +111,8 @@ pub(crate) struct Backend {
     /// The requests to send. They are sent in state `Ready` only.
     pub(crate) output: Output,
     sent: VecDeque<Sent>,
+    /// The segment that the driver is sending; empty if there is none.
+    sending: Rc<Vec<u8>>,
     /// All bytes ever written to `output`, wrapping.
     pub(crate) written: u32,
     /// All bytes ever taken from `output`, wrapping.
@@ -126,6 +128,8 @@ pub(crate) struct Backend {
     pub(crate) fenced: u64,
     /// A fence has ended the last attempt to connect.
     pub(crate) was_fenced: bool,
+    /// The last connection has not ended because the server is dead, so no failover will follow.
+    pub(crate) is_refused: bool,
     pub(crate) last_error: String,
     /// The temporary error of the server, if that is why it takes no requests.
     pub(crate) refusal: Option<Refusal>,
@@ -149,6 +153,8 @@ pub(crate) struct Backend {
 pub(crate) struct Handshake {
     /// The temporary error that has just ended it.
     pub(crate) refusal: Option<Refusal>,
+    /// See [`Backend::is_refused`]; for the connection that is about to end.
+    pub(crate) is_refused: bool,
     /// The handshake's requests.
     pub(crate) greeting: Vec<u8>,
     /// The driver is sending the greeting, so the sent bytes that it reports are not part of
@@ -210,6 +216,8 @@ pub(crate) struct Reading {
 pub(crate) struct Times {
     /// When the present state began.
     pub(crate) since_us: u64,
+    /// When it was last lost after it had worked, or first failed to connect.
+    pub(crate) down_us: u64,
     /// When bytes last arrived from it.
     pub(crate) heard_us: u64,
     /// When the oldest request could last be sent on. Later sends prove nothing, because the socket
@@ -276,6 +284,7 @@ impl Backend {
             unconfirmed: VecDeque::new(),
             output: Output::default(),
             sent: VecDeque::new(),
+            sending: Rc::default(),
             written: 0,
             taken: 0,
             waiters: Vec::new(),
@@ -285,6 +294,7 @@ impl Backend {
             resp2_only: false,
             fenced: 0,
             was_fenced: false,
+            is_refused: false,
             last_error: String::new(),
             runs_on: false,
             loaded: None,
@@ -416,7 +426,11 @@ impl Backend {
             State::Ready => {
                 let segment = self.output.take()?;
                 self.taken = self.taken.wrapping_add(segment.len() as u32);
-                Some(segment)
+                match segment {
+                    Segment::Owned(bytes) => *Rc::make_mut(&mut self.sending) = bytes,
+                    Segment::Shared(bytes) => self.sending = bytes,
+                }
+                Some(Segment::Shared(Rc::clone(&self.sending)))
             }
             State::Handshake(_) if !self.handshake.greeting.is_empty() => {
                 self.handshake.greeting_out = true;
@@ -428,6 +442,11 @@ impl Backend {
 
     /// Keeps a segment that was sent until all its replies have come.
     pub(crate) fn keep_sent(&mut self, pool: &mut Pool, segment: Segment) {
+        drop(segment);
+        let segment = match Rc::get_mut(&mut self.sending) {
+            Some(bytes) => Segment::Owned(std::mem::take(bytes)),
+            None => Segment::Shared(std::mem::take(&mut self.sending)),
+        };
         // Only one segment is being sent at a time, so this one ends at `taken`.
         if self.in_flight.is_empty() {
             pool.put(segment);
@@ -462,9 +481,33 @@ impl Backend {
         None
     }
 
-    /// Clears the state of the lost connection and returns its requests in flight.
-    pub(crate) fn reset(&mut self, pool: &mut Pool) -> VecDeque<InFlight> {
+    /// The bytes of each request in flight.
+    pub(crate) fn request_bytes(&self) -> impl Iterator<Item = Vec<u8>> {
+        let pieces = self.sent.iter().map(|sent| &*sent.segment).chain([&self.sending[..]]);
+        let bytes = pieces.chain(self.output.queued()).collect::<Vec<_>>().concat();
+        let first = self.written.wrapping_sub(bytes.len() as u32);
+        let starts = self.in_flight.iter().map(|entry| entry.offset);
+        let ends = starts.clone().skip(1).chain([self.written]);
+        let place = move |offset: u32| offset.wrapping_sub(first) as usize;
+        let of = move |(start, end)| bytes.get(place(start)..place(end)).map(<[u8]>::to_vec);
+        starts.zip(ends).map(of).map(Option::unwrap_or_default)
+    }
+
+    /// Whether the driver has got a part of a request in flight, so that it may reach the server.
+    pub(crate) fn has_left(&self, entry: &InFlight) -> bool {
+        !before_or_at(self.taken, entry.offset)
+    }
+
+    /// The lane of the sessions that share it.
+    pub(crate) fn lane(&self) -> Lane {
+        let Self { database, protocol, no_touch, user, .. } = *self;
+        Lane { database, protocol, no_touch, tracker: None, user }
+    }
+
+    /// Clears the state of the lost connection, with its requests in flight.
+    pub(crate) fn reset(&mut self, pool: &mut Pool) {
         self.output.clear(pool);
+        self.sending = Rc::default();
         for sent in std::mem::take(&mut self.sent) {
             pool.put(sent.segment);
         }
@@ -476,7 +519,7 @@ impl Backend {
         if let Some(loaded) = &mut self.loaded {
             loaded.clear();
         }
-        std::mem::take(&mut self.in_flight)
+        self.in_flight = VecDeque::new();
     }
 
     /// Whether no piece of the present reply has arrived yet.

@@ -58,7 +58,7 @@ bitflags::bitflags! {
         /// READWRITE: its reads go to masters, whatever the settings say.
         const READS_MASTERS = 1 << 25;
         /// Its next request waits until the earlier ones have been answered. They are on a
-        /// connection that takes no more requests, or they subscribe.
+        /// connection that takes no more requests, are to be sent again, or subscribe.
         const BEHIND = 1 << 26;
         /// The proxy is draining, and the session is closed at its next quiet moment.
         const LEAVING = 1 << 27;

@@ -79,7 +79,18 @@ pub(crate) struct InFlight {
     /// See [`InFlight::offset`].
     pub(super) offset: u32,
     pub(crate) command: CommandId,
+    pub(crate) repeat: Repeat,
     pub(crate) kind: Kind,
+}
+
+/// Whether a request was in flight on another connection before, which was lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Repeat {
+    No,
+    /// It has not reached a master.
+    Delayed,
+    /// It is a read that a master may have run.
+    Resent,
 }
 
 impl InFlight {
@@ -87,7 +98,7 @@ impl InFlight {
     /// session's order, so it comes from [`Session::entry`](super::session::Session::entry).
     #[inline(always)]
     pub(crate) fn new(command: CommandId, kind: Kind, now_us: u64) -> Self {
-        Self { since_us: since_us(now_us), offset: 0, command, kind }
+        Self { since_us: since_us(now_us), offset: 0, command, repeat: Repeat::No, kind }
     }
 
     /// The EXEC of one part of the transaction that `exec` ends. Its time counts from `exec`.

@@ -31,6 +31,7 @@ impl Core {
 
     pub(crate) fn remove_session(&mut self, session: SessionId) {
         self.sessions.remove(session);
+        self.failover.end_session(session);
         if self.sessions.is_empty() {
             self.pool.shrink();
             self.spare_parts = SpareParts::default();

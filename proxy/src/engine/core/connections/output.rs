@@ -27,7 +27,8 @@ const REORDER_BYTES_MAX: usize = 16 * 1024;
 pub enum Segment {
     /// Gathered from many requests or replies.
     Owned(Vec<u8>),
-    /// One large request. It was never copied, and nothing else refers to it when it is sent.
+    /// Bytes that are not copied: a large request, a message for many clients, or requests that the
+    /// engine may need again while the driver sends them.
     Shared(Rc<Vec<u8>>),
 }
 
@@ -170,6 +171,11 @@ impl Output {
             return None;
         }
         Some(Segment::Owned(std::mem::take(&mut self.tail)))
+    }
+
+    /// The bytes that have not been taken.
+    pub(crate) fn queued(&self) -> impl Iterator<Item = &[u8]> {
+        self.full.iter().map(|segment| &**segment).chain([&self.tail[..]])
     }
 
     /// Counts bytes as sent.

@@ -24,7 +24,7 @@ pub(crate) enum Stall {
     Output,
     /// The backend that it goes to has reached its limit of pending requests.
     Backend,
-    /// Its slot is locked or about to move.
+    /// Its slot is locked or about to move, or its master is down and may be replaced.
     Parked,
     /// A server is being asked about its command.
     Learning,

@@ -7,6 +7,7 @@
 //! - [`split`] and [`lending`] run a request whose keys are on several servers. Transactions use
 //!   them too.
 //! - [`replicas`] moves reads from replicas that cannot answer.
+//! - [`resend`] sends the requests of a lost connection again, where that is safe.
 //! - [`settle`] keeps requests in order while slots change servers.
 
 pub(crate) mod cross_slot;
@@ -14,6 +15,7 @@ pub(crate) mod forward;
 pub(crate) mod keys;
 pub(crate) mod lending;
 mod replicas;
+pub(crate) mod resend;
 pub(crate) mod route;
 pub(crate) mod settle;
 pub(crate) mod split;

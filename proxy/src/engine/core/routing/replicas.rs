@@ -3,15 +3,14 @@
 //! A replica that is loading its data replies with an error. So does one that has lost its master
 //! and may not return old data. Such a replica gets no reads for a while, and the read goes to the
 //! master. A replica that has not replied for a moment gets no further reads until it does. When it
-//! is given up or its connection is lost, its reads go to another server.
+//! is given up or its connection is lost, its reads are [sent again](super::resend).
 //!
 //! A read is moved only if the session has nothing else in flight, so that it cannot overtake
-//! another request. Otherwise the client gets the error. Only reads are ever sent twice, because
-//! they change nothing.
+//! another request. Otherwise the client gets the error.
 
 use crate::command;
-use crate::engine::core::{Body, Core, Destination, Flags, InFlight, Kind, Location, runs_script};
-use crate::ids::{BackendId, SessionId};
+use crate::engine::core::{Body, Core, Flags, InFlight, Kind, Location, runs_script};
+use crate::ids::BackendId;
 use crate::resp::Request;
 use crate::resp::request::{Parsed, Progress, parse};
 use crate::slots::SlotSet;
@@ -22,21 +21,6 @@ const BACKOFF_US: u64 = 1_000_000;
 /// microseconds.
 const SLOW_US: u64 = 100_000;
 
-/// A read that a replica has not answered.
-pub(crate) struct Unanswered {
-    session: SessionId,
-    entry: InFlight,
-    bytes: Vec<u8>,
-    slots: SlotSet,
-}
-
-impl Unanswered {
-    /// Whether it is this one.
-    pub(crate) fn is_of(&self, entry: &InFlight) -> bool {
-        self.entry.offset() == entry.offset()
-    }
-}
-
 impl Core {
     /// Whether a replica's connection can be used for reads now.
     pub(super) fn can_read(&self, backend: BackendId) -> bool {
@@ -45,43 +29,6 @@ impl Core {
         target.times.backoff_until_us <= self.now_us
             && waits_us.is_none_or(|waits_us| waits_us < SLOW_US)
             && self.is_fit(target.server)
-    }
-
-    /// The reads in flight on a replica's connection that can be sent to another server instead.
-    pub(crate) fn reads_to_move(&self, backend: BackendId) -> Vec<Unanswered> {
-        let target = &self.backends[backend];
-        if !target.replica {
-            return Vec::new();
-        }
-        // A part of the first reply may already have been passed on.
-        let entries = target.in_flight.iter().skip(usize::from(target.reply.streaming));
-        let again = entries.filter_map(|entry| {
-            let Kind::Reply { session, .. } = entry.kind else { return None };
-            let is_alone = self.sessions.get(session)?.in_flight() == 1;
-            let is_plain = command::is_read_only(entry.command) && !runs_script(entry.command);
-            if !is_plain || !is_alone {
-                return None;
-            }
-            let (bytes, slots) = self.read_again(backend, entry)?;
-            Some(Unanswered { session, entry: *entry, bytes, slots })
-        });
-        again.collect()
-    }
-
-    /// Sends a read to another server. Returns whether one was available.
-    pub(crate) fn ask_another(&mut self, read: &Unanswered) -> bool {
-        let session = self.sessions.get(read.session);
-        let Some(session) = session.filter(|session| !session.flags.contains(Flags::DEAD)) else {
-            return false;
-        };
-        let lane = session.lane();
-        let Some((slot, _)) = self.common_master(&read.slots) else { return false };
-        let Destination::To(backend) = self.route(slot, lane, true) else { return false };
-        if !self.backends[backend].takes_requests() || self.is_full(backend) {
-            return false;
-        }
-        self.push(backend, read.entry, Body::Copy(&read.bytes));
-        true
     }
 
     /// Sends a read that a replica has refused to the master. Returns whether it did.

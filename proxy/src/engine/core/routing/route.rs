@@ -107,8 +107,9 @@ impl Core {
         self.routes.forget_shortcuts();
     }
 
-    /// Lets sessions that are waiting for a slot try again.
+    /// Lets sessions that are waiting for a slot or a failover try again, and held requests too.
     pub(crate) fn wake_parked(&mut self) {
+        self.resends.is_due = true;
         let parked = std::mem::take(&mut self.parked);
         self.wake(parked, Stall::Parked);
     }

@@ -322,6 +322,17 @@ impl Core {
         drains.filter(holds).map(|drain| drain.before).min().unwrap_or(self.routes.topology.epoch)
     }
 
+    /// The slots for which requests may be in flight on a master's connection.
+    pub(super) fn slots_in_flight_at(&self, backend: BackendId) -> SlotSet {
+        let address = &self.backends[backend].address;
+        let concerns = |slot: &usize| {
+            let draining = self.settling.drains.get(self.settling.waits[*slot] as usize);
+            let group = draining.map(|drain| &drain.group);
+            group.or(serving(&self.routes.topology, *slot)).is_some_and(|it| it.master == *address)
+        };
+        (0..SLOT_COUNT).filter(concerns).map(|slot| slot as u16).collect()
+    }
+
     /// For the engine's audit: checks that each slot either has the newest route or waits for a
     /// drain.
     pub(crate) fn audit_settling(&self) -> Result<(), String> {

@@ -76,7 +76,7 @@ impl Core {
 
     /// The index of a connection's server, if that is a master. Retired connections have none of
     /// their own.
-    fn master_of(&self, backend: BackendId) -> Option<usize> {
+    pub(super) fn master_of(&self, backend: BackendId) -> Option<usize> {
         let address = &self.backends[backend].address;
         self.routes.servers.iter().position(|server| !server.replica && server.address == *address)
     }
@@ -164,6 +164,7 @@ impl Core {
         abandoned.refusal = None;
         if abandoned.is_empty() {
             self.mark_sessions();
+            self.wake_parked();
         }
     }
 
@@ -191,6 +192,6 @@ impl Core {
         if target.takes_requests() || target.attempts == 1 && !is_silent {
             return Ok(self.wait_for(session, backend));
         }
-        Err(self.down_text(backend))
+        self.await_failover(session, backend).ok_or_else(|| self.down_text(backend))
     }
 }

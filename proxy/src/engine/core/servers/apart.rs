@@ -12,7 +12,7 @@
 
 use crate::command::{self, CommandId};
 use crate::engine::core::connections::in_flight::since_us;
-use crate::engine::core::{Core, Flags, Flow, InFlight, Kind, Lane, Role, Stall};
+use crate::engine::core::{Core, Flags, Flow, InFlight, Kind, Role, Stall};
 use crate::ids::{BackendId, SessionId};
 use crate::slots::SlotSet;
 
@@ -92,13 +92,7 @@ impl Core {
         let Some(server) = servers.position(|server| server.address == target.address) else {
             return Ok(backend);
         };
-        let lane = Lane {
-            database: target.database,
-            protocol: target.protocol,
-            no_touch: target.no_touch,
-            tracker: None,
-            user: target.user,
-        };
+        let lane = target.lane();
         let lease = self.lend(session, server as u16, SlotSet::default(), lane)?;
         self.backends[lease].lease.apart = true;
         Ok(lease)

@@ -1,14 +1,15 @@
 //! The life of a backend connection: connect, serve, fail, back off, connect again. The handshake
 //! after connecting is in [`super::handshake`].
 //!
-//! When a connection fails, every request in flight gets an error immediately. The proxy never
-//! sends a request twice, because a write may have run. The exception is a read that was sent to a
-//! replica. Requests that arrive while there is no connection also fail immediately. Requests wait
-//! for a connection only during the first attempt.
+//! When a connection fails, its requests in flight get an error, unless they can be
+//! [sent again](crate::engine::core::routing::resend). Requests that arrive while there is no
+//! connection wait for the first attempt to connect, or for a [failover](super::failover).
+//! Otherwise they fail immediately.
 
 use crate::command::ids;
 use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::event::Lost;
+use crate::engine::core::routing::resend::Errors;
 use crate::engine::core::{Core, Event, InFlight, Kind, Role, Stall, State};
 use crate::engine::effect::Effect;
 use crate::ids::BackendId;
@@ -119,6 +120,7 @@ impl Core {
         target.counters.failures += 1;
         (target.last_error, target.was_fenced) = (reason.to_string(), target.fenced != 0);
         target.refusal = target.handshake.refusal.take();
+        target.is_refused = std::mem::take(&mut target.handshake.is_refused);
         target.times.since_us = self.now_us;
         // Log once per lost connection, not per failed attempt to reconnect. Clients that block or
         // use tracking may have thousands of connections. Theirs also end when they leave, and if
@@ -148,7 +150,7 @@ impl Core {
                     | Role::Receiver
                     | Role::Lookout =>
                         "lost the connection to a server: requests for its keys fail until it is \
-                         back",
+                         back, unless a replica takes over within failover_wait",
                     Role::Subscriber =>
                         "lost the subscriber connection to a server: its messages are lost until \
                          it is back",
@@ -159,39 +161,38 @@ impl Core {
             self.forget_dedicated(backend);
         }
         self.forget_health(backend);
+        self.note_outage(backend);
         self.note_abandoned(backend, was_ready);
         let lost = self.drop_requests(backend, was_ready, reason);
         self.emit(Event::Lost(lost));
         self.wake_waiters(backend);
     }
 
-    /// Takes the requests of a lost connection. Reads that another server can answer go there.
+    /// Takes the requests of a lost connection, except those that are sent again.
     fn drop_requests(&mut self, backend: BackendId, was_ready: bool, reason: &str) -> Lost {
-        let again = if was_ready { self.reads_to_move(backend) } else { Vec::new() };
+        let unsent = encode::error(&self.down_text(backend));
+        let address = &self.backends[backend].address;
+        let sent = encode::error(&ErrorClass::ConnectionLost.text(address, reason));
+        let error = if was_ready { sent.clone() } else { unsent.clone() };
+        let oldest = self.backends[backend].in_flight.front().map(InFlight::offset);
+        let requests = self.hold_requests(backend, Errors { sent, unsent });
         let target = &mut self.backends[backend];
-        let (streamed, unconfirmed) =
-            (target.reply.streaming, std::mem::take(&mut target.unconfirmed));
-        let mut requests = target.reset(&mut self.pool);
-        if target.retired {
-            self.leave_pool(backend);
-        }
-        let error = encode::error(&match was_ready {
-            true => ErrorClass::ConnectionLost.text(&self.backends[backend].address, reason),
-            false => self.down_text(backend),
-        });
-        let mut again = again.into_iter().peekable();
-        requests.retain(|entry| {
-            !again.next_if(|read| read.is_of(entry)).is_some_and(|read| self.ask_another(&read))
-        });
-        Lost {
+        let is_first = requests.front().map(InFlight::offset) == oldest;
+        let lost = Lost {
             backend,
             was_ready,
             reason: reason.to_owned(),
-            unconfirmed,
+            unconfirmed: std::mem::take(&mut target.unconfirmed),
             requests,
-            streamed,
+            begun: is_first && !target.is_between_pieces(),
+            streamed: is_first && target.reply.streaming,
             error,
+        };
+        target.reset(&mut self.pool);
+        if target.retired {
+            self.leave_pool(backend);
         }
+        lost
     }
 
     /// Retires a backend that no topology names any more.
@@ -319,6 +320,7 @@ impl Core {
     pub(crate) fn on_pong(&mut self, backend: BackendId, entry: &InFlight) {
         let elapsed = since_us(self.now_us).wrapping_sub(entry.since_us);
         self.backends[backend].ping_us = elapsed.max(1);
+        self.end_outage(backend, Some(self.now_us.saturating_sub(elapsed.into())));
     }
 
     /// Does what replies make possible: releases bytes kept for the slow log and resumes waiting

@@ -296,7 +296,9 @@ impl Core {
                 if refusal.as_ref().is_some_and(|refusal| refusal.is_busy) {
                     self.busy_us = Some(self.now_us);
                 }
-                self.backends[backend].handshake.refusal = refusal;
+                let handshake = &mut self.backends[backend].handshake;
+                handshake.is_refused = reply.starts_with(b"-") && !reply.starts_with(b"-LOADING");
+                handshake.refusal = refusal;
                 self.fail_backend(backend, &reason);
             }
             Ok(()) if missing > 1 => {
@@ -392,13 +394,16 @@ impl Core {
             );
             self.emit(Event::ServerBack);
         }
+        if is_proof {
+            self.end_outage(backend, None);
+        }
         let target = &mut self.backends[backend];
         target.attempts = 0;
         target.resp2_only = false;
         target.times.since_us = self.now_us;
         target.times.pinged_us = self.now_us;
         target.last_error.clear();
-        (target.refusal, target.was_fenced) = (None, false);
+        (target.refusal, target.was_fenced, target.is_refused) = (None, false, false);
         target.counters.connects += 1;
         if is_proof {
             self.note_answer(backend);

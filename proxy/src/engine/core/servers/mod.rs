@@ -3,6 +3,7 @@
 //! - [`table`] has the servers and their slots, and [`server`] the connections to each of them.
 //! - [`connection`] makes a connection, gives it up and makes it again. [`handshake`] is its start.
 //! - [`abandoned`] kills lost connections on their server, so that no write arrives late.
+//! - [`failover`] lets requests wait while a master is replaced.
 //! - [`requests`] writes requests to connections, and [`scripts`] loads their scripts first.
 //! - [`dedicated`] lends connections to one session at a time. [`apart`] uses them for requests
 //!   that would harm others on a shared one.
@@ -17,6 +18,7 @@ pub(crate) mod abandoned;
 pub(crate) mod apart;
 pub(crate) mod connection;
 pub(crate) mod dedicated;
+pub(crate) mod failover;
 pub(crate) mod flush;
 pub(crate) mod handshake;
 pub(crate) mod health;

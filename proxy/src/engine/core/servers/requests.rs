@@ -172,6 +172,7 @@ impl Core {
         Flow::Wait
     }
 
+    /// Handles a request for a backend that takes none. It waits for a failover, or fails.
     #[cold]
     pub(crate) fn refuse_down(
         &mut self,
@@ -179,8 +180,10 @@ impl Core {
         id: CommandId,
         backend: BackendId,
     ) -> Flow {
-        let text = self.down_text(backend);
-        self.fail(session, id, &text)
+        self.await_failover(session, backend).unwrap_or_else(|| {
+            let text = self.down_text(backend);
+            self.fail(session, id, &text)
+        })
     }
 
     /// The error for a request to a backend that accepts no requests.

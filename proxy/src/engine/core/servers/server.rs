@@ -129,7 +129,7 @@ impl ServerList {
         if replica {
             // If it becomes a master again, its replicas are counted anew.
             (health.lacking_since_us, health.lacks_replicas, health.is_late) = (None, false, false);
-            (health.abandoned, health.isolation) = Default::default();
+            (health.abandoned, health.isolation, health.outage) = Default::default();
         }
         let backends = match old {
             Some(old) if old.replica == replica || self.same_places => {
@@ -235,7 +235,7 @@ impl Core {
         let target = &mut self.backends[backend];
         let server = &self.routes.servers[usize::from(target.server)];
         if let Some(silence) = &server.health.silence {
-            target.attempts = 1;
+            (target.attempts, target.times.down_us) = (1, self.now_us);
             target.last_error.clone_from(silence);
             self.connect(backend);
         }

@@ -120,7 +120,11 @@ impl Blocking {
             return Some(flow);
         }
         let mut keys = std::mem::take(&mut core.keys);
-        let flow = match core.find_keys(call, &mut keys) {
+        let found = match core.await_replacement(session, id) {
+            Some(flow) => Err(flow),
+            None => core.find_keys(call, &mut keys),
+        };
+        let flow = match found {
             Ok(slots) => match core.routes.locate(&slots) {
                 Location::At(server) => {
                     if core.notes_cross_slots() && !can_spread(core, session, id, &keys) {
@@ -212,6 +216,12 @@ impl Blocking {
         let lease = match self.blocking_lease(core, session) {
             Some(lease) => lease,
             None => {
+                if let Some(flow) = core.await_master(session, server) {
+                    if let Some(error) = released {
+                        self.release_wait(core, session, error);
+                    }
+                    return flow;
+                }
                 let lane = core.sessions[session].own_lane();
                 match core.lend(session, server, slots, lane) {
                     Ok(lease) => lease,
@@ -389,6 +399,26 @@ impl Blocking {
             blocked.state = State::Asked(lease);
             core.make_resumable(session);
         }
+    }
+
+    /// Offers a request again whose connection is lost, for the master's replacement. Returns
+    /// whether it does.
+    #[cold]
+    pub(crate) fn on_master_lost(
+        &mut self,
+        core: &mut Core,
+        backend: BackendId,
+        session: SessionId,
+        error: &[u8],
+    ) -> bool {
+        let Some(blocked) = self.wait_on(backend, session) else { return false };
+        if matches!(blocked.state, State::Waiting(Waiting { released: Some(_), .. })) {
+            return false;
+        }
+        blocked.state = State::Offered;
+        core.note_loss(session, backend, error);
+        core.make_resumable(session);
+        true
     }
 
     /// Handles the loss of the connection that a request blocks on. The request may have run, so it

@@ -354,6 +354,8 @@ impl Blocking {
                 _ => core.backend_at(server, lane, slot),
             };
             if !core.backends[backend].takes_requests() {
+                self.start_over(session);
+                self.leave_lines(core, session, true);
                 return Err(core.refuse_down(session, spread.id, backend));
             }
             if core.is_full(backend) {
@@ -459,6 +461,14 @@ impl Blocking {
     fn start_over(&mut self, session: SessionId) {
         if let Some(several) = self.several(session) {
             several.go_to(Step::Begins);
+        }
+    }
+
+    /// Begins a new round because the connection with a question of this one is lost.
+    pub(crate) fn look_again(&mut self, core: &mut Core, session: SessionId, round: u32) {
+        if let Some(several) = self.several(session).filter(|it| it.round == Some(round)) {
+            several.go_to(Step::Begins);
+            core.make_resumable(session);
         }
     }
 

@@ -110,6 +110,11 @@ impl FanOuts {
         let backend = core.lane_to(server, lane);
         let words: Vec<&[u8]> = (0..inner.len()).map(|i| inner.arg(i)).collect();
         let bytes = encode::request(&words);
+        // No replica can answer in its place.
+        if !core.backends[backend].takes_requests() {
+            let text = core.down_text(backend);
+            return core.fail(session, id, &text);
+        }
         if let Err(flow) = check(core, session, id, &[backend]) {
             return flow;
         }

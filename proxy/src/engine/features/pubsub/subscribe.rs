@@ -13,7 +13,7 @@ use crate::command::{CommandId, ids};
 use crate::engine::core::servers::apart::APART_BYTES_MIN;
 use crate::engine::core::{Call, Core, Flags, Flow};
 use crate::engine::features::pubsub::feed::servers_of;
-use crate::ids::SessionId;
+use crate::ids::{BackendId, SessionId};
 use crate::resp::{Protocol, Request, encode, write};
 use codis_conventions::errors::ErrorClass;
 use std::collections::BTreeSet;
@@ -44,6 +44,14 @@ enum Confirmation {
     On,
     /// It is impossible, for this reason.
     Refused(String),
+}
+
+/// The state of a subscription whose server is down. Each failed attempt to connect checks it again.
+fn unavailable(core: &Core, backend: BackendId) -> Confirmation {
+    match core.failover_deadline(backend) {
+        Some(_) => Confirmation::Waits,
+        None => Confirmation::Refused(core.down_text(backend)),
+    }
 }
 
 /// The reply to PING for a subscribed RESP2 session. It must look like a message.
@@ -197,12 +205,12 @@ impl PubSub {
                 // Publishing to a server that is down fails, so no message is missed there. The
                 // first server is different, because PUBLISH goes there.
                 _ if target.on_all_masters || place > 0 => down = Some(backend),
-                _ => return Confirmation::Refused(core.down_text(backend)),
+                _ => return unavailable(core, backend),
             }
         }
         match down {
             _ if confirmed > 0 => Confirmation::On,
-            Some(backend) => Confirmation::Refused(core.down_text(backend)),
+            Some(backend) => unavailable(core, backend),
             None => Confirmation::Refused(match target.on_all_masters {
                 true => "ERR no group serves any slot".into(),
                 false => ErrorClass::SlotOffline.text(target.slot, ""),

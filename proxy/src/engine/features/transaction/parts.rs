@@ -121,6 +121,11 @@ impl Transactions {
         if core.wait_until_quiet(session).is_some() {
             return self.offer_exec_again(core, session, transaction);
         }
+        match core.await_replacement(session, id) {
+            Some(Flow::Wait) => return self.offer_exec_again(core, session, transaction),
+            Some(failed) => return failed,
+            None => {}
+        }
         let guard = watcher.and_then(|watcher| server_at(core, watcher));
         let division = match divide(core, session, &transaction, guard) {
             Ok(division) => division,
@@ -139,6 +144,10 @@ impl Transactions {
             Err(Flow::Wait) => return self.offer_exec_again(core, session, transaction),
             Err(refused) => return refused,
         };
+        if shares.iter().any(|share| core.await_master(session, share.server).is_some()) {
+            core.end_loan(session);
+            return self.offer_exec_again(core, session, transaction);
+        }
         let guard = shares.iter().position(|share| Some(share.server) == guard);
         if let (Some(guard), Some((watched, _))) = (guard, self.watched(core, session)) {
             // It may have no other keys.
@@ -183,6 +192,21 @@ impl Transactions {
             && replies.add(part as u16, queued)
         {
             core.make_resumable(session);
+        }
+    }
+
+    /// The connection of a part is lost before it was queued. EXEC starts over when the master is
+    /// replaced, because nothing has run.
+    pub(crate) fn on_master_lost(
+        &mut self,
+        core: &mut Core,
+        backend: BackendId,
+        session: SessionId,
+    ) {
+        let parts = self.parts_of(session);
+        if parts.is_some_and(|parts| parts.parts.iter().any(|part| part.lease == backend)) {
+            core.note_loss(session, backend, &encode::error(&core.down_text(backend)));
+            self.on_queued(core, backend, session, Ok(b"+QUEUED\r\n"));
         }
     }
 

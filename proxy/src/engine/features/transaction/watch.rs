@@ -48,6 +48,9 @@ impl Transactions {
         }
         let lease = match core.routes.locate(&slots) {
             Location::At(server) => {
+                if let Some(flow) = core.await_master(session, server) {
+                    return flow;
+                }
                 if slots.only().is_none() && core.notes_cross_slots() {
                     note_watch(core, call);
                 }

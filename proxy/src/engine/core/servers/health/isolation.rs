@@ -88,6 +88,7 @@ impl Core {
         }
         self.mark_sessions();
         self.schedule_backends();
+        self.wake_parked();
     }
 
     /// Judges a master that has reported its replicas.

@@ -26,6 +26,7 @@ pub(crate) use silence::command_of_exec;
 use crate::command::ids;
 use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::servers::abandoned::Abandoned;
+use crate::engine::core::servers::failover::Outage;
 use crate::engine::core::servers::table::Route;
 use crate::engine::core::{Backend, Core, InFlight, Kind, Role, Server};
 use crate::ids::BackendId;
@@ -68,6 +69,8 @@ pub(crate) struct Health {
     pub(crate) isolation: Isolation,
     /// If it is a master: the lost connections that writes wait for.
     pub(crate) abandoned: Abandoned,
+    /// If it is a master: whether it may be dead.
+    pub(crate) outage: Outage,
     /// Until this time, a command of another shard explains its silence.
     busy_until_us: u64,
     /// When other shards were last told that a command of this shard explains its silence.
@@ -130,8 +133,12 @@ impl Core {
             return server.health.check_us;
         }
         server.health.check_us = now_us + period_us;
-        self.ask(backend, ids::INFO, Kind::Role, b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n");
+        self.ask_role(backend);
         now_us + period_us
+    }
+
+    pub(super) fn ask_role(&mut self, backend: BackendId) {
+        self.ask(backend, ids::INFO, Kind::Role, b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n");
     }
 
     /// Handles a server's report of its role.
