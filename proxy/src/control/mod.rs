@@ -337,6 +337,9 @@ async fn serve(
     let exit = end(&state, exit);
     if let Some(link) = link {
         say_goodbye(link, inbox, succeeded).await;
+    } else if !state.facts.proxy_tls_addr.is_empty() {
+        // Shards send close_notify to the clients that are left.
+        shards_end(inbox).await;
     }
     drop(handover);
     exit
@@ -361,13 +364,8 @@ async fn removed(link: Option<&Link>) {
 /// Tells the group that this proxy stops. This must be true first: every shard must have ended and
 /// closed its connections to servers. Without this message, the group has to fence the proxy before
 /// a change can continue.
-async fn say_goodbye(
-    link: Link,
-    mut inbox: mpsc::UnboundedReceiver<ControlMessage>,
-    succeeded: bool,
-) {
-    let ended = async { while inbox.recv().await.is_some() {} };
-    if tokio::time::timeout(SHARDS_END_MAX, ended).await.is_ok() {
+async fn say_goodbye(link: Link, inbox: mpsc::UnboundedReceiver<ControlMessage>, succeeded: bool) {
+    if shards_end(inbox).await {
         link.stop(succeeded).await;
     } else {
         warn!(
@@ -375,6 +373,12 @@ async fn say_goodbye(
              the proxy stops"
         );
     }
+}
+
+/// Waits for every shard to end. Returns whether they did in time.
+async fn shards_end(mut inbox: mpsc::UnboundedReceiver<ControlMessage>) -> bool {
+    let ended = async { while inbox.recv().await.is_some() {} };
+    tokio::time::timeout(SHARDS_END_MAX, ended).await.is_ok()
 }
 
 /// Stops every shard.

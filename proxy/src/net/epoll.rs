@@ -149,6 +149,12 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
         }
     }
 
+    /// Whether an [`Event::Accepted`] may still follow.
+    #[must_use]
+    pub fn may_accept(&self) -> bool {
+        !self.listeners.is_empty()
+    }
+
     /// Watches an eventfd. Each write to it causes one [`Event::Woken`] or more.
     pub fn watch(&mut self, eventfd: OwnedFd) {
         let added = self.register(&eventfd, WAKE, 0, EventFlags::IN);

@@ -9,6 +9,7 @@ use super::uring::{self, Ring, RingConfig};
 use super::{Event, Token};
 use crate::config::Io;
 use crate::engine::Segment;
+use rustix::net::SendFlags;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use slab::Slab;
@@ -139,6 +140,12 @@ impl Sockets {
     /// Stops accepting connections.
     pub fn stop_listening(&mut self) {
         driven!(self, driver => driver.stop_listening());
+    }
+
+    /// Whether an [`Event::Accepted`] may still follow. One can after [`Self::stop_listening`].
+    #[must_use]
+    pub fn may_accept(&mut self) -> bool {
+        driven!(self, driver => driver.may_accept())
     }
 
     /// Watches an eventfd. Each write to it causes one [`Event::Woken`] or more.
@@ -282,8 +289,25 @@ impl Sockets {
 
     /// Closes a socket and drops unsent bytes. [`Event::Closed`] follows in a later turn.
     pub fn close(&mut self, token: Token) {
-        if let Some(raw) = self.raw(token) {
-            driven!(self, driver => driver.close(raw));
+        let Some(raw) = self.raw(token) else { return };
+        if token & ENCRYPTED != 0 {
+            self.notify_of_close((token & !ENCRYPTED) as usize);
+        }
+        driven!(self, driver => driver.close(raw));
+    }
+
+    /// Sends close_notify if that is possible without waiting. Without it, a TLS library reports
+    /// the end of the connection as an error.
+    fn notify_of_close(&mut self, place: usize) {
+        let token = self.encrypted[place].token;
+        // Otherwise it would land in the middle of a record.
+        if !driven!(self, driver => driver.can_send(token)) {
+            return;
+        }
+        let last = self.encrypted[place].last_words();
+        if let Some(socket) = self.descriptor(token).filter(|_| !last.is_empty()) {
+            // The connection is closed whether or not the kernel takes the bytes.
+            let _ = rustix::net::send(socket, &last, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
         }
     }
 
@@ -341,6 +365,13 @@ impl Sockets {
         if let Some(until) = encrypted.finishing {
             driven!(self, driver => driver.finish(token, until));
         }
+    }
+}
+
+impl Drop for Sockets {
+    fn drop(&mut self) {
+        let places: Vec<usize> = self.encrypted.iter().map(|(place, _)| place).collect();
+        places.into_iter().for_each(|place| self.notify_of_close(place));
     }
 }
 

@@ -41,6 +41,7 @@ with_both_drivers! {
     a_token_is_not_used_again_before_its_owner_knows_that_it_is_free
     connections_are_made_and_refused
     a_listener_takes_connections_until_it_is_stopped
+    a_stopped_listener_leaves_all_connections_to_its_successor
     a_flood_of_connections_is_accepted_over_several_turns
     an_eventfd_wakes_the_ring_again_and_again
     a_finished_socket_signals_its_end_and_drops_input_until_its_peer_closes
@@ -255,6 +256,28 @@ fn a_listener_takes_connections_until_it_is_stopped(driver: &Driver) {
         assert!(start.elapsed() < Duration::from_secs(30), "still listening");
         sockets.wait(Some(Duration::from_millis(5))).expect("waits");
         sockets.reap(|_| {});
+    }
+}
+
+fn a_stopped_listener_leaves_all_connections_to_its_successor(driver: &Driver) {
+    let mut sockets = Sockets::new(driver).expect("sockets");
+    let successor = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    sockets.listen(successor.try_clone().expect("a copy").into(), 3);
+    let turn = |sockets: &mut Sockets| {
+        sockets.wait(Some(Duration::from_millis(1))).expect("waits");
+        sockets.reap(|event| panic!("{event:?}"));
+    };
+    turn(&mut sockets);
+    sockets.stop_listening();
+    let start = Instant::now();
+    while sockets.may_accept() {
+        assert!(start.elapsed() < Duration::from_secs(30), "accepts are still pending");
+        turn(&mut sockets);
+    }
+    for _ in 0..ACCEPTS_MAX {
+        let client = TcpStream::connect(successor.local_addr().expect("bound")).expect("connects");
+        turn(&mut sockets);
+        assert_eq!(successor.accept().expect("accepts").1, client.local_addr().expect("bound"));
     }
 }
 

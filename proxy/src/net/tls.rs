@@ -230,6 +230,20 @@ impl Encrypted {
             || self.sending.as_ref().is_some_and(rest)
     }
 
+    /// The bytes that announce the end of an open connection. Unsent data is dropped.
+    pub(super) fn last_words(&mut self) -> Vec<u8> {
+        let mut out = Vec::new();
+        if let Session::Agreed(connection) = &mut self.session
+            && self.is_open
+            && !self.has_failed
+            && !std::mem::replace(&mut self.said_goodbye, true)
+        {
+            connection.send_close_notify();
+            while connection.wants_write() && connection.write_tls(&mut out).is_ok() {}
+        }
+        out
+    }
+
     /// Appends the next bytes for the driver to `out`.
     ///
     /// # Errors

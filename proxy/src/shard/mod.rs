@@ -57,6 +57,9 @@ const ACCEPT_LOG_PAUSE: Duration = Duration::from_secs(10);
 /// How often the system clock is read. It may be changed at any time.
 const CLOCK_PERIOD_US: u64 = 100_000;
 
+/// How often the shard that accepts connections checks whether the others have drained.
+const DRAIN_CHECK_US: u64 = 10_000;
+
 /// What a shard needs to start.
 #[derive(Debug)]
 pub struct ShardConfig {
@@ -227,11 +230,20 @@ impl Shard {
             self.received = 0;
             self.tell(ControlMessage::WeighClients);
         }
-        if self.draining && !self.drained && self.engine.sessions() == 0 {
+        if self.draining && !self.drained && self.is_drained() {
             self.drained = true;
             self.tell(ControlMessage::Drained { shard: self.number });
         }
         Ok(())
+    }
+
+    /// The shard that accepts connections also waits for those that it has handed over. Their
+    /// shards may have reported the end of their drain before.
+    fn is_drained(&mut self) -> bool {
+        let has_none = |load: &AtomicUsize| load.load(Ordering::Relaxed) == 0;
+        self.engine.sessions() == 0
+            && (self.acceptor.is_none()
+                || !self.sockets.may_accept() && self.loads.iter().all(has_none))
     }
 
     /// Performs what follows from the turn's events.
@@ -287,7 +299,9 @@ impl Shard {
     /// How long the next wait may take.
     fn timeout(&self) -> Option<Duration> {
         let lingering = self.lingering.front().map(|(until, _)| *until);
+        let waits_for_others = self.draining && !self.drained && self.acceptor.is_some();
         let deadlines = [
+            waits_for_others.then_some(self.now_us + DRAIN_CHECK_US),
             self.engine.next_deadline(),
             self.batching.deadline_us(),
             self.accept_again_us,

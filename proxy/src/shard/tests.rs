@@ -16,7 +16,7 @@ struct Running {
     thread: Option<JoinHandle<Result<(), String>>>,
     loads: Arc<[AtomicUsize]>,
     _redis: Redis,
-    _control: tokio::sync::mpsc::UnboundedReceiver<ControlMessage>,
+    control: tokio::sync::mpsc::UnboundedReceiver<ControlMessage>,
 }
 
 impl Running {
@@ -61,7 +61,7 @@ impl Running {
             )),
         };
         let thread = Some(std::thread::spawn(move || run(config, || {})));
-        Self { address, shard, thread, loads, _redis: redis, _control: inbox }
+        Self { address, shard, thread, loads, _redis: redis, control: inbox }
     }
 
     fn client(&self) -> Client {
@@ -111,4 +111,24 @@ fn a_shard_that_fails_twice_restarts_and_leaves_no_socket_open() {
     assert!(clients.iter_mut().all(Client::is_closed));
     eventually("the sessions are over", || running.sessions() == 0);
     serves(&mut running.client());
+}
+
+#[test]
+fn a_drain_waits_for_a_connection_that_is_on_its_way_to_a_shard() {
+    let mut running = Running::start();
+    running.loads[0].fetch_add(1, Ordering::Relaxed);
+    running.shard.send(ShardMessage::Drain(Duration::from_secs(60))).expect("the shard is there");
+    // Each answer comes in a later turn than the one before.
+    for _ in 0..10 {
+        let (answer, answered) = oneshot::channel();
+        running.shard.send(ShardMessage::Stats(answer)).expect("the shard is there");
+        answered.blocking_recv().expect("it answers");
+    }
+    let mut is_drained = || {
+        let mut messages = std::iter::from_fn(|| running.control.try_recv().ok());
+        messages.any(|message| matches!(message, ControlMessage::Drained { .. }))
+    };
+    assert!(!is_drained());
+    running.loads[0].fetch_sub(1, Ordering::Relaxed);
+    eventually("the drain ends", is_drained);
 }

@@ -178,6 +178,41 @@ fn a_client_with_a_missing_expired_or_foreign_certificate_gets_an_error() {
 }
 
 #[test]
+fn a_connection_ends_with_close_notify_whatever_closes_it() {
+    let secured = Secured::start("", "");
+    let connect = || {
+        let mut client = secured.connect(None);
+        assert_eq!(client.ask(&["PING"], 7), b"+PONG\r\n");
+        client
+    };
+    // Without close_notify, the read fails with an unexpected end.
+    let ends = |mut client: Encrypted, how: &str| {
+        client.0.read_to_end(&mut Vec::new()).unwrap_or_else(|error| panic!("{how}: {error}"));
+    };
+    let killed = connect();
+    assert!(secured.cluster.client().run("CLIENT KILL TYPE normal").integer() > 0);
+    ends(killed, "CLIENT KILL");
+    let mut done = connect();
+    done.0.conn.send_close_notify();
+    done.0.flush().expect("it is sent");
+    ends(done, "the client's own close_notify");
+    let idle = connect();
+    assert_eq!(secured.cluster.client().run("CONFIG SET session_recv_timeout 1s").error(), None);
+    ends(idle, "session_recv_timeout");
+}
+
+#[test]
+fn a_proxy_that_stops_sends_close_notify_also_if_it_does_not_wait_for_its_clients() {
+    for timeout in ["30s", "1ms"] {
+        let mut secured = Secured::start(&format!("shutdown_timeout = {timeout:?}"), "");
+        let mut client = secured.connect(None);
+        assert_eq!(client.ask(&["PING"], 7), b"+PONG\r\n");
+        secured.cluster.proxy().process().terminate();
+        client.0.read_to_end(&mut Vec::new()).unwrap_or_else(|error| panic!("{timeout}: {error}"));
+    }
+}
+
+#[test]
 fn a_renewed_certificate_is_shown_without_a_restart() {
     let secured = Secured::start("", "");
     let shown = || {

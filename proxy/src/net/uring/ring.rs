@@ -3,7 +3,7 @@
 use super::StableBytes;
 use super::buffers::{Buffers, GROUP};
 use crate::net::{ACCEPTS_MAX, Event, Token};
-use io_uring::types::{Fd, SubmitArgs, Timespec};
+use io_uring::types::{CancelBuilder, Fd, SubmitArgs, Timespec};
 use io_uring::{IoUring, cqueue, opcode, squeue};
 use rustix::net::SendFlags;
 use slab::Slab;
@@ -117,7 +117,7 @@ impl<B: StableBytes> Drop for Ring<B> {
     fn drop(&mut self) {
         // Closing a ring cancels its operations only some time later, and their memory must outlive
         // them. If the kernel cannot cancel them now, the memory is never freed.
-        let all = io_uring::types::CancelBuilder::any();
+        let all = CancelBuilder::any();
         let idle = self.wake.is_none() && self.sockets.is_empty();
         if idle || self.ring.submitter().register_sync_cancel(None, all).is_ok() {
             return;
@@ -181,14 +181,20 @@ impl<B: StableBytes> Ring<B> {
     pub fn stop_listening(&mut self) {
         for place in 0..self.listeners.len() {
             let Some(fd) = self.listeners[place].fd.take() else { continue };
-            for _ in 0..self.listeners[place].accepts {
-                self.cancel(Op::Accept.data(place as Token));
-            }
+            // One request for all: separate ones would each find the same accept.
+            let accepts = CancelBuilder::user_data(Op::Accept.data(place as Token)).all();
+            self.push(opcode::AsyncCancel2::new(accepts).build().user_data(Op::Cancel.data(0)));
             // Queued accepts name the descriptor, so it stays open until the kernel has them. If
             // this fails, the next turn's submission reports the error.
             let _ = self.ring.submit();
             drop(fd);
         }
+    }
+
+    /// Whether an [`Event::Accepted`] may still follow.
+    #[must_use]
+    pub fn may_accept(&self) -> bool {
+        self.listeners.iter().any(|listener| listener.fd.is_some() || listener.accepts > 0)
     }
 
     /// Watches an eventfd. Each write to it causes one [`Event::Woken`] or more.
