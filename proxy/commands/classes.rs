@@ -12,13 +12,16 @@ pub(crate) const FORWARDED: &[&str] = &[
     "object|encoding object|freq object|idletime object|refcount memory|usage",
     "append decr decrby get getdel getex getrange getset incr incrby incrbyfloat lcs msetnx psetex",
     "set setex setnx setrange strlen substr",
+    "delex delifeq digest increx msetex",
+    "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget",
+    "armset arnext arop arring arscan arseek arset",
     "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
     "hdel hexists hget hgetall hincrby hincrbyfloat hkeys hlen hmget hmset hrandfield hscan hset",
     "hsetnx hstrlen hvals",
     "hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl \
      hsetex",
     "httl",
-    "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrem vsetattr vsim",
+    "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim",
     "lindex linsert llen lmove lmpop lpop lpos lpush lpushx lrange lrem lset ltrim rpop rpoplpush",
     "rpush rpushx",
     "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove",
@@ -31,6 +34,7 @@ pub(crate) const FORWARDED: &[&str] = &[
     "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro",
     "geosearch geosearchstore",
     "xack xadd xautoclaim xclaim xdel xlen xpending xrange xrevrange xsetid xtrim",
+    "xackdel xcfgset xdelex xidmprecord xnack",
     "xgroup|create xgroup|createconsumer xgroup|delconsumer xgroup|destroy xgroup|setid",
     "xinfo|consumers xinfo|groups xinfo|stream",
     "eval eval_ro evalsha evalsha_ro fcall fcall_ro",
@@ -301,11 +305,12 @@ pub(crate) const DIFFERENCES: &[(&str, &str)] = &[
          already waits",
     ),
     ("lmpop zmpop", "keys on any servers"),
+    ("msetex", "not atomic across groups; with NX or XX, all keys on one server"),
     ("xread xreadgroup", "keys on any servers; each server answers for its own streams"),
     (
         "sunion sinter sdiff sintercard sunionstore sinterstore sdiffstore zunion zinter zdiff \
          zintercard zunionstore zinterstore zdiffstore zrangestore geosearchstore bitop pfcount \
-         pfmerge lcs copy",
+         pfmerge lcs copy georadius georadiusbymember",
         "keys on any servers; it runs on one of them, which gets at most 16 MB of values from the \
          others",
     ),
@@ -315,10 +320,6 @@ pub(crate) const DIFFERENCES: &[(&str, &str)] = &[
          lost",
     ),
 ];
-
-/// Forwarded commands that accept more arguments on newer servers: the arity for all versions. A
-/// server refuses options that it does not know.
-pub(crate) const WIDENED: &[(&str, i64)] = &[("zrank", -3), ("zrevrank", -3)];
 
 /// Not supported yet, and why.
 pub(crate) const UNSUPPORTED: &[(&str, &str)] = &[
@@ -336,7 +337,8 @@ pub(crate) const UNSUPPORTED: &[(&str, &str)] = &[
         "it is about the client of a server, which is the proxy here",
     ),
     (
-        "commandlog|get commandlog|len commandlog|reset",
+        "commandlog|get commandlog|len commandlog|reset hotkeys|get hotkeys|reset hotkeys|start \
+         hotkeys|stop",
         "it asks a single server: use CODIS.SERVER host:port, or connect to that server",
     ),
     (
@@ -346,7 +348,9 @@ pub(crate) const UNSUPPORTED: &[(&str, &str)] = &[
          cluster|getkeysinslot cluster|info cluster|keyslot cluster|links cluster|meet \
          cluster|myid cluster|myshardid cluster|nodes cluster|replicas cluster|replicate \
          cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|shards \
-         cluster|slaves cluster|slot-stats cluster|slots",
+         cluster|slaves cluster|slot-stats cluster|slots cluster|cancelslotmigrations \
+         cluster|flushslot cluster|getslotmigrations cluster|migrateslots cluster|migration \
+         cluster|syncslots clusterscan trimslots",
         "only nodes of a Redis Cluster support it",
     ),
     (

@@ -41,13 +41,6 @@ impl Fact {
     }
 }
 
-/// The server's version.
-pub(crate) fn version<S: Read + Write>(client: &mut Client<S>) -> io::Result<String> {
-    let info = client.ask(&["INFO", "server"])?;
-    let line = codis_conventions::info::field(info.text(), "redis_version");
-    line.map(str::to_owned).ok_or_else(|| io::Error::other("INFO names no redis_version"))
-}
-
 /// Every command of the server. RESP3 is used because its replies have more details than RESP2.
 pub(crate) fn gather<S: Read + Write>(client: &mut Client<S>) -> io::Result<Vec<Fact>> {
     let mut facts = Vec::new();

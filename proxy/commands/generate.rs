@@ -1,7 +1,7 @@
 //! Merges the server's facts with the proxy's classes and writes the generated files.
 
 use crate::classes::{
-    BLOCKING, DIFFERENCES, FAN_OUT, FORWARDED, LOCAL, PUBLISHED, SPLIT, UNSUPPORTED, WIDENED,
+    BLOCKING, DIFFERENCES, FAN_OUT, FORWARDED, LOCAL, PUBLISHED, SPLIT, UNSUPPORTED,
 };
 use crate::facts::Fact;
 use crate::hash;
@@ -41,20 +41,16 @@ impl Class {
 /// A command with its class.
 pub(crate) type Row = (Fact, Class);
 
-/// Generates all files. `version` is that of the first server, and `names` has the names of all
-/// servers. An error names a command that is unclassified or classified in contradictory ways.
-pub(crate) fn generate(version: &str, names: &str, facts: Vec<Fact>) -> Result<Output, String> {
+/// Generates all files. `names` has the names of the servers. An error names a command that is
+/// unclassified or classified in contradictory ways.
+pub(crate) fn generate(names: &str, facts: Vec<Fact>) -> Result<Output, String> {
     let rows = classify(facts)?;
     let mut entries = Vec::new();
     for (fact, _) in &rows {
         let help = fact.help.clone().unwrap_or(Value::Null);
         Value::Array(vec![fact.info.clone(), fact.docs.clone(), help]).encode(&mut entries);
     }
-    Ok(Output {
-        table: table(version, names, &rows)?,
-        entries,
-        page: crate::page::page(names, &rows),
-    })
+    Ok(Output { table: table(names, &rows)?, entries, page: crate::page::page(names, &rows) })
 }
 
 /// Gives each command its class.
@@ -155,15 +151,14 @@ fn shape(spec: &Value) -> Vec<String> {
 }
 
 /// `table.rs`
-fn table(version: &str, names: &str, rows: &[Row]) -> Result<String, String> {
+fn table(names: &str, rows: &[Row]) -> Result<String, String> {
     let mut out = format!(
         "//! The commands of Redis and the proxy's own. Generated, do not edit:\n//! `cargo run -p \
          codis-proxy --example gen_commands -- HOST:PORT ...` asks servers and merges\n//! their \
          answers with `proxy/commands/classes.rs`.\n\nuse super::{{\n    Begin as B, \
          Command, CommandId, FanOut, Find as W, Flags as F, KeyFlags as K, KeySpec, Local, \
-         Route, Split,\n}};\n\n/// The version of the server that the table was generated \
-         from.\npub const REDIS_VERSION: &str = \"{version}\";\n\n/// That server, and those that \
-         added newer commands.\npub const SERVERS: &str = \"{names}\";\n\n"
+         Route, Split,\n}};\n\n/// The servers that the table was generated from. The first one \
+         describes the commands that both have.\npub const SERVERS: &str = \"{names}\";\n\n"
     );
     let names: Vec<&[u8]> = top_level(rows).map(str::as_bytes).collect();
     let multiplier = multiplier(&names)?;
@@ -193,13 +188,12 @@ fn table(version: &str, names: &str, rows: &[Row]) -> Result<String, String> {
     for (fact, class) in rows {
         let list = fact.specs().iter().map(spec).collect::<Result<Vec<_>, _>>()?.join("\n");
         let specs = lists.get(&list).map_or("&[]".to_owned(), |number| format!("&SPECS_{number}"));
-        let widened = WIDENED.iter().find(|(name, _)| *name == fact.name);
         let _ = writeln!(
             out,
             "    Command {{ name: {:?}, arity: {}, flags: F::of(&[{}]), route: {}, specs: {specs}, \
              subcommands: {}, why: {:?} }},",
             fact.name,
-            widened.map_or(fact.arity(), |(_, arity)| *arity),
+            fact.arity(),
             constants("F", &fact.flags()),
             class.route,
             fact.subcommands,

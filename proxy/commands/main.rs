@@ -12,7 +12,7 @@ mod hash;
 mod page;
 mod server;
 
-use codis_proxy::command::{REDIS_VERSION, SERVERS};
+use codis_proxy::command::SERVERS;
 use std::io::{self, Write};
 use std::net::TcpStream;
 use std::path::Path;
@@ -22,10 +22,9 @@ fn main() -> io::Result<()> {
     let mut addresses = std::env::args().skip(1);
     let Some(address) = addresses.next() else {
         let facts = facts::checked_in(&std::fs::read(command.join("commands.resp"))?)?;
-        return write(&command, REDIS_VERSION, SERVERS, facts::with_added(facts));
+        return write(&command, SERVERS, facts::with_added(facts));
     };
     let mut client = server::Client::new(TcpStream::connect(&address)?);
-    let version = facts::version(&mut client)?;
     let mut names = vec![name(&mut client)?];
     let mut known = facts::gather(&mut client)?;
     for address in addresses {
@@ -33,25 +32,26 @@ fn main() -> io::Result<()> {
         names.push(name(&mut client)?);
         facts::merge(&mut known, facts::gather(&mut client)?);
     }
-    write(&command, &version, &names.join(", "), facts::with_added(known))
+    write(&command, &names.join(", "), facts::with_added(known))
 }
 
 /// Writes all files.
-fn write(command: &Path, version: &str, names: &str, facts: Vec<facts::Fact>) -> io::Result<()> {
-    let output = generate::generate(version, names, facts).map_err(io::Error::other)?;
+fn write(command: &Path, names: &str, facts: Vec<facts::Fact>) -> io::Result<()> {
+    let output = generate::generate(names, facts).map_err(io::Error::other)?;
     std::fs::write(command.join("table.rs"), output.table)?;
     std::fs::write(command.join("commands.resp"), output.entries)?;
-    std::fs::write(command.join("../../docs/reference/commands.md"), output.page)?;
+    std::fs::write(command.join("../../../docs/reference/commands.md"), output.page)?;
     writeln!(io::stdout(), "written from {names}")
 }
 
-/// The server's name and version, such as `Valkey 8.1.1`. Valkey also reports the Redis version
+/// The server's name and version, such as `Valkey 9.1.0`. Valkey also reports the Redis version
 /// that it is compatible with.
 fn name(client: &mut server::Client<TcpStream>) -> io::Result<String> {
     let info = client.ask(&["INFO", "server"])?;
-    let valkey = codis_conventions::info::field(info.text(), "valkey_version");
-    match valkey {
-        Some(version) => Ok(format!("Valkey {version}")),
-        None => Ok(format!("Redis {}", facts::version(client)?)),
-    }
+    let named = |(name, field)| {
+        Some(format!("{name} {}", codis_conventions::info::field(info.text(), field)?))
+    };
+    let found =
+        [("Valkey", "valkey_version"), ("Redis", "redis_version")].into_iter().find_map(named);
+    found.ok_or_else(|| io::Error::other("INFO names no redis_version"))
 }

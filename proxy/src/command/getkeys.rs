@@ -55,31 +55,35 @@ pub fn key_accesses(id: CommandId, request: &Request<'_>) -> Vec<KeyUse> {
 /// right.
 fn variable(id: CommandId, request: &Request<'_>) -> Option<KeyFlags> {
     use KeyFlags as K;
-    let read = match id {
-        ids::SET => {
-            let has_get = (3..request.len()).any(|i| is_option(request.arg(i), b"get"));
-            return Some(if has_get {
-                K::of(&[K::RW, K::ACCESS, K::UPDATE])
-            } else {
-                K::of(&[K::OW, K::UPDATE])
-            });
-        }
-        ids::BITFIELD => bitfield_only_reads(request),
-        _ => return None,
+    let has = |from: usize, words: &[&str]| {
+        let is = |at: usize| words.iter().any(|word| is_option(request.arg(at), word.as_bytes()));
+        (from..request.len()).any(is)
     };
-    Some(if read { K::of(&[K::RO, K::ACCESS]) } else { K::of(&[K::RW, K::ACCESS, K::UPDATE]) })
+    let conditions = ["ifeq", "ifne", "ifdeq", "ifdne"];
+    Some(match id {
+        ids::SET if has(3, &["get"]) => K::RW | K::ACCESS | K::UPDATE,
+        ids::SET if has(3, &conditions) => K::RW | K::UPDATE,
+        ids::SET => K::OW | K::UPDATE,
+        ids::DELEX if has(2, &conditions) => K::RW | K::DELETE,
+        ids::DELEX => K::RM | K::DELETE,
+        ids::BITFIELD if bitfield_only_reads(request) => K::RO | K::ACCESS,
+        ids::BITFIELD => K::RW | K::ACCESS | K::UPDATE,
+        _ => return None,
+    })
 }
 
-/// Whether a BITFIELD has only GET operations.
+/// Whether a BITFIELD has only GET and OVERFLOW operations.
 fn bitfield_only_reads(request: &Request<'_>) -> bool {
     let mut i = 2;
     while i < request.len() {
-        if !is_option(request.arg(i), b"get") || i + 2 >= request.len() {
-            return false;
-        }
-        i += 3;
+        let is = |word: &[u8]| is_option(request.arg(i), word);
+        i += match () {
+            () if is(b"get") => 3,
+            () if is(b"overflow") => 2,
+            () => return false,
+        };
     }
-    true
+    i == request.len()
 }
 
 /// The keys found by the command's own function after a key spec has failed.
@@ -93,11 +97,13 @@ fn lenient(id: CommandId, request: &Request<'_>) -> Vec<KeyUse> {
     match id {
         ids::SORT => with_store(K::of(&[K::RO, K::ACCESS]), sort_store(request, 0)),
         ids::SORT_RO => with_store(K::of(&[K::RO, K::ACCESS]), None),
+        ids::PFMERGE => with_store(K::of(&[K::RW, K::ACCESS, K::INSERT]), None),
         ids::MIGRATE => {
             let mut keys = Vec::new();
             migrate(request, &mut keys);
             keys.into_iter().map(|at| (at, K::of(&[K::RW, K::ACCESS, K::DELETE]))).collect()
         }
+        ids::MSETEX => Vec::new(),
         ids::XREAD | ids::XREADGROUP => lenient_streams(request),
         _ => lenient_numkeys(id, request),
     }

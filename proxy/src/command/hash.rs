@@ -3,8 +3,8 @@
 //! This is used by the lookup. The generator of the table also uses it to search for a multiplier
 //! without collisions.
 
-/// The number of buckets. It is large enough to find a multiplier without collisions for some 250
-/// names within a few thousand attempts.
+/// The number of buckets. It is large enough to find a multiplier without collisions for some 300
+/// names within a million attempts.
 pub(crate) const BUCKETS: usize = 4096;
 
 /// The longest name, in bytes.

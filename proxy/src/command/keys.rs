@@ -4,6 +4,7 @@
 //! because the specifications miss keys (SORT ... STORE, MIGRATE) or can be misled. For example, a
 //! consumer group may be called `streams`, and only one of two STORE options counts.
 
+use super::split::msetex_pairs;
 use super::{Begin, CommandId, Find, KeySpec, ids, is_option};
 use crate::resp::Request;
 use thiserror::Error;
@@ -80,6 +81,10 @@ pub fn keys(id: CommandId, request: &Request<'_>, out: &mut Vec<u32>) -> Result<
             out.extend(georadius_store(request, 5));
         }
         ids::MIGRATE => migrate(request, out),
+        // Redis and Valkey have different errors for a wrong number of keys, so a server gets it.
+        ids::MSETEX => {
+            out.extend(msetex_pairs(request).unwrap_or(2..3).step_by(2).map(|at| at as u32));
+        }
         ids::LMPOP | ids::ZMPOP | ids::BLMPOP | ids::BZMPOP => {
             by_specs(id, request, out)?;
             // The word for the end to pop from comes after the keys.

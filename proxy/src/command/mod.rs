@@ -12,6 +12,7 @@
 //! - The command's [`Route`] says what to do with it.
 //! - [`refusal`] refuses arguments that cannot be served (never for [`Route::Key`]).
 //! - [`keys`] finds the keys for [`Route::Keys`] and [`Route::Split`].
+//! - [`Splittable`] says whether servers can each run the request for their own keys.
 //! - [`reply`] answers COMMAND and HELP.
 
 mod entries;
@@ -26,6 +27,7 @@ mod modules;
 mod refusal;
 mod reply;
 mod sort;
+mod split;
 #[rustfmt::skip]
 mod table;
 
@@ -41,7 +43,11 @@ pub use lookup::{by_full_name as lookup_full_name, lookup, resolve};
 pub use refusal::{copies_to, crossslot, crossslot_of_move, database, refusal};
 pub use reply::{CATEGORIES, in_category, is_in_category, reply};
 pub use sort::{By, Pattern, Sort, sort_patterns};
-pub use table::{COMMANDS, REDIS_VERSION, SERVERS, ids};
+pub use split::{Split, Splittable};
+pub use table::{COMMANDS, SERVERS, ids};
+
+/// The version of Redis whose error texts the proxy uses.
+pub const REDIS_VERSION: &str = "7.0.15";
 
 /// Whether a server takes an argument for the option `name`. Redis compares options as C strings,
 /// so it ignores case, and everything from the first zero byte on. If the proxy disagreed, it would
@@ -130,36 +136,6 @@ pub enum Route {
     Unsupported,
     /// To the master of the slot of the channel at argument 1.
     Publish,
-}
-
-/// How to combine the replies to the parts of a split command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Split {
-    /// Values in the order of the keys.
-    Mget,
-    /// Alternating keys and values; replies `OK`.
-    Mset,
-    /// The sum of the integers.
-    Sum,
-}
-
-impl Split {
-    /// The number of arguments per key, including the key.
-    #[inline]
-    #[must_use]
-    pub const fn stride(self) -> usize {
-        match self {
-            Self::Mset => 2,
-            Self::Mget | Self::Sum => 1,
-        }
-    }
-
-    /// Whether a request has all arguments for each of its keys.
-    #[inline]
-    #[must_use]
-    pub fn fits(self, request: &crate::resp::Request<'_>) -> bool {
-        (request.len() - 1).is_multiple_of(self.stride())
-    }
 }
 
 /// The commands that the proxy answers itself.

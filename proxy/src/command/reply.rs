@@ -138,7 +138,7 @@ fn list(request: &Request<'_>, out: &mut Vec<u8>) {
 }
 
 /// The ACL categories, in Redis's order.
-pub const CATEGORIES: [&str; 21] = [
+pub const CATEGORIES: [&str; 22] = [
     "keyspace",
     "read",
     "write",
@@ -147,6 +147,7 @@ pub const CATEGORIES: [&str; 21] = [
     "list",
     "hash",
     "string",
+    "array",
     "bitmap",
     "hyperloglog",
     "geo",

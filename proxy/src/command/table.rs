@@ -6,14 +6,11 @@ use super::{
     Begin as B, Command, CommandId, FanOut, Find as W, Flags as F, KeyFlags as K, KeySpec, Local, Route, Split,
 };
 
-/// The version of the server that the table was generated from.
-pub const REDIS_VERSION: &str = "7.0.15";
-
-/// That server, and those that added newer commands.
-pub const SERVERS: &str = "Redis 7.0.15, Redis 8.0.2, Valkey 8.1.1";
+/// The servers that the table was generated from. The first one describes the commands that both have.
+pub const SERVERS: &str = "Redis 8.8.0, Valkey 9.1.0";
 
 /// With this multiplier, each name in the table has its own bucket.
-pub(super) const MULTIPLIER: u64 = 0x3d395670917de15b;
+pub(super) const MULTIPLIER: u64 = 0x3af1e9d3236c5b2f;
 
 static SPECS_0: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::INSERT]) },
@@ -22,164 +19,172 @@ static SPECS_1: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
 ];
 static SPECS_2: [KeySpec; 1] = [
+    KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::DELETE]) },
+];
+static SPECS_3: [KeySpec; 1] = [
+    KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::UPDATE]) },
+];
+static SPECS_4: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::ACCESS, K::UPDATE, K::VARIABLE_FLAGS]) },
 ];
-static SPECS_3: [KeySpec; 2] = [
+static SPECS_5: [KeySpec; 2] = [
     KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::OW, K::UPDATE]) },
     KeySpec { begin: B::Index(3), find: W::Range { last: -1, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
 ];
-static SPECS_4: [KeySpec; 2] = [
+static SPECS_6: [KeySpec; 2] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::ACCESS, K::DELETE]) },
     KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::INSERT]) },
 ];
-static SPECS_5: [KeySpec; 1] = [
+static SPECS_7: [KeySpec; 1] = [
     KeySpec { begin: B::Index(2), find: W::Numkeys { at: 0, first: 1, step: 1 }, flags: K::of(&[K::RW, K::ACCESS, K::DELETE]) },
 ];
-static SPECS_6: [KeySpec; 1] = [
+static SPECS_8: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: -2, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::ACCESS, K::DELETE]) },
 ];
-static SPECS_7: [KeySpec; 2] = [
+static SPECS_9: [KeySpec; 1] = [
+    KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::NOT_KEY]) },
+];
+static SPECS_10: [KeySpec; 2] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
     KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::OW, K::UPDATE]) },
 ];
-static SPECS_8: [KeySpec; 1] = [
+static SPECS_11: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::ACCESS, K::UPDATE]) },
 ];
-static SPECS_9: [KeySpec; 1] = [
+static SPECS_12: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: -1, step: 1, limit: 0 }, flags: K::of(&[K::RM, K::DELETE]) },
 ];
-static SPECS_10: [KeySpec; 1] = [
+static SPECS_13: [KeySpec; 1] = [
+    KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::DELETE, K::VARIABLE_FLAGS]) },
+];
+static SPECS_14: [KeySpec; 1] = [
+    KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RM, K::DELETE]) },
+];
+static SPECS_15: [KeySpec; 1] = [
     KeySpec { begin: B::Index(2), find: W::Numkeys { at: 0, first: 1, step: 1 }, flags: K::of(&[K::RW, K::ACCESS, K::UPDATE]) },
 ];
-static SPECS_11: [KeySpec; 1] = [
+static SPECS_16: [KeySpec; 1] = [
     KeySpec { begin: B::Index(2), find: W::Numkeys { at: 0, first: 1, step: 1 }, flags: K::of(&[K::RO, K::ACCESS]) },
 ];
-static SPECS_12: [KeySpec; 1] = [
+static SPECS_17: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: -1, step: 1, limit: 0 }, flags: K::of(&[K::RO]) },
 ];
-static SPECS_13: [KeySpec; 1] = [
-    KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::UPDATE]) },
-];
-static SPECS_14: [KeySpec; 3] = [
+static SPECS_18: [KeySpec; 3] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
     KeySpec { begin: B::Keyword { word: b"STORE", from: 6 }, find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::OW, K::UPDATE]) },
     KeySpec { begin: B::Keyword { word: b"STOREDIST", from: 6 }, find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::OW, K::UPDATE]) },
 ];
-static SPECS_15: [KeySpec; 3] = [
+static SPECS_19: [KeySpec; 3] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
     KeySpec { begin: B::Keyword { word: b"STORE", from: 5 }, find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::OW, K::UPDATE]) },
     KeySpec { begin: B::Keyword { word: b"STOREDIST", from: 5 }, find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::OW, K::UPDATE]) },
 ];
-static SPECS_16: [KeySpec; 2] = [
+static SPECS_20: [KeySpec; 2] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::OW, K::UPDATE]) },
     KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
 ];
-static SPECS_17: [KeySpec; 1] = [
+static SPECS_21: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::ACCESS, K::DELETE]) },
 ];
-static SPECS_18: [KeySpec; 1] = [
-    KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::DELETE]) },
-];
-static SPECS_19: [KeySpec; 1] = [
+static SPECS_22: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RO]) },
 ];
-static SPECS_20: [KeySpec; 1] = [
+static SPECS_23: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 1, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
 ];
-static SPECS_21: [KeySpec; 1] = [
+static SPECS_24: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Numkeys { at: 0, first: 1, step: 1 }, flags: K::of(&[K::RW, K::ACCESS, K::DELETE]) },
 ];
-static SPECS_22: [KeySpec; 1] = [
+static SPECS_25: [KeySpec; 1] = [
     KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RO]) },
 ];
-static SPECS_23: [KeySpec; 1] = [
+static SPECS_26: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: -1, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
 ];
-static SPECS_24: [KeySpec; 2] = [
+static SPECS_27: [KeySpec; 2] = [
     KeySpec { begin: B::Index(3), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::ACCESS, K::DELETE]) },
     KeySpec { begin: B::Keyword { word: b"KEYS", from: -2 }, find: W::Range { last: -1, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::ACCESS, K::DELETE, K::INCOMPLETE]) },
 ];
-static SPECS_25: [KeySpec; 1] = [
+static SPECS_28: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: -1, step: 2, limit: 0 }, flags: K::of(&[K::OW, K::UPDATE]) },
 ];
-static SPECS_26: [KeySpec; 1] = [
+static SPECS_29: [KeySpec; 1] = [
+    KeySpec { begin: B::Index(1), find: W::Numkeys { at: 0, first: 1, step: 2 }, flags: K::of(&[K::OW, K::UPDATE]) },
+];
+static SPECS_30: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: -1, step: 2, limit: 0 }, flags: K::of(&[K::OW, K::INSERT]) },
 ];
-static SPECS_27: [KeySpec; 1] = [
+static SPECS_31: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: -1, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::ACCESS]) },
 ];
-static SPECS_28: [KeySpec; 1] = [
+static SPECS_32: [KeySpec; 1] = [
     KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::ACCESS]) },
 ];
-static SPECS_29: [KeySpec; 2] = [
+static SPECS_33: [KeySpec; 2] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::ACCESS, K::INSERT]) },
     KeySpec { begin: B::Index(2), find: W::Range { last: -1, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
 ];
-static SPECS_30: [KeySpec; 1] = [
+static SPECS_34: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::OW, K::UPDATE]) },
 ];
-static SPECS_31: [KeySpec; 2] = [
+static SPECS_35: [KeySpec; 2] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::ACCESS, K::DELETE]) },
     KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::OW, K::UPDATE]) },
 ];
-static SPECS_32: [KeySpec; 2] = [
+static SPECS_36: [KeySpec; 2] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::ACCESS, K::DELETE]) },
     KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::OW, K::INSERT]) },
 ];
-static SPECS_33: [KeySpec; 2] = [
+static SPECS_37: [KeySpec; 2] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::OW, K::UPDATE]) },
     KeySpec { begin: B::Index(2), find: W::Range { last: -1, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
 ];
-static SPECS_34: [KeySpec; 1] = [
+static SPECS_38: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::OW, K::INSERT]) },
 ];
-static SPECS_35: [KeySpec; 1] = [
+static SPECS_39: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Numkeys { at: 0, first: 1, step: 1 }, flags: K::of(&[K::RO, K::ACCESS]) },
 ];
-static SPECS_36: [KeySpec; 2] = [
-    KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::UPDATE]) },
-    KeySpec { begin: B::Index(2), find: W::Range { last: -1, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
-];
-static SPECS_37: [KeySpec; 3] = [
+static SPECS_40: [KeySpec; 3] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
     KeySpec { begin: B::Unknown, find: W::Unknown, flags: K::of(&[K::RO, K::ACCESS]) },
     KeySpec { begin: B::Unknown, find: W::Unknown, flags: K::of(&[K::OW, K::UPDATE]) },
 ];
-static SPECS_38: [KeySpec; 2] = [
+static SPECS_41: [KeySpec; 2] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
     KeySpec { begin: B::Unknown, find: W::Unknown, flags: K::of(&[K::RO, K::ACCESS]) },
 ];
-static SPECS_39: [KeySpec; 1] = [
-    KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::NOT_KEY]) },
-];
-static SPECS_40: [KeySpec; 1] = [
+static SPECS_42: [KeySpec; 1] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: -1, step: 1, limit: 0 }, flags: K::of(&[K::NOT_KEY]) },
 ];
-static SPECS_41: [KeySpec; 1] = [
-    KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::INSERT]) },
-];
-static SPECS_42: [KeySpec; 1] = [
-    KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::DELETE]) },
-];
 static SPECS_43: [KeySpec; 1] = [
-    KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::UPDATE]) },
+    KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::UPDATE, K::DELETE]) },
 ];
 static SPECS_44: [KeySpec; 1] = [
-    KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
+    KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::INSERT]) },
 ];
 static SPECS_45: [KeySpec; 1] = [
-    KeySpec { begin: B::Keyword { word: b"STREAMS", from: 1 }, find: W::Range { last: -1, step: 1, limit: 2 }, flags: K::of(&[K::RO, K::ACCESS]) },
+    KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::DELETE]) },
 ];
 static SPECS_46: [KeySpec; 1] = [
+    KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RW, K::UPDATE]) },
+];
+static SPECS_47: [KeySpec; 1] = [
+    KeySpec { begin: B::Index(2), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::RO, K::ACCESS]) },
+];
+static SPECS_48: [KeySpec; 1] = [
+    KeySpec { begin: B::Keyword { word: b"STREAMS", from: 1 }, find: W::Range { last: -1, step: 1, limit: 2 }, flags: K::of(&[K::RO, K::ACCESS]) },
+];
+static SPECS_49: [KeySpec; 1] = [
     KeySpec { begin: B::Keyword { word: b"STREAMS", from: 4 }, find: W::Range { last: -1, step: 1, limit: 2 }, flags: K::of(&[K::RO, K::ACCESS]) },
 ];
-static SPECS_47: [KeySpec; 2] = [
+static SPECS_50: [KeySpec; 2] = [
     KeySpec { begin: B::Index(1), find: W::Range { last: 0, step: 1, limit: 0 }, flags: K::of(&[K::OW, K::UPDATE]) },
     KeySpec { begin: B::Index(2), find: W::Numkeys { at: 0, first: 1, step: 1 }, flags: K::of(&[K::RO, K::ACCESS]) },
 ];
 
 /// Every command, sorted by name; a container's subcommands follow it.
-pub static COMMANDS: [Command; 407] = [
+pub static COMMANDS: [Command; 450] = [
     Command { name: "acl", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 13, why: "users are defined in the proxy's configuration: see `users`" },
     Command { name: "acl|cat", arity: -2, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::AclCat), specs: &[], subcommands: 0, why: "" },
     Command { name: "acl|deluser", arity: -3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "users are defined in the proxy's configuration: see `users`" },
@@ -195,26 +200,44 @@ pub static COMMANDS: [Command; 407] = [
     Command { name: "acl|users", arity: 2, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::AclUsers), specs: &[], subcommands: 0, why: "" },
     Command { name: "acl|whoami", arity: 2, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::AclWhoAmI), specs: &[], subcommands: 0, why: "" },
     Command { name: "append", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_0, subcommands: 0, why: "" },
+    Command { name: "arcount", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
+    Command { name: "ardel", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
+    Command { name: "ardelrange", arity: -4, flags: F::of(&[F::WRITE]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
+    Command { name: "arget", arity: 3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
+    Command { name: "argetrange", arity: 4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
+    Command { name: "argrep", arity: -6, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
+    Command { name: "arinfo", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
+    Command { name: "arinsert", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "arlastitems", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
+    Command { name: "arlen", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
+    Command { name: "armget", arity: -3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
+    Command { name: "armset", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "arnext", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
+    Command { name: "arop", arity: -5, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
+    Command { name: "arring", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "arscan", arity: -4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
+    Command { name: "arseek", arity: 3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "arset", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
     Command { name: "asking", arity: 1, flags: F::of(&[F::FAST]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "auth", arity: -2, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST, F::NO_AUTH, F::ALLOW_BUSY]), route: Route::Local(Local::Auth), specs: &[], subcommands: 0, why: "" },
     Command { name: "bgrewriteaof", arity: 1, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::NO_ASYNC_LOADING]), route: Route::FanOut(FanOut::Alike), specs: &[], subcommands: 0, why: "" },
     Command { name: "bgsave", arity: -1, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::NO_ASYNC_LOADING]), route: Route::FanOut(FanOut::Alike), specs: &[], subcommands: 0, why: "" },
     Command { name: "bitcount", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "bitfield", arity: -2, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
+    Command { name: "bitfield", arity: -2, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_4, subcommands: 0, why: "" },
     Command { name: "bitfield_ro", arity: -2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "bitop", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "bitop", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_5, subcommands: 0, why: "" },
     Command { name: "bitpos", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "blmove", arity: 6, flags: F::of(&[F::WRITE, F::DENYOOM, F::NOSCRIPT, F::BLOCKING]), route: Route::Blocking, specs: &SPECS_4, subcommands: 0, why: "" },
-    Command { name: "blmpop", arity: -5, flags: F::of(&[F::WRITE, F::BLOCKING, F::MOVABLEKEYS]), route: Route::Blocking, specs: &SPECS_5, subcommands: 0, why: "" },
-    Command { name: "blpop", arity: -3, flags: F::of(&[F::WRITE, F::NOSCRIPT, F::BLOCKING]), route: Route::Blocking, specs: &SPECS_6, subcommands: 0, why: "" },
-    Command { name: "brpop", arity: -3, flags: F::of(&[F::WRITE, F::NOSCRIPT, F::BLOCKING]), route: Route::Blocking, specs: &SPECS_6, subcommands: 0, why: "" },
-    Command { name: "brpoplpush", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM, F::NOSCRIPT, F::BLOCKING]), route: Route::Blocking, specs: &SPECS_4, subcommands: 0, why: "" },
-    Command { name: "bzmpop", arity: -5, flags: F::of(&[F::WRITE, F::BLOCKING, F::MOVABLEKEYS]), route: Route::Blocking, specs: &SPECS_5, subcommands: 0, why: "" },
-    Command { name: "bzpopmax", arity: -3, flags: F::of(&[F::WRITE, F::NOSCRIPT, F::BLOCKING, F::FAST]), route: Route::Blocking, specs: &SPECS_6, subcommands: 0, why: "" },
-    Command { name: "bzpopmin", arity: -3, flags: F::of(&[F::WRITE, F::NOSCRIPT, F::BLOCKING, F::FAST]), route: Route::Blocking, specs: &SPECS_6, subcommands: 0, why: "" },
+    Command { name: "blmove", arity: 6, flags: F::of(&[F::WRITE, F::DENYOOM, F::BLOCKING]), route: Route::Blocking, specs: &SPECS_6, subcommands: 0, why: "" },
+    Command { name: "blmpop", arity: -5, flags: F::of(&[F::WRITE, F::BLOCKING, F::MOVABLEKEYS]), route: Route::Blocking, specs: &SPECS_7, subcommands: 0, why: "" },
+    Command { name: "blpop", arity: -3, flags: F::of(&[F::WRITE, F::BLOCKING]), route: Route::Blocking, specs: &SPECS_8, subcommands: 0, why: "" },
+    Command { name: "brpop", arity: -3, flags: F::of(&[F::WRITE, F::BLOCKING]), route: Route::Blocking, specs: &SPECS_8, subcommands: 0, why: "" },
+    Command { name: "brpoplpush", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM, F::BLOCKING]), route: Route::Blocking, specs: &SPECS_6, subcommands: 0, why: "" },
+    Command { name: "bzmpop", arity: -5, flags: F::of(&[F::WRITE, F::BLOCKING, F::MOVABLEKEYS]), route: Route::Blocking, specs: &SPECS_7, subcommands: 0, why: "" },
+    Command { name: "bzpopmax", arity: -3, flags: F::of(&[F::WRITE, F::BLOCKING, F::FAST]), route: Route::Blocking, specs: &SPECS_8, subcommands: 0, why: "" },
+    Command { name: "bzpopmin", arity: -3, flags: F::of(&[F::WRITE, F::BLOCKING, F::FAST]), route: Route::Blocking, specs: &SPECS_8, subcommands: 0, why: "" },
     Command { name: "client", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 20, why: "" },
     Command { name: "client|caching", arity: 3, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientCaching), specs: &[], subcommands: 0, why: "" },
-    Command { name: "client|capa", arity: -3, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it is about the client of a server, which is the proxy here" },
+    Command { name: "client|capa", arity: -3, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE, F::ALLOW_BUSY]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it is about the client of a server, which is the proxy here" },
     Command { name: "client|getname", arity: 2, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientGetName), specs: &[], subcommands: 0, why: "" },
     Command { name: "client|getredir", arity: 2, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientGetRedir), specs: &[], subcommands: 0, why: "" },
     Command { name: "client|help", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Help), specs: &[], subcommands: 0, why: "" },
@@ -233,42 +256,49 @@ pub static COMMANDS: [Command; 407] = [
     Command { name: "client|trackinginfo", arity: 2, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientTrackingInfo), specs: &[], subcommands: 0, why: "" },
     Command { name: "client|unblock", arity: -3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientUnblock), specs: &[], subcommands: 0, why: "" },
     Command { name: "client|unpause", arity: 2, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientUnpause), specs: &[], subcommands: 0, why: "" },
-    Command { name: "cluster", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 29, why: "" },
+    Command { name: "cluster", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 35, why: "" },
     Command { name: "cluster|addslots", arity: -3, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|addslotsrange", arity: -4, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|bumpepoch", arity: 2, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|count-failure-reports", arity: 3, flags: F::of(&[F::ADMIN, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|cancelslotmigrations", arity: 2, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|count-failure-reports", arity: 3, flags: F::of(&[F::ADMIN, F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|countkeysinslot", arity: 3, flags: F::of(&[F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|delslots", arity: -3, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|delslotsrange", arity: -4, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|failover", arity: -2, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|flushslot", arity: -3, flags: F::of(&[F::WRITE, F::ADMIN, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|flushslots", arity: 2, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|forget", arity: 3, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|getkeysinslot", arity: 4, flags: F::of(&[F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|getslotmigrations", arity: 2, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|help", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Help), specs: &[], subcommands: 0, why: "" },
-    Command { name: "cluster|info", arity: 2, flags: F::of(&[F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|keyslot", arity: 3, flags: F::of(&[F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|links", arity: 2, flags: F::of(&[F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|info", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|keyslot", arity: 3, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|links", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|meet", arity: -4, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|myid", arity: 2, flags: F::of(&[F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|myshardid", arity: 2, flags: F::of(&[F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|nodes", arity: 2, flags: F::of(&[F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|replicas", arity: 3, flags: F::of(&[F::ADMIN, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|migrateslots", arity: -4, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|migration", arity: -4, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|myid", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|myshardid", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|nodes", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|replicas", arity: 3, flags: F::of(&[F::ADMIN, F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|replicate", arity: 3, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|reset", arity: -2, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|saveconfig", arity: 2, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|set-config-epoch", arity: 3, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|setslot", arity: -4, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|shards", arity: 2, flags: F::of(&[F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|slaves", arity: 3, flags: F::of(&[F::ADMIN, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|shards", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|slaves", arity: 3, flags: F::of(&[F::ADMIN, F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|slot-stats", arity: -4, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|slots", arity: 2, flags: F::of(&[F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|slots", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|syncslots", arity: -3, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "clusterscan", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Unsupported, specs: &SPECS_9, subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "codis.server", arity: -3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::FanOut(FanOut::Server), specs: &[], subcommands: 0, why: "" },
     Command { name: "command", arity: -1, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Command), specs: &[], subcommands: 7, why: "" },
     Command { name: "command|count", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::CommandCount), specs: &[], subcommands: 0, why: "" },
     Command { name: "command|docs", arity: -2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::CommandDocs), specs: &[], subcommands: 0, why: "" },
-    Command { name: "command|getkeys", arity: -4, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::CommandGetKeys), specs: &[], subcommands: 0, why: "" },
-    Command { name: "command|getkeysandflags", arity: -4, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::CommandGetKeysAndFlags), specs: &[], subcommands: 0, why: "" },
+    Command { name: "command|getkeys", arity: -3, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::CommandGetKeys), specs: &[], subcommands: 0, why: "" },
+    Command { name: "command|getkeysandflags", arity: -3, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::CommandGetKeysAndFlags), specs: &[], subcommands: 0, why: "" },
     Command { name: "command|help", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Help), specs: &[], subcommands: 0, why: "" },
     Command { name: "command|info", arity: -2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::CommandInfo), specs: &[], subcommands: 0, why: "" },
     Command { name: "command|list", arity: -2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::CommandList), specs: &[], subcommands: 0, why: "" },
@@ -283,27 +313,30 @@ pub static COMMANDS: [Command; 407] = [
     Command { name: "config|resetstat", arity: 2, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ConfigResetStat), specs: &[], subcommands: 0, why: "" },
     Command { name: "config|rewrite", arity: 2, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ConfigRewrite), specs: &[], subcommands: 0, why: "" },
     Command { name: "config|set", arity: -4, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ConfigSet), specs: &[], subcommands: 0, why: "" },
-    Command { name: "copy", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_7, subcommands: 0, why: "" },
+    Command { name: "copy", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_10, subcommands: 0, why: "" },
     Command { name: "dbsize", arity: 1, flags: F::of(&[F::READONLY, F::FAST]), route: Route::FanOut(FanOut::DbSize), specs: &[], subcommands: 0, why: "" },
     Command { name: "debug", arity: -2, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::FanOut(FanOut::Debug), specs: &[], subcommands: 0, why: "" },
-    Command { name: "decr", arity: 2, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "decrby", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "del", arity: -2, flags: F::of(&[F::WRITE]), route: Route::Split(Split::Sum), specs: &SPECS_9, subcommands: 0, why: "" },
+    Command { name: "decr", arity: 2, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "decrby", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "del", arity: -2, flags: F::of(&[F::WRITE]), route: Route::Split(Split::Sum), specs: &SPECS_12, subcommands: 0, why: "" },
+    Command { name: "delex", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
+    Command { name: "delifeq", arity: 3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_14, subcommands: 0, why: "" },
+    Command { name: "digest", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "discard", arity: 1, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST, F::ALLOW_BUSY]), route: Route::Local(Local::Discard), specs: &[], subcommands: 0, why: "" },
     Command { name: "dump", arity: 2, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "echo", arity: 2, flags: F::of(&[F::LOADING, F::STALE, F::FAST]), route: Route::Local(Local::Echo), specs: &[], subcommands: 0, why: "" },
-    Command { name: "eval", arity: -3, flags: F::of(&[F::NOSCRIPT, F::STALE, F::SKIP_MONITOR, F::NO_MANDATORY_KEYS, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_10, subcommands: 0, why: "" },
-    Command { name: "eval_ro", arity: -3, flags: F::of(&[F::READONLY, F::NOSCRIPT, F::STALE, F::SKIP_MONITOR, F::NO_MANDATORY_KEYS, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_11, subcommands: 0, why: "" },
-    Command { name: "evalsha", arity: -3, flags: F::of(&[F::NOSCRIPT, F::STALE, F::SKIP_MONITOR, F::NO_MANDATORY_KEYS, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_10, subcommands: 0, why: "" },
-    Command { name: "evalsha_ro", arity: -3, flags: F::of(&[F::READONLY, F::NOSCRIPT, F::STALE, F::SKIP_MONITOR, F::NO_MANDATORY_KEYS, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "eval", arity: -3, flags: F::of(&[F::NOSCRIPT, F::STALE, F::SKIP_MONITOR, F::NO_MANDATORY_KEYS, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_15, subcommands: 0, why: "" },
+    Command { name: "eval_ro", arity: -3, flags: F::of(&[F::READONLY, F::NOSCRIPT, F::STALE, F::SKIP_MONITOR, F::NO_MANDATORY_KEYS, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_16, subcommands: 0, why: "" },
+    Command { name: "evalsha", arity: -3, flags: F::of(&[F::NOSCRIPT, F::STALE, F::SKIP_MONITOR, F::NO_MANDATORY_KEYS, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_15, subcommands: 0, why: "" },
+    Command { name: "evalsha_ro", arity: -3, flags: F::of(&[F::READONLY, F::NOSCRIPT, F::STALE, F::SKIP_MONITOR, F::NO_MANDATORY_KEYS, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_16, subcommands: 0, why: "" },
     Command { name: "exec", arity: 1, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE, F::SKIP_SLOWLOG]), route: Route::Local(Local::Exec), specs: &[], subcommands: 0, why: "" },
-    Command { name: "exists", arity: -2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Split(Split::Sum), specs: &SPECS_12, subcommands: 0, why: "" },
-    Command { name: "expire", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "expireat", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
+    Command { name: "exists", arity: -2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Split(Split::Sum), specs: &SPECS_17, subcommands: 0, why: "" },
+    Command { name: "expire", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "expireat", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
     Command { name: "expiretime", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "failover", arity: -1, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it administers a single server: connect to that server" },
-    Command { name: "fcall", arity: -3, flags: F::of(&[F::NOSCRIPT, F::STALE, F::SKIP_MONITOR, F::NO_MANDATORY_KEYS, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_10, subcommands: 0, why: "" },
-    Command { name: "fcall_ro", arity: -3, flags: F::of(&[F::READONLY, F::NOSCRIPT, F::STALE, F::SKIP_MONITOR, F::NO_MANDATORY_KEYS, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "fcall", arity: -3, flags: F::of(&[F::NOSCRIPT, F::STALE, F::SKIP_MONITOR, F::NO_MANDATORY_KEYS, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_15, subcommands: 0, why: "" },
+    Command { name: "fcall_ro", arity: -3, flags: F::of(&[F::READONLY, F::NOSCRIPT, F::STALE, F::SKIP_MONITOR, F::NO_MANDATORY_KEYS, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_16, subcommands: 0, why: "" },
     Command { name: "flushall", arity: -1, flags: F::of(&[F::WRITE]), route: Route::FanOut(FanOut::FlushAll), specs: &[], subcommands: 0, why: "" },
     Command { name: "flushdb", arity: -1, flags: F::of(&[F::WRITE]), route: Route::FanOut(FanOut::FlushDb), specs: &[], subcommands: 0, why: "" },
     Command { name: "function", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 9, why: "" },
@@ -316,54 +349,61 @@ pub static COMMANDS: [Command; 407] = [
     Command { name: "function|load", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM, F::NOSCRIPT]), route: Route::FanOut(FanOut::Alike), specs: &[], subcommands: 0, why: "" },
     Command { name: "function|restore", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM, F::NOSCRIPT]), route: Route::FanOut(FanOut::Alike), specs: &[], subcommands: 0, why: "" },
     Command { name: "function|stats", arity: 2, flags: F::of(&[F::NOSCRIPT, F::ALLOW_BUSY]), route: Route::FanOut(FanOut::Running), specs: &[], subcommands: 0, why: "" },
-    Command { name: "geoadd", arity: -5, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
+    Command { name: "geoadd", arity: -5, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
     Command { name: "geodist", arity: -4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "geohash", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "geopos", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "georadius", arity: -6, flags: F::of(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_14, subcommands: 0, why: "" },
+    Command { name: "georadius", arity: -6, flags: F::of(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_18, subcommands: 0, why: "" },
     Command { name: "georadius_ro", arity: -6, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "georadiusbymember", arity: -5, flags: F::of(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_15, subcommands: 0, why: "" },
+    Command { name: "georadiusbymember", arity: -5, flags: F::of(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_19, subcommands: 0, why: "" },
     Command { name: "georadiusbymember_ro", arity: -5, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "geosearch", arity: -7, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "geosearchstore", arity: -8, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_16, subcommands: 0, why: "" },
+    Command { name: "geosearchstore", arity: -8, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_20, subcommands: 0, why: "" },
     Command { name: "get", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "getbit", arity: 3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "getdel", arity: 2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_17, subcommands: 0, why: "" },
-    Command { name: "getex", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
+    Command { name: "getdel", arity: 2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_21, subcommands: 0, why: "" },
+    Command { name: "getex", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
     Command { name: "getrange", arity: 4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "getset", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "hdel", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_18, subcommands: 0, why: "" },
+    Command { name: "getset", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "hdel", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
     Command { name: "hello", arity: -1, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST, F::NO_AUTH, F::ALLOW_BUSY]), route: Route::Local(Local::Hello), specs: &[], subcommands: 0, why: "" },
-    Command { name: "hexists", arity: 3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_19, subcommands: 0, why: "" },
-    Command { name: "hexpire", arity: -6, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "hexpireat", arity: -6, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
+    Command { name: "hexists", arity: 3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_22, subcommands: 0, why: "" },
+    Command { name: "hexpire", arity: -6, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "hexpireat", arity: -6, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
     Command { name: "hexpiretime", arity: -5, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "hget", arity: 3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "hgetall", arity: 2, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "hgetdel", arity: -5, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_17, subcommands: 0, why: "" },
-    Command { name: "hgetex", arity: -5, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "hincrby", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "hincrbyfloat", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
+    Command { name: "hgetdel", arity: -5, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_21, subcommands: 0, why: "" },
+    Command { name: "hgetex", arity: -5, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "hincrby", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "hincrbyfloat", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
     Command { name: "hkeys", arity: 2, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "hlen", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_19, subcommands: 0, why: "" },
+    Command { name: "hlen", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_22, subcommands: 0, why: "" },
     Command { name: "hmget", arity: -3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "hmset", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "hpersist", arity: -5, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "hpexpire", arity: -6, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "hpexpireat", arity: -6, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
+    Command { name: "hmset", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "hotkeys", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 5, why: "" },
+    Command { name: "hotkeys|get", arity: 2, flags: F::of(&[F::ADMIN, F::NOSCRIPT]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it asks a single server: use CODIS.SERVER host:port, or connect to that server" },
+    Command { name: "hotkeys|help", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Help), specs: &[], subcommands: 0, why: "" },
+    Command { name: "hotkeys|reset", arity: 2, flags: F::of(&[F::ADMIN, F::NOSCRIPT]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it asks a single server: use CODIS.SERVER host:port, or connect to that server" },
+    Command { name: "hotkeys|start", arity: -2, flags: F::of(&[F::ADMIN, F::NOSCRIPT]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it asks a single server: use CODIS.SERVER host:port, or connect to that server" },
+    Command { name: "hotkeys|stop", arity: 2, flags: F::of(&[F::ADMIN, F::NOSCRIPT]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it asks a single server: use CODIS.SERVER host:port, or connect to that server" },
+    Command { name: "hpersist", arity: -5, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "hpexpire", arity: -6, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "hpexpireat", arity: -6, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
     Command { name: "hpexpiretime", arity: -5, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "hpttl", arity: -5, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "hrandfield", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "hscan", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "hset", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "hsetex", arity: -6, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
+    Command { name: "hset", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "hsetex", arity: -6, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
     Command { name: "hsetnx", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_0, subcommands: 0, why: "" },
-    Command { name: "hstrlen", arity: 3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_19, subcommands: 0, why: "" },
+    Command { name: "hstrlen", arity: 3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_22, subcommands: 0, why: "" },
     Command { name: "httl", arity: -5, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "hvals", arity: 2, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "incr", arity: 2, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "incrby", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "incrbyfloat", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
+    Command { name: "incr", arity: 2, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "incrby", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "incrbyfloat", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "increx", arity: -2, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
     Command { name: "info", arity: -1, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Info), specs: &[], subcommands: 0, why: "" },
     Command { name: "keys", arity: 2, flags: F::of(&[F::READONLY]), route: Route::FanOut(FanOut::Keys), specs: &[], subcommands: 0, why: "" },
     Command { name: "lastsave", arity: 1, flags: F::of(&[F::LOADING, F::STALE, F::FAST]), route: Route::FanOut(FanOut::Least), specs: &[], subcommands: 0, why: "" },
@@ -375,30 +415,30 @@ pub static COMMANDS: [Command; 407] = [
     Command { name: "latency|history", arity: 3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::FanOut(FanOut::List), specs: &[], subcommands: 0, why: "" },
     Command { name: "latency|latest", arity: 2, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::FanOut(FanOut::List), specs: &[], subcommands: 0, why: "" },
     Command { name: "latency|reset", arity: -2, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::FanOut(FanOut::Sum), specs: &[], subcommands: 0, why: "" },
-    Command { name: "lcs", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_20, subcommands: 0, why: "" },
+    Command { name: "lcs", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_23, subcommands: 0, why: "" },
     Command { name: "lindex", arity: 3, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "linsert", arity: 5, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_0, subcommands: 0, why: "" },
-    Command { name: "llen", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_19, subcommands: 0, why: "" },
-    Command { name: "lmove", arity: 5, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_4, subcommands: 0, why: "" },
-    Command { name: "lmpop", arity: -4, flags: F::of(&[F::WRITE, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_21, subcommands: 0, why: "" },
+    Command { name: "llen", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_22, subcommands: 0, why: "" },
+    Command { name: "lmove", arity: 5, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_6, subcommands: 0, why: "" },
+    Command { name: "lmpop", arity: -4, flags: F::of(&[F::WRITE, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_24, subcommands: 0, why: "" },
     Command { name: "lolwut", arity: -1, flags: F::of(&[F::READONLY, F::FAST]), route: Route::FanOut(FanOut::First), specs: &[], subcommands: 0, why: "" },
-    Command { name: "lpop", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_17, subcommands: 0, why: "" },
+    Command { name: "lpop", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_21, subcommands: 0, why: "" },
     Command { name: "lpos", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "lpush", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_0, subcommands: 0, why: "" },
     Command { name: "lpushx", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_0, subcommands: 0, why: "" },
     Command { name: "lrange", arity: 4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "lrem", arity: 4, flags: F::of(&[F::WRITE]), route: Route::Key, specs: &SPECS_18, subcommands: 0, why: "" },
-    Command { name: "lset", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "ltrim", arity: 4, flags: F::of(&[F::WRITE]), route: Route::Key, specs: &SPECS_18, subcommands: 0, why: "" },
+    Command { name: "lrem", arity: 4, flags: F::of(&[F::WRITE]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
+    Command { name: "lset", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "ltrim", arity: 4, flags: F::of(&[F::WRITE]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
     Command { name: "memory", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 6, why: "" },
     Command { name: "memory|doctor", arity: 2, flags: F::of(&[]), route: Route::FanOut(FanOut::Text), specs: &[], subcommands: 0, why: "" },
     Command { name: "memory|help", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Help), specs: &[], subcommands: 0, why: "" },
     Command { name: "memory|malloc-stats", arity: 2, flags: F::of(&[]), route: Route::FanOut(FanOut::Text), specs: &[], subcommands: 0, why: "" },
     Command { name: "memory|purge", arity: 2, flags: F::of(&[]), route: Route::FanOut(FanOut::Alike), specs: &[], subcommands: 0, why: "" },
     Command { name: "memory|stats", arity: 2, flags: F::of(&[]), route: Route::FanOut(FanOut::Single), specs: &[], subcommands: 0, why: "" },
-    Command { name: "memory|usage", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_22, subcommands: 0, why: "" },
-    Command { name: "mget", arity: -2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Split(Split::Mget), specs: &SPECS_23, subcommands: 0, why: "" },
-    Command { name: "migrate", arity: -6, flags: F::of(&[F::WRITE, F::MOVABLEKEYS]), route: Route::Unsupported, specs: &SPECS_24, subcommands: 0, why: "it administers a single server: connect to that server" },
+    Command { name: "memory|usage", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_25, subcommands: 0, why: "" },
+    Command { name: "mget", arity: -2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Split(Split::Mget), specs: &SPECS_26, subcommands: 0, why: "" },
+    Command { name: "migrate", arity: -6, flags: F::of(&[F::WRITE, F::MOVABLEKEYS]), route: Route::Unsupported, specs: &SPECS_27, subcommands: 0, why: "it administers a single server: connect to that server" },
     Command { name: "module", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 5, why: "" },
     Command { name: "module|help", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Help), specs: &[], subcommands: 0, why: "" },
     Command { name: "module|list", arity: 2, flags: F::of(&[F::ADMIN, F::NOSCRIPT]), route: Route::FanOut(FanOut::First), specs: &[], subcommands: 0, why: "" },
@@ -406,28 +446,29 @@ pub static COMMANDS: [Command; 407] = [
     Command { name: "module|loadex", arity: -3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it administers a single server: connect to that server" },
     Command { name: "module|unload", arity: 3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it administers a single server: connect to that server" },
     Command { name: "monitor", arity: 1, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::Monitor), specs: &[], subcommands: 0, why: "" },
-    Command { name: "move", arity: 3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "mset", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Split(Split::Mset), specs: &SPECS_25, subcommands: 0, why: "" },
-    Command { name: "msetnx", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_26, subcommands: 0, why: "" },
+    Command { name: "move", arity: 3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "mset", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Split(Split::Mset), specs: &SPECS_28, subcommands: 0, why: "" },
+    Command { name: "msetex", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_29, subcommands: 0, why: "" },
+    Command { name: "msetnx", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_30, subcommands: 0, why: "" },
     Command { name: "multi", arity: 1, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST, F::ALLOW_BUSY]), route: Route::Local(Local::Multi), specs: &[], subcommands: 0, why: "" },
     Command { name: "object", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 5, why: "" },
-    Command { name: "object|encoding", arity: 3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_22, subcommands: 0, why: "" },
-    Command { name: "object|freq", arity: 3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_22, subcommands: 0, why: "" },
+    Command { name: "object|encoding", arity: 3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_25, subcommands: 0, why: "" },
+    Command { name: "object|freq", arity: 3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_25, subcommands: 0, why: "" },
     Command { name: "object|help", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Help), specs: &[], subcommands: 0, why: "" },
-    Command { name: "object|idletime", arity: 3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_22, subcommands: 0, why: "" },
-    Command { name: "object|refcount", arity: 3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_22, subcommands: 0, why: "" },
-    Command { name: "persist", arity: 2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "pexpire", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "pexpireat", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
+    Command { name: "object|idletime", arity: 3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_25, subcommands: 0, why: "" },
+    Command { name: "object|refcount", arity: 3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_25, subcommands: 0, why: "" },
+    Command { name: "persist", arity: 2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "pexpire", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "pexpireat", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
     Command { name: "pexpiretime", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "pfadd", arity: -2, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_0, subcommands: 0, why: "" },
-    Command { name: "pfcount", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_27, subcommands: 0, why: "" },
-    Command { name: "pfdebug", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM, F::ADMIN]), route: Route::Unsupported, specs: &SPECS_28, subcommands: 0, why: "it administers a single server: connect to that server" },
-    Command { name: "pfmerge", arity: -2, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_29, subcommands: 0, why: "" },
+    Command { name: "pfcount", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_31, subcommands: 0, why: "" },
+    Command { name: "pfdebug", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM, F::ADMIN]), route: Route::Unsupported, specs: &SPECS_32, subcommands: 0, why: "it administers a single server: connect to that server" },
+    Command { name: "pfmerge", arity: -2, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_33, subcommands: 0, why: "" },
     Command { name: "pfselftest", arity: 1, flags: F::of(&[F::ADMIN]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it administers a single server: connect to that server" },
     Command { name: "ping", arity: -1, flags: F::of(&[F::FAST]), route: Route::Local(Local::Ping), specs: &[], subcommands: 0, why: "" },
-    Command { name: "psetex", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_30, subcommands: 0, why: "" },
-    Command { name: "psubscribe", arity: -2, flags: F::of(&[F::PUBSUB, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::Psubscribe), specs: &[], subcommands: 0, why: "" },
+    Command { name: "psetex", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_34, subcommands: 0, why: "" },
+    Command { name: "psubscribe", arity: -2, flags: F::of(&[F::DENYOOM, F::PUBSUB, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::Psubscribe), specs: &[], subcommands: 0, why: "" },
     Command { name: "psync", arity: -3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::NO_ASYNC_LOADING, F::NO_MULTI]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it administers a single server: connect to that server" },
     Command { name: "pttl", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "publish", arity: 3, flags: F::of(&[F::PUBSUB, F::LOADING, F::STALE, F::FAST]), route: Route::Publish, specs: &[], subcommands: 0, why: "" },
@@ -443,22 +484,22 @@ pub static COMMANDS: [Command; 407] = [
     Command { name: "randomkey", arity: 1, flags: F::of(&[F::READONLY]), route: Route::FanOut(FanOut::RandomKey), specs: &[], subcommands: 0, why: "" },
     Command { name: "readonly", arity: 1, flags: F::of(&[F::LOADING, F::STALE, F::FAST]), route: Route::Local(Local::ReadOnly), specs: &[], subcommands: 0, why: "" },
     Command { name: "readwrite", arity: 1, flags: F::of(&[F::LOADING, F::STALE, F::FAST]), route: Route::Local(Local::ReadWrite), specs: &[], subcommands: 0, why: "" },
-    Command { name: "rename", arity: 3, flags: F::of(&[F::WRITE]), route: Route::Keys, specs: &SPECS_31, subcommands: 0, why: "" },
-    Command { name: "renamenx", arity: 3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Keys, specs: &SPECS_32, subcommands: 0, why: "" },
+    Command { name: "rename", arity: 3, flags: F::of(&[F::WRITE]), route: Route::Keys, specs: &SPECS_35, subcommands: 0, why: "" },
+    Command { name: "renamenx", arity: 3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Keys, specs: &SPECS_36, subcommands: 0, why: "" },
     Command { name: "replconf", arity: -1, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE, F::ALLOW_BUSY]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it administers a single server: connect to that server" },
     Command { name: "replicaof", arity: 3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it administers a single server: connect to that server" },
     Command { name: "reset", arity: 1, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST, F::NO_AUTH, F::ALLOW_BUSY]), route: Route::Local(Local::Reset), specs: &[], subcommands: 0, why: "" },
-    Command { name: "restore", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_30, subcommands: 0, why: "" },
-    Command { name: "restore-asking", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::ASKING]), route: Route::Unsupported, specs: &SPECS_30, subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "restore", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_34, subcommands: 0, why: "" },
+    Command { name: "restore-asking", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::ASKING]), route: Route::Unsupported, specs: &SPECS_34, subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "role", arity: 1, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST]), route: Route::Local(Local::Role), specs: &[], subcommands: 0, why: "" },
-    Command { name: "rpop", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_17, subcommands: 0, why: "" },
-    Command { name: "rpoplpush", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_4, subcommands: 0, why: "" },
+    Command { name: "rpop", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_21, subcommands: 0, why: "" },
+    Command { name: "rpoplpush", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_6, subcommands: 0, why: "" },
     Command { name: "rpush", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_0, subcommands: 0, why: "" },
     Command { name: "rpushx", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_0, subcommands: 0, why: "" },
     Command { name: "sadd", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_0, subcommands: 0, why: "" },
     Command { name: "save", arity: 1, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::NO_ASYNC_LOADING, F::NO_MULTI]), route: Route::FanOut(FanOut::Alike), specs: &[], subcommands: 0, why: "" },
     Command { name: "scan", arity: -2, flags: F::of(&[F::READONLY]), route: Route::FanOut(FanOut::Scan), specs: &[], subcommands: 0, why: "" },
-    Command { name: "scard", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_19, subcommands: 0, why: "" },
+    Command { name: "scard", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_22, subcommands: 0, why: "" },
     Command { name: "script", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 7, why: "" },
     Command { name: "script|debug", arity: 3, flags: F::of(&[F::NOSCRIPT]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it needs a separate connection: connect to a server" },
     Command { name: "script|exists", arity: -3, flags: F::of(&[F::NOSCRIPT]), route: Route::FanOut(FanOut::ScriptExists), specs: &[], subcommands: 0, why: "" },
@@ -466,20 +507,20 @@ pub static COMMANDS: [Command; 407] = [
     Command { name: "script|help", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Help), specs: &[], subcommands: 0, why: "" },
     Command { name: "script|kill", arity: 2, flags: F::of(&[F::NOSCRIPT, F::ALLOW_BUSY]), route: Route::FanOut(FanOut::Kill), specs: &[], subcommands: 0, why: "" },
     Command { name: "script|load", arity: 3, flags: F::of(&[F::NOSCRIPT, F::STALE]), route: Route::FanOut(FanOut::ScriptLoad), specs: &[], subcommands: 0, why: "" },
-    Command { name: "script|show", arity: 3, flags: F::of(&[F::NOSCRIPT]), route: Route::FanOut(FanOut::First), specs: &[], subcommands: 0, why: "" },
-    Command { name: "sdiff", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_23, subcommands: 0, why: "" },
-    Command { name: "sdiffstore", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_33, subcommands: 0, why: "" },
+    Command { name: "script|show", arity: 3, flags: F::of(&[F::NOSCRIPT, F::STALE]), route: Route::FanOut(FanOut::First), specs: &[], subcommands: 0, why: "" },
+    Command { name: "sdiff", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_26, subcommands: 0, why: "" },
+    Command { name: "sdiffstore", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_37, subcommands: 0, why: "" },
     Command { name: "select", arity: 2, flags: F::of(&[F::LOADING, F::STALE, F::FAST]), route: Route::Local(Local::Select), specs: &[], subcommands: 0, why: "" },
-    Command { name: "set", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
-    Command { name: "setbit", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "setex", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_30, subcommands: 0, why: "" },
-    Command { name: "setnx", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_34, subcommands: 0, why: "" },
-    Command { name: "setrange", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
+    Command { name: "set", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_4, subcommands: 0, why: "" },
+    Command { name: "setbit", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "setex", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_34, subcommands: 0, why: "" },
+    Command { name: "setnx", arity: 3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_38, subcommands: 0, why: "" },
+    Command { name: "setrange", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
     Command { name: "shutdown", arity: -1, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE, F::NO_MULTI, F::ALLOW_BUSY]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it administers a single server: connect to that server" },
-    Command { name: "sinter", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_23, subcommands: 0, why: "" },
-    Command { name: "sintercard", arity: -3, flags: F::of(&[F::READONLY, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_35, subcommands: 0, why: "" },
-    Command { name: "sinterstore", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_36, subcommands: 0, why: "" },
-    Command { name: "sismember", arity: 3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_19, subcommands: 0, why: "" },
+    Command { name: "sinter", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_26, subcommands: 0, why: "" },
+    Command { name: "sintercard", arity: -3, flags: F::of(&[F::READONLY, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_39, subcommands: 0, why: "" },
+    Command { name: "sinterstore", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_37, subcommands: 0, why: "" },
+    Command { name: "sismember", arity: 3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_22, subcommands: 0, why: "" },
     Command { name: "slaveof", arity: 3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it administers a single server: connect to that server" },
     Command { name: "slotshashkey", arity: -2, flags: F::of(&[F::LOADING, F::STALE, F::FAST]), route: Route::Local(Local::SlotsHashKey), specs: &[], subcommands: 0, why: "" },
     Command { name: "slotsinfo", arity: -1, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::SlotsInfo), specs: &[], subcommands: 0, why: "" },
@@ -491,102 +532,109 @@ pub static COMMANDS: [Command; 407] = [
     Command { name: "slowlog|reset", arity: 2, flags: F::of(&[F::ADMIN, F::LOADING, F::STALE]), route: Route::Local(Local::SlowlogReset), specs: &[], subcommands: 0, why: "" },
     Command { name: "smembers", arity: 2, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "smismember", arity: -3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "smove", arity: 4, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Keys, specs: &SPECS_4, subcommands: 0, why: "" },
-    Command { name: "sort", arity: -2, flags: F::of(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_37, subcommands: 0, why: "" },
-    Command { name: "sort_ro", arity: -2, flags: F::of(&[F::READONLY, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_38, subcommands: 0, why: "" },
-    Command { name: "spop", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_17, subcommands: 0, why: "" },
-    Command { name: "spublish", arity: 3, flags: F::of(&[F::PUBSUB, F::LOADING, F::STALE, F::FAST]), route: Route::Publish, specs: &SPECS_39, subcommands: 0, why: "" },
+    Command { name: "smove", arity: 4, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Keys, specs: &SPECS_6, subcommands: 0, why: "" },
+    Command { name: "sort", arity: -2, flags: F::of(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_40, subcommands: 0, why: "" },
+    Command { name: "sort_ro", arity: -2, flags: F::of(&[F::READONLY, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_41, subcommands: 0, why: "" },
+    Command { name: "spop", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_21, subcommands: 0, why: "" },
+    Command { name: "spublish", arity: 3, flags: F::of(&[F::PUBSUB, F::LOADING, F::STALE, F::FAST]), route: Route::Publish, specs: &SPECS_9, subcommands: 0, why: "" },
     Command { name: "srandmember", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "srem", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_18, subcommands: 0, why: "" },
+    Command { name: "srem", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
     Command { name: "sscan", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "ssubscribe", arity: -2, flags: F::of(&[F::PUBSUB, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::Ssubscribe), specs: &SPECS_40, subcommands: 0, why: "" },
-    Command { name: "strlen", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_19, subcommands: 0, why: "" },
-    Command { name: "subscribe", arity: -2, flags: F::of(&[F::PUBSUB, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::Subscribe), specs: &[], subcommands: 0, why: "" },
+    Command { name: "ssubscribe", arity: -2, flags: F::of(&[F::DENYOOM, F::PUBSUB, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::Ssubscribe), specs: &SPECS_42, subcommands: 0, why: "" },
+    Command { name: "strlen", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_22, subcommands: 0, why: "" },
+    Command { name: "subscribe", arity: -2, flags: F::of(&[F::DENYOOM, F::PUBSUB, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::Subscribe), specs: &[], subcommands: 0, why: "" },
     Command { name: "substr", arity: 4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "sunion", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_23, subcommands: 0, why: "" },
-    Command { name: "sunionstore", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_33, subcommands: 0, why: "" },
-    Command { name: "sunsubscribe", arity: -1, flags: F::of(&[F::PUBSUB, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::Sunsubscribe), specs: &SPECS_40, subcommands: 0, why: "" },
+    Command { name: "sunion", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_26, subcommands: 0, why: "" },
+    Command { name: "sunionstore", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_37, subcommands: 0, why: "" },
+    Command { name: "sunsubscribe", arity: -1, flags: F::of(&[F::PUBSUB, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::Sunsubscribe), specs: &SPECS_42, subcommands: 0, why: "" },
     Command { name: "swapdb", arity: 3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "servers would swap one after another, and clients would see a mix of both databases" },
     Command { name: "sync", arity: 1, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::NO_ASYNC_LOADING, F::NO_MULTI]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it administers a single server: connect to that server" },
     Command { name: "time", arity: 1, flags: F::of(&[F::LOADING, F::STALE, F::FAST]), route: Route::Local(Local::Time), specs: &[], subcommands: 0, why: "" },
-    Command { name: "touch", arity: -2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Split(Split::Sum), specs: &SPECS_12, subcommands: 0, why: "" },
+    Command { name: "touch", arity: -2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Split(Split::Sum), specs: &SPECS_17, subcommands: 0, why: "" },
+    Command { name: "trimslots", arity: -5, flags: F::of(&[F::WRITE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "ttl", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "type", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_19, subcommands: 0, why: "" },
-    Command { name: "unlink", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Split(Split::Sum), specs: &SPECS_9, subcommands: 0, why: "" },
+    Command { name: "type", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_22, subcommands: 0, why: "" },
+    Command { name: "unlink", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Split(Split::Sum), specs: &SPECS_12, subcommands: 0, why: "" },
     Command { name: "unsubscribe", arity: -1, flags: F::of(&[F::PUBSUB, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::Unsubscribe), specs: &[], subcommands: 0, why: "" },
     Command { name: "unwatch", arity: 1, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST, F::ALLOW_BUSY]), route: Route::Local(Local::Unwatch), specs: &[], subcommands: 0, why: "" },
-    Command { name: "vadd", arity: -2, flags: F::of(&[F::WRITE, F::DENYOOM, F::MODULE]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "vcard", arity: -2, flags: F::of(&[F::READONLY, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "vdim", arity: -2, flags: F::of(&[F::READONLY, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "vemb", arity: -2, flags: F::of(&[F::READONLY, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "vgetattr", arity: -2, flags: F::of(&[F::READONLY, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "vinfo", arity: -2, flags: F::of(&[F::READONLY, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "vismember", arity: -2, flags: F::of(&[F::READONLY, F::MODULE]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "vlinks", arity: -2, flags: F::of(&[F::READONLY, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "vrandmember", arity: -2, flags: F::of(&[F::READONLY, F::MODULE]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "vrem", arity: -2, flags: F::of(&[F::WRITE, F::MODULE]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "vsetattr", arity: -2, flags: F::of(&[F::WRITE, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "vsim", arity: -2, flags: F::of(&[F::READONLY, F::MODULE]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "wait", arity: 3, flags: F::of(&[F::NOSCRIPT]), route: Route::FanOut(FanOut::Acks), specs: &[], subcommands: 0, why: "" },
+    Command { name: "vadd", arity: -5, flags: F::of(&[F::WRITE, F::DENYOOM, F::MODULE]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "vcard", arity: 2, flags: F::of(&[F::READONLY, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "vdim", arity: 2, flags: F::of(&[F::READONLY, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "vemb", arity: -3, flags: F::of(&[F::READONLY, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "vgetattr", arity: 3, flags: F::of(&[F::READONLY, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "vinfo", arity: 2, flags: F::of(&[F::READONLY, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "vismember", arity: 3, flags: F::of(&[F::READONLY, F::MODULE]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "vlinks", arity: -3, flags: F::of(&[F::READONLY, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "vrandmember", arity: -2, flags: F::of(&[F::READONLY, F::MODULE]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "vrange", arity: -4, flags: F::of(&[F::READONLY, F::MODULE]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "vrem", arity: 3, flags: F::of(&[F::WRITE, F::MODULE]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "vsetattr", arity: 4, flags: F::of(&[F::WRITE, F::MODULE, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "vsim", arity: -4, flags: F::of(&[F::READONLY, F::MODULE]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "wait", arity: 3, flags: F::of(&[F::BLOCKING]), route: Route::FanOut(FanOut::Acks), specs: &[], subcommands: 0, why: "" },
     Command { name: "waitaof", arity: 4, flags: F::of(&[F::BLOCKING]), route: Route::FanOut(FanOut::Acks), specs: &[], subcommands: 0, why: "" },
-    Command { name: "watch", arity: -2, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST, F::ALLOW_BUSY]), route: Route::Local(Local::Watch), specs: &SPECS_12, subcommands: 0, why: "" },
-    Command { name: "xack", arity: -4, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "xadd", arity: -5, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "xautoclaim", arity: -6, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_18, subcommands: 0, why: "" },
-    Command { name: "xclaim", arity: -6, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "xdel", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_18, subcommands: 0, why: "" },
+    Command { name: "watch", arity: -2, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST, F::ALLOW_BUSY]), route: Route::Local(Local::Watch), specs: &SPECS_17, subcommands: 0, why: "" },
+    Command { name: "xack", arity: -4, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "xackdel", arity: -6, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_43, subcommands: 0, why: "" },
+    Command { name: "xadd", arity: -5, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "xautoclaim", arity: -6, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
+    Command { name: "xcfgset", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "xclaim", arity: -6, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "xdel", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
+    Command { name: "xdelex", arity: -5, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
     Command { name: "xgroup", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 6, why: "" },
-    Command { name: "xgroup|create", arity: -5, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_41, subcommands: 0, why: "" },
-    Command { name: "xgroup|createconsumer", arity: 5, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_41, subcommands: 0, why: "" },
-    Command { name: "xgroup|delconsumer", arity: 5, flags: F::of(&[F::WRITE]), route: Route::Keys, specs: &SPECS_42, subcommands: 0, why: "" },
-    Command { name: "xgroup|destroy", arity: 4, flags: F::of(&[F::WRITE]), route: Route::Keys, specs: &SPECS_42, subcommands: 0, why: "" },
+    Command { name: "xgroup|create", arity: -5, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_44, subcommands: 0, why: "" },
+    Command { name: "xgroup|createconsumer", arity: 5, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_44, subcommands: 0, why: "" },
+    Command { name: "xgroup|delconsumer", arity: 5, flags: F::of(&[F::WRITE]), route: Route::Keys, specs: &SPECS_45, subcommands: 0, why: "" },
+    Command { name: "xgroup|destroy", arity: 4, flags: F::of(&[F::WRITE]), route: Route::Keys, specs: &SPECS_45, subcommands: 0, why: "" },
     Command { name: "xgroup|help", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Help), specs: &[], subcommands: 0, why: "" },
-    Command { name: "xgroup|setid", arity: -5, flags: F::of(&[F::WRITE]), route: Route::Keys, specs: &SPECS_43, subcommands: 0, why: "" },
+    Command { name: "xgroup|setid", arity: -5, flags: F::of(&[F::WRITE]), route: Route::Keys, specs: &SPECS_46, subcommands: 0, why: "" },
+    Command { name: "xidmprecord", arity: 5, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
     Command { name: "xinfo", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 4, why: "" },
-    Command { name: "xinfo|consumers", arity: 4, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_44, subcommands: 0, why: "" },
-    Command { name: "xinfo|groups", arity: 3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_44, subcommands: 0, why: "" },
+    Command { name: "xinfo|consumers", arity: 4, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_47, subcommands: 0, why: "" },
+    Command { name: "xinfo|groups", arity: 3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_47, subcommands: 0, why: "" },
     Command { name: "xinfo|help", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Help), specs: &[], subcommands: 0, why: "" },
-    Command { name: "xinfo|stream", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_44, subcommands: 0, why: "" },
-    Command { name: "xlen", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_19, subcommands: 0, why: "" },
+    Command { name: "xinfo|stream", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_47, subcommands: 0, why: "" },
+    Command { name: "xlen", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_22, subcommands: 0, why: "" },
+    Command { name: "xnack", arity: -7, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
     Command { name: "xpending", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "xrange", arity: -4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "xread", arity: -4, flags: F::of(&[F::READONLY, F::BLOCKING, F::MOVABLEKEYS]), route: Route::Blocking, specs: &SPECS_45, subcommands: 0, why: "" },
-    Command { name: "xreadgroup", arity: -7, flags: F::of(&[F::WRITE, F::BLOCKING, F::MOVABLEKEYS]), route: Route::Blocking, specs: &SPECS_46, subcommands: 0, why: "" },
+    Command { name: "xread", arity: -4, flags: F::of(&[F::READONLY, F::BLOCKING, F::MOVABLEKEYS]), route: Route::Blocking, specs: &SPECS_48, subcommands: 0, why: "" },
+    Command { name: "xreadgroup", arity: -7, flags: F::of(&[F::WRITE, F::BLOCKING, F::MOVABLEKEYS]), route: Route::Blocking, specs: &SPECS_49, subcommands: 0, why: "" },
     Command { name: "xrevrange", arity: -4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "xsetid", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "xtrim", arity: -4, flags: F::of(&[F::WRITE]), route: Route::Key, specs: &SPECS_18, subcommands: 0, why: "" },
-    Command { name: "zadd", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_13, subcommands: 0, why: "" },
-    Command { name: "zcard", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_19, subcommands: 0, why: "" },
+    Command { name: "xsetid", arity: -3, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "xtrim", arity: -4, flags: F::of(&[F::WRITE]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
+    Command { name: "zadd", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
+    Command { name: "zcard", arity: 2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_22, subcommands: 0, why: "" },
     Command { name: "zcount", arity: 4, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "zdiff", arity: -3, flags: F::of(&[F::READONLY, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_35, subcommands: 0, why: "" },
-    Command { name: "zdiffstore", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_47, subcommands: 0, why: "" },
-    Command { name: "zincrby", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "zinter", arity: -3, flags: F::of(&[F::READONLY, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_35, subcommands: 0, why: "" },
-    Command { name: "zintercard", arity: -3, flags: F::of(&[F::READONLY, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_35, subcommands: 0, why: "" },
-    Command { name: "zinterstore", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_47, subcommands: 0, why: "" },
+    Command { name: "zdiff", arity: -3, flags: F::of(&[F::READONLY, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_39, subcommands: 0, why: "" },
+    Command { name: "zdiffstore", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_50, subcommands: 0, why: "" },
+    Command { name: "zincrby", arity: 4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_11, subcommands: 0, why: "" },
+    Command { name: "zinter", arity: -3, flags: F::of(&[F::READONLY, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_39, subcommands: 0, why: "" },
+    Command { name: "zintercard", arity: -3, flags: F::of(&[F::READONLY, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_39, subcommands: 0, why: "" },
+    Command { name: "zinterstore", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_50, subcommands: 0, why: "" },
     Command { name: "zlexcount", arity: 4, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "zmpop", arity: -4, flags: F::of(&[F::WRITE, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_21, subcommands: 0, why: "" },
+    Command { name: "zmpop", arity: -4, flags: F::of(&[F::WRITE, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_24, subcommands: 0, why: "" },
     Command { name: "zmscore", arity: -3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "zpopmax", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_17, subcommands: 0, why: "" },
-    Command { name: "zpopmin", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_17, subcommands: 0, why: "" },
+    Command { name: "zpopmax", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_21, subcommands: 0, why: "" },
+    Command { name: "zpopmin", arity: -2, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_21, subcommands: 0, why: "" },
     Command { name: "zrandmember", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "zrange", arity: -4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "zrangebylex", arity: -4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "zrangebyscore", arity: -4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "zrangestore", arity: -5, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_16, subcommands: 0, why: "" },
+    Command { name: "zrangestore", arity: -5, flags: F::of(&[F::WRITE, F::DENYOOM]), route: Route::Keys, specs: &SPECS_20, subcommands: 0, why: "" },
     Command { name: "zrank", arity: -3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "zrem", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_18, subcommands: 0, why: "" },
-    Command { name: "zremrangebylex", arity: 4, flags: F::of(&[F::WRITE]), route: Route::Key, specs: &SPECS_18, subcommands: 0, why: "" },
-    Command { name: "zremrangebyrank", arity: 4, flags: F::of(&[F::WRITE]), route: Route::Key, specs: &SPECS_18, subcommands: 0, why: "" },
-    Command { name: "zremrangebyscore", arity: 4, flags: F::of(&[F::WRITE]), route: Route::Key, specs: &SPECS_18, subcommands: 0, why: "" },
+    Command { name: "zrem", arity: -3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
+    Command { name: "zremrangebylex", arity: 4, flags: F::of(&[F::WRITE]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
+    Command { name: "zremrangebyrank", arity: 4, flags: F::of(&[F::WRITE]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
+    Command { name: "zremrangebyscore", arity: 4, flags: F::of(&[F::WRITE]), route: Route::Key, specs: &SPECS_2, subcommands: 0, why: "" },
     Command { name: "zrevrange", arity: -4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "zrevrangebylex", arity: -4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "zrevrangebyscore", arity: -4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "zrevrank", arity: -3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "zscan", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "zscore", arity: 3, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
-    Command { name: "zunion", arity: -3, flags: F::of(&[F::READONLY, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_35, subcommands: 0, why: "" },
-    Command { name: "zunionstore", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_47, subcommands: 0, why: "" },
+    Command { name: "zunion", arity: -3, flags: F::of(&[F::READONLY, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_39, subcommands: 0, why: "" },
+    Command { name: "zunionstore", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS]), route: Route::Keys, specs: &SPECS_50, subcommands: 0, why: "" },
 ];
 
 /// The ids of the commands by name.
@@ -623,788 +671,874 @@ pub mod ids {
     pub const ACL_WHOAMI: CommandId = CommandId(13);
     /// `append`
     pub const APPEND: CommandId = CommandId(14);
+    /// `arcount`
+    pub const ARCOUNT: CommandId = CommandId(15);
+    /// `ardel`
+    pub const ARDEL: CommandId = CommandId(16);
+    /// `ardelrange`
+    pub const ARDELRANGE: CommandId = CommandId(17);
+    /// `arget`
+    pub const ARGET: CommandId = CommandId(18);
+    /// `argetrange`
+    pub const ARGETRANGE: CommandId = CommandId(19);
+    /// `argrep`
+    pub const ARGREP: CommandId = CommandId(20);
+    /// `arinfo`
+    pub const ARINFO: CommandId = CommandId(21);
+    /// `arinsert`
+    pub const ARINSERT: CommandId = CommandId(22);
+    /// `arlastitems`
+    pub const ARLASTITEMS: CommandId = CommandId(23);
+    /// `arlen`
+    pub const ARLEN: CommandId = CommandId(24);
+    /// `armget`
+    pub const ARMGET: CommandId = CommandId(25);
+    /// `armset`
+    pub const ARMSET: CommandId = CommandId(26);
+    /// `arnext`
+    pub const ARNEXT: CommandId = CommandId(27);
+    /// `arop`
+    pub const AROP: CommandId = CommandId(28);
+    /// `arring`
+    pub const ARRING: CommandId = CommandId(29);
+    /// `arscan`
+    pub const ARSCAN: CommandId = CommandId(30);
+    /// `arseek`
+    pub const ARSEEK: CommandId = CommandId(31);
+    /// `arset`
+    pub const ARSET: CommandId = CommandId(32);
     /// `asking`
-    pub const ASKING: CommandId = CommandId(15);
+    pub const ASKING: CommandId = CommandId(33);
     /// `auth`
-    pub const AUTH: CommandId = CommandId(16);
+    pub const AUTH: CommandId = CommandId(34);
     /// `bgrewriteaof`
-    pub const BGREWRITEAOF: CommandId = CommandId(17);
+    pub const BGREWRITEAOF: CommandId = CommandId(35);
     /// `bgsave`
-    pub const BGSAVE: CommandId = CommandId(18);
+    pub const BGSAVE: CommandId = CommandId(36);
     /// `bitcount`
-    pub const BITCOUNT: CommandId = CommandId(19);
+    pub const BITCOUNT: CommandId = CommandId(37);
     /// `bitfield`
-    pub const BITFIELD: CommandId = CommandId(20);
+    pub const BITFIELD: CommandId = CommandId(38);
     /// `bitfield_ro`
-    pub const BITFIELD_RO: CommandId = CommandId(21);
+    pub const BITFIELD_RO: CommandId = CommandId(39);
     /// `bitop`
-    pub const BITOP: CommandId = CommandId(22);
+    pub const BITOP: CommandId = CommandId(40);
     /// `bitpos`
-    pub const BITPOS: CommandId = CommandId(23);
+    pub const BITPOS: CommandId = CommandId(41);
     /// `blmove`
-    pub const BLMOVE: CommandId = CommandId(24);
+    pub const BLMOVE: CommandId = CommandId(42);
     /// `blmpop`
-    pub const BLMPOP: CommandId = CommandId(25);
+    pub const BLMPOP: CommandId = CommandId(43);
     /// `blpop`
-    pub const BLPOP: CommandId = CommandId(26);
+    pub const BLPOP: CommandId = CommandId(44);
     /// `brpop`
-    pub const BRPOP: CommandId = CommandId(27);
+    pub const BRPOP: CommandId = CommandId(45);
     /// `brpoplpush`
-    pub const BRPOPLPUSH: CommandId = CommandId(28);
+    pub const BRPOPLPUSH: CommandId = CommandId(46);
     /// `bzmpop`
-    pub const BZMPOP: CommandId = CommandId(29);
+    pub const BZMPOP: CommandId = CommandId(47);
     /// `bzpopmax`
-    pub const BZPOPMAX: CommandId = CommandId(30);
+    pub const BZPOPMAX: CommandId = CommandId(48);
     /// `bzpopmin`
-    pub const BZPOPMIN: CommandId = CommandId(31);
+    pub const BZPOPMIN: CommandId = CommandId(49);
     /// `client`
-    pub const CLIENT: CommandId = CommandId(32);
+    pub const CLIENT: CommandId = CommandId(50);
     /// `client|caching`
-    pub const CLIENT_CACHING: CommandId = CommandId(33);
+    pub const CLIENT_CACHING: CommandId = CommandId(51);
     /// `client|capa`
-    pub const CLIENT_CAPA: CommandId = CommandId(34);
+    pub const CLIENT_CAPA: CommandId = CommandId(52);
     /// `client|getname`
-    pub const CLIENT_GETNAME: CommandId = CommandId(35);
+    pub const CLIENT_GETNAME: CommandId = CommandId(53);
     /// `client|getredir`
-    pub const CLIENT_GETREDIR: CommandId = CommandId(36);
+    pub const CLIENT_GETREDIR: CommandId = CommandId(54);
     /// `client|help`
-    pub const CLIENT_HELP: CommandId = CommandId(37);
+    pub const CLIENT_HELP: CommandId = CommandId(55);
     /// `client|id`
-    pub const CLIENT_ID: CommandId = CommandId(38);
+    pub const CLIENT_ID: CommandId = CommandId(56);
     /// `client|import-source`
-    pub const CLIENT_IMPORT_SOURCE: CommandId = CommandId(39);
+    pub const CLIENT_IMPORT_SOURCE: CommandId = CommandId(57);
     /// `client|info`
-    pub const CLIENT_INFO: CommandId = CommandId(40);
+    pub const CLIENT_INFO: CommandId = CommandId(58);
     /// `client|kill`
-    pub const CLIENT_KILL: CommandId = CommandId(41);
+    pub const CLIENT_KILL: CommandId = CommandId(59);
     /// `client|list`
-    pub const CLIENT_LIST: CommandId = CommandId(42);
+    pub const CLIENT_LIST: CommandId = CommandId(60);
     /// `client|no-evict`
-    pub const CLIENT_NO_EVICT: CommandId = CommandId(43);
+    pub const CLIENT_NO_EVICT: CommandId = CommandId(61);
     /// `client|no-touch`
-    pub const CLIENT_NO_TOUCH: CommandId = CommandId(44);
+    pub const CLIENT_NO_TOUCH: CommandId = CommandId(62);
     /// `client|pause`
-    pub const CLIENT_PAUSE: CommandId = CommandId(45);
+    pub const CLIENT_PAUSE: CommandId = CommandId(63);
     /// `client|reply`
-    pub const CLIENT_REPLY: CommandId = CommandId(46);
+    pub const CLIENT_REPLY: CommandId = CommandId(64);
     /// `client|setinfo`
-    pub const CLIENT_SETINFO: CommandId = CommandId(47);
+    pub const CLIENT_SETINFO: CommandId = CommandId(65);
     /// `client|setname`
-    pub const CLIENT_SETNAME: CommandId = CommandId(48);
+    pub const CLIENT_SETNAME: CommandId = CommandId(66);
     /// `client|tracking`
-    pub const CLIENT_TRACKING: CommandId = CommandId(49);
+    pub const CLIENT_TRACKING: CommandId = CommandId(67);
     /// `client|trackinginfo`
-    pub const CLIENT_TRACKINGINFO: CommandId = CommandId(50);
+    pub const CLIENT_TRACKINGINFO: CommandId = CommandId(68);
     /// `client|unblock`
-    pub const CLIENT_UNBLOCK: CommandId = CommandId(51);
+    pub const CLIENT_UNBLOCK: CommandId = CommandId(69);
     /// `client|unpause`
-    pub const CLIENT_UNPAUSE: CommandId = CommandId(52);
+    pub const CLIENT_UNPAUSE: CommandId = CommandId(70);
     /// `cluster`
-    pub const CLUSTER: CommandId = CommandId(53);
+    pub const CLUSTER: CommandId = CommandId(71);
     /// `cluster|addslots`
-    pub const CLUSTER_ADDSLOTS: CommandId = CommandId(54);
+    pub const CLUSTER_ADDSLOTS: CommandId = CommandId(72);
     /// `cluster|addslotsrange`
-    pub const CLUSTER_ADDSLOTSRANGE: CommandId = CommandId(55);
+    pub const CLUSTER_ADDSLOTSRANGE: CommandId = CommandId(73);
     /// `cluster|bumpepoch`
-    pub const CLUSTER_BUMPEPOCH: CommandId = CommandId(56);
+    pub const CLUSTER_BUMPEPOCH: CommandId = CommandId(74);
+    /// `cluster|cancelslotmigrations`
+    pub const CLUSTER_CANCELSLOTMIGRATIONS: CommandId = CommandId(75);
     /// `cluster|count-failure-reports`
-    pub const CLUSTER_COUNT_FAILURE_REPORTS: CommandId = CommandId(57);
+    pub const CLUSTER_COUNT_FAILURE_REPORTS: CommandId = CommandId(76);
     /// `cluster|countkeysinslot`
-    pub const CLUSTER_COUNTKEYSINSLOT: CommandId = CommandId(58);
+    pub const CLUSTER_COUNTKEYSINSLOT: CommandId = CommandId(77);
     /// `cluster|delslots`
-    pub const CLUSTER_DELSLOTS: CommandId = CommandId(59);
+    pub const CLUSTER_DELSLOTS: CommandId = CommandId(78);
     /// `cluster|delslotsrange`
-    pub const CLUSTER_DELSLOTSRANGE: CommandId = CommandId(60);
+    pub const CLUSTER_DELSLOTSRANGE: CommandId = CommandId(79);
     /// `cluster|failover`
-    pub const CLUSTER_FAILOVER: CommandId = CommandId(61);
+    pub const CLUSTER_FAILOVER: CommandId = CommandId(80);
+    /// `cluster|flushslot`
+    pub const CLUSTER_FLUSHSLOT: CommandId = CommandId(81);
     /// `cluster|flushslots`
-    pub const CLUSTER_FLUSHSLOTS: CommandId = CommandId(62);
+    pub const CLUSTER_FLUSHSLOTS: CommandId = CommandId(82);
     /// `cluster|forget`
-    pub const CLUSTER_FORGET: CommandId = CommandId(63);
+    pub const CLUSTER_FORGET: CommandId = CommandId(83);
     /// `cluster|getkeysinslot`
-    pub const CLUSTER_GETKEYSINSLOT: CommandId = CommandId(64);
+    pub const CLUSTER_GETKEYSINSLOT: CommandId = CommandId(84);
+    /// `cluster|getslotmigrations`
+    pub const CLUSTER_GETSLOTMIGRATIONS: CommandId = CommandId(85);
     /// `cluster|help`
-    pub const CLUSTER_HELP: CommandId = CommandId(65);
+    pub const CLUSTER_HELP: CommandId = CommandId(86);
     /// `cluster|info`
-    pub const CLUSTER_INFO: CommandId = CommandId(66);
+    pub const CLUSTER_INFO: CommandId = CommandId(87);
     /// `cluster|keyslot`
-    pub const CLUSTER_KEYSLOT: CommandId = CommandId(67);
+    pub const CLUSTER_KEYSLOT: CommandId = CommandId(88);
     /// `cluster|links`
-    pub const CLUSTER_LINKS: CommandId = CommandId(68);
+    pub const CLUSTER_LINKS: CommandId = CommandId(89);
     /// `cluster|meet`
-    pub const CLUSTER_MEET: CommandId = CommandId(69);
+    pub const CLUSTER_MEET: CommandId = CommandId(90);
+    /// `cluster|migrateslots`
+    pub const CLUSTER_MIGRATESLOTS: CommandId = CommandId(91);
+    /// `cluster|migration`
+    pub const CLUSTER_MIGRATION: CommandId = CommandId(92);
     /// `cluster|myid`
-    pub const CLUSTER_MYID: CommandId = CommandId(70);
+    pub const CLUSTER_MYID: CommandId = CommandId(93);
     /// `cluster|myshardid`
-    pub const CLUSTER_MYSHARDID: CommandId = CommandId(71);
+    pub const CLUSTER_MYSHARDID: CommandId = CommandId(94);
     /// `cluster|nodes`
-    pub const CLUSTER_NODES: CommandId = CommandId(72);
+    pub const CLUSTER_NODES: CommandId = CommandId(95);
     /// `cluster|replicas`
-    pub const CLUSTER_REPLICAS: CommandId = CommandId(73);
+    pub const CLUSTER_REPLICAS: CommandId = CommandId(96);
     /// `cluster|replicate`
-    pub const CLUSTER_REPLICATE: CommandId = CommandId(74);
+    pub const CLUSTER_REPLICATE: CommandId = CommandId(97);
     /// `cluster|reset`
-    pub const CLUSTER_RESET: CommandId = CommandId(75);
+    pub const CLUSTER_RESET: CommandId = CommandId(98);
     /// `cluster|saveconfig`
-    pub const CLUSTER_SAVECONFIG: CommandId = CommandId(76);
+    pub const CLUSTER_SAVECONFIG: CommandId = CommandId(99);
     /// `cluster|set-config-epoch`
-    pub const CLUSTER_SET_CONFIG_EPOCH: CommandId = CommandId(77);
+    pub const CLUSTER_SET_CONFIG_EPOCH: CommandId = CommandId(100);
     /// `cluster|setslot`
-    pub const CLUSTER_SETSLOT: CommandId = CommandId(78);
+    pub const CLUSTER_SETSLOT: CommandId = CommandId(101);
     /// `cluster|shards`
-    pub const CLUSTER_SHARDS: CommandId = CommandId(79);
+    pub const CLUSTER_SHARDS: CommandId = CommandId(102);
     /// `cluster|slaves`
-    pub const CLUSTER_SLAVES: CommandId = CommandId(80);
+    pub const CLUSTER_SLAVES: CommandId = CommandId(103);
     /// `cluster|slot-stats`
-    pub const CLUSTER_SLOT_STATS: CommandId = CommandId(81);
+    pub const CLUSTER_SLOT_STATS: CommandId = CommandId(104);
     /// `cluster|slots`
-    pub const CLUSTER_SLOTS: CommandId = CommandId(82);
+    pub const CLUSTER_SLOTS: CommandId = CommandId(105);
+    /// `cluster|syncslots`
+    pub const CLUSTER_SYNCSLOTS: CommandId = CommandId(106);
+    /// `clusterscan`
+    pub const CLUSTERSCAN: CommandId = CommandId(107);
     /// `codis.server`
-    pub const CODIS_SERVER: CommandId = CommandId(83);
+    pub const CODIS_SERVER: CommandId = CommandId(108);
     /// `command`
-    pub const COMMAND: CommandId = CommandId(84);
+    pub const COMMAND: CommandId = CommandId(109);
     /// `command|count`
-    pub const COMMAND_COUNT: CommandId = CommandId(85);
+    pub const COMMAND_COUNT: CommandId = CommandId(110);
     /// `command|docs`
-    pub const COMMAND_DOCS: CommandId = CommandId(86);
+    pub const COMMAND_DOCS: CommandId = CommandId(111);
     /// `command|getkeys`
-    pub const COMMAND_GETKEYS: CommandId = CommandId(87);
+    pub const COMMAND_GETKEYS: CommandId = CommandId(112);
     /// `command|getkeysandflags`
-    pub const COMMAND_GETKEYSANDFLAGS: CommandId = CommandId(88);
+    pub const COMMAND_GETKEYSANDFLAGS: CommandId = CommandId(113);
     /// `command|help`
-    pub const COMMAND_HELP: CommandId = CommandId(89);
+    pub const COMMAND_HELP: CommandId = CommandId(114);
     /// `command|info`
-    pub const COMMAND_INFO: CommandId = CommandId(90);
+    pub const COMMAND_INFO: CommandId = CommandId(115);
     /// `command|list`
-    pub const COMMAND_LIST: CommandId = CommandId(91);
+    pub const COMMAND_LIST: CommandId = CommandId(116);
     /// `commandlog`
-    pub const COMMANDLOG: CommandId = CommandId(92);
+    pub const COMMANDLOG: CommandId = CommandId(117);
     /// `commandlog|get`
-    pub const COMMANDLOG_GET: CommandId = CommandId(93);
+    pub const COMMANDLOG_GET: CommandId = CommandId(118);
     /// `commandlog|help`
-    pub const COMMANDLOG_HELP: CommandId = CommandId(94);
+    pub const COMMANDLOG_HELP: CommandId = CommandId(119);
     /// `commandlog|len`
-    pub const COMMANDLOG_LEN: CommandId = CommandId(95);
+    pub const COMMANDLOG_LEN: CommandId = CommandId(120);
     /// `commandlog|reset`
-    pub const COMMANDLOG_RESET: CommandId = CommandId(96);
+    pub const COMMANDLOG_RESET: CommandId = CommandId(121);
     /// `config`
-    pub const CONFIG: CommandId = CommandId(97);
+    pub const CONFIG: CommandId = CommandId(122);
     /// `config|get`
-    pub const CONFIG_GET: CommandId = CommandId(98);
+    pub const CONFIG_GET: CommandId = CommandId(123);
     /// `config|help`
-    pub const CONFIG_HELP: CommandId = CommandId(99);
+    pub const CONFIG_HELP: CommandId = CommandId(124);
     /// `config|resetstat`
-    pub const CONFIG_RESETSTAT: CommandId = CommandId(100);
+    pub const CONFIG_RESETSTAT: CommandId = CommandId(125);
     /// `config|rewrite`
-    pub const CONFIG_REWRITE: CommandId = CommandId(101);
+    pub const CONFIG_REWRITE: CommandId = CommandId(126);
     /// `config|set`
-    pub const CONFIG_SET: CommandId = CommandId(102);
+    pub const CONFIG_SET: CommandId = CommandId(127);
     /// `copy`
-    pub const COPY: CommandId = CommandId(103);
+    pub const COPY: CommandId = CommandId(128);
     /// `dbsize`
-    pub const DBSIZE: CommandId = CommandId(104);
+    pub const DBSIZE: CommandId = CommandId(129);
     /// `debug`
-    pub const DEBUG: CommandId = CommandId(105);
+    pub const DEBUG: CommandId = CommandId(130);
     /// `decr`
-    pub const DECR: CommandId = CommandId(106);
+    pub const DECR: CommandId = CommandId(131);
     /// `decrby`
-    pub const DECRBY: CommandId = CommandId(107);
+    pub const DECRBY: CommandId = CommandId(132);
     /// `del`
-    pub const DEL: CommandId = CommandId(108);
+    pub const DEL: CommandId = CommandId(133);
+    /// `delex`
+    pub const DELEX: CommandId = CommandId(134);
+    /// `delifeq`
+    pub const DELIFEQ: CommandId = CommandId(135);
+    /// `digest`
+    pub const DIGEST: CommandId = CommandId(136);
     /// `discard`
-    pub const DISCARD: CommandId = CommandId(109);
+    pub const DISCARD: CommandId = CommandId(137);
     /// `dump`
-    pub const DUMP: CommandId = CommandId(110);
+    pub const DUMP: CommandId = CommandId(138);
     /// `echo`
-    pub const ECHO: CommandId = CommandId(111);
+    pub const ECHO: CommandId = CommandId(139);
     /// `eval`
-    pub const EVAL: CommandId = CommandId(112);
+    pub const EVAL: CommandId = CommandId(140);
     /// `eval_ro`
-    pub const EVAL_RO: CommandId = CommandId(113);
+    pub const EVAL_RO: CommandId = CommandId(141);
     /// `evalsha`
-    pub const EVALSHA: CommandId = CommandId(114);
+    pub const EVALSHA: CommandId = CommandId(142);
     /// `evalsha_ro`
-    pub const EVALSHA_RO: CommandId = CommandId(115);
+    pub const EVALSHA_RO: CommandId = CommandId(143);
     /// `exec`
-    pub const EXEC: CommandId = CommandId(116);
+    pub const EXEC: CommandId = CommandId(144);
     /// `exists`
-    pub const EXISTS: CommandId = CommandId(117);
+    pub const EXISTS: CommandId = CommandId(145);
     /// `expire`
-    pub const EXPIRE: CommandId = CommandId(118);
+    pub const EXPIRE: CommandId = CommandId(146);
     /// `expireat`
-    pub const EXPIREAT: CommandId = CommandId(119);
+    pub const EXPIREAT: CommandId = CommandId(147);
     /// `expiretime`
-    pub const EXPIRETIME: CommandId = CommandId(120);
+    pub const EXPIRETIME: CommandId = CommandId(148);
     /// `failover`
-    pub const FAILOVER: CommandId = CommandId(121);
+    pub const FAILOVER: CommandId = CommandId(149);
     /// `fcall`
-    pub const FCALL: CommandId = CommandId(122);
+    pub const FCALL: CommandId = CommandId(150);
     /// `fcall_ro`
-    pub const FCALL_RO: CommandId = CommandId(123);
+    pub const FCALL_RO: CommandId = CommandId(151);
     /// `flushall`
-    pub const FLUSHALL: CommandId = CommandId(124);
+    pub const FLUSHALL: CommandId = CommandId(152);
     /// `flushdb`
-    pub const FLUSHDB: CommandId = CommandId(125);
+    pub const FLUSHDB: CommandId = CommandId(153);
     /// `function`
-    pub const FUNCTION: CommandId = CommandId(126);
+    pub const FUNCTION: CommandId = CommandId(154);
     /// `function|delete`
-    pub const FUNCTION_DELETE: CommandId = CommandId(127);
+    pub const FUNCTION_DELETE: CommandId = CommandId(155);
     /// `function|dump`
-    pub const FUNCTION_DUMP: CommandId = CommandId(128);
+    pub const FUNCTION_DUMP: CommandId = CommandId(156);
     /// `function|flush`
-    pub const FUNCTION_FLUSH: CommandId = CommandId(129);
+    pub const FUNCTION_FLUSH: CommandId = CommandId(157);
     /// `function|help`
-    pub const FUNCTION_HELP: CommandId = CommandId(130);
+    pub const FUNCTION_HELP: CommandId = CommandId(158);
     /// `function|kill`
-    pub const FUNCTION_KILL: CommandId = CommandId(131);
+    pub const FUNCTION_KILL: CommandId = CommandId(159);
     /// `function|list`
-    pub const FUNCTION_LIST: CommandId = CommandId(132);
+    pub const FUNCTION_LIST: CommandId = CommandId(160);
     /// `function|load`
-    pub const FUNCTION_LOAD: CommandId = CommandId(133);
+    pub const FUNCTION_LOAD: CommandId = CommandId(161);
     /// `function|restore`
-    pub const FUNCTION_RESTORE: CommandId = CommandId(134);
+    pub const FUNCTION_RESTORE: CommandId = CommandId(162);
     /// `function|stats`
-    pub const FUNCTION_STATS: CommandId = CommandId(135);
+    pub const FUNCTION_STATS: CommandId = CommandId(163);
     /// `geoadd`
-    pub const GEOADD: CommandId = CommandId(136);
+    pub const GEOADD: CommandId = CommandId(164);
     /// `geodist`
-    pub const GEODIST: CommandId = CommandId(137);
+    pub const GEODIST: CommandId = CommandId(165);
     /// `geohash`
-    pub const GEOHASH: CommandId = CommandId(138);
+    pub const GEOHASH: CommandId = CommandId(166);
     /// `geopos`
-    pub const GEOPOS: CommandId = CommandId(139);
+    pub const GEOPOS: CommandId = CommandId(167);
     /// `georadius`
-    pub const GEORADIUS: CommandId = CommandId(140);
+    pub const GEORADIUS: CommandId = CommandId(168);
     /// `georadius_ro`
-    pub const GEORADIUS_RO: CommandId = CommandId(141);
+    pub const GEORADIUS_RO: CommandId = CommandId(169);
     /// `georadiusbymember`
-    pub const GEORADIUSBYMEMBER: CommandId = CommandId(142);
+    pub const GEORADIUSBYMEMBER: CommandId = CommandId(170);
     /// `georadiusbymember_ro`
-    pub const GEORADIUSBYMEMBER_RO: CommandId = CommandId(143);
+    pub const GEORADIUSBYMEMBER_RO: CommandId = CommandId(171);
     /// `geosearch`
-    pub const GEOSEARCH: CommandId = CommandId(144);
+    pub const GEOSEARCH: CommandId = CommandId(172);
     /// `geosearchstore`
-    pub const GEOSEARCHSTORE: CommandId = CommandId(145);
+    pub const GEOSEARCHSTORE: CommandId = CommandId(173);
     /// `get`
-    pub const GET: CommandId = CommandId(146);
+    pub const GET: CommandId = CommandId(174);
     /// `getbit`
-    pub const GETBIT: CommandId = CommandId(147);
+    pub const GETBIT: CommandId = CommandId(175);
     /// `getdel`
-    pub const GETDEL: CommandId = CommandId(148);
+    pub const GETDEL: CommandId = CommandId(176);
     /// `getex`
-    pub const GETEX: CommandId = CommandId(149);
+    pub const GETEX: CommandId = CommandId(177);
     /// `getrange`
-    pub const GETRANGE: CommandId = CommandId(150);
+    pub const GETRANGE: CommandId = CommandId(178);
     /// `getset`
-    pub const GETSET: CommandId = CommandId(151);
+    pub const GETSET: CommandId = CommandId(179);
     /// `hdel`
-    pub const HDEL: CommandId = CommandId(152);
+    pub const HDEL: CommandId = CommandId(180);
     /// `hello`
-    pub const HELLO: CommandId = CommandId(153);
+    pub const HELLO: CommandId = CommandId(181);
     /// `hexists`
-    pub const HEXISTS: CommandId = CommandId(154);
+    pub const HEXISTS: CommandId = CommandId(182);
     /// `hexpire`
-    pub const HEXPIRE: CommandId = CommandId(155);
+    pub const HEXPIRE: CommandId = CommandId(183);
     /// `hexpireat`
-    pub const HEXPIREAT: CommandId = CommandId(156);
+    pub const HEXPIREAT: CommandId = CommandId(184);
     /// `hexpiretime`
-    pub const HEXPIRETIME: CommandId = CommandId(157);
+    pub const HEXPIRETIME: CommandId = CommandId(185);
     /// `hget`
-    pub const HGET: CommandId = CommandId(158);
+    pub const HGET: CommandId = CommandId(186);
     /// `hgetall`
-    pub const HGETALL: CommandId = CommandId(159);
+    pub const HGETALL: CommandId = CommandId(187);
     /// `hgetdel`
-    pub const HGETDEL: CommandId = CommandId(160);
+    pub const HGETDEL: CommandId = CommandId(188);
     /// `hgetex`
-    pub const HGETEX: CommandId = CommandId(161);
+    pub const HGETEX: CommandId = CommandId(189);
     /// `hincrby`
-    pub const HINCRBY: CommandId = CommandId(162);
+    pub const HINCRBY: CommandId = CommandId(190);
     /// `hincrbyfloat`
-    pub const HINCRBYFLOAT: CommandId = CommandId(163);
+    pub const HINCRBYFLOAT: CommandId = CommandId(191);
     /// `hkeys`
-    pub const HKEYS: CommandId = CommandId(164);
+    pub const HKEYS: CommandId = CommandId(192);
     /// `hlen`
-    pub const HLEN: CommandId = CommandId(165);
+    pub const HLEN: CommandId = CommandId(193);
     /// `hmget`
-    pub const HMGET: CommandId = CommandId(166);
+    pub const HMGET: CommandId = CommandId(194);
     /// `hmset`
-    pub const HMSET: CommandId = CommandId(167);
+    pub const HMSET: CommandId = CommandId(195);
+    /// `hotkeys`
+    pub const HOTKEYS: CommandId = CommandId(196);
+    /// `hotkeys|get`
+    pub const HOTKEYS_GET: CommandId = CommandId(197);
+    /// `hotkeys|help`
+    pub const HOTKEYS_HELP: CommandId = CommandId(198);
+    /// `hotkeys|reset`
+    pub const HOTKEYS_RESET: CommandId = CommandId(199);
+    /// `hotkeys|start`
+    pub const HOTKEYS_START: CommandId = CommandId(200);
+    /// `hotkeys|stop`
+    pub const HOTKEYS_STOP: CommandId = CommandId(201);
     /// `hpersist`
-    pub const HPERSIST: CommandId = CommandId(168);
+    pub const HPERSIST: CommandId = CommandId(202);
     /// `hpexpire`
-    pub const HPEXPIRE: CommandId = CommandId(169);
+    pub const HPEXPIRE: CommandId = CommandId(203);
     /// `hpexpireat`
-    pub const HPEXPIREAT: CommandId = CommandId(170);
+    pub const HPEXPIREAT: CommandId = CommandId(204);
     /// `hpexpiretime`
-    pub const HPEXPIRETIME: CommandId = CommandId(171);
+    pub const HPEXPIRETIME: CommandId = CommandId(205);
     /// `hpttl`
-    pub const HPTTL: CommandId = CommandId(172);
+    pub const HPTTL: CommandId = CommandId(206);
     /// `hrandfield`
-    pub const HRANDFIELD: CommandId = CommandId(173);
+    pub const HRANDFIELD: CommandId = CommandId(207);
     /// `hscan`
-    pub const HSCAN: CommandId = CommandId(174);
+    pub const HSCAN: CommandId = CommandId(208);
     /// `hset`
-    pub const HSET: CommandId = CommandId(175);
+    pub const HSET: CommandId = CommandId(209);
     /// `hsetex`
-    pub const HSETEX: CommandId = CommandId(176);
+    pub const HSETEX: CommandId = CommandId(210);
     /// `hsetnx`
-    pub const HSETNX: CommandId = CommandId(177);
+    pub const HSETNX: CommandId = CommandId(211);
     /// `hstrlen`
-    pub const HSTRLEN: CommandId = CommandId(178);
+    pub const HSTRLEN: CommandId = CommandId(212);
     /// `httl`
-    pub const HTTL: CommandId = CommandId(179);
+    pub const HTTL: CommandId = CommandId(213);
     /// `hvals`
-    pub const HVALS: CommandId = CommandId(180);
+    pub const HVALS: CommandId = CommandId(214);
     /// `incr`
-    pub const INCR: CommandId = CommandId(181);
+    pub const INCR: CommandId = CommandId(215);
     /// `incrby`
-    pub const INCRBY: CommandId = CommandId(182);
+    pub const INCRBY: CommandId = CommandId(216);
     /// `incrbyfloat`
-    pub const INCRBYFLOAT: CommandId = CommandId(183);
+    pub const INCRBYFLOAT: CommandId = CommandId(217);
+    /// `increx`
+    pub const INCREX: CommandId = CommandId(218);
     /// `info`
-    pub const INFO: CommandId = CommandId(184);
+    pub const INFO: CommandId = CommandId(219);
     /// `keys`
-    pub const KEYS: CommandId = CommandId(185);
+    pub const KEYS: CommandId = CommandId(220);
     /// `lastsave`
-    pub const LASTSAVE: CommandId = CommandId(186);
+    pub const LASTSAVE: CommandId = CommandId(221);
     /// `latency`
-    pub const LATENCY: CommandId = CommandId(187);
+    pub const LATENCY: CommandId = CommandId(222);
     /// `latency|doctor`
-    pub const LATENCY_DOCTOR: CommandId = CommandId(188);
+    pub const LATENCY_DOCTOR: CommandId = CommandId(223);
     /// `latency|graph`
-    pub const LATENCY_GRAPH: CommandId = CommandId(189);
+    pub const LATENCY_GRAPH: CommandId = CommandId(224);
     /// `latency|help`
-    pub const LATENCY_HELP: CommandId = CommandId(190);
+    pub const LATENCY_HELP: CommandId = CommandId(225);
     /// `latency|histogram`
-    pub const LATENCY_HISTOGRAM: CommandId = CommandId(191);
+    pub const LATENCY_HISTOGRAM: CommandId = CommandId(226);
     /// `latency|history`
-    pub const LATENCY_HISTORY: CommandId = CommandId(192);
+    pub const LATENCY_HISTORY: CommandId = CommandId(227);
     /// `latency|latest`
-    pub const LATENCY_LATEST: CommandId = CommandId(193);
+    pub const LATENCY_LATEST: CommandId = CommandId(228);
     /// `latency|reset`
-    pub const LATENCY_RESET: CommandId = CommandId(194);
+    pub const LATENCY_RESET: CommandId = CommandId(229);
     /// `lcs`
-    pub const LCS: CommandId = CommandId(195);
+    pub const LCS: CommandId = CommandId(230);
     /// `lindex`
-    pub const LINDEX: CommandId = CommandId(196);
+    pub const LINDEX: CommandId = CommandId(231);
     /// `linsert`
-    pub const LINSERT: CommandId = CommandId(197);
+    pub const LINSERT: CommandId = CommandId(232);
     /// `llen`
-    pub const LLEN: CommandId = CommandId(198);
+    pub const LLEN: CommandId = CommandId(233);
     /// `lmove`
-    pub const LMOVE: CommandId = CommandId(199);
+    pub const LMOVE: CommandId = CommandId(234);
     /// `lmpop`
-    pub const LMPOP: CommandId = CommandId(200);
+    pub const LMPOP: CommandId = CommandId(235);
     /// `lolwut`
-    pub const LOLWUT: CommandId = CommandId(201);
+    pub const LOLWUT: CommandId = CommandId(236);
     /// `lpop`
-    pub const LPOP: CommandId = CommandId(202);
+    pub const LPOP: CommandId = CommandId(237);
     /// `lpos`
-    pub const LPOS: CommandId = CommandId(203);
+    pub const LPOS: CommandId = CommandId(238);
     /// `lpush`
-    pub const LPUSH: CommandId = CommandId(204);
+    pub const LPUSH: CommandId = CommandId(239);
     /// `lpushx`
-    pub const LPUSHX: CommandId = CommandId(205);
+    pub const LPUSHX: CommandId = CommandId(240);
     /// `lrange`
-    pub const LRANGE: CommandId = CommandId(206);
+    pub const LRANGE: CommandId = CommandId(241);
     /// `lrem`
-    pub const LREM: CommandId = CommandId(207);
+    pub const LREM: CommandId = CommandId(242);
     /// `lset`
-    pub const LSET: CommandId = CommandId(208);
+    pub const LSET: CommandId = CommandId(243);
     /// `ltrim`
-    pub const LTRIM: CommandId = CommandId(209);
+    pub const LTRIM: CommandId = CommandId(244);
     /// `memory`
-    pub const MEMORY: CommandId = CommandId(210);
+    pub const MEMORY: CommandId = CommandId(245);
     /// `memory|doctor`
-    pub const MEMORY_DOCTOR: CommandId = CommandId(211);
+    pub const MEMORY_DOCTOR: CommandId = CommandId(246);
     /// `memory|help`
-    pub const MEMORY_HELP: CommandId = CommandId(212);
+    pub const MEMORY_HELP: CommandId = CommandId(247);
     /// `memory|malloc-stats`
-    pub const MEMORY_MALLOC_STATS: CommandId = CommandId(213);
+    pub const MEMORY_MALLOC_STATS: CommandId = CommandId(248);
     /// `memory|purge`
-    pub const MEMORY_PURGE: CommandId = CommandId(214);
+    pub const MEMORY_PURGE: CommandId = CommandId(249);
     /// `memory|stats`
-    pub const MEMORY_STATS: CommandId = CommandId(215);
+    pub const MEMORY_STATS: CommandId = CommandId(250);
     /// `memory|usage`
-    pub const MEMORY_USAGE: CommandId = CommandId(216);
+    pub const MEMORY_USAGE: CommandId = CommandId(251);
     /// `mget`
-    pub const MGET: CommandId = CommandId(217);
+    pub const MGET: CommandId = CommandId(252);
     /// `migrate`
-    pub const MIGRATE: CommandId = CommandId(218);
+    pub const MIGRATE: CommandId = CommandId(253);
     /// `module`
-    pub const MODULE: CommandId = CommandId(219);
+    pub const MODULE: CommandId = CommandId(254);
     /// `module|help`
-    pub const MODULE_HELP: CommandId = CommandId(220);
+    pub const MODULE_HELP: CommandId = CommandId(255);
     /// `module|list`
-    pub const MODULE_LIST: CommandId = CommandId(221);
+    pub const MODULE_LIST: CommandId = CommandId(256);
     /// `module|load`
-    pub const MODULE_LOAD: CommandId = CommandId(222);
+    pub const MODULE_LOAD: CommandId = CommandId(257);
     /// `module|loadex`
-    pub const MODULE_LOADEX: CommandId = CommandId(223);
+    pub const MODULE_LOADEX: CommandId = CommandId(258);
     /// `module|unload`
-    pub const MODULE_UNLOAD: CommandId = CommandId(224);
+    pub const MODULE_UNLOAD: CommandId = CommandId(259);
     /// `monitor`
-    pub const MONITOR: CommandId = CommandId(225);
+    pub const MONITOR: CommandId = CommandId(260);
     /// `move`
-    pub const MOVE: CommandId = CommandId(226);
+    pub const MOVE: CommandId = CommandId(261);
     /// `mset`
-    pub const MSET: CommandId = CommandId(227);
+    pub const MSET: CommandId = CommandId(262);
+    /// `msetex`
+    pub const MSETEX: CommandId = CommandId(263);
     /// `msetnx`
-    pub const MSETNX: CommandId = CommandId(228);
+    pub const MSETNX: CommandId = CommandId(264);
     /// `multi`
-    pub const MULTI: CommandId = CommandId(229);
+    pub const MULTI: CommandId = CommandId(265);
     /// `object`
-    pub const OBJECT: CommandId = CommandId(230);
+    pub const OBJECT: CommandId = CommandId(266);
     /// `object|encoding`
-    pub const OBJECT_ENCODING: CommandId = CommandId(231);
+    pub const OBJECT_ENCODING: CommandId = CommandId(267);
     /// `object|freq`
-    pub const OBJECT_FREQ: CommandId = CommandId(232);
+    pub const OBJECT_FREQ: CommandId = CommandId(268);
     /// `object|help`
-    pub const OBJECT_HELP: CommandId = CommandId(233);
+    pub const OBJECT_HELP: CommandId = CommandId(269);
     /// `object|idletime`
-    pub const OBJECT_IDLETIME: CommandId = CommandId(234);
+    pub const OBJECT_IDLETIME: CommandId = CommandId(270);
     /// `object|refcount`
-    pub const OBJECT_REFCOUNT: CommandId = CommandId(235);
+    pub const OBJECT_REFCOUNT: CommandId = CommandId(271);
     /// `persist`
-    pub const PERSIST: CommandId = CommandId(236);
+    pub const PERSIST: CommandId = CommandId(272);
     /// `pexpire`
-    pub const PEXPIRE: CommandId = CommandId(237);
+    pub const PEXPIRE: CommandId = CommandId(273);
     /// `pexpireat`
-    pub const PEXPIREAT: CommandId = CommandId(238);
+    pub const PEXPIREAT: CommandId = CommandId(274);
     /// `pexpiretime`
-    pub const PEXPIRETIME: CommandId = CommandId(239);
+    pub const PEXPIRETIME: CommandId = CommandId(275);
     /// `pfadd`
-    pub const PFADD: CommandId = CommandId(240);
+    pub const PFADD: CommandId = CommandId(276);
     /// `pfcount`
-    pub const PFCOUNT: CommandId = CommandId(241);
+    pub const PFCOUNT: CommandId = CommandId(277);
     /// `pfdebug`
-    pub const PFDEBUG: CommandId = CommandId(242);
+    pub const PFDEBUG: CommandId = CommandId(278);
     /// `pfmerge`
-    pub const PFMERGE: CommandId = CommandId(243);
+    pub const PFMERGE: CommandId = CommandId(279);
     /// `pfselftest`
-    pub const PFSELFTEST: CommandId = CommandId(244);
+    pub const PFSELFTEST: CommandId = CommandId(280);
     /// `ping`
-    pub const PING: CommandId = CommandId(245);
+    pub const PING: CommandId = CommandId(281);
     /// `psetex`
-    pub const PSETEX: CommandId = CommandId(246);
+    pub const PSETEX: CommandId = CommandId(282);
     /// `psubscribe`
-    pub const PSUBSCRIBE: CommandId = CommandId(247);
+    pub const PSUBSCRIBE: CommandId = CommandId(283);
     /// `psync`
-    pub const PSYNC: CommandId = CommandId(248);
+    pub const PSYNC: CommandId = CommandId(284);
     /// `pttl`
-    pub const PTTL: CommandId = CommandId(249);
+    pub const PTTL: CommandId = CommandId(285);
     /// `publish`
-    pub const PUBLISH: CommandId = CommandId(250);
+    pub const PUBLISH: CommandId = CommandId(286);
     /// `pubsub`
-    pub const PUBSUB: CommandId = CommandId(251);
+    pub const PUBSUB: CommandId = CommandId(287);
     /// `pubsub|channels`
-    pub const PUBSUB_CHANNELS: CommandId = CommandId(252);
+    pub const PUBSUB_CHANNELS: CommandId = CommandId(288);
     /// `pubsub|help`
-    pub const PUBSUB_HELP: CommandId = CommandId(253);
+    pub const PUBSUB_HELP: CommandId = CommandId(289);
     /// `pubsub|numpat`
-    pub const PUBSUB_NUMPAT: CommandId = CommandId(254);
+    pub const PUBSUB_NUMPAT: CommandId = CommandId(290);
     /// `pubsub|numsub`
-    pub const PUBSUB_NUMSUB: CommandId = CommandId(255);
+    pub const PUBSUB_NUMSUB: CommandId = CommandId(291);
     /// `pubsub|shardchannels`
-    pub const PUBSUB_SHARDCHANNELS: CommandId = CommandId(256);
+    pub const PUBSUB_SHARDCHANNELS: CommandId = CommandId(292);
     /// `pubsub|shardnumsub`
-    pub const PUBSUB_SHARDNUMSUB: CommandId = CommandId(257);
+    pub const PUBSUB_SHARDNUMSUB: CommandId = CommandId(293);
     /// `punsubscribe`
-    pub const PUNSUBSCRIBE: CommandId = CommandId(258);
+    pub const PUNSUBSCRIBE: CommandId = CommandId(294);
     /// `quit`
-    pub const QUIT: CommandId = CommandId(259);
+    pub const QUIT: CommandId = CommandId(295);
     /// `randomkey`
-    pub const RANDOMKEY: CommandId = CommandId(260);
+    pub const RANDOMKEY: CommandId = CommandId(296);
     /// `readonly`
-    pub const READONLY: CommandId = CommandId(261);
+    pub const READONLY: CommandId = CommandId(297);
     /// `readwrite`
-    pub const READWRITE: CommandId = CommandId(262);
+    pub const READWRITE: CommandId = CommandId(298);
     /// `rename`
-    pub const RENAME: CommandId = CommandId(263);
+    pub const RENAME: CommandId = CommandId(299);
     /// `renamenx`
-    pub const RENAMENX: CommandId = CommandId(264);
+    pub const RENAMENX: CommandId = CommandId(300);
     /// `replconf`
-    pub const REPLCONF: CommandId = CommandId(265);
+    pub const REPLCONF: CommandId = CommandId(301);
     /// `replicaof`
-    pub const REPLICAOF: CommandId = CommandId(266);
+    pub const REPLICAOF: CommandId = CommandId(302);
     /// `reset`
-    pub const RESET: CommandId = CommandId(267);
+    pub const RESET: CommandId = CommandId(303);
     /// `restore`
-    pub const RESTORE: CommandId = CommandId(268);
+    pub const RESTORE: CommandId = CommandId(304);
     /// `restore-asking`
-    pub const RESTORE_ASKING: CommandId = CommandId(269);
+    pub const RESTORE_ASKING: CommandId = CommandId(305);
     /// `role`
-    pub const ROLE: CommandId = CommandId(270);
+    pub const ROLE: CommandId = CommandId(306);
     /// `rpop`
-    pub const RPOP: CommandId = CommandId(271);
+    pub const RPOP: CommandId = CommandId(307);
     /// `rpoplpush`
-    pub const RPOPLPUSH: CommandId = CommandId(272);
+    pub const RPOPLPUSH: CommandId = CommandId(308);
     /// `rpush`
-    pub const RPUSH: CommandId = CommandId(273);
+    pub const RPUSH: CommandId = CommandId(309);
     /// `rpushx`
-    pub const RPUSHX: CommandId = CommandId(274);
+    pub const RPUSHX: CommandId = CommandId(310);
     /// `sadd`
-    pub const SADD: CommandId = CommandId(275);
+    pub const SADD: CommandId = CommandId(311);
     /// `save`
-    pub const SAVE: CommandId = CommandId(276);
+    pub const SAVE: CommandId = CommandId(312);
     /// `scan`
-    pub const SCAN: CommandId = CommandId(277);
+    pub const SCAN: CommandId = CommandId(313);
     /// `scard`
-    pub const SCARD: CommandId = CommandId(278);
+    pub const SCARD: CommandId = CommandId(314);
     /// `script`
-    pub const SCRIPT: CommandId = CommandId(279);
+    pub const SCRIPT: CommandId = CommandId(315);
     /// `script|debug`
-    pub const SCRIPT_DEBUG: CommandId = CommandId(280);
+    pub const SCRIPT_DEBUG: CommandId = CommandId(316);
     /// `script|exists`
-    pub const SCRIPT_EXISTS: CommandId = CommandId(281);
+    pub const SCRIPT_EXISTS: CommandId = CommandId(317);
     /// `script|flush`
-    pub const SCRIPT_FLUSH: CommandId = CommandId(282);
+    pub const SCRIPT_FLUSH: CommandId = CommandId(318);
     /// `script|help`
-    pub const SCRIPT_HELP: CommandId = CommandId(283);
+    pub const SCRIPT_HELP: CommandId = CommandId(319);
     /// `script|kill`
-    pub const SCRIPT_KILL: CommandId = CommandId(284);
+    pub const SCRIPT_KILL: CommandId = CommandId(320);
     /// `script|load`
-    pub const SCRIPT_LOAD: CommandId = CommandId(285);
+    pub const SCRIPT_LOAD: CommandId = CommandId(321);
     /// `script|show`
-    pub const SCRIPT_SHOW: CommandId = CommandId(286);
+    pub const SCRIPT_SHOW: CommandId = CommandId(322);
     /// `sdiff`
-    pub const SDIFF: CommandId = CommandId(287);
+    pub const SDIFF: CommandId = CommandId(323);
     /// `sdiffstore`
-    pub const SDIFFSTORE: CommandId = CommandId(288);
+    pub const SDIFFSTORE: CommandId = CommandId(324);
     /// `select`
-    pub const SELECT: CommandId = CommandId(289);
+    pub const SELECT: CommandId = CommandId(325);
     /// `set`
-    pub const SET: CommandId = CommandId(290);
+    pub const SET: CommandId = CommandId(326);
     /// `setbit`
-    pub const SETBIT: CommandId = CommandId(291);
+    pub const SETBIT: CommandId = CommandId(327);
     /// `setex`
-    pub const SETEX: CommandId = CommandId(292);
+    pub const SETEX: CommandId = CommandId(328);
     /// `setnx`
-    pub const SETNX: CommandId = CommandId(293);
+    pub const SETNX: CommandId = CommandId(329);
     /// `setrange`
-    pub const SETRANGE: CommandId = CommandId(294);
+    pub const SETRANGE: CommandId = CommandId(330);
     /// `shutdown`
-    pub const SHUTDOWN: CommandId = CommandId(295);
+    pub const SHUTDOWN: CommandId = CommandId(331);
     /// `sinter`
-    pub const SINTER: CommandId = CommandId(296);
+    pub const SINTER: CommandId = CommandId(332);
     /// `sintercard`
-    pub const SINTERCARD: CommandId = CommandId(297);
+    pub const SINTERCARD: CommandId = CommandId(333);
     /// `sinterstore`
-    pub const SINTERSTORE: CommandId = CommandId(298);
+    pub const SINTERSTORE: CommandId = CommandId(334);
     /// `sismember`
-    pub const SISMEMBER: CommandId = CommandId(299);
+    pub const SISMEMBER: CommandId = CommandId(335);
     /// `slaveof`
-    pub const SLAVEOF: CommandId = CommandId(300);
+    pub const SLAVEOF: CommandId = CommandId(336);
     /// `slotshashkey`
-    pub const SLOTSHASHKEY: CommandId = CommandId(301);
+    pub const SLOTSHASHKEY: CommandId = CommandId(337);
     /// `slotsinfo`
-    pub const SLOTSINFO: CommandId = CommandId(302);
+    pub const SLOTSINFO: CommandId = CommandId(338);
     /// `slotsmapping`
-    pub const SLOTSMAPPING: CommandId = CommandId(303);
+    pub const SLOTSMAPPING: CommandId = CommandId(339);
     /// `slowlog`
-    pub const SLOWLOG: CommandId = CommandId(304);
+    pub const SLOWLOG: CommandId = CommandId(340);
     /// `slowlog|get`
-    pub const SLOWLOG_GET: CommandId = CommandId(305);
+    pub const SLOWLOG_GET: CommandId = CommandId(341);
     /// `slowlog|help`
-    pub const SLOWLOG_HELP: CommandId = CommandId(306);
+    pub const SLOWLOG_HELP: CommandId = CommandId(342);
     /// `slowlog|len`
-    pub const SLOWLOG_LEN: CommandId = CommandId(307);
+    pub const SLOWLOG_LEN: CommandId = CommandId(343);
     /// `slowlog|reset`
-    pub const SLOWLOG_RESET: CommandId = CommandId(308);
+    pub const SLOWLOG_RESET: CommandId = CommandId(344);
     /// `smembers`
-    pub const SMEMBERS: CommandId = CommandId(309);
+    pub const SMEMBERS: CommandId = CommandId(345);
     /// `smismember`
-    pub const SMISMEMBER: CommandId = CommandId(310);
+    pub const SMISMEMBER: CommandId = CommandId(346);
     /// `smove`
-    pub const SMOVE: CommandId = CommandId(311);
+    pub const SMOVE: CommandId = CommandId(347);
     /// `sort`
-    pub const SORT: CommandId = CommandId(312);
+    pub const SORT: CommandId = CommandId(348);
     /// `sort_ro`
-    pub const SORT_RO: CommandId = CommandId(313);
+    pub const SORT_RO: CommandId = CommandId(349);
     /// `spop`
-    pub const SPOP: CommandId = CommandId(314);
+    pub const SPOP: CommandId = CommandId(350);
     /// `spublish`
-    pub const SPUBLISH: CommandId = CommandId(315);
+    pub const SPUBLISH: CommandId = CommandId(351);
     /// `srandmember`
-    pub const SRANDMEMBER: CommandId = CommandId(316);
+    pub const SRANDMEMBER: CommandId = CommandId(352);
     /// `srem`
-    pub const SREM: CommandId = CommandId(317);
+    pub const SREM: CommandId = CommandId(353);
     /// `sscan`
-    pub const SSCAN: CommandId = CommandId(318);
+    pub const SSCAN: CommandId = CommandId(354);
     /// `ssubscribe`
-    pub const SSUBSCRIBE: CommandId = CommandId(319);
+    pub const SSUBSCRIBE: CommandId = CommandId(355);
     /// `strlen`
-    pub const STRLEN: CommandId = CommandId(320);
+    pub const STRLEN: CommandId = CommandId(356);
     /// `subscribe`
-    pub const SUBSCRIBE: CommandId = CommandId(321);
+    pub const SUBSCRIBE: CommandId = CommandId(357);
     /// `substr`
-    pub const SUBSTR: CommandId = CommandId(322);
+    pub const SUBSTR: CommandId = CommandId(358);
     /// `sunion`
-    pub const SUNION: CommandId = CommandId(323);
+    pub const SUNION: CommandId = CommandId(359);
     /// `sunionstore`
-    pub const SUNIONSTORE: CommandId = CommandId(324);
+    pub const SUNIONSTORE: CommandId = CommandId(360);
     /// `sunsubscribe`
-    pub const SUNSUBSCRIBE: CommandId = CommandId(325);
+    pub const SUNSUBSCRIBE: CommandId = CommandId(361);
     /// `swapdb`
-    pub const SWAPDB: CommandId = CommandId(326);
+    pub const SWAPDB: CommandId = CommandId(362);
     /// `sync`
-    pub const SYNC: CommandId = CommandId(327);
+    pub const SYNC: CommandId = CommandId(363);
     /// `time`
-    pub const TIME: CommandId = CommandId(328);
+    pub const TIME: CommandId = CommandId(364);
     /// `touch`
-    pub const TOUCH: CommandId = CommandId(329);
+    pub const TOUCH: CommandId = CommandId(365);
+    /// `trimslots`
+    pub const TRIMSLOTS: CommandId = CommandId(366);
     /// `ttl`
-    pub const TTL: CommandId = CommandId(330);
+    pub const TTL: CommandId = CommandId(367);
     /// `type`
-    pub const TYPE: CommandId = CommandId(331);
+    pub const TYPE: CommandId = CommandId(368);
     /// `unlink`
-    pub const UNLINK: CommandId = CommandId(332);
+    pub const UNLINK: CommandId = CommandId(369);
     /// `unsubscribe`
-    pub const UNSUBSCRIBE: CommandId = CommandId(333);
+    pub const UNSUBSCRIBE: CommandId = CommandId(370);
     /// `unwatch`
-    pub const UNWATCH: CommandId = CommandId(334);
+    pub const UNWATCH: CommandId = CommandId(371);
     /// `vadd`
-    pub const VADD: CommandId = CommandId(335);
+    pub const VADD: CommandId = CommandId(372);
     /// `vcard`
-    pub const VCARD: CommandId = CommandId(336);
+    pub const VCARD: CommandId = CommandId(373);
     /// `vdim`
-    pub const VDIM: CommandId = CommandId(337);
+    pub const VDIM: CommandId = CommandId(374);
     /// `vemb`
-    pub const VEMB: CommandId = CommandId(338);
+    pub const VEMB: CommandId = CommandId(375);
     /// `vgetattr`
-    pub const VGETATTR: CommandId = CommandId(339);
+    pub const VGETATTR: CommandId = CommandId(376);
     /// `vinfo`
-    pub const VINFO: CommandId = CommandId(340);
+    pub const VINFO: CommandId = CommandId(377);
     /// `vismember`
-    pub const VISMEMBER: CommandId = CommandId(341);
+    pub const VISMEMBER: CommandId = CommandId(378);
     /// `vlinks`
-    pub const VLINKS: CommandId = CommandId(342);
+    pub const VLINKS: CommandId = CommandId(379);
     /// `vrandmember`
-    pub const VRANDMEMBER: CommandId = CommandId(343);
+    pub const VRANDMEMBER: CommandId = CommandId(380);
+    /// `vrange`
+    pub const VRANGE: CommandId = CommandId(381);
     /// `vrem`
-    pub const VREM: CommandId = CommandId(344);
+    pub const VREM: CommandId = CommandId(382);
     /// `vsetattr`
-    pub const VSETATTR: CommandId = CommandId(345);
+    pub const VSETATTR: CommandId = CommandId(383);
     /// `vsim`
-    pub const VSIM: CommandId = CommandId(346);
+    pub const VSIM: CommandId = CommandId(384);
     /// `wait`
-    pub const WAIT: CommandId = CommandId(347);
+    pub const WAIT: CommandId = CommandId(385);
     /// `waitaof`
-    pub const WAITAOF: CommandId = CommandId(348);
+    pub const WAITAOF: CommandId = CommandId(386);
     /// `watch`
-    pub const WATCH: CommandId = CommandId(349);
+    pub const WATCH: CommandId = CommandId(387);
     /// `xack`
-    pub const XACK: CommandId = CommandId(350);
+    pub const XACK: CommandId = CommandId(388);
+    /// `xackdel`
+    pub const XACKDEL: CommandId = CommandId(389);
     /// `xadd`
-    pub const XADD: CommandId = CommandId(351);
+    pub const XADD: CommandId = CommandId(390);
     /// `xautoclaim`
-    pub const XAUTOCLAIM: CommandId = CommandId(352);
+    pub const XAUTOCLAIM: CommandId = CommandId(391);
+    /// `xcfgset`
+    pub const XCFGSET: CommandId = CommandId(392);
     /// `xclaim`
-    pub const XCLAIM: CommandId = CommandId(353);
+    pub const XCLAIM: CommandId = CommandId(393);
     /// `xdel`
-    pub const XDEL: CommandId = CommandId(354);
+    pub const XDEL: CommandId = CommandId(394);
+    /// `xdelex`
+    pub const XDELEX: CommandId = CommandId(395);
     /// `xgroup`
-    pub const XGROUP: CommandId = CommandId(355);
+    pub const XGROUP: CommandId = CommandId(396);
     /// `xgroup|create`
-    pub const XGROUP_CREATE: CommandId = CommandId(356);
+    pub const XGROUP_CREATE: CommandId = CommandId(397);
     /// `xgroup|createconsumer`
-    pub const XGROUP_CREATECONSUMER: CommandId = CommandId(357);
+    pub const XGROUP_CREATECONSUMER: CommandId = CommandId(398);
     /// `xgroup|delconsumer`
-    pub const XGROUP_DELCONSUMER: CommandId = CommandId(358);
+    pub const XGROUP_DELCONSUMER: CommandId = CommandId(399);
     /// `xgroup|destroy`
-    pub const XGROUP_DESTROY: CommandId = CommandId(359);
+    pub const XGROUP_DESTROY: CommandId = CommandId(400);
     /// `xgroup|help`
-    pub const XGROUP_HELP: CommandId = CommandId(360);
+    pub const XGROUP_HELP: CommandId = CommandId(401);
     /// `xgroup|setid`
-    pub const XGROUP_SETID: CommandId = CommandId(361);
+    pub const XGROUP_SETID: CommandId = CommandId(402);
+    /// `xidmprecord`
+    pub const XIDMPRECORD: CommandId = CommandId(403);
     /// `xinfo`
-    pub const XINFO: CommandId = CommandId(362);
+    pub const XINFO: CommandId = CommandId(404);
     /// `xinfo|consumers`
-    pub const XINFO_CONSUMERS: CommandId = CommandId(363);
+    pub const XINFO_CONSUMERS: CommandId = CommandId(405);
     /// `xinfo|groups`
-    pub const XINFO_GROUPS: CommandId = CommandId(364);
+    pub const XINFO_GROUPS: CommandId = CommandId(406);
     /// `xinfo|help`
-    pub const XINFO_HELP: CommandId = CommandId(365);
+    pub const XINFO_HELP: CommandId = CommandId(407);
     /// `xinfo|stream`
-    pub const XINFO_STREAM: CommandId = CommandId(366);
+    pub const XINFO_STREAM: CommandId = CommandId(408);
     /// `xlen`
-    pub const XLEN: CommandId = CommandId(367);
+    pub const XLEN: CommandId = CommandId(409);
+    /// `xnack`
+    pub const XNACK: CommandId = CommandId(410);
     /// `xpending`
-    pub const XPENDING: CommandId = CommandId(368);
+    pub const XPENDING: CommandId = CommandId(411);
     /// `xrange`
-    pub const XRANGE: CommandId = CommandId(369);
+    pub const XRANGE: CommandId = CommandId(412);
     /// `xread`
-    pub const XREAD: CommandId = CommandId(370);
+    pub const XREAD: CommandId = CommandId(413);
     /// `xreadgroup`
-    pub const XREADGROUP: CommandId = CommandId(371);
+    pub const XREADGROUP: CommandId = CommandId(414);
     /// `xrevrange`
-    pub const XREVRANGE: CommandId = CommandId(372);
+    pub const XREVRANGE: CommandId = CommandId(415);
     /// `xsetid`
-    pub const XSETID: CommandId = CommandId(373);
+    pub const XSETID: CommandId = CommandId(416);
     /// `xtrim`
-    pub const XTRIM: CommandId = CommandId(374);
+    pub const XTRIM: CommandId = CommandId(417);
     /// `zadd`
-    pub const ZADD: CommandId = CommandId(375);
+    pub const ZADD: CommandId = CommandId(418);
     /// `zcard`
-    pub const ZCARD: CommandId = CommandId(376);
+    pub const ZCARD: CommandId = CommandId(419);
     /// `zcount`
-    pub const ZCOUNT: CommandId = CommandId(377);
+    pub const ZCOUNT: CommandId = CommandId(420);
     /// `zdiff`
-    pub const ZDIFF: CommandId = CommandId(378);
+    pub const ZDIFF: CommandId = CommandId(421);
     /// `zdiffstore`
-    pub const ZDIFFSTORE: CommandId = CommandId(379);
+    pub const ZDIFFSTORE: CommandId = CommandId(422);
     /// `zincrby`
-    pub const ZINCRBY: CommandId = CommandId(380);
+    pub const ZINCRBY: CommandId = CommandId(423);
     /// `zinter`
-    pub const ZINTER: CommandId = CommandId(381);
+    pub const ZINTER: CommandId = CommandId(424);
     /// `zintercard`
-    pub const ZINTERCARD: CommandId = CommandId(382);
+    pub const ZINTERCARD: CommandId = CommandId(425);
     /// `zinterstore`
-    pub const ZINTERSTORE: CommandId = CommandId(383);
+    pub const ZINTERSTORE: CommandId = CommandId(426);
     /// `zlexcount`
-    pub const ZLEXCOUNT: CommandId = CommandId(384);
+    pub const ZLEXCOUNT: CommandId = CommandId(427);
     /// `zmpop`
-    pub const ZMPOP: CommandId = CommandId(385);
+    pub const ZMPOP: CommandId = CommandId(428);
     /// `zmscore`
-    pub const ZMSCORE: CommandId = CommandId(386);
+    pub const ZMSCORE: CommandId = CommandId(429);
     /// `zpopmax`
-    pub const ZPOPMAX: CommandId = CommandId(387);
+    pub const ZPOPMAX: CommandId = CommandId(430);
     /// `zpopmin`
-    pub const ZPOPMIN: CommandId = CommandId(388);
+    pub const ZPOPMIN: CommandId = CommandId(431);
     /// `zrandmember`
-    pub const ZRANDMEMBER: CommandId = CommandId(389);
+    pub const ZRANDMEMBER: CommandId = CommandId(432);
     /// `zrange`
-    pub const ZRANGE: CommandId = CommandId(390);
+    pub const ZRANGE: CommandId = CommandId(433);
     /// `zrangebylex`
-    pub const ZRANGEBYLEX: CommandId = CommandId(391);
+    pub const ZRANGEBYLEX: CommandId = CommandId(434);
     /// `zrangebyscore`
-    pub const ZRANGEBYSCORE: CommandId = CommandId(392);
+    pub const ZRANGEBYSCORE: CommandId = CommandId(435);
     /// `zrangestore`
-    pub const ZRANGESTORE: CommandId = CommandId(393);
+    pub const ZRANGESTORE: CommandId = CommandId(436);
     /// `zrank`
-    pub const ZRANK: CommandId = CommandId(394);
+    pub const ZRANK: CommandId = CommandId(437);
     /// `zrem`
-    pub const ZREM: CommandId = CommandId(395);
+    pub const ZREM: CommandId = CommandId(438);
     /// `zremrangebylex`
-    pub const ZREMRANGEBYLEX: CommandId = CommandId(396);
+    pub const ZREMRANGEBYLEX: CommandId = CommandId(439);
     /// `zremrangebyrank`
-    pub const ZREMRANGEBYRANK: CommandId = CommandId(397);
+    pub const ZREMRANGEBYRANK: CommandId = CommandId(440);
     /// `zremrangebyscore`
-    pub const ZREMRANGEBYSCORE: CommandId = CommandId(398);
+    pub const ZREMRANGEBYSCORE: CommandId = CommandId(441);
     /// `zrevrange`
-    pub const ZREVRANGE: CommandId = CommandId(399);
+    pub const ZREVRANGE: CommandId = CommandId(442);
     /// `zrevrangebylex`
-    pub const ZREVRANGEBYLEX: CommandId = CommandId(400);
+    pub const ZREVRANGEBYLEX: CommandId = CommandId(443);
     /// `zrevrangebyscore`
-    pub const ZREVRANGEBYSCORE: CommandId = CommandId(401);
+    pub const ZREVRANGEBYSCORE: CommandId = CommandId(444);
     /// `zrevrank`
-    pub const ZREVRANK: CommandId = CommandId(402);
+    pub const ZREVRANK: CommandId = CommandId(445);
     /// `zscan`
-    pub const ZSCAN: CommandId = CommandId(403);
+    pub const ZSCAN: CommandId = CommandId(446);
     /// `zscore`
-    pub const ZSCORE: CommandId = CommandId(404);
+    pub const ZSCORE: CommandId = CommandId(447);
     /// `zunion`
-    pub const ZUNION: CommandId = CommandId(405);
+    pub const ZUNION: CommandId = CommandId(448);
     /// `zunionstore`
-    pub const ZUNIONSTORE: CommandId = CommandId(406);
+    pub const ZUNIONSTORE: CommandId = CommandId(449);
 }

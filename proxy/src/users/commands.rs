@@ -4,7 +4,7 @@
 //! categories that only servers know, such as `+json.get` or `+@json`, before the proxy has learned
 //! about them. For such commands, the rules themselves are checked.
 
-use crate::command::{self, COMMANDS, CommandId, lookup_full_name};
+use crate::command::{self, COMMANDS, CommandId, ids, lookup_full_name};
 
 /// The number of words in a set with one bit per command.
 const WORDS: usize = COMMANDS.len() / 64 + 1;
@@ -59,6 +59,11 @@ impl CommandSet {
                 self.bits = [if allow { u64::MAX } else { 0 }; WORDS];
                 self.rules = vec![rule.to_owned()];
                 return Ok(());
+            }
+            // WAIT is in this category only since Redis 7.2. Rules that were written before must not
+            // begin to forbid it.
+            Some("blocking") if !allow => {
+                command::in_category("blocking").filter(|id| *id != ids::WAIT).collect()
             }
             Some(category) => command::in_category(category).collect(),
             None => match lookup_full_name(what.as_bytes()) {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::command::resolve;
+use crate::command::{ids, resolve};
 use crate::resp::Span;
 use codis_service::config::{Setting, Written};
 
@@ -102,6 +102,15 @@ fn rules_can_name_commands_before_servers_have_described_them() {
     }
     assert!(!CommandSet::of("+@all -delex").expect("valid").is_all());
     assert!(CommandSet::of("-get +@all").expect("valid").is_all());
+}
+
+#[test]
+fn categories_have_the_commands_of_new_servers_and_take_none_from_older_rules() {
+    let may = |rules: &str, id| CommandSet::of(rules).expect("valid rules").has(id);
+    assert!(may("+@array", ids::ARSET) && !may("+@array", ids::SET));
+    assert!(may("+@read", ids::ARGET) && !may("+@read", ids::MSETEX));
+    assert!(!may("+@all -delex", ids::DELEX) && !may("+@all -@dangerous", ids::TRIMSLOTS));
+    assert!(may("+@all -@blocking", ids::WAIT) && !may("+@all -@blocking", ids::BLPOP));
 }
 
 #[test]

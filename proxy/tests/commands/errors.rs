@@ -31,7 +31,7 @@ fn noise(rng: &mut fastrand::Rng, len: usize) -> Vec<u8> {
 
 #[test]
 fn an_unknown_command_gives_the_same_error_as_redis() {
-    let Some(mut redis) = Redis::start_of_the_table_s_version() else {
+    let Some(mut redis) = Redis::start_of_the_error_texts() else {
         return;
     };
     let mut rng = fastrand::Rng::with_seed(1);
@@ -56,7 +56,7 @@ fn an_unknown_command_gives_the_same_error_as_redis() {
 
 #[test]
 fn an_unknown_subcommand_gives_the_same_error_as_redis() {
-    let Some(mut redis) = Redis::start_of_the_table_s_version() else {
+    let Some(mut redis) = Redis::start_of_the_error_texts() else {
         return;
     };
     let mut rng = fastrand::Rng::with_seed(2);
@@ -73,7 +73,7 @@ fn an_unknown_subcommand_gives_the_same_error_as_redis() {
 
 #[test]
 fn a_wrong_number_of_arguments_gives_the_same_error_as_redis() {
-    let Some(mut redis) = Redis::start_of_the_table_s_version() else {
+    let Some(mut redis) = Redis::start_of_the_error_texts() else {
         return;
     };
     let known = redis.commands();

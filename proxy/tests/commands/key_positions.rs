@@ -2,13 +2,13 @@
 //! commands.
 
 use crate::Call;
-use crate::classes::WIDENED;
 use crate::redis::Redis;
 use crate::server::Value;
 use codis_proxy::command::{
     COMMANDS, Command, KeysError, Local, Route, ids, keys, refusal, reply, resolve,
 };
 use codis_proxy::resp::Protocol;
+use std::collections::BTreeMap;
 
 /// The words that random requests are made of: keys, numbers, and every keyword that affects the
 /// position of keys.
@@ -52,6 +52,9 @@ const WORDS: &[&str] = &[
     "left",
     "MIN",
     ">",
+    "ifeq",
+    "IFDNE",
+    "overflow",
 ];
 
 /// A random request for the command, usually with a valid number of arguments.
@@ -59,8 +62,8 @@ fn random_call(command: &Command, rng: &mut fastrand::Rng) -> Call {
     let mut args: Vec<&str> = command.name.split('|').collect();
     let least = usize::from(command.arity.unsigned_abs()).saturating_sub(args.len());
     let extra = match command.arity > 0 {
-        // This server accepts no more arguments, but newer ones do.
-        _ if WIDENED.iter().any(|(name, _)| *name == command.name) => 0,
+        // Redis 7.0 accepts no more arguments, but newer releases do.
+        _ if ["zrank", "zrevrank"].contains(&command.name) => 0,
         true => rng.usize(..20) / 19,
         false => rng.usize(..9),
     };
@@ -82,6 +85,7 @@ fn command_getkeys_answers_any_request_as_the_server_does() {
         return;
     };
     let mut rng = fastrand::Rng::with_seed(4);
+    let mut differences = BTreeMap::new();
     for command in with_keys(&mut redis) {
         // Commands with more variants of key positions get more requests.
         let rounds = if command.route == Route::Key { 60 } else { 600 };
@@ -102,10 +106,13 @@ fn command_getkeys_answers_any_request_as_the_server_does() {
                 redis.ask(&args).encode(&mut theirs);
                 let (ours, theirs) =
                     (ours.escape_ascii().to_string(), theirs.escape_ascii().to_string());
-                assert_eq!(ours, theirs, "{name} {}", call.text());
+                if ours != theirs {
+                    differences.insert((command.name, name), (call.text(), ours, theirs));
+                }
             }
         }
     }
+    assert!(differences.is_empty(), "the request, our reply and the server's: {differences:#?}");
 }
 
 #[test]
@@ -154,6 +161,8 @@ fn misleads(call: &Call) -> bool {
         b"georadius" | b"georadiusbymember" => is("store") + is("storedist") > 1 || is("count") > 0,
         // It takes the name of a destination for an option.
         b"sort" => is("store") > 1,
+        // Redis 7.0.12 reports no key.
+        b"sort_ro" => true,
         b"pfmerge" => call.args.len() == 2,
         _ => false,
     }
@@ -161,7 +170,7 @@ fn misleads(call: &Call) -> bool {
 
 #[test]
 fn the_keys_found_match_the_servers_and_errors_come_from_the_command_itself() {
-    let Some(mut redis) = Redis::start_of_the_table_s_version() else {
+    let Some(mut redis) = Redis::start_of_the_error_texts() else {
         return;
     };
     let library = "#!lua name=l\nredis.register_function{function_name='fkey', \
@@ -225,6 +234,9 @@ fn keys_are_found_where_getkeys_is_wrong() {
         ("PFMERGE d", vec!["d"]),
         ("EVAL s 0 a", vec![]),
         ("MSET a 1 b 2", vec!["a", "b"]),
+        ("MSETEX 2 a 1 b 2 EX 5", vec!["a", "b"]),
+        ("MSETEX 2 a 1 b", vec!["a"]),
+        ("MSETEX x a 1 b 2", vec!["a"]),
         ("ZUNIONSTORE d 2 a b WEIGHTS 1 2", vec!["d", "a", "b"]),
     ] {
         let args: Vec<&str> = request.split(' ').collect();

@@ -1,4 +1,4 @@
-//! Tests the command table against a running `redis-server`, which must be in the PATH.
+//! Tests the command table against running servers, which `scripts/servers.sh` installs.
 //!
 //! All random data is seeded. A failure shows the request, and can be reproduced.
 

@@ -1,11 +1,8 @@
 //! Starts a `redis-server` for a test.
 
-use crate::facts;
 use crate::server::{Client, Value};
-use codis_proxy::command::REDIS_VERSION;
 use codis_proxy::resp::Protocol;
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -22,19 +19,20 @@ pub(crate) struct Redis {
 
 impl Redis {
     /// Starts a server on a unix socket. Unlike a port, no other process can take it.
-    pub(crate) fn start() -> Self {
+    pub(crate) fn start(release: &str) -> Option<Self> {
+        let program = codis_testbed::release_for("the command table", release)?;
         let folder = tempfile::tempdir().expect("a folder for temporary files");
         let path = folder.path().join("redis.sock");
-        let mut child = Command::new("redis-server")
+        let mut child = Command::new(program)
             .args(["--port", "0", "--save", "", "--unixsocket"])
             .arg(&path)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .spawn()
-            .expect("these tests need redis-server on the PATH");
+            .expect("the installed server starts");
         loop {
             if let Ok(socket) = UnixStream::connect(&path) {
-                return Self { child, client: Client::new(socket), _folder: folder };
+                return Some(Self { child, client: Client::new(socket), _folder: folder });
             }
             let ended = child.try_wait().expect("the server is our child");
             assert!(ended.is_none(), "redis-server ended: {ended:?}");
@@ -42,19 +40,14 @@ impl Redis {
         }
     }
 
-    /// Starts a server if it has the version that the table was generated from (any patch level of
-    /// 7.0). Other versions have different commands and error texts.
+    /// Starts the release that describes the commands of the table, if it is installed.
     pub(crate) fn start_of_the_table_s_version() -> Option<Self> {
-        let mut redis = Self::start();
-        let version = facts::version(&mut redis.client).expect("INFO");
-        let minor = |version: &str| version.rsplit_once('.').map(|(minor, _)| minor.to_owned());
-        if minor(&version) == minor(REDIS_VERSION) {
-            return Some(redis);
-        }
-        let notice =
-            format!("not compared: the table is of redis {REDIS_VERSION}, not {version}\n");
-        std::io::stderr().write_all(notice.as_bytes()).expect("stderr is open");
-        None
+        Self::start("redis-8.8")
+    }
+
+    /// Starts the release whose error texts the proxy uses, if it is installed.
+    pub(crate) fn start_of_the_error_texts() -> Option<Self> {
+        Self::start("redis-7.0")
     }
 
     /// Switches the connection to this protocol.
@@ -62,7 +55,7 @@ impl Redis {
         self.ask(&["HELLO", &protocol.version().to_string()]);
     }
 
-    /// The names of all its commands. The table has more: those of newer servers, and Codis's own.
+    /// The names of all its commands. The table has more: those of other releases, and Codis's own.
     pub(crate) fn commands(&mut self) -> BTreeSet<String> {
         let list = self.ask(&["COMMAND", "LIST"]);
         list.items().iter().map(|name| name.text().to_owned()).collect()

@@ -32,6 +32,17 @@ pub const TEMPLATES: &[&str] = &[
     "MGET { <str> }",
     "MSET { <str> <val> }",
     "MSETNX { <str> <val> }",
+    // Commands of the newest servers.
+    "MSETEX ( 1 <str> <val> | 3 <str> <val> <str> <val> <str> <val> ) [ ( NX | XX ) ] \
+     [ ( EX <ttl> | PX <pttl> | EXAT <at> | PXAT <pat> | KEEPTTL ) ]",
+    "^MULTI ; MSETEX 2 <str> <val> <str> <val> [ EX <ttl> ] ; MGET { <str> } ; EXEC",
+    "DELEX <str> [ ( IFEQ | IFNE ) <val> ]",
+    "DELIFEQ <str> <val>",
+    "DIGEST <str>",
+    "INCREX <str> [ BYINT <int> ] [ EX <ttl> ]",
+    "ARSET <any> <small> { <val> } ; ARGETRANGE <same> 0 9 ; DEL <same>",
+    "XDELEX <stream> IDS 1 <id>",
+    "XACKDEL <stream> <group> IDS 1 <id>",
     "LCS <str> <str> [ ( LEN | IDX [ MINMATCHLEN <small> ] [ WITHMATCHLEN ] ) ]",
     // Bits.
     "SETBIT <bits> <offset> <bit>",
@@ -170,7 +181,9 @@ pub const TEMPLATES: &[&str] = &[
      BYBOX <dist> <dist> <unit> ) ASC [ COUNT <small> ] [ WITHCOORD ] [ WITHDIST ] [ WITHHASH ]",
     "GEOSEARCHSTORE <geo> <geo> FROMLONLAT <lon> <lat> BYRADIUS <dist> <unit> [ STOREDIST ]",
     "GEORADIUS <geo> <lon> <lat> <dist> <unit> [ WITHDIST ] ASC",
-    "GEORADIUS <geo> <lon> <lat> <dist> <unit> STORE <geo>",
+    "GEORADIUS <geo> <lon> <lat> <dist> <unit> [ COUNT <small> ASC ] ( STORE | STOREDIST ) <geo>",
+    "GEORADIUSBYMEMBER <geo> <member> <dist> <unit> ( STORE | STOREDIST ) <geo>",
+    "^MULTI ; GEORADIUS <geo> <lon> <lat> <dist> <unit> STORE <geo> ; ZCARD <same> ; EXEC",
     "GEORADIUS_RO <geo> <lon> <lat> <dist> <unit> [ WITHCOORD ] DESC",
     "GEORADIUSBYMEMBER <geo> <member> <dist> <unit> ASC",
     "GEORADIUSBYMEMBER_RO <geo> <member> <dist> <unit> DESC",

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::LazyLock;
 
-use codis_proxy::command::{self, COMMANDS, CommandId, Pattern, Route, Sort};
+use codis_proxy::command::{self, COMMANDS, CommandId, Pattern, Route, Sort, Splittable};
 use codis_proxy::resp::{Request, Span};
 use codis_proxy::slots::slot;
 use fastrand::Rng;
@@ -32,7 +32,7 @@ impl Call {
         let is = |at: usize, word: &str| {
             self.args.get(at).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))
         };
-        is(0, "COMMAND") || is(1, "HELP")
+        is(0, "COMMAND") && is(1, "DOCS") || is(1, "HELP")
     }
 
     /// A command with these arguments, compared byte for byte.
@@ -235,7 +235,8 @@ fn is_served(call: &Call) -> bool {
         return sort.store != Some(sort.key) || !sort.patterns().any(is_away);
     }
     let mut keys = Vec::new();
-    if !needs_one_server(id) || command::keys(id, &request, &mut keys).is_err() {
+    let is_split = Splittable::of(id, &request).is_some();
+    if is_split || !needs_one_server(id) || command::keys(id, &request, &mut keys).is_err() {
         return true;
     }
     let mut slots = keys.iter().map(|key| slot(request.arg(*key as usize)));

@@ -2,7 +2,7 @@
 
 use crate::compare::Comparison;
 use crate::generate::{Call, Generator};
-use codis_proxy::command::REDIS_VERSION;
+use codis_proxy::command::{REDIS_VERSION, SERVERS};
 use codis_testbed::{Client, Proxy, ProxyOptions, Redis, Value, encode};
 use fastrand::Rng;
 use std::collections::BTreeSet;
@@ -35,6 +35,8 @@ pub struct World {
     dump: Vec<u8>,
     /// Whether the server has the version whose error texts the proxy uses.
     same_words: bool,
+    /// Whether it has the version whose descriptions of commands the proxy uses.
+    same_help: bool,
     proxy: Proxy,
     redis: Redis,
     backends: [Redis; 2],
@@ -60,13 +62,16 @@ impl World {
             version.is_some_and(|version| minor(version) == minor(REDIS_VERSION))
         };
         let same_words = info.lines().any(is_same) && !info.contains("server_name:valkey");
+        let described = SERVERS.split([' ', ',']).nth(1).and_then(minor).unwrap_or_default();
+        let same_help = info.contains(&format!("redis_version:{described}."));
         if !same_words {
             println!(
                 "a server with other words than Redis {REDIS_VERSION}: errors are equal by their \
                  first word"
             );
         }
-        Self { tested: proxy.client(), reference, dump, same_words, proxy, redis, backends }
+        let tested = proxy.client();
+        Self { tested, reference, dump, same_words, same_help, proxy, redis, backends }
     }
 
     /// The names of the server's commands.
@@ -129,8 +134,8 @@ impl World {
                 }
             };
             let same = call.comparison.holds(&ours, &theirs)
-                || !self.same_words
-                    && (call.asks_for_help_text() || same_except_error_texts(&ours, &theirs));
+                || !self.same_help && call.asks_for_help_text()
+                || !self.same_words && same_except_error_texts(&ours, &theirs);
             if !same {
                 return Err(difference(calls, place, &format!("{ours:?}"), &format!("{theirs:?}")));
             }

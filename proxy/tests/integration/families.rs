@@ -391,7 +391,6 @@ fn keys_and_expiry_redis_too() {
             "OBJECT FREQ @d",
             "OBJECT ENCODING @none",
             "OBJECT NOPE @d",
-            "OBJECT HELP",
             "RENAME @d @d",
             "RENAME @none @none",
             "COPY @d @d",

@@ -24,6 +24,7 @@ mod library;
 mod limits;
 mod monitor;
 mod multi_key;
+mod new_commands;
 mod own_commands;
 mod process;
 mod protocol;

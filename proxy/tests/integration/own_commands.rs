@@ -47,7 +47,7 @@ fn command_describes_what_the_proxy_runs_redis_too() {
         "COMMAND GETKEYS ZUNIONSTORE dst 2 a b",
         "COMMAND GETKEYS XREAD COUNT 1 STREAMS a b 0 0",
         "COMMAND GETKEYS SORT l STORE d",
-        "COMMAND GETKEYS PING",
+        "COMMAND GETKEYS PING a",
     ] {
         pair.same(line);
     }

@@ -74,7 +74,6 @@ fn users_may_do_what_a_redis_server_would_let_them_do() {
         "MULTI",
         "SET {app:}1 1",
         "EXEC",
-        "?ACL CAT",
         "?ACL CAT bitmap",
         "ACL CAT nosuch",
         "ACL CAT a b",

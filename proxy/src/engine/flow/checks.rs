@@ -149,7 +149,8 @@ impl Engine {
         if id == ids::EXEC {
             return Some(self.transactions.queued_slots(&self.core, session));
         }
-        if matches!(id.command().route, command::Route::Split(split) if !split.fits(request)) {
+        if matches!(id.command().route, command::Route::Split(split) if split.of(request).is_none())
+        {
             return None;
         }
         let (mut keys, database) =

@@ -1,10 +1,10 @@
 //! Requests with several keys that must be on one server.
 //!
 //! If they are on several servers, some requests can still be served
-//! ([`crate::engine::features::blocking`], [`crate::engine::core::routing::lending`]). The others
-//! are refused.
+//! ([`crate::engine::features::blocking`], [`crate::engine::core::routing::lending`],
+//! [`Splittable`]). The others are refused.
 
-use crate::command::{CommandId, Sort, ids};
+use crate::command::{Sort, Splittable, ids};
 use crate::engine::Engine;
 use crate::engine::core::routing::lending;
 use crate::engine::core::{Call, Core, Flow, Location};
@@ -12,10 +12,11 @@ use crate::engine::features::blocking;
 use crate::slots::SlotSet;
 
 /// Whether a request outside a transaction is served even if its keys are on several servers.
-fn is_served_apart(id: CommandId, keys: &[u32]) -> bool {
+fn is_served_apart(Call { id, request, .. }: Call<'_>, keys: &[u32]) -> bool {
     blocking::is_served_apart(id, keys)
         || lending::is_served(id) && keys.len() <= lending::KEYS_MAX
         || id == ids::SORT
+        || Splittable::of(id, request).is_some()
 }
 
 impl Engine {
@@ -64,7 +65,10 @@ impl Engine {
                     false => self
                         .blocking
                         .take_apart(&mut self.core, call, *slots, keys)
-                        .or_else(|| self.core.lend_keys(call, keys)),
+                        .or_else(|| self.core.lend_keys(call, keys))
+                        .or_else(|| {
+                            Some(self.core.split_keys(call, Splittable::of(id, call.request)?))
+                        }),
                 };
                 return taken.unwrap_or_else(|| self.core.refuse_apart(call, keys, (one, other)));
             }
@@ -120,7 +124,8 @@ fn forward_sort(core: &mut Core, call: Call<'_>, slots: &SlotSet) -> Option<Flow
 #[inline]
 pub(super) fn note_together(core: &mut Core, call: Call<'_>, keys: &[u32]) {
     let Call { session, id, request } = call;
-    if core.notes_cross_slots() && (!is_served_apart(id, keys) || core.would_lose_watch(session)) {
+    if core.notes_cross_slots() && (!is_served_apart(call, keys) || core.would_lose_watch(session))
+    {
         let database = core.sessions[session].database;
         core.find_cross_slot(session, (id, request, database), keys);
     }

@@ -137,3 +137,27 @@ fn an_error_from_a_server_does_not_make_a_command_unknown() {
     rig.learns("KIND.SET k 1", "write");
     assert_eq!(rig.words(shared), "*3 $8 KIND.SET $1 k $1 1 ");
 }
+
+#[test]
+fn the_relatives_of_mget_in_modules_are_split() {
+    for (line, last, step, [at_a, at_b]) in [
+        ("JSON.MGET x k y $.p", 1, 1, ["JSON.MGET x y $.p", "JSON.MGET k $.p"]),
+        ("TS.MADD x 1 2 k 3 4 y 5 6", -1, 3, ["TS.MADD x 1 2 y 5 6", "TS.MADD k 3 4"]),
+    ] {
+        let mut rig = two_servers();
+        rig.runs(&[line]);
+        let (a, b) = (rig.backend("a:1", 0), rig.backend("b:1", 0));
+        let told =
+            format!("*1\r\n*6\r\n$1\r\nx\r\n:-3\r\n*1\r\n+module\r\n:1\r\n:{last}\r\n:{step}\r\n");
+        for backend in [a, b] {
+            assert!(rig.lines(backend)[0].starts_with("COMMAND INFO"));
+        }
+        rig.says(a, &told);
+        rig.says(b, &told);
+        rig.turn();
+        assert_eq!([rig.lines(a), rig.lines(b)], [[at_a], [at_b]]);
+        rig.says(a, "*2\r\n:1\r\n-ERR no\r\n");
+        rig.says(b, "*1\r\n:2\r\n");
+        assert_eq!(rig.replies(), "*3\r\n:1\r\n:2\r\n-ERR no\r\n");
+    }
+}

@@ -2,7 +2,7 @@
 //! combined.
 
 use crate::clients::CutReason;
-use crate::command::{CommandId, Split};
+use crate::command::{CommandId, Split, Splittable};
 use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::{
     Body, Call, Collect, Core, Destination, Flags, Flow, Gather, InFlight, Kind, is_reserved,
@@ -41,7 +41,7 @@ pub(crate) struct SplitRequest {
 pub(crate) struct Joined {
     split: Split,
     parts: Parts,
-    /// The result of DEL, EXISTS and similar commands.
+    /// The result of DEL, EXISTS and similar commands. For MSETEX, how many parts set nothing.
     sum: i64,
     /// The first error reply to a part.
     error: Option<Vec<u8>>,
@@ -90,7 +90,7 @@ pub(crate) struct Plan {
     backends: Vec<BackendId>,
     /// For each key (or key and value), the index of its part.
     order: Vec<u16>,
-    /// How many arguments each part has.
+    /// How many keys each part has.
     counts: Vec<usize>,
 }
 
@@ -158,6 +158,7 @@ impl Collect<&[u8]> for Joined {
         match self.split {
             Split::Mget => self.parts.replies[usize::from(part)].0.extend_from_slice(reply),
             Split::Sum => self.sum += integer(reply),
+            Split::Msetex => self.sum += i64::from(integer(reply) != 1),
             Split::Mset => {}
         }
     }
@@ -176,6 +177,7 @@ impl Joined {
         match (&self.error, self.split) {
             (Some(error), _) => out.extend_from_slice(error),
             (None, Split::Sum) => write::integer(out, self.sum),
+            (None, Split::Msetex) => write::integer(out, i64::from(self.sum == 0)),
             (None, Split::Mset) => out.extend_from_slice(b"+OK\r\n"),
             (None, Split::Mget) => {
                 if !self.parts.write(out) {
@@ -204,21 +206,26 @@ impl Core {
     #[inline(never)]
     pub(crate) fn split(&mut self, call: Call<'_>, split: Split) -> Flow {
         let Call { session, id: command, request } = call;
-        let stride = split.stride();
-        if !split.fits(request) {
+        let Some(keys) = split.of(request) else {
             let name = command.command().name;
             let text = format!("ERR wrong number of arguments for '{name}' command");
             return self.reject(session, command, &text);
-        }
+        };
+        self.split_keys(call, keys)
+    }
+
+    /// Sends each backend the part of a request that has its keys.
+    pub(crate) fn split_keys(&mut self, call: Call<'_>, keys: Splittable) -> Flow {
         let mut plan = std::mem::take(&mut self.plan);
-        let flow = self.split_by(call, split, stride, &mut plan);
+        let flow = self.split_by(call, keys, &mut plan);
         self.plan = plan;
         flow
     }
 
-    fn split_by(&mut self, call: Call<'_>, split: Split, stride: usize, plan: &mut Plan) -> Flow {
+    fn split_by(&mut self, call: Call<'_>, keys: Splittable, plan: &mut Plan) -> Flow {
         let Call { session, id: command, request } = call;
-        if let Err(flow) = self.plan(call, stride, plan) {
+        let split = keys.split;
+        if let Err(flow) = self.plan(call, keys, plan) {
             return flow;
         }
         if let [backend] = plan.backends[..] {
@@ -239,7 +246,7 @@ impl Core {
                 parts.prepare(&plan.order, plan.backends.len());
                 parts
             }
-            Split::Mset | Split::Sum => Parts::default(),
+            Split::Mset | Split::Msetex | Split::Sum => Parts::default(),
         };
         let target = &mut self.sessions[session];
         target.on_reply_in_parts(target.next);
@@ -252,7 +259,7 @@ impl Core {
             since_us: since_us(self.now_us),
             replies: Gather::new(plan.backends.len(), Joined { split, parts, sum: 0, error: None }),
         });
-        self.send_parts(call, gather as u32, stride, plan);
+        self.send_parts(call, gather as u32, keys, plan);
         Flow::Next
     }
 
@@ -279,12 +286,12 @@ impl Core {
     }
 
     /// Finds the backend of each key. Nothing is sent unless every key has one.
-    fn plan(&mut self, call: Call<'_>, stride: usize, plan: &mut Plan) -> Result<(), Flow> {
+    fn plan(&mut self, call: Call<'_>, keys: Splittable, plan: &mut Plan) -> Result<(), Flow> {
         let Call { session, id: command, request } = call;
         let row = self.sessions[session].row;
         plan.backends.clear();
         plan.order.clear();
-        for key in (1..request.len()).step_by(stride) {
+        for key in keys.keys() {
             let mut slot = slots::slot(request.arg(key));
             let found = match self.routes.shortcut(slot, row) {
                 Some(backend) => Destination::To(backend),
@@ -319,13 +326,13 @@ impl Core {
     }
 
     /// Writes all parts in one pass over the keys.
-    fn send_parts(&mut self, call: Call<'_>, gather: u32, stride: usize, plan: &mut Plan) {
+    fn send_parts(&mut self, call: Call<'_>, gather: u32, keys: Splittable, plan: &mut Plan) {
         let Call { session, id: command, request } = call;
         let has_caching = self.sessions[session].flags.contains(Flags::CACHING);
         plan.counts.clear();
         plan.counts.resize(plan.backends.len(), 0);
         for &part in &plan.order {
-            plan.counts[usize::from(part)] += stride;
+            plan.counts[usize::from(part)] += 1;
         }
         for (part, (&backend, &count)) in plan.backends.iter().zip(&plan.counts).enumerate() {
             let entry =
@@ -333,11 +340,20 @@ impl Core {
             if has_caching {
                 self.push_caching(session, backend);
             }
-            self.push(backend, entry, Body::Header { args: 1 + count, name: request.arg(0) });
+            let args = keys.part_len(request, count);
+            self.push(backend, entry, Body::Header { args, name: request.arg(0) });
+            if let Some(bytes) = keys.before_keys(count) {
+                self.backends[backend].append(&mut self.pool, &bytes);
+            }
         }
         for (i, &part) in plan.order.iter().enumerate() {
             let backend = &mut self.backends[plan.backends[usize::from(part)]];
-            backend.append(&mut self.pool, request.raw(1 + i * stride, stride));
+            backend.append(&mut self.pool, keys.of_key(request, i));
+        }
+        if let Some(bytes) = keys.after_keys(request) {
+            for &backend in &plan.backends {
+                self.backends[backend].append(&mut self.pool, bytes);
+            }
         }
     }
 

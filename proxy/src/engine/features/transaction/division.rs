@@ -2,7 +2,7 @@
 
 use super::exec::elements;
 use super::{Item, Queued, Transaction, Transactions, concerns_all};
-use crate::command::{self, CommandId, FanOut, Route, Split, ids};
+use crate::command::{self, CommandId, FanOut, Route, Splittable, ids};
 use crate::config;
 use crate::engine::core::routing::lending::{self, Plan, Requests};
 use crate::engine::core::routing::split::Joined;
@@ -43,7 +43,7 @@ pub(super) enum Runner {
     /// Every part.
     All,
     /// Several parts, each with some of the keys. The list maps each key to its part.
-    Several(Split, Vec<u16>),
+    Several(Splittable, Vec<u16>),
 }
 
 /// Why a transaction cannot be divided.
@@ -109,7 +109,7 @@ fn divide_keys(
     shares: &mut [Share],
     command: CommandId,
     request: &Request<'_>,
-    split: Split,
+    keys: Splittable,
     order: &[u16],
 ) {
     for (part, share) in shares.iter_mut().enumerate() {
@@ -119,12 +119,13 @@ fn divide_keys(
             continue;
         }
         share.add(command, |out| {
-            let stride = split.stride();
-            write::array(out, 1 + places.len() * stride);
+            write::array(out, keys.part_len(request, places.len()));
             write::bulk(out, request.arg(0));
+            out.extend(keys.before_keys(places.len()).unwrap_or_default());
             for place in places {
-                out.extend_from_slice(request.raw(1 + place * stride, stride));
+                out.extend_from_slice(keys.of_key(request, place));
             }
+            out.extend_from_slice(keys.after_keys(request).unwrap_or_default());
         });
     }
 }
@@ -171,8 +172,8 @@ pub(super) fn join(
                     let refused = replies.iter().position(|reply| reply.starts_with(b"-"));
                     replies.swap_remove(refused.unwrap_or(0))
                 }
-                Some(Runner::Several(split, order)) => {
-                    let mut reply = Joined::new(split, &order, count);
+                Some(Runner::Several(keys, order)) => {
+                    let mut reply = Joined::new(keys.split, &order, count);
                     for part in (0..count as u16).filter(|part| order.contains(part)) {
                         reply.add(part, &next(usize::from(part)));
                     }
@@ -215,7 +216,7 @@ impl Transactions {
         let (mut keys, mut changes) = (Vec::new(), Changes::default());
         transaction.each(|item| {
             let Item::Request(id, request, database) = item else { return };
-            if !matches!(id.command().route, Route::Split(_)) {
+            if Splittable::of(id, request).is_none() {
                 keys.clear();
                 let _ = command::keys(id, request, &mut keys);
                 let is_served = may_lend(core, session, database)
@@ -266,7 +267,7 @@ fn runner(
     may_lend: bool,
     Division { servers, plans, .. }: &mut Division,
 ) -> Result<Runner, Indivisible> {
-    let slot = |key: &u32| core.routes.slot_in(database, command, request, *key);
+    let slot = |key: u32| core.routes.slot_in(database, command, request, key);
     let mut place = |slots: SlotSet| match core.routes.locate(&slots) {
         Location::At(server) => {
             let known = servers.iter().position(|known| *known == server);
@@ -279,18 +280,17 @@ fn runner(
         Location::Apart(one, other) => Err(Indivisible::Apart(one, other)),
     };
     let all = slots_of_queued(core, database, command, request);
-    match (place(all), command.command().route) {
+    let whole = place(all);
+    if let Err(Indivisible::Apart(..)) = whole
+        && let Some(keys) = Splittable::of(command, request)
+    {
+        let order = keys.keys().map(|key| Ok(place(SlotSet::of(slot(key as u32)))? as u16));
+        return Ok(Runner::Several(keys, order.collect::<Result<_, _>>()?));
+    }
+    match (whole, command.command().route) {
         (Err(Indivisible::Apart(..)), Route::FanOut(_)) => {
             all.iter().try_for_each(|slot| place(SlotSet::of(slot)).map(drop))?;
             Ok(Runner::All)
-        }
-        (Err(Indivisible::Apart(..)), Route::Split(split))
-            if (request.len() - 1).is_multiple_of(split.stride()) =>
-        {
-            let mut keys = Vec::new();
-            let _ = command::keys(command, request, &mut keys);
-            let order = keys.iter().map(|key| Ok(place(SlotSet::of(slot(key)))? as u16));
-            Ok(Runner::Several(split, order.collect::<Result<_, _>>()?))
         }
         (Err(Indivisible::Apart(one, other)), _) if may_lend => {
             let mut keys = Vec::new();
@@ -405,8 +405,8 @@ pub(super) fn shares(
                 };
                 shares.iter_mut().for_each(add);
             }
-            Some(Runner::Several(split, order)) => {
-                divide_keys(&mut shares, command, request, *split, order);
+            Some(Runner::Several(keys, order)) => {
+                divide_keys(&mut shares, command, request, *keys, order);
             }
             None => {}
         },

@@ -87,7 +87,7 @@ fn written(id: CommandId) -> Option<Option<usize>> {
         ids::SUNIONSTORE | ids::SINTERSTORE | ids::SDIFFSTORE => Some(Some(0)),
         ids::ZUNIONSTORE | ids::ZINTERSTORE | ids::ZDIFFSTORE => Some(Some(0)),
         ids::ZRANGESTORE | ids::GEOSEARCHSTORE | ids::BITOP | ids::PFMERGE => Some(Some(0)),
-        ids::COPY => Some(Some(1)),
+        ids::COPY | ids::GEORADIUS | ids::GEORADIUSBYMEMBER => Some(Some(1)),
         _ => None,
     }
 }
@@ -122,7 +122,8 @@ pub(crate) fn changes(id: CommandId, request: &Request<'_>) -> Option<Vec<Vec<u8
     let _ = command::keys(id, request, &mut keys);
     let all = (!keys.is_empty()).then_some(&keys[..])?;
     let changed = match written(id) {
-        Some(Some(place)) => &all[place..=place],
+        // GEORADIUS without STORE has no such key.
+        Some(Some(place)) => all.get(place..=place).unwrap_or_default(),
         Some(None) => &[],
         None => all,
     };
