@@ -184,7 +184,7 @@ fn a_named_server_is_not_waited_for() {
 #[test]
 fn a_blocked_client_keeps_waiting_at_the_new_master_for_the_rest_of_its_time() {
     let (mut rig, _) = Rig::with_replica();
-    rig.send_all(&["BLPOP list 10"]);
+    rig.send_all(&["BLPOP list 10.5"]);
     rig.serve();
     rig.sent(rig.dedicated_at("a:1"));
     rig.to(900_000);
@@ -192,7 +192,7 @@ fn a_blocked_client_keeps_waiting_at_the_new_master_for_the_rest_of_its_time() {
     rig.fail_over();
     let lease = rig.dedicated_at("b:1");
     let sent = requests(&rig.sent(lease));
-    assert_eq!((&sent[0][1][..], sent[0][2].parse()), ("list", Ok(9.1)));
+    assert_eq!((&sent[0][1][..], sent[0][2].parse()), ("list", Ok(9.6)));
     rig.engine.on_backend_bytes(lease, b"*2\r\n+list\r\n+x\r\n");
     rig.serve();
     assert_eq!(rig.replies(), "*2\r\n+list\r\n+x\r\n");

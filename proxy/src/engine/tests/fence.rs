@@ -130,22 +130,27 @@ fn a_topology_that_arrives_while_a_fenced_connection_closes_allows_reconnecting_
 
 #[test]
 fn requests_that_waited_for_a_connection_are_judged_by_the_topology_that_routed_them() {
-    let mut rig = Rig::new(following());
-    // A second connection on its first attempt: requests wait for it.
-    rig.ask("*2 $6 SELECT $1 3 ");
-    rig.ask(GET);
-    rig.engine.finish_turn();
-    let effects = rig.engine.take_effects(Vec::new());
-    let [Effect::Connect { backend, .. }] = effects[..] else { panic!("{effects:?}") };
-    rig.engine.on_topology(&one_group(2, "b:1", &["a:1"]));
-    rig.engine.on_backend_open(backend);
-    let greeting = format!("+OK\r\n+OK\r\n*0\r\n{}+OK\r\n", fence(2, "", 0));
-    rig.engine.on_backend_bytes(backend, greeting.as_bytes());
-    assert!(!rig.is_ready(backend));
-    rig.serve();
-    let replies = rig.replies();
-    assert!(replies.contains("the server's fence is at epoch 2"), "{replies}");
-    rig.engine.audit().expect("healthy");
+    for failover_wait_us in [0, 5_000_000] {
+        let mut rig = Rig::new(Settings { failover_wait_us, ..following() });
+        // A second connection on its first attempt: requests wait for it.
+        rig.ask("*2 $6 SELECT $1 3 ");
+        rig.ask(GET);
+        rig.engine.finish_turn();
+        let effects = rig.engine.take_effects(Vec::new());
+        let [Effect::Connect { backend, .. }] = effects[..] else { panic!("{effects:?}") };
+        rig.engine.on_topology(&one_group(2, "b:1", &["a:1"]));
+        rig.engine.on_backend_open(backend);
+        let greeting = format!("+OK\r\n+OK\r\n*0\r\n{}+OK\r\n", fence(2, "", 0));
+        rig.engine.on_backend_bytes(backend, greeting.as_bytes());
+        assert!(!rig.is_ready(backend));
+        rig.serve();
+        let replies = rig.replies();
+        match failover_wait_us {
+            0 => assert!(replies.contains("the server's fence is at epoch 2"), "{replies}"),
+            _ => assert_eq!(requests(&rig.sent(rig.backend("b:1", 3))), [["GET", "k"]]),
+        }
+        rig.engine.audit().expect("healthy");
+    }
 }
 
 #[test]

@@ -233,6 +233,7 @@ fn a_read_that_a_replica_leaves_unanswered_goes_to_another_server() {
     rig.to(999_000);
     assert_eq!(rig.words(main), "");
     rig.to(1_001_000);
+    rig.engine.finish_turn();
     assert_eq!(rig.words(main), GET);
     rig.says(main, "$1\r\n2\r\n");
     assert_eq!(rig.replies(), "$1\r\n2\r\n");

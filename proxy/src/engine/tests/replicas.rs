@@ -124,6 +124,9 @@ fn a_read_goes_to_another_server_only_if_that_has_all_of_its_keys() {
         }
         rig.engine.finish_turn();
         assert!(rig.sent(master).is_empty(), "lost: {lost}");
+        // The read of a lost connection waits for the slot, until failover_wait has passed.
+        rig.to(5_000_000);
+        rig.engine.finish_turn();
         assert!(rig.replies().starts_with('-'), "lost: {lost}");
     }
 }
