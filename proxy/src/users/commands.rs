@@ -60,8 +60,8 @@ impl CommandSet {
                 self.rules = vec![rule.to_owned()];
                 return Ok(());
             }
-            // WAIT is in this category only since Redis 7.2. Rules that were written before must not
-            // begin to forbid it.
+            // WAIT is in this category only since Redis 7.2. Rules that were written before must
+            // not begin to forbid it.
             Some("blocking") if !allow => {
                 command::in_category("blocking").filter(|id| *id != ids::WAIT).collect()
             }

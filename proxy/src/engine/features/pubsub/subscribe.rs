@@ -46,7 +46,7 @@ enum Confirmation {
     Refused(String),
 }
 
-/// The state of a subscription whose server is down. Each failed attempt to connect checks it again.
+/// The state of a subscription whose server is down. Each failed attempt to connect checks again.
 fn unavailable(core: &Core, backend: BackendId) -> Confirmation {
     match core.failover_deadline(backend) {
         Some(_) => Confirmation::Waits,
