@@ -1,7 +1,8 @@
 # `make` alone lists the targets.
 .DEFAULT_GOAL := help
-.PHONY: help run test lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-instructions \
-	soak fleet clients fuzz proto commands settings problems metrics interfaces package fixtures
+.PHONY: help run test lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
+	bench-backup bench-instructions soak fleet clients fuzz \
+	proto commands settings problems metrics interfaces package fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
 BOUND := exec setpriv --pdeathsig TERM --
@@ -45,20 +46,26 @@ interfaces: ## Add the interfaces of this build, or of the programs in the folde
 bench-instructions: ## Compare the engine's instructions per request with bench/instructions.txt
 	@bench/instructions.sh
 
-bench: ## Compare CPU, latency and memory with the installed peers; FILL=1 updates docs/performance.md; about half an hour
+bench: ## Compare CPU, latency and memory with the installed peers; FILL=1 updates the docs; about an hour
 	@scripts/bench.sh
 
-bench-meta: ## Measure the metadata group: latency and rate of changes, 1,000 proxies; about a minute
+bench-meta: ## Measure the metadata group: latency and rate of changes, 1,000 proxies, 500 groups; five minutes
 	@scripts/bench-cluster.sh meta
 
 bench-moves: ## Compare slot moves with Valkey: keys per second, effect on clients, large keys; about ten minutes
 	@scripts/bench-cluster.sh moves
 
+bench-backup: ## Compare a backup and a restore with redis-cli --rdb and a server that loads the files; five minutes
+	@scripts/bench-cluster.sh backup
+
 bench-hot-keys: ## Compare one Redis with a proxy that caches hot keys; about seven minutes
 	@scripts/bench-hot-keys.sh
 
-bench-failover: ## Compare failover with Sentinel: how long clients cannot write, and what is lost; about an hour and a half
-	@scripts/bench-cluster.sh failover
+bench-scripts: ## Measure what the checks of script_keys cost the servers; under a minute
+	@scripts/bench-scripts.sh
+
+bench-failover: ## Compare failover with Sentinel: gaps, errors and losses; two hours, or minutes with FAULT=killed
+	@scripts/bench-cluster.sh failover $(if $(FAULT),--alone --rounds 20 --faults $(FAULT))
 
 package: ## Build a Debian package in target/package; see docs/operating/install.md for other ways to install
 	@scripts/package.sh
@@ -72,8 +79,9 @@ soak: ## Run long fault tests, checks and simulations; CODIS_FAULT_SECONDS=600, 
 fleet: ## Run random histories on real servers, which it installs; SEEDS=100, SEED=first, RELEASE=COMMIT or OF=FOLDER
 	@$(BOUND) scripts/fleet.sh
 
-clients: ## Test client libraries and some 70 applications with a plain Redis and with clusters
+clients: ## Test client libraries, also during faults, and 80 applications with a plain Redis and with clusters
 	@scripts/clients.sh
+	@scripts/clients-faults.sh
 
 fuzz: ## Fuzz the parser and the engine; SECONDS_EACH=60; installs cargo-fuzz if it is missing
 	@scripts/fuzz.sh

@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
-# `make bench-meta`, `make bench-moves`, `make bench-failover`: bench-cluster.sh meta|moves|failover
-# [OPTION...]. The tables are printed and saved in bench/results/. `--help` lists the options of
-# each part.
+# `make bench-meta` and its relatives: bench-cluster.sh meta|moves|failover|backup [OPTION...]. The
+# tables are printed and saved in bench/results/. `--help` lists the options of each part.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 part=$1
 shift
 target=${CARGO_TARGET_DIR:-target}
-scripts/install.sh redis-server=redis-server
+scripts/install.sh redis-server=redis-server redis-cli=redis-tools
 if [ "$part" = moves ]; then
     # Codis alternates with Valkey's own slot migration. VALKEY names a valkey-server, version 9.0
     # or newer.
@@ -21,7 +20,7 @@ if [ "$part" = moves ]; then
     fi
     set -- --valkey "$VALKEY" "$@"
 fi
-cargo build --release --locked -p codis-meta -p codis-proxy -p codis-bench -p codis-loadtest
+cargo build --release --locked --workspace --bins
 bin=$target/release
 programs=(--meta "$bin/codis-meta" --proxy "$bin/codis-proxy" --admin "$bin/codis-admin")
 mkdir -p bench/results

@@ -11,7 +11,7 @@ cd "$(dirname "$0")/.."
 scripts/install.sh redis-server=redis-server redis-cli=redis-tools
 bin=${CODIS_BIN:-}
 if [ -z "$bin" ]; then
-    cargo build --release --locked -p codis-proxy -p codis-loadtest
+    cargo build --release --locked --workspace --bins
     bin=${CARGO_TARGET_DIR:-target}/release
 fi
 rounds=${ROUNDS:-3}

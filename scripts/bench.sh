@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # `make bench`: CPU and latency compared with the installed peers, memory, new connections, the cost
 # of the load generators, and the speed of the engine. The tables are printed and saved in
-# bench/results/. With FILL=1 they also replace the marked parts of docs/performance.md. This takes
-# more than half an hour. QUICK=1 takes two minutes, and only checks that everything works.
-# `scripts/bench.sh latency` runs a single part: peers, tls, latency, connections, waiting, memory,
-# load or engine.
+# bench/results/. With FILL=1 the shapes also replace their tables in docs/performance.md. This
+# takes about an hour. QUICK=1 takes a few minutes, and only checks that everything works.
+# `scripts/bench.sh shapes` runs a single part: shapes, latency, connections, waiting, memory, load
+# or engine.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 scripts/install.sh redis-server=redis-server redis-benchmark=redis-tools nutcracker=nutcracker \
-    openssl=openssl
+    openssl=openssl ip=iproute2
 cargo build --release --locked --workspace --bins
 bin=${CARGO_TARGET_DIR:-target}/release
 mkdir -p bench/results
@@ -25,8 +25,10 @@ fill() {
     awk -v begin="<!-- bench: $1 -->" -v end="<!-- end: $1 -->" -v file="$2" '
         $0 == begin {
             print; print ""
-            while ((getline line < file) > 0)
+            while ((getline line < file) > 0) {
+                if (length(line) > 120) sub(/; commit /, ";\ncommit ", line)
                 if (line !~ /^(# |Goals:|Measured on )|: (met|NOT MET)$/) print line
+            }
             print ""; skip = 1
         }
         $0 == end { skip = 0 }
@@ -69,11 +71,13 @@ size() {
 }
 
 proxy=(--proxy "$bin/codis-proxy")
-part peers "$bin/codis-bench-peers" "${proxy[@]}" --rounds 3 --percent "$(size 25 2)"
-part tls "$bin/codis-bench-tls" "${proxy[@]}" --percent "$(size 100 5)"
+namespace=()
+unshare --map-root-user --net true 2>/dev/null || namespace=(--loopback-only)
+part shapes "$bin/codis-bench-shapes" "${proxy[@]}" "${namespace[@]}" --rounds "$(size 5 1)" \
+    --percent "$(size 100 2)"
 awake
 part latency "$bin/codis-bench-latency" "${proxy[@]}" --plots docs/plots \
-    --threads 2 --load-core 1 --rounds "$(size 201 3)"
+    --threads --load-core 1 --rounds "$(size 101 3)"
 part connections "$bin/codis-bench-connections" "${proxy[@]}" --rounds "$(size 5 1)"
 asleep
 part waiting "$bin/codis-bench-waiting" "${proxy[@]}" --rounds "$(size 5 1)"

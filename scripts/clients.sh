@@ -16,6 +16,8 @@ given=${1:-}
 [ $# -gt 0 ] && shift
 [ $# -eq 0 ] && set -- python node rust applications
 all=loadtest/clients/applications
+# The servers for the programs in $all/recent.
+recent_release=redis-8.8
 
 scripts/install.sh redis-server=redis-server python3=python3 node=nodejs npm=npm
 python3 -c 'import venv, ensurepip' 2>/dev/null ||
@@ -34,6 +36,8 @@ folder=$(mktemp -d)
 trap 'end_jobs; rm -rf "$folder"' EXIT
 packages=${CODIS_CLIENTS_PACKAGES:-$folder/packages}
 address=$given
+# The program that runs as each Redis server.
+server=redis-server
 setup=two-groups
 [ -n "$given" ] && setup=server
 
@@ -60,7 +64,7 @@ start_redis() {
     local port
     port=$(python3 -c 'import socket
 print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])')
-    redis-server --bind 127.0.0.1 --port "$port" --save '' --dir "$folder" >/dev/null &
+    "$server" --bind 127.0.0.1 --port "$port" --save '' --dir "$folder" >/dev/null &
     await redis-cli -p "$port" PING
     address=127.0.0.1:$port
 }
@@ -69,7 +73,8 @@ print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])')
 start_cluster() {
     local description
     description=$(mktemp -p "$folder")
-    "$bins/codis-loadtest" cluster --groups "$1" --shards 2 --json >"$description" &
+    "$bins/codis-loadtest" cluster --groups "$1" --shards 2 --redis-server "$server" --json \
+        >"$description" &
     await test -s "$description"
     read -r address CODIS_META < <(python3 -c 'import json, sys
 cluster = json.load(sys.stdin)
@@ -95,20 +100,29 @@ rust() {
 }
 
 install_applications() {
-    scripts/install.sh sidekiq=ruby-sidekiq php=php-cli
+    scripts/install.sh sidekiq=ruby-sidekiq php=php-cli \
+        prometheus-redis-exporter=prometheus-redis-exporter
     php -r 'exit((int) !extension_loaded("redis"));' ||
         scripts/install.sh phpredis-is-missing=php-redis
     [ -d /usr/share/php/Illuminate/Foundation ] ||
         scripts/install.sh laravel-is-missing=php-laravel-framework
-    install_python $all/python/requirements.txt
+    [ -d /usr/share/php/Symfony/Component/Cache ] ||
+        scripts/install.sh symfony-cache-is-missing=php-symfony-cache
+    scripts/servers.sh install $recent_release
+    [ -x "$packages/traefik/bin/traefik" ] ||
+        micromamba create -q -y -p "$packages/traefik" -c conda-forge traefik=3.7.1 </dev/null
+    PATH=$PATH:$packages/traefik/bin
+    install_python python $all/python/requirements.txt
+    install_python recent $all/recent/requirements.txt
     mkdir -p "$packages/node"
     cp $all/node/* "$packages/node"
     (cd "$packages/node" && npm install --silent --no-audit --no-fund)
 }
 
+# install_python ENVIRONMENT REQUIREMENTS
 install_python() {
-    python3 -m venv "$packages/python" &&
-        "$packages/python/bin/pip" install --quiet --disable-pip-version-check -r "$1"
+    python3 -m venv "$packages/$1" &&
+        "$packages/$1/bin/pip" install --quiet --disable-pip-version-check -r "$2"
 }
 
 # Runs these test programs against `address`, and records the results. Every one must work. Only
@@ -118,6 +132,7 @@ every_program_must_work() {
     for file in "$@"; do
         name=$(basename "${file%.*}")
         case $file in
+        */recent/*.py) command=("$packages/recent/bin/python" "$file") ;;
         *.py) command=("$packages/python/bin/python" "$file") ;;
         *.mjs) command=(node "$packages/node/$name.mjs") ;;
         *.php) command=(php "$file") ;;
@@ -126,6 +141,7 @@ every_program_must_work() {
         known=
         [[ $setup = two-groups || $setup = server ]] &&
             known=$(sed -n "s/^$name: //p" $all/refused.txt)
+        [[ $setup = pinned ]] && known=$(sed -n "s/^$name: //p" $all/unpinned.txt)
         # In the background, so that a signal ends it at once.
         timeout 150 "${command[@]}" "$address" >"$folder/$setup.output" 2>&1 &
         if wait $!; then
@@ -182,9 +198,23 @@ every_program_must_work_while_slots_move() {
     }
 }
 
-# Starts the servers of `setup`, and tests all applications with them. It runs in a subshell.
+# Tests all applications in `setup`. It runs in a subshell.
 test_setup() {
     trap end_jobs EXIT
+    programs=("$all"/{python/*.py,node/*.mjs,php/*.php,ruby/*.rb})
+    test_programs
+    end_jobs
+    if [[ $setup = server && $(redis-cli -u "redis://$address" HTTL none FIELDS 1 f) != -2 ]]; then
+        echo "NOT TESTED: $all/recent, because $address has no expiry of hash fields" >&2
+        return
+    fi
+    programs=("$all"/recent/*.py)
+    server=$(scripts/servers.sh path $recent_release)
+    test_programs
+}
+
+# Starts the servers of `setup`, and tests `programs` with them.
+test_programs() {
     case $setup in
     server) every_program_must_work "${programs[@]}" ;;
     redis)
@@ -212,7 +242,6 @@ test_setup() {
 # Tests these setups at the same time, as the programs mostly wait.
 applications() {
     local setup job running=() status=0
-    programs=("$all"/{python/*.py,node/*.mjs,php/*.php,ruby/*.rb})
     install_applications
     for setup in "$@"; do
         test_setup &
@@ -247,7 +276,7 @@ quick() {
         redis redlock
     )
     grep -E "$python_packages" $all/python/requirements.txt >"$folder/quick.txt"
-    install_python "$folder/quick.txt" || missing
+    install_python python "$folder/quick.txt" || missing
     # shellcheck disable=SC2016 # `${name}` is for Node.js.
     node -e 'const { dependencies } = require(process.argv[1]);
         console.log(process.argv.slice(2)

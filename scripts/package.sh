@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 scripts/need-rust.sh
 scripts/install.sh dh=debhelper help2man=help2man jq=jq
 
-programs=(codis-proxy codis-meta codis-admin codis-loadtest)
+programs=(codis-proxy codis-meta codis-dashboard codis-fe codis-admin codis-loadtest)
 bin=${CODIS_BIN_DIR:-}
 if [ -z "$bin" ]; then
     CARGO_PROFILE_RELEASE_LTO=fat cargo build --release --locked
@@ -121,6 +121,8 @@ codis-admin completion fish >"$stage/completions/fish/codis-admin.fish"
 
 page 8 codis-proxy
 page 8 codis-meta
+page 8 codis-dashboard
+page 8 codis-fe
 page 1 codis-admin
 page 1 codis-loadtest
 

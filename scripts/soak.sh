@@ -132,7 +132,10 @@ epoll) epoll ;;
 servers) servers ;;
 check) check ;;
 injection) injection ;;
-clients) scripts/clients.sh ;;
+clients)
+    scripts/clients.sh
+    scripts/clients-faults.sh
+    ;;
 page) page ;;
 upgrade) upgrade ;;
 releases) releases ;;

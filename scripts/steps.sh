@@ -17,6 +17,11 @@ timed() {
         "$result" "$name" >>"$steps/times"
 }
 
+# gist FILE: the lines of a step's output that most likely say why it has failed.
+gist() {
+    { grep -m 3 -A 4 -E '^FAILED: |panicked at |^error' "$1" || tail -n 15 "$1"; } | cut -c 1-300
+}
+
 # step NAME COMMAND...: the same, but prints the output in one piece at the end.
 step() {
     local output=$steps/output-$BASHPID
@@ -24,6 +29,9 @@ step() {
     printf '\n=== %s\n' "$1" >"$output"
     timed "$@" >>"$output" </dev/null
     grep -o 'NOT TESTED.*' "$output" >>"$steps/skipped" || true
+    if cut -c 23- "$steps/times" | grep -qxF "FAILED  $1"; then
+        { printf '\n=== why %s has failed\n' "$1" && gist "$output"; } >>"$steps/failures"
+    fi
     flock "$steps/times" cat "$output"
 }
 
@@ -32,13 +40,14 @@ skip() { echo "NOT TESTED: $*" >>"$steps/skipped"; }
 
 has_failed() { grep -q '^[0-9 ]*FAILED' "$steps/times"; }
 
-# Waits for all steps, prints their times and what was skipped, and exits.
+# Waits for all steps, prints their times, what was skipped and what has failed, and exits.
 finish() {
     wait
     printf '\n%6s %6s %6s  %-6s  %s\n' start time CPU result "step (times in seconds)"
     sort -n "$steps/times"
     echo "total: $SECONDS s"
     [ ! -e "$steps/skipped" ] || sort -u "$steps/skipped"
+    [ ! -e "$steps/failures" ] || cat "$steps/failures"
     if has_failed; then exit 1; fi
     exit 0
 }

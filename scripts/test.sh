@@ -70,7 +70,7 @@ priority=(chrt --idle 0)
 "${priority[@]}" true 2>/dev/null || priority=(nice -n 19)
 idle() { step "$1" "${priority[@]}" "${@:2}"; }
 
-# Repeats the tests of failovers, moves and imports on another release.
+# Repeats the tests of failovers, moves, imports and backups on another release.
 on_release() {
     local server with=" on $1" through=()
     if ! server=$(scripts/servers.sh path "$1" 2>/dev/null); then
@@ -83,7 +83,8 @@ on_release() {
     fi
     through+=(env "CODIS_TEST_SERVER=$server")
     tests meta/reconcile/lib --skip tests::simulation --skip tests::failover::
-    tests proxy/cluster failovers:: promotion:: sentinels:: write_acks:: moves:: imports::
+    tests proxy/cluster failovers:: promotion:: sentinels:: write_acks:: moves:: imports:: \
+        backups:: --skip backups::stores::
     tests proxy/faults
     tests meta/import/lib
     tests meta/import/files

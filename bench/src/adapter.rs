@@ -1,10 +1,11 @@
 //! Competing proxies, each defined by a small file that says how to start it: `bench/peers/*.toml`.
 //!
-//! These placeholders are replaced in arguments and in the configuration: `@PORT@` (the port to
-//! listen on), `@OTHER_PORT@` (a second one), `@FOLDER@`, `@THREADS@`, `@CERTIFICATES@` (a folder
-//! with `cert.pem` and `key.pem`, for peers that serve TLS), `@SLOTS@` (a file with Codis's list of
-//! slots, spread over the servers), and `@SERVERS@`. The last one is replaced by the text `server`
-//! once per server, with its `@ADDRESS@`, `@HOST@`, `@SERVER_PORT@` and `@NUMBER@`.
+//! These placeholders are replaced in arguments and in the configuration: `@LISTEN@` and `@PORT@`
+//! (the address to listen on), `@OTHER_PORT@` (a second port), `@FOLDER@`, `@THREADS@`,
+//! `@CERTIFICATES@` (a folder with `cert.pem` and `key.pem`, for peers that serve TLS), `@SLOTS@`
+//! (a file with Codis's list of slots, spread over the servers), and `@SERVERS@`. The last one is
+//! replaced by the text `server` once per server, with its `@ADDRESS@`, `@HOST@`, `@SERVER_PORT@`
+//! and `@NUMBER@`.
 
 use codis_testbed::free_port;
 use serde::Deserialize;
@@ -15,7 +16,7 @@ use std::process::Command;
 pub(crate) const SLOTS_FILE: &str = "slots.json";
 
 /// How to start a peer.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Adapter {
     /// Its name in tables.
@@ -88,7 +89,7 @@ impl Adapter {
     pub(crate) fn fill(
         &self,
         servers: &[String],
-        threads: usize,
+        (listen, threads): (&str, usize),
         (folder, certificates): (&Path, &Path),
     ) -> Filled {
         let (port, other) = (free_port(), free_port());
@@ -103,6 +104,7 @@ impl Adapter {
         let servers: Vec<String> = servers.iter().enumerate().map(server).collect();
         let fill = |text: &str| {
             text.replace("@PORT@", &port.to_string())
+                .replace("@LISTEN@", listen)
                 .replace("@OTHER_PORT@", &other.to_string())
                 .replace("@THREADS@", &threads.to_string())
                 .replace("@FOLDER@", &folder.display().to_string())
@@ -166,7 +168,11 @@ mod tests {
         assert!(all.iter().any(|adapter| adapter.name == "nutcracker"));
         let servers = ["127.0.0.1:7001".to_owned(), "127.0.0.1:7002".to_owned()];
         for adapter in all {
-            let filled = adapter.fill(&servers, 2, (Path::new("/folder"), Path::new("/certs")));
+            let filled = adapter.fill(
+                &servers,
+                ("127.0.0.1", 2),
+                (Path::new("/folder"), Path::new("/certs")),
+            );
             let text = format!("{} {}", filled.args.join(" "), filled.config);
             let has = |part: &str| assert!(text.contains(part), "{part} is missing in {text}");
             ["/folder", &filled.port.to_string()].into_iter().for_each(has);

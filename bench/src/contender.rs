@@ -3,9 +3,10 @@
 use crate::adapter::{Adapter, SLOTS_FILE};
 use clap::Args;
 use codis_testbed::{
-    Client, Process, Proxy, ProxyOptions, Redis, RedisOptions, eventually, free_port, slots_over,
+    Client, CpuTime, Host, Process, Proxy, ProxyOptions, Redis, eventually, free_port, slots_over,
 };
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tempfile::TempDir;
 
 /// The name of codis-proxy in tables.
@@ -35,6 +36,23 @@ pub struct Pinning {
     pub threads: usize,
     /// The core that it is bound to; `None` for all cores.
     pub core: Option<usize>,
+}
+
+/// Where and how a contender runs.
+#[derive(Debug)]
+pub struct Setup<'a> {
+    /// Its threads and its core.
+    pub pinning: Pinning,
+    /// `None` for this machine.
+    pub host: Option<Arc<Host>>,
+    /// If its clients use TLS, the folder with `cert.pem` and `key.pem`.
+    pub certificates: Option<&'a Path>,
+}
+
+impl Setup<'_> {
+    fn ip(&self) -> String {
+        self.host.as_ref().map_or("127.0.0.1".to_owned(), |host| host.ip())
+    }
 }
 
 impl Kind {
@@ -78,6 +96,16 @@ impl Proxies {
     pub fn kinds(&self) -> Result<Vec<Kind>, String> {
         contenders(&self.proxy, &self.peers, &self.only)
     }
+
+    /// Those of them that serve TLS.
+    ///
+    /// # Errors
+    /// As for [`contenders`].
+    pub fn with_tls(&self) -> Result<Vec<Kind>, String> {
+        let (chosen, all) = (self.kinds()?, contenders(&self.proxy, &self.peers.join("tls"), &[])?);
+        let is_chosen = |kind: &Kind| chosen.iter().any(|one| one.name() == kind.name());
+        Ok(all.into_iter().filter(is_chosen).collect())
+    }
 }
 
 /// codis-proxy, the installed peers, and a direct connection. If `only` is not empty, it selects
@@ -106,8 +134,8 @@ pub fn contenders(proxy: &Path, peers: &Path, only: &[String]) -> Result<Vec<Kin
 pub struct Contender {
     /// Its name in the tables.
     pub name: String,
-    /// Its port on 127.0.0.1.
-    pub port: u16,
+    /// `host:port`.
+    pub address: String,
     running: Running,
 }
 
@@ -115,7 +143,6 @@ pub struct Contender {
 enum Running {
     Codis(Box<Proxy>),
     Peer(Process, #[expect(dead_code, reason = "removed when dropped")] TempDir),
-    Server(Redis),
     Direct,
 }
 
@@ -126,16 +153,31 @@ impl Contender {
         match &self.running {
             Running::Codis(proxy) => Some(proxy.process()),
             Running::Peer(process, _) => Some(process),
-            Running::Server(server) => Some(server.process()),
             Running::Direct => None,
         }
     }
 
-    /// `127.0.0.1:port`.
+    /// The two parts of its address.
     #[must_use]
-    pub fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.port)
+    pub fn host_and_port(&self) -> (&str, &str) {
+        self.address.rsplit_once(':').unwrap_or((&self.address, ""))
     }
+
+    /// Does some work, and returns its result with the CPU time that the proxy used meanwhile.
+    pub fn timed<T>(&self, work: impl FnOnce() -> T) -> (T, Option<CpuTime>) {
+        let before = self.process().map(|process| (process, process.cpu_time()));
+        let result = work();
+        (result, before.map(|(process, before)| process.cpu_time().since(before)))
+    }
+}
+
+/// Starts a contender on this machine, in front of `backends`.
+///
+/// # Panics
+/// It does not start.
+#[must_use]
+pub fn start(kind: &Kind, backends: &[Redis], pinning: Pinning) -> Contender {
+    start_in(kind, backends, &Setup { pinning, host: None, certificates: None })
 }
 
 /// Starts a contender in front of `backends`.
@@ -143,98 +185,63 @@ impl Contender {
 /// # Panics
 /// It does not start.
 #[must_use]
-pub fn start(kind: &Kind, backends: &[Redis], place: Pinning) -> Contender {
+pub fn start_in(kind: &Kind, backends: &[Redis], setup: &Setup<'_>) -> Contender {
     let addresses: Vec<String> = backends.iter().map(Redis::address).collect();
-    let (port, running) = match kind {
-        Kind::Direct => (backends[0].port(), Running::Direct),
-        Kind::Codis(program) => start_codis(program, &addresses, place, ""),
-        Kind::Epoll(program) => start_codis(program, &addresses, place, "io = \"epoll\""),
-        Kind::Peer(adapter) => start_peer(adapter, &addresses, place, Path::new("")),
+    let (address, running) = match kind {
+        Kind::Direct => (backends[0].address(), Running::Direct),
+        Kind::Codis(program) => start_codis(program, &addresses, setup, ""),
+        Kind::Epoll(program) => start_codis(program, &addresses, setup, "io = \"epoll\""),
+        Kind::Peer(adapter) => start_peer(adapter, &addresses, setup),
     };
-    Contender { name: kind.name().to_owned(), port, running }
-}
-
-/// Starts a contender that clients connect to with TLS. `certificates` has `cert.pem` and
-/// `key.pem`. A direct connection leads to a dedicated server, whose CPU time counts.
-///
-/// # Panics
-/// It does not start.
-#[must_use]
-pub fn start_with_tls(
-    kind: &Kind,
-    backends: &[Redis],
-    place: Pinning,
-    certificates: &Path,
-) -> Contender {
-    let addresses: Vec<String> = backends.iter().map(Redis::address).collect();
-    let file = |name: &str| certificates.join(name).display().to_string();
-    let (certificate, key, port) = (file("cert.pem"), file("key.pem"), free_port());
-    let codis = |program, io: &str| {
-        let config = format!(
-            "{io}\nproxy_tls_addr = \"127.0.0.1:{port}\"\nproxy_tls_certificate = {certificate:?}\n\
-             proxy_tls_key = {key:?}"
-        );
-        (port, start_codis(program, &addresses, place, &config).1)
-    };
-    let (port, running) = match kind {
-        Kind::Codis(program) => codis(program, ""),
-        Kind::Epoll(program) => codis(program, "io = \"epoll\""),
-        Kind::Peer(adapter) => start_peer(adapter, &addresses, place, certificates),
-        Kind::Direct => {
-            let port_text = port.to_string();
-            let args = [
-                ["--tls-port", &port_text],
-                ["--tls-cert-file", &certificate],
-                ["--tls-key-file", &key],
-                ["--tls-ca-cert-file", &certificate],
-                ["--tls-auth-clients", "no"],
-            ];
-            let args = args.concat().into_iter().map(str::to_owned).collect();
-            let options = RedisOptions { args, core: place.core, ..RedisOptions::default() };
-            (port, Running::Server(Redis::start_with(options)))
-        }
-    };
-    let name = if *kind == Kind::Direct { "redis-server" } else { kind.name() };
-    Contender { name: name.to_owned(), port, running }
+    Contender { name: kind.name().to_owned(), address, running }
 }
 
 fn start_codis(
     program: &Path,
     backends: &[String],
-    place: Pinning,
+    setup: &Setup<'_>,
     config: &str,
-) -> (u16, Running) {
+) -> (String, Running) {
     let mut options =
         ProxyOptions::over(program, backends).set("proxy_max_clients = 20000").set(config);
-    options.ncpu = place.threads;
-    options.core = place.core;
+    (options.ncpu, options.core) = (setup.pinning.threads, setup.pinning.core);
+    options.site.host.clone_from(&setup.host);
+    let tls = setup.certificates.map(|folder| (folder, format!("{}:{}", setup.ip(), free_port())));
+    if let Some((folder, address)) = &tls {
+        let (certificate, key) = (folder.join("cert.pem"), folder.join("key.pem"));
+        options = options.set(&format!(
+            "proxy_tls_addr = {address:?}\nproxy_tls_certificate = {certificate:?}\n\
+             proxy_tls_key = {key:?}"
+        ));
+    }
     let proxy = Proxy::start(&options);
-    (proxy.port(), Running::Codis(Box::new(proxy)))
+    (tls.map_or_else(|| proxy.address(), |(_, address)| address), Running::Codis(Box::new(proxy)))
 }
 
-fn start_peer(
-    adapter: &Adapter,
-    backends: &[String],
-    place: Pinning,
-    certificates: &Path,
-) -> (u16, Running) {
+fn start_peer(adapter: &Adapter, backends: &[String], setup: &Setup<'_>) -> (String, Running) {
     let folder = TempDir::with_prefix("codis-bench-").expect("a temporary folder can be made");
-    let filled = adapter.fill(backends, place.threads, (folder.path(), certificates));
+    let folders = (folder.path(), setup.certificates.unwrap_or(Path::new("")));
+    let filled = adapter.fill(backends, (&setup.ip(), setup.pinning.threads), folders);
     let write = |file: &str, text: &str| {
         std::fs::write(folder.path().join(file), text).expect("the folder can be written");
     };
     write(&adapter.file, &filled.config);
     write(SLOTS_FILE, &slots_over(backends));
-    let output = folder.path().join("output");
-    let mut process = match place.core {
-        Some(core) => Process::start_on_core(core, &adapter.program, &filled.args, &output),
-        None => Process::start(&adapter.program, &filled.args, &output),
+    let (program, args) = match &setup.host {
+        Some(host) => host.command(&adapter.program, &filled.args),
+        None => (adapter.program.clone(), filled.args),
     };
+    let output = folder.path().join("output");
+    let mut process = match setup.pinning.core {
+        Some(core) => Process::start_on_core(core, &program, &args, &output),
+        None => Process::start(&program, &args, &output),
+    };
+    let address = format!("{}:{}", setup.ip(), filled.port);
     eventually(&format!("{} takes connections", adapter.name), || {
         if let Some(status) = process.ended() {
             panic!("{} ended ({status}); it printed: {}", adapter.name, process.printed());
         }
-        Client::try_connect(("127.0.0.1", filled.port)).is_ok()
+        Client::try_connect(&address).is_ok()
     });
-    (filled.port, Running::Peer(process, folder))
+    (address, Running::Peer(process, folder))
 }

@@ -15,7 +15,7 @@ mod rush;
 
 pub use adapter::{Adapter, adapters};
 pub use contender::{
-    CODIS, Contender, DIRECT, EPOLL, Kind, Pinning, Proxies, contenders, start, start_with_tls,
+    CODIS, Contender, DIRECT, EPOLL, Kind, Pinning, Proxies, Setup, contenders, start, start_in,
 };
 pub use load::{Bench, Sample, median, median_of};
 pub use machine::describe as describe_machine;

@@ -3,14 +3,11 @@
 use crate::Contender;
 use std::process::Command;
 
-/// The number of keys. It is large enough to use all servers evenly.
-const KEYS: u32 = 100_000;
-
 /// One run of redis-benchmark.
 #[derive(Debug, Clone, Copy)]
-pub struct Bench {
-    /// `get` or `set`.
-    pub command: &'static str,
+pub struct Bench<'a> {
+    /// The last arguments of redis-benchmark, which name the command.
+    pub args: &'a [&'a str],
     /// How many requests a client sends before it reads the replies.
     pub pipeline: u32,
     /// The total number of requests.
@@ -21,8 +18,8 @@ pub struct Bench {
     pub value_bytes: u32,
     /// The core that redis-benchmark is bound to.
     pub core: usize,
-    /// More arguments of redis-benchmark.
-    pub more: &'static [&'static str],
+    /// The number of keys.
+    pub keys: u32,
 }
 
 /// The result of one run.
@@ -48,21 +45,14 @@ impl Sample {
     }
 }
 
-impl Bench {
+impl Bench<'_> {
     /// Runs it against `contender`.
     ///
-    /// # Panics
-    /// redis-benchmark fails, or its output is not as expected.
-    #[must_use]
-    pub fn run(&self, contender: &Contender) -> Sample {
-        let before = contender.process().map(|process| process.cpu_time());
-        let printed = self.redis_benchmark(contender.port);
-        let used = contender
-            .process()
-            .zip(before)
-            .map(|(process, before)| process.cpu_time().since(before));
-        let [per_second, p50_ms, p99_ms] = parse_csv(&printed)
-            .unwrap_or_else(|| panic!("redis-benchmark printed no result: {printed}"));
+    /// # Errors
+    /// What redis-benchmark has printed in place of a result.
+    pub fn run(&self, contender: &Contender) -> Result<Sample, String> {
+        let (printed, used) = contender.timed(|| self.redis_benchmark(contender));
+        let [per_second, p50_ms, p99_ms] = parse_csv(&printed).ok_or(printed)?;
         let (user_us, system_us) = used.map_or((0.0, 0.0), |used| {
             // The scheduler's total is exact. The ticks only determine how it is split.
             let total_us = used.total_ns as f64 / 1000.0;
@@ -70,37 +60,35 @@ impl Bench {
             let user = total_us * used.user_us as f64 / ticks;
             (user / self.requests as f64, (total_us - user) / self.requests as f64)
         });
-        Sample { per_second, p50_ms, p99_ms, user_us, system_us }
+        Ok(Sample { per_second, p50_ms, p99_ms, user_us, system_us })
     }
 
-    fn redis_benchmark(&self, port: u16) -> String {
+    fn redis_benchmark(&self, contender: &Contender) -> String {
+        let (host, port) = contender.host_and_port();
         let numbers = [
-            ("-p", u64::from(port)),
             ("-c", u64::from(self.clients)),
             ("-d", u64::from(self.value_bytes)),
             ("-P", u64::from(self.pipeline)),
-            ("-r", u64::from(KEYS)),
+            ("-r", u64::from(self.keys)),
             ("-n", self.requests),
         ];
         let mut command = Command::new("taskset");
-        command.args(["-c", &self.core.to_string(), "redis-benchmark", "-h", "127.0.0.1"]);
+        command.args(["-c", &self.core.to_string(), "redis-benchmark", "-h", host, "-p", port]);
         for (flag, number) in numbers {
             command.args([flag, &number.to_string()]);
         }
-        command.args(["-t", self.command, "--csv"]).args(self.more);
-        let output = command.output().unwrap_or_else(|error| panic!("redis-benchmark: {error}"));
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
-        text
+        match command.arg("--csv").args(self.args).output() {
+            Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).into(),
+            Ok(output) => String::from_utf8_lossy(&output.stderr).into(),
+            Err(error) => format!("cannot run redis-benchmark: {error}"),
+        }
     }
 }
 
 /// Parses requests per second, p50 and p99 from `"SET","100000.00","0.25",min,p50,p95,p99,max`.
 fn parse_csv(text: &str) -> Option<[f64; 3]> {
-    let line =
-        text.lines().rfind(|line| line.starts_with("\"GET\"") || line.starts_with("\"SET\""))?;
-    let fields: Vec<f64> =
-        line.split(',').skip(1).map_while(|field| field.trim_matches('"').parse().ok()).collect();
+    let fields = text.lines().last()?.split("\",\"").skip(1);
+    let fields: Vec<f64> = fields.map_while(|field| field.trim_matches('"').parse().ok()).collect();
     match fields[..] {
         [per_second, _average, _min, p50, _p95, p99, _max] => Some([per_second, p50, p99]),
         _ => None,

@@ -436,3 +436,18 @@ tests:
               description: >-
                 These are requests that no server answered. /healthz of the proxy names servers that are down.
               runbook_url: docs/operating/troubleshooting.md#a-proxy-cannot-reach-a-server
+  - name: CodisBackupOverdue and CodisBackupLags
+    interval: 30s
+    input_series:
+      - *member
+      - *proxy
+      - {series: 'codis_meta_backup_overdue_seconds{instance="m1"}', values: '0+0x10 60+30x60'}
+      - {series: 'codis_meta_backup_lag_seconds{instance="m1"}', values: '2+0x10 32+30x60'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="CodisBackupLags"}', value: 1}
+          - {labels: '{alertname="CodisBackupOverdue"}', value: 1}

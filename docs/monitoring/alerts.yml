@@ -159,6 +159,28 @@ groups:
           description: Clients are served as before. `codis-admin slots status` says what is in the way.
           runbook_url: docs/operating/troubleshooting.md#a-move-waits
 
+  - name: codis-backups
+    rules:
+      - alert: CodisBackupOverdue
+        expr: codis_meta_backup_overdue_seconds > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A scheduled backup has been missing for {{ $value | humanizeDuration }}
+          description: Run codis-admin backup status, which names the cause.
+          runbook_url: docs/operating/backup.md#check-backups
+
+      - alert: CodisBackupLags
+        expr: codis_meta_backup_lag_seconds > 30
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The writes of the last {{ $value | humanizeDuration }} cannot be restored
+          description: The continuous backup is held up. Run codis-admin backup status, which names the cause.
+          runbook_url: docs/operating/backup.md#gaps
+
   - name: codis-proxies
     rules:
       - alert: CodisNoProxy

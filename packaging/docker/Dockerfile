@@ -1,4 +1,4 @@
-# codis-proxy, codis-meta, codis-admin and codis-loadtest in one image. docs/operating/install.md says how to run it.
+# All programs in one image. docs/operating/install.md says how to run it.
 #
 #   docker build -t codis --build-arg CODIS_COMMIT="$(git rev-parse HEAD)" -f packaging/docker/Dockerfile .
 FROM docker.io/library/rust:1-bookworm AS build
@@ -9,14 +9,16 @@ ARG CODIS_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
     CARGO_PROFILE_RELEASE_LTO=fat cargo build --release --locked \
     && mkdir /programs \
-    && cp target/release/codis-proxy target/release/codis-meta target/release/codis-admin \
-        target/release/codis-loadtest /programs/
+    && cd target/release \
+    && cp codis-proxy codis-meta codis-dashboard codis-fe codis-admin codis-loadtest /programs/
 
 FROM docker.io/library/debian:bookworm-slim
 RUN groupadd --gid 10001 codis \
     && useradd --uid 10001 --gid codis --home-dir /var/lib/codis --shell /usr/sbin/nologin codis \
     && install -d -o codis -g codis -m 700 /var/lib/codis
 COPY --from=build /programs/ /usr/local/bin/
+# For backups to S3.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --chmod=755 packaging/docker/healthy /usr/local/bin/
 
 # Nothing else is written: the root can be read-only. data_dir is relative to here unless it is absolute.

@@ -9,23 +9,39 @@ x-codis: &codis
     dockerfile: packaging/docker/Dockerfile
     args: [CODIS_COMMIT]
   environment:
+    CODIS_PRODUCT_AUTH: ${CODIS_AUTH:?set it to a password of your own}
+    CODIS_SESSION_AUTH: ${CODIS_SESSION_AUTH:-}
+    # For codis-admin.
     CODIS_META: meta:18080
-    CODIS_AUTH: ${CODIS_AUTH:?set it to a password of your own}
+    CODIS_AUTH: ${CODIS_AUTH}
   read_only: true
   cap_drop: [ALL]
   restart: unless-stopped
 
 x-server: &server
   image: docker.io/valkey/valkey:8.1
-  command: valkey-server --requirepass ${CODIS_AUTH} --masterauth ${CODIS_AUTH}
+  environment:
+    REDISCLI_AUTH: ${CODIS_AUTH}
+  # The password goes through standard input, because a command line is public. As \xNN, it can have any character.
+  command:
+    - sh
+    - -c
+    - |
+      password=$$(printf %s "$$REDISCLI_AUTH" | od -An -v -tx1 | tr -d '\n' | sed 's/ /\\x/g')
+      exec docker-entrypoint.sh valkey-server - <<END
+      requirepass "$$password"
+      masterauth "$$password"
+      END
   restart: unless-stopped
 
 services:
   proxy:
     <<: *codis
     command: codis-proxy --ncpu=1 --meta=meta:18080 --host-proxy=proxy:19000 --host-admin=proxy:11080
-      --product_auth=${CODIS_AUTH}
-    # Clients need no password: only this machine reaches the port.
+    # `docker compose up` returns when the groups exist. If they were changed by hand, the proxy starts anyway.
+    depends_on:
+      create: {condition: service_completed_successfully, required: false}
+    # Without CODIS_SESSION_AUTH, clients need no password: only this machine reaches the port.
     ports: ["127.0.0.1:19000:19000"]
     volumes: ["proxy:/var/lib/codis"]
     # Docker's own profile forbids io_uring, with which the proxy is fastest.
@@ -36,8 +52,18 @@ services:
 
   meta:
     <<: *codis
-    command: codis-meta --host-admin=meta:18080 --product_auth=${CODIS_AUTH}
+    command: codis-meta --host-admin=meta:18080
     volumes: ["meta:/var/lib/codis"]
+    security_opt: ["no-new-privileges:true"]
+
+  # Forms the groups, and exits.
+  create:
+    <<: *codis
+    command: codis-admin --timeout=60 create server-1:6379 server-2:6379 server-3:6379 server-4:6379
+      --replicas=1 --confirm
+    depends_on: [meta, server-1, server-2, server-3, server-4]
+    restart: "no"
+    healthcheck: {disable: true}
     security_opt: ["no-new-privileges:true"]
 
   server-1: {<<: *server, volumes: ["server-1:/data"]}

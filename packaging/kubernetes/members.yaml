@@ -1,12 +1,23 @@
-# The metadata group: three members, each with a disk of its own.
+# Rendered from packaging/helm/codis by scripts/render-manifests.sh.
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: codis-meta
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: codis-meta}
+---
+# The metadata group. Each member has its own volume.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: codis-meta
 data:
   meta.toml: |
-    # `codis-meta --default-config` prints every setting.
     product_name = "codis-demo"
+    admin_addr = "[::]:18080"
     data_dir = "/var/lib/codis/meta"
     members = [
         "1@codis-meta-0.codis-meta:18080",
@@ -21,20 +32,10 @@ metadata:
   labels: {app.kubernetes.io/name: codis-meta}
 spec:
   clusterIP: None
-  # Members find each other before they are ready.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: codis-meta}
   ports:
     - {name: meta, port: 18080}
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: codis-meta
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: codis-meta}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -43,22 +44,24 @@ metadata:
 spec:
   serviceName: codis-meta
   replicas: 3
-  # The first start needs all of them at a time.
+  # The first start needs all members at once.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: codis-meta}
   template:
     metadata:
       labels: {app.kubernetes.io/name: codis-meta}
+      annotations: {checksum/config: "e3b0c44298fc1c14"}
     spec:
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile: {"type":"RuntimeDefault"}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -72,24 +75,33 @@ spec:
             - codis-meta
             - --config=/etc/codis/meta.toml
             - --host-admin=$(POD_NAME).codis-meta:18080
-            - --product_auth=$(CODIS_AUTH)
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            # Also for codis-admin in this container.
+            - name: CODIS_PRODUCT_AUTH
+              valueFrom:
+                secretKeyRef: {name: codis, key: auth}
+            - name: CODIS_VIEWER_AUTH
+              valueFrom:
+                secretKeyRef: {name: codis, key: viewer-auth, optional: true}
+            # For codis-admin in this container.
             - name: CODIS_AUTH
-              valueFrom: {secretKeyRef: {name: codis, key: auth}}
+              valueFrom:
+                secretKeyRef: {name: codis, key: auth}
             - name: CODIS_META
               value: codis-meta-0.codis-meta:18080,codis-meta-1.codis-meta:18080,codis-meta-2.codis-meta:18080
           ports:
             - {name: meta, containerPort: 18080}
           # No liveness probe: a member that takes no part says why, and a restart does not help it.
           readinessProbe:
-            httpGet: {path: /healthz, port: meta}
+            httpGet: {path: /healthz, port: meta, scheme: HTTP}
             periodSeconds: 5
           resources:
-            requests: {cpu: 100m, memory: 128Mi}
-            limits: {memory: 512Mi}
+            limits:
+              memory: 512Mi
+            requests:
+              cpu: 100m
+              memory: 128Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -1,12 +1,4 @@
-# The proxies. Applications connect to codis:19000, without a password: see docs/operating/install.md.
-apiVersion: v1
-kind: Service
-metadata:
-  name: codis
-spec:
-  selector: {app.kubernetes.io/name: codis-proxy}
-  ports:
-    - {name: redis, port: 19000}
+# Rendered from packaging/helm/codis by scripts/render-manifests.sh.
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -16,6 +8,41 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app.kubernetes.io/name: codis-proxy}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: codis-proxy
+data:
+  proxy.toml: |
+    product_name = "codis-demo"
+    meta_addr = "codis-meta-0.codis-meta:18080,codis-meta-1.codis-meta:18080,codis-meta-2.codis-meta:18080"
+    proto_type = "tcp"
+    admin_addr = ":11080"
+    proxy_addr = ":19000"
+---
+# The proxies. Applications connect to codis:19000.
+apiVersion: v1
+kind: Service
+metadata:
+  name: codis
+spec:
+  type: ClusterIP
+  selector: {app.kubernetes.io/name: codis-proxy}
+  ports:
+    - {name: redis, port: 19000}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: codis-proxy
+  labels: {app.kubernetes.io/name: codis-proxy}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: codis-proxy}
+  ports:
+    - {name: admin, port: 11080}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -30,17 +57,18 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: codis-proxy}
+      annotations: {checksum/config: "e3b0c44298fc1c14"}
     spec:
-      # The pause before the end, and shutdown_timeout.
+      # The pause before the stop, and shutdown_timeout.
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
-        # It forbids io_uring, so that the proxy uses epoll. docs/operating/install.md has the other way.
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile: {"type":"RuntimeDefault"}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -51,38 +79,48 @@ spec:
         - name: proxy
           image: codis
           command:
-            - codis-proxy
-            # One shard per core; without it, as many as the node has cores.
-            - --ncpu=2
-            - --meta=codis-meta-0.codis-meta:18080,codis-meta-1.codis-meta:18080,codis-meta-2.codis-meta:18080
-            - --host-proxy=$(POD_IP):19000
-            - --host-admin=$(POD_IP):11080
-            - --product_auth=$(CODIS_AUTH)
+            - sh
+            - -c
+            - |
+              case $POD_IP in *:*) host="[$POD_IP]" ;; *) host=$POD_IP ;; esac
+              exec codis-proxy --config=/etc/codis/proxy.toml --ncpu=2 \
+                  --host-proxy="$host:19000" --host-admin="$host:11080"
+          workingDir: /var/lib/codis
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
-            - name: CODIS_AUTH
-              valueFrom: {secretKeyRef: {name: codis, key: auth}}
+            - name: CODIS_PRODUCT_AUTH
+              valueFrom:
+                secretKeyRef: {name: codis, key: auth}
+            - name: CODIS_SESSION_AUTH
+              valueFrom:
+                secretKeyRef: {name: codis, key: session-auth, optional: true}
           ports:
             - {name: redis, containerPort: 19000}
             - {name: admin, containerPort: 11080}
-          # No liveness probe: a proxy that cannot go on ends by itself, and a restart would cut all its clients.
+          # No liveness probe: a proxy that cannot continue exits, and a restart would cut all its clients.
           readinessProbe:
             httpGet: {path: /healthz, port: admin}
             periodSeconds: 5
           lifecycle:
-            # New clients are sent elsewhere meanwhile; then the proxy answers what is in flight, and ends.
+            # New clients go to other proxies meanwhile. Then the proxy answers the requests in flight, and exits.
             preStop:
               exec: {command: [sleep, "10"]}
           resources:
-            requests: {cpu: "2", memory: 512Mi}
-            limits: {memory: 2Gi}
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: "2"
+              memory: 512Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/codis}
+            - {name: config, mountPath: /etc/codis}
       volumes:
+        - name: config
+          configMap: {name: codis-proxy}
         - name: data
           emptyDir: {}

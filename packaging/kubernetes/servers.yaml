@@ -1,15 +1,4 @@
-# The servers: two groups of a master and a replica each, once codis-admin has made them (docs/operating/install.md).
-apiVersion: v1
-kind: Service
-metadata:
-  name: codis-server
-spec:
-  clusterIP: None
-  # A server that loads its data, or waits for its master, is looked after all the same.
-  publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: codis-server}
-  ports:
-    - {name: redis, port: 6379}
+# Rendered from packaging/helm/codis by scripts/render-manifests.sh.
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -20,72 +9,243 @@ spec:
   selector:
     matchLabels: {app.kubernetes.io/name: codis-server}
 ---
+# The servers, in one StatefulSet per group.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: codis-server
+data:
+  server.conf: |
+    maxmemory 2gb
+  server-ready.sh: |
+    #!/bin/sh
+    # The readiness probe of a server. A rollout stops the group's next server when this succeeds.
+    set -eu
+  
+    # shellcheck disable=SC2086 # several options
+    ask() { "$SERVER_PROGRAM-cli" ${CLI_OPTIONS:-} "$@" | tr -d '\r'; }
+    field() { echo "$2" | sed -n "s/^$1://p"; }
+    fail() {
+        echo "$1"
+        exit 1
+    }
+  
+    [ "$(ask ping)" = PONG ] || fail "the server does not answer, or is loading its data"
+    own=$(ask info replication)
+    if [ "$(field role "$own")" = master ]; then
+        # Every server starts as a master. The leader creates this user on the one that it admits.
+        ask acl users | grep -qx codis-replica || fail "the leader has not given this server a role yet"
+        exit 0
+    fi
+  
+    [ "$(field master_link_status "$own")" = up ] || fail "the replica has no link to its master"
+    master=$(ask -h "$(field master_host "$own")" info replication)
+    written=$(field master_repl_offset "$master")
+    [ -n "$written" ] || fail "the master does not answer"
+    for pause in 0 0.1 0.9; do
+        sleep $pause
+        [ "$(field slave_repl_offset "$(ask info replication)")" -ge "$written" ] && exit 0
+    done
+    fail "the replica lags by more than a second"
+  start-server.sh: |
+    #!/bin/sh
+    # Starts a server. Its password goes through standard input, because a command line is public.
+    set -eu
+  
+    # As \xNN, any character can be in the password.
+    password=$(printf %s "$REDISCLI_AUTH" | od -An -v -tx1 | tr -d '\n' | sed 's/ /\\x/g')
+    exec "$SERVER_PROGRAM-server" - <<END
+    include /etc/codis/server.conf
+    requirepass "$password"
+    masterauth "$password"
+    END
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: codis-server
+  labels: {app.kubernetes.io/name: codis-server}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: codis-server}
+  ports:
+    - {name: redis, port: 6379}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: codis-server
+  name: codis-group-1
 spec:
   serviceName: codis-server
-  replicas: 4
+  replicas: 2
   podManagementPolicy: Parallel
+  # Time for the leader to see that a replica can take over, before its master stops.
+  minReadySeconds: 10
   selector:
-    matchLabels: {app.kubernetes.io/name: codis-server}
+    matchLabels: {app.kubernetes.io/name: codis-server, codis/group: "1"}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: codis-server}
+      labels: {app.kubernetes.io/name: codis-server, codis/group: "1"}
+      annotations: {checksum/config: "d5118144c519b5d1"}
     spec:
-      # A master waits for its replicas before it ends, and writes its data.
+      # A master waits for its replicas before it exits, and saves its data.
       terminationGracePeriodSeconds: 120
       automountServiceAccountToken: false
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 999
         runAsGroup: 999
         fsGroup: 999
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile: {"type":"RuntimeDefault"}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: codis-server}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app.kubernetes.io/name: codis-server, codis/group: "1"}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: codis-server, codis/group: "1"}
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: codis-server, codis/group: "1"}
       containers:
         - name: server
           image: docker.io/valkey/valkey:8.1
-          # Snapshots, no append-only file: a replica that starts from one is known again, and follows by itself.
-          command:
-            - valkey-server
-            - --requirepass $(CODIS_AUTH)
-            - --masterauth $(CODIS_AUTH)
-            # Below the container's limit: snapshots and buffers need memory, too.
-            - --maxmemory 2gb
+          # Snapshots, no append-only file: the leader recognizes a replica that starts from a snapshot.
+          command: [sh, /etc/codis/start-server.sh]
           workingDir: /data
           env:
-            - name: CODIS_AUTH
-              valueFrom: {secretKeyRef: {name: codis, key: auth}}
-            # For valkey-cli in this container.
+            - {name: SERVER_PROGRAM, value: valkey}
             - name: REDISCLI_AUTH
-              value: $(CODIS_AUTH)
+              valueFrom:
+                secretKeyRef: {name: codis, key: auth}
           ports:
             - {name: redis, containerPort: 6379}
-          # An update goes on to the next server when this one has its data.
           readinessProbe:
-            exec:
-              command:
-                - sh
-                - -c
-                - valkey-cli info | grep -qE '^(role:master|master_link_status:up)' && valkey-cli ping | grep -q PONG
+            exec: {command: [sh, /etc/codis/server-ready.sh]}
             periodSeconds: 5
-            timeoutSeconds: 3
+            timeoutSeconds: 4
           resources:
-            requests: {cpu: "1", memory: 4Gi}
-            limits: {memory: 4Gi}
+            limits:
+              memory: 4Gi
+            requests:
+              cpu: "1"
+              memory: 4Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: config, mountPath: /etc/codis}
+      volumes:
+        - name: config
+          configMap: {name: codis-server}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 10Gi}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: codis-group-2
+spec:
+  serviceName: codis-server
+  replicas: 2
+  podManagementPolicy: Parallel
+  # Time for the leader to see that a replica can take over, before its master stops.
+  minReadySeconds: 10
+  selector:
+    matchLabels: {app.kubernetes.io/name: codis-server, codis/group: "2"}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: codis-server, codis/group: "2"}
+      annotations: {checksum/config: "d5118144c519b5d1"}
+    spec:
+      # A master waits for its replicas before it exits, and saves its data.
+      terminationGracePeriodSeconds: 120
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+        seccompProfile: {"type":"RuntimeDefault"}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: codis-server}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app.kubernetes.io/name: codis-server, codis/group: "2"}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: codis-server, codis/group: "2"}
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: codis-server, codis/group: "2"}
+      containers:
+        - name: server
+          image: docker.io/valkey/valkey:8.1
+          # Snapshots, no append-only file: the leader recognizes a replica that starts from a snapshot.
+          command: [sh, /etc/codis/start-server.sh]
+          workingDir: /data
+          env:
+            - {name: SERVER_PROGRAM, value: valkey}
+            - name: REDISCLI_AUTH
+              valueFrom:
+                secretKeyRef: {name: codis, key: auth}
+          ports:
+            - {name: redis, containerPort: 6379}
+          readinessProbe:
+            exec: {command: [sh, /etc/codis/server-ready.sh]}
+            periodSeconds: 5
+            timeoutSeconds: 4
+          resources:
+            limits:
+              memory: 4Gi
+            requests:
+              cpu: "1"
+              memory: 4Gi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: config, mountPath: /etc/codis}
+      volumes:
+        - name: config
+          configMap: {name: codis-server}
   volumeClaimTemplates:
     - metadata:
         name: data

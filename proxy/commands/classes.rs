@@ -74,7 +74,9 @@ pub(crate) const FAN_OUT: &[(&str, &str, &str)] = &[
     (
         "scan",
         "Scan",
-        "one cursor for all groups; a key may be returned twice if its slot moves during the scan",
+        "one cursor for all groups, below 2^53; a key may be returned twice if its slot moves \
+         during the scan, or if its server has hundreds of millions of keys (8 million if the \
+         group's number is above 128)",
     ),
     ("keys", "Keys", ""),
     ("dbsize", "DbSize", "the sum of all groups; a key that is being moved may be counted twice"),
@@ -127,7 +129,7 @@ pub(crate) const FAN_OUT: &[(&str, &str, &str)] = &[
     ("memory|purge", "Alike", "all masters"),
     ("memory|doctor", "Text", "the texts of all groups, one after the other"),
     ("memory|malloc-stats", "Text", "the texts of all groups, one after the other"),
-    ("memory|stats", "Single", "works with one group only; CODIS.SERVER asks a single server"),
+    ("memory|stats", "Memory", "the sums over all masters; CODIS.SERVER asks a single server"),
     ("latency|doctor", "Text", "the texts of all groups, one after the other"),
     ("latency|graph", "Text", "the texts of all groups, one after the other"),
     ("latency|history", "List", "the entries of all masters, one after the other"),
@@ -157,6 +159,9 @@ pub(crate) const FAN_OUT: &[(&str, &str, &str)] = &[
         "needs `backend_admin_commands`; runs on the server of its key, or on all masters",
     ),
 ];
+
+/// The note for the commands of Redis Cluster.
+const CLUSTER_PORT: &str = "only on `proxy_cluster_addr`, where each proxy is a master";
 
 /// Answered by the proxy itself: the command, its `Local` variant, and how the reply differs from
 /// that of a Redis server (empty: not at all).
@@ -203,6 +208,11 @@ pub(crate) const LOCAL: &[(&str, &str, &str)] = &[
         "ClientNoTouch",
         "no effect on servers before Redis 7.2, which do not support it",
     ),
+    (
+        "client|maint_notifications",
+        "ClientMaintNotifications",
+        "a proxy that stops sends MOVING; on `proxy_cluster_addr`, changes are sent as SMIGRATED",
+    ),
     ("client|reply", "ClientReply", ""),
     (
         "client|tracking",
@@ -222,7 +232,8 @@ pub(crate) const LOCAL: &[(&str, &str, &str)] = &[
     (
         "client|pause",
         "ClientPause",
-        "the clients of this proxy, on all shards; CLIENT commands are never paused",
+        "the clients of this proxy, on all shards; CLIENT commands are never paused; with WRITE, \
+         EVALSHA of a `no-writes` script waits if the proxy has not seen the script",
     ),
     ("client|unpause", "ClientUnpause", ""),
     (
@@ -258,8 +269,8 @@ pub(crate) const LOCAL: &[(&str, &str, &str)] = &[
     ("acl|dryrun", "AclDryRun", "the users in the proxy's configuration"),
     ("acl|genpass", "AclGenPass", ""),
     ("info", "Info", "the proxy's own sections; `INFO host:port` asks a server in the topology"),
-    ("config|get", "ConfigGet", "the proxy's own settings"),
-    ("config|set", "ConfigSet", "the proxy's own settings"),
+    ("config|get", "ConfigGet", "the proxy's own settings, and those of the masters"),
+    ("config|set", "ConfigSet", "the proxy's own settings, and harmless ones of all servers"),
     ("config|resetstat", "ConfigResetStat", "the proxy's own counters"),
     ("config|rewrite", "ConfigRewrite", "the proxy's own configuration file"),
     (
@@ -282,6 +293,16 @@ pub(crate) const LOCAL: &[(&str, &str, &str)] = &[
         "the requests of this proxy's clients, on all shards; at most `monitor_max_clients` at a \
          time",
     ),
+    ("asking", "Cluster", CLUSTER_PORT),
+    ("cluster|info", "Cluster", CLUSTER_PORT),
+    ("cluster|keyslot", "Cluster", CLUSTER_PORT),
+    ("cluster|myid", "Cluster", CLUSTER_PORT),
+    ("cluster|myshardid", "Cluster", CLUSTER_PORT),
+    ("cluster|nodes", "Cluster", CLUSTER_PORT),
+    ("cluster|replicas", "Cluster", CLUSTER_PORT),
+    ("cluster|shards", "Cluster", CLUSTER_PORT),
+    ("cluster|slaves", "Cluster", CLUSTER_PORT),
+    ("cluster|slots", "Cluster", CLUSTER_PORT),
     ("slotsinfo", "SlotsInfo", "a Codis command: the slots and their groups"),
     ("slotsmapping", "SlotsMapping", "a Codis command: the slots and their servers"),
     ("slotshashkey", "SlotsHashKey", "a Codis command: the slot of each key"),
@@ -342,15 +363,13 @@ pub(crate) const UNSUPPORTED: &[(&str, &str)] = &[
         "it asks a single server: use CODIS.SERVER host:port, or connect to that server",
     ),
     (
-        "asking restore-asking cluster|addslots cluster|addslotsrange cluster|bumpepoch \
+        "restore-asking cluster|addslots cluster|addslotsrange cluster|bumpepoch \
          cluster|count-failure-reports cluster|countkeysinslot cluster|delslots \
          cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget \
-         cluster|getkeysinslot cluster|info cluster|keyslot cluster|links cluster|meet \
-         cluster|myid cluster|myshardid cluster|nodes cluster|replicas cluster|replicate \
-         cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|shards \
-         cluster|slaves cluster|slot-stats cluster|slots cluster|cancelslotmigrations \
-         cluster|flushslot cluster|getslotmigrations cluster|migrateslots cluster|migration \
-         cluster|syncslots clusterscan trimslots",
+         cluster|getkeysinslot cluster|links cluster|meet cluster|replicate cluster|reset \
+         cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|slot-stats \
+         cluster|cancelslotmigrations cluster|flushslot cluster|getslotmigrations \
+         cluster|migrateslots cluster|migration cluster|syncslots clusterscan trimslots",
         "only nodes of a Redis Cluster support it",
     ),
     (
@@ -386,6 +405,22 @@ pub(crate) struct Added {
 
 /// The commands that only the proxy has.
 pub(crate) const ADDED: &[Added] = &[
+    Added {
+        name: "client|maint_notifications",
+        arity: -3,
+        flags: &["noscript", "loading", "stale"],
+        categories: &["@slow", "@connection"],
+        tips: &[],
+        summary: "Ask for a push message before the proxy stops",
+        since: "1.0.0",
+        group: "connection",
+        complexity: "O(1)",
+        arguments: &[
+            ("on|off", "string", &[]),
+            ("moving-endpoint-type", "string", &["optional"]),
+            ("type", "string", &["optional"]),
+        ],
+    },
     Added {
         name: "codis.server",
         arity: -3,

@@ -3,10 +3,11 @@
 //! This only reads flags and files. `main` opens the log, sets limits and starts shards.
 
 use crate::compat::flags::Retired;
+use crate::compat::join::Found;
 use crate::config::{Loaded, ProxyConfig, Secret};
 use clap::Parser;
 use codis_service::address::plain;
-use codis_service::flags::{CliError, STYLES, secret};
+use codis_service::flags::{CliError, STYLES, override_secret, secret};
 use codis_service::logging::Level;
 use std::path::PathBuf;
 
@@ -72,6 +73,10 @@ pub struct Cli {
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', value_parser = plain)]
     pub meta: Vec<String>,
 
+    /// Like --meta, for the scripts of Codis 3.2
+    #[arg(long, value_name = "ADDR", value_parser = plain)]
+    pub dashboard: Option<String>,
+
     /// Take the slots from this JSON file, without a metadata group, and serve at once
     #[arg(long, value_name = "FILE")]
     pub fillslots: Option<PathBuf>,
@@ -89,7 +94,7 @@ pub struct Cli {
     pub product_name: Option<String>,
 
     /// Overrides product_auth, the password of the Redis servers. Other users can see the command
-    /// line, so the configuration file is safer
+    /// line, so the configuration file or the environment variable CODIS_PRODUCT_AUTH is safer
     #[arg(
         long = "product_auth", alias = "product-auth", value_name = "PASSWORD",
         value_parser = secret
@@ -97,7 +102,7 @@ pub struct Cli {
     pub product_auth: Option<Secret>,
 
     /// Overrides session_auth, the password for clients. Other users can see the command line, so
-    /// the configuration file is safer
+    /// the configuration file or the environment variable CODIS_SESSION_AUTH is safer
     #[arg(
         long = "session_auth", alias = "session-auth", value_name = "PASSWORD",
         value_parser = secret
@@ -110,6 +115,13 @@ pub struct Cli {
 
     #[command(flatten)]
     retired: Retired,
+
+    /// Where the leader of the metadata group is published.
+    #[command(flatten)]
+    pub coordinator: codis_member::coordinator::Flags,
+
+    #[arg(skip)]
+    pub(crate) found: Option<Found>,
 }
 
 impl Cli {
@@ -127,11 +139,10 @@ impl Cli {
         if let Some(name) = &self.product_name {
             config.product_name.clone_from(name);
         }
-        if let Some(password) = &self.product_auth {
-            config.product_auth.clone_from(password);
-        }
-        if let Some(password) = &self.session_auth {
-            config.session_auth.clone_from(password);
+        override_secret(&mut config.product_auth, &self.product_auth, "CODIS_PRODUCT_AUTH")?;
+        override_secret(&mut config.session_auth, &self.session_auth, "CODIS_SESSION_AUTH")?;
+        if let Some(Found { members, data_dir }) = self.found.clone() {
+            (config.meta_addr, config.data_dir) = (members, data_dir);
         }
         if !self.meta.is_empty() {
             config.meta_addr.clone_from(&self.meta);
@@ -274,14 +285,10 @@ mod tests {
         let given = cli(&["--max-ncpu=8", "--zookeeper=10.0.0.1:2181"]);
         assert_eq!(
             given.settings().expect("good settings").warnings,
-            [
-                "--max-ncpu is ignored: the number of shards is fixed at start; see --ncpu",
-                "--zookeeper is ignored: the metadata group assigns the slots; name its \
-                 members with --meta=HOST:PORT[,...]",
-            ]
+            ["--max-ncpu is ignored: the number of shards is fixed at start; see --ncpu",]
         );
         let help = Cli::command().render_long_help().to_string();
-        assert!(!help.contains("zookeeper") && help.contains("--ncpu <N>"));
+        assert!(!help.contains("max-ncpu") && help.contains("--ncpu <N>"));
     }
 
     #[test]

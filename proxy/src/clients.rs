@@ -53,6 +53,31 @@ cut_reasons! {
     Evicted: "evicted",
     /// The TLS handshake failed.
     Tls: "tls",
+    /// A load balancer in `proxy_protocol_from` sent no valid header.
+    ProxyProtocol: "proxy_protocol",
+}
+
+/// What a port of the proxy appears to be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Port {
+    /// A single Redis server: `proxy_addr` and `proxy_tls_addr`.
+    #[default]
+    Ordinary,
+    /// A node of a Redis Cluster: `proxy_cluster_addr`.
+    Cluster,
+    /// A Sentinel: `proxy_sentinel_addr`.
+    Sentinel,
+}
+
+/// How a client has reached the proxy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Entrance {
+    /// The port.
+    pub port: Port,
+    /// Whether it uses TLS.
+    pub is_encrypted: bool,
+    /// Whether it comes through a load balancer in `proxy_protocol_from`.
+    pub is_balanced: bool,
 }
 
 /// Shown as the address of a unix socket.

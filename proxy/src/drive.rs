@@ -2,11 +2,12 @@
 //! fuzzers and benchmarks.
 //!
 //! Each of them is a world that implements [`Drive`], which says how its bytes travel. A shard does
-//! the same with sockets, in `shard/effects.rs`. Programs that do not drive an engine this way
-//! contain nothing of this file, because all of it is generic.
+//! the same with sockets, in `shard/effects.rs`.
 
 use crate::engine::{Effect, Engine};
 use crate::ids::{BackendId, SessionId};
+use crate::net::{Source, Token};
+use crate::shard::{Connections, User};
 
 /// A world around one or more engines. `node` is the number of an engine, for worlds with several.
 /// An error ends the run, and says what is wrong.
@@ -111,7 +112,8 @@ pub trait Drive {
                 Effect::Busy { .. } | Effect::Scripts { .. } => {}
                 // A world has no sockets.
                 Effect::LocalAddress { .. } => {}
-                Effect::Figures { .. }
+                Effect::Surveyed { .. }
+                | Effect::WritesHeld { .. }
                 | Effect::Redirect { .. }
                 | Effect::Monitored { .. }
                 | Effect::MonitorEnded { .. } => self.on_message(node, &effect)?,
@@ -128,5 +130,62 @@ pub trait Drive {
         while let Some(Some(backend)) = self.with_engine(node, Engine::next_dirty_backend) {
             self.on_backend_output(node, backend);
         }
+    }
+}
+
+/// Gives bytes to an engine as a driver does that reads their socket directly. `send` gets the
+/// bytes that are passed to another socket, and returns how many of them that socket takes.
+pub fn receive_directly(
+    (engine, connections): (&mut Engine, &Connections),
+    user: User,
+    mut bytes: &[u8],
+    mut send: impl FnMut(Token, &[u8]) -> usize,
+) {
+    while !bytes.is_empty() {
+        let mut source = Arrived { bytes, taken: bytes.len(), given: 0, send: &mut send };
+        connections.readable(engine, user, &mut source);
+        let (given, taken) = (source.given, source.taken);
+        match (user, &bytes[given..taken]) {
+            (_, []) => {}
+            (User::Session(session), rest) => engine.on_client_bytes(session, rest),
+            (User::Backend(backend), rest) => engine.on_backend_bytes(backend, rest),
+        }
+        bytes = &bytes[taken..];
+    }
+}
+
+/// Bytes that wait in a socket.
+struct Arrived<'a, F> {
+    bytes: &'a [u8],
+    /// How many are read, and how many of these the owner has taken itself.
+    taken: usize,
+    given: usize,
+    send: &'a mut F,
+}
+
+impl<F> std::fmt::Debug for Arrived<'_, F> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} bytes", self.bytes.len())
+    }
+}
+
+impl<F: FnMut(Token, &[u8]) -> usize> Source for Arrived<'_, F> {
+    fn limit(&mut self, max: usize) {
+        self.taken = self.taken.min(max);
+    }
+
+    fn read(&mut self, buffer: &mut Vec<u8>, max: usize) -> usize {
+        assert!(max <= buffer.capacity() - buffer.len(), "the buffer has no room");
+        self.limit(max);
+        buffer.extend_from_slice(&self.bytes[..self.taken]);
+        self.given = self.taken;
+        self.given
+    }
+
+    fn pass(&mut self, to: Token, head: &[u8], max: usize) -> usize {
+        self.limit(max);
+        let sent = (self.send)(to, &[head, &self.bytes[..self.taken]].concat());
+        self.given = sent.saturating_sub(head.len());
+        sent
     }
 }

@@ -5,6 +5,7 @@
 //! [`command`], and the reasons to close a session in [`clients`]. [`compat`] has what exists only
 //! for Codis 3.2.
 
+pub mod balancers;
 pub mod cli;
 pub mod clients;
 pub mod command;
@@ -18,9 +19,11 @@ pub mod figures;
 pub mod follow;
 pub mod ids;
 pub mod listening;
+mod lua;
 pub mod member;
 pub mod messages;
 pub mod net;
+pub mod peers;
 pub mod persisted;
 pub mod resp;
 pub mod shard;

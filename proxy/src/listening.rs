@@ -1,8 +1,9 @@
 //! The sockets that a proxy listens on. They are bound by the proxy itself, or handed over by its
 //! predecessor ([`crate::successor`]).
 
+use crate::clients::{Entrance, Port};
 use crate::config::{Listen, ProtoType, ProxyConfig};
-use crate::successor::Inheritance;
+use crate::successor::{Inheritance, Named};
 use codis_service::protected::OpenPort;
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::io;
@@ -15,19 +16,28 @@ use std::time::Duration;
 /// The most connections that the kernel queues until they are accepted.
 const LISTEN_BACKLOG: i32 = 4096;
 
-/// The sockets, named after the settings that have their addresses.
+/// A socket that clients connect to.
+#[derive(Debug)]
+pub struct Listener {
+    /// The setting that has its address.
+    pub key: &'static str,
+    /// The value of that setting. The socket is inherited only if it is unchanged.
+    setting: String,
+    /// The socket.
+    pub socket: OwnedFd,
+    /// Its address: `ip:port` as bound, or the path of a unix socket.
+    pub bound: String,
+    /// What its clients get.
+    pub entrance: Entrance,
+}
+
+/// The sockets.
 #[derive(Debug)]
 pub struct Listening {
-    /// `proxy_addr`.
-    pub plain: OwnedFd,
-    /// `proxy_tls_addr`, if it is set.
-    pub tls: Option<OwnedFd>,
+    /// `proxy_addr`, and the further addresses for clients that are set.
+    pub clients: Vec<Listener>,
     /// `admin_addr`.
     pub admin: TcpListener,
-    /// The address for clients: `ip:port` as bound, or the path of a unix socket.
-    pub proxy_addr: String,
-    /// The address for clients that use TLS, as bound. Empty if there is none.
-    pub proxy_tls_addr: String,
 }
 
 impl Listening {
@@ -37,41 +47,52 @@ impl Listening {
     /// # Errors
     /// A sentence that names the setting, and says what to do.
     pub fn open(config: &ProxyConfig, inheritance: &mut Inheritance) -> Result<Self, String> {
-        let (tls, proxy_tls_addr) = match inheritance.take("proxy_tls_addr", &config.proxy_tls_addr)
-        {
-            _ if config.proxy_tls_addr.is_empty() => (None, String::new()),
-            Some(socket) => {
-                let bound = bound_to(&socket).unwrap_or_default();
-                (Some(socket), bound)
-            }
-            None => listen_tls(config).map(|(socket, bound)| (Some(socket), bound))?,
-        };
+        let (cluster, sentinel) = (&config.proxy_cluster_addr, &config.proxy_sentinel_addr);
+        let further = [
+            ("proxy_tls_addr", &config.proxy_tls_addr, Port::Ordinary, true),
+            ("proxy_cluster_addr", cluster, Port::Cluster, config.proxy_cluster_tls),
+            ("proxy_sentinel_addr", sentinel, Port::Sentinel, config.proxy_sentinel_tls),
+        ];
+        let mut clients = Vec::new();
+        for (key, address, port, is_encrypted) in further {
+            let (socket, bound) = match inheritance.take(key, address) {
+                _ if address.is_empty() => continue,
+                Some(socket) => inherited(socket, address),
+                None => listen_further(key, address)?,
+            };
+            let entrance = Entrance { port, is_encrypted, is_balanced: false };
+            clients.push(Listener { key, setting: address.clone(), socket, bound, entrance });
+        }
         let admin = match inheritance.take("admin_addr", &config.admin_addr) {
             Some(socket) => inherited_admin(config, socket.into())?,
             None => listen_admin(config)?,
         };
         // Last: whoever can connect to `proxy_addr` may expect the others to listen, too.
-        let (plain, proxy_addr) = match inheritance.take("proxy_addr", &client_address(config)) {
-            Some(socket) => {
-                let bound = bound_to(&socket).unwrap_or_else(|| config.proxy_addr.clone());
-                (socket, bound)
-            }
+        let (key, setting) = ("proxy_addr", client_address(config));
+        let (socket, bound) = match inheritance.take(key, &setting) {
+            Some(socket) => inherited(socket, &config.proxy_addr),
             None => listen(config)?,
         };
-        Ok(Self { plain, tls, admin, proxy_addr, proxy_tls_addr })
+        clients.push(Listener { key, setting, socket, bound, entrance: Entrance::default() });
+        Ok(Self { clients, admin })
+    }
+
+    /// The address of the setting `key`, as bound. Empty if it is not set.
+    #[must_use]
+    pub fn bound(&self, key: &str) -> String {
+        let listener = self.clients.iter().find(|listener| listener.key == key);
+        listener.map(|listener| listener.bound.clone()).unwrap_or_default()
     }
 
     /// Copies of the sockets, each with the name and the value of its setting.
     ///
     /// # Errors
     /// No file descriptor is free.
-    pub fn copies(&self, config: &ProxyConfig) -> io::Result<Vec<(&'static str, String, OwnedFd)>> {
-        let mut copies = vec![
-            ("proxy_addr", client_address(config), self.plain.try_clone()?),
-            ("admin_addr", config.admin_addr.clone(), self.admin.as_fd().try_clone_to_owned()?),
-        ];
-        if let Some(tls) = &self.tls {
-            copies.push(("proxy_tls_addr", config.proxy_tls_addr.clone(), tls.try_clone()?));
+    pub fn copies(&self, config: &ProxyConfig) -> io::Result<Vec<Named>> {
+        let admin = self.admin.as_fd().try_clone_to_owned()?;
+        let mut copies = vec![("admin_addr", config.admin_addr.clone(), admin)];
+        for Listener { key, setting, socket, .. } in &self.clients {
+            copies.push((key, setting.clone(), socket.try_clone()?));
         }
         Ok(copies)
     }
@@ -82,10 +103,11 @@ fn client_address(config: &ProxyConfig) -> String {
     format!("{} {}", config.proto_type, config.proxy_addr)
 }
 
-/// The address of a TCP socket. `None` for a unix socket.
-fn bound_to(socket: &OwnedFd) -> Option<String> {
-    let address = socket2::SockRef::from(socket).local_addr().ok()?.as_socket()?;
-    Some(address.to_string())
+/// An inherited socket, and its address as bound. That of a unix socket is the `configured` one.
+fn inherited(socket: OwnedFd, configured: &str) -> (OwnedFd, String) {
+    let address = socket2::SockRef::from(&socket).local_addr().ok();
+    let address = address.and_then(|address| address.as_socket());
+    (socket, address.map_or_else(|| configured.to_owned(), |address| address.to_string()))
 }
 
 /// The error for an address that cannot be listened on, with a hint what to do.
@@ -143,11 +165,10 @@ fn listen(config: &ProxyConfig) -> Result<(OwnedFd, String), String> {
     listen_tcp(&listen, config.proto_type).map_err(refused)
 }
 
-/// Listens on `proxy_tls_addr`. Returns the address as bound.
-fn listen_tls(config: &ProxyConfig) -> Result<(OwnedFd, String), String> {
-    let address = &config.proxy_tls_addr;
+/// Listens on a further address for clients. Returns the address as bound.
+fn listen_further(key: &str, address: &str) -> Result<(OwnedFd, String), String> {
     let bound = listen_tcp(&Listen::parse(ProtoType::Tcp, address)?, ProtoType::Tcp);
-    bound.map_err(|error| cannot_listen("proxy_tls_addr", address, &error))
+    bound.map_err(|error| cannot_listen(key, address, &error))
 }
 
 /// Listens on the first address that can be bound, and returns it as bound.

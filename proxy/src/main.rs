@@ -4,14 +4,15 @@
 use codis_conventions::connection::bearer;
 use codis_member::config::MetaConfig;
 use codis_proxy::cli::Cli;
-use codis_proxy::compat::fillslots;
+use codis_proxy::compat::{fillslots, join};
 use codis_proxy::config::{self, Listen, ProxyConfig};
 use codis_proxy::control::{self, Control, Facts, ShardMailbox, Signals, Source};
 use codis_proxy::engine::Settings;
-use codis_proxy::listening::Listening;
+use codis_proxy::listening::{Listener, Listening};
 use codis_proxy::messages::{ControlMessage, ShardMessage};
 use codis_proxy::net::{self, Driver};
-use codis_proxy::shard::{self, Acceptor, Listeners, ShardConfig, ShardSender};
+use codis_proxy::peers::{self, Standing, View};
+use codis_proxy::shard::{self, Acceptor, ShardConfig, ShardSender};
 use codis_proxy::successor::{Handover, Inheritance};
 use codis_proxy::tls::Tls;
 use codis_proxy::topology::Topology;
@@ -45,6 +46,10 @@ fn main() -> ExitCode {
         }
     };
     match start(&cli, &mut inheritance) {
+        Ok(_) if join::has_joined() => {
+            complain(&format!("cannot start again: {}", codis_proxy::successor::start_again()));
+            ExitCode::FAILURE
+        }
         Ok(code) => code,
         Err(reason) => {
             complain(&reason);
@@ -64,6 +69,7 @@ fn start(cli: &Cli, inheritance: &mut Inheritance) -> Result<ExitCode, String> {
     let cores = allowed_cores()?;
     let mut warnings = Vec::new();
     let ncpu = resolve_ncpu(cli.ncpu, cores.len(), &mut warnings)?;
+    let cli = &join::find_group(cli, &mut warnings);
     let mut source = source(cli, ncpu);
     let settings = cli.settings().map_err(|error| error.to_string())?;
     source.note_certificates(&settings.config);
@@ -112,14 +118,15 @@ fn serve(
     let listening = Listening::open(&config, inheritance)?;
     let admin_addr =
         listening.admin.local_addr().map_err(|error| format!("admin_addr: {error}"))?;
-    let facts = Facts::gather(
-        admin_addr,
-        &listening.proxy_addr,
-        (ncpu, driver.name()),
-        cli.config.as_deref(),
-    );
-    let facts = facts.with_tls_at(&listening.proxy_tls_addr);
-    let facts = facts.shown_as(cli.host_admin.as_deref(), cli.host_proxy.as_deref());
+    let [proxy_addr, proxy_tls_addr, proxy_cluster_addr, proxy_sentinel_addr] =
+        ["proxy_addr", "proxy_tls_addr", "proxy_cluster_addr", "proxy_sentinel_addr"]
+            .map(|key| listening.bound(key));
+    let facts =
+        Facts::gather(admin_addr, &proxy_addr, (ncpu, driver.name()), cli.config.as_deref());
+    let facts = facts.with_tls_at(&proxy_tls_addr);
+    let mut facts = facts.shown_as(cli.host_admin.as_deref(), cli.host_proxy.as_deref());
+    facts.peer = peers::announced(&config, &listening, &facts.hostname, cli.host_proxy.as_deref());
+    facts.coordinator = cli.coordinator.given().map(|(_, coordinator)| coordinator);
     let mut handover = handover(&config, &listening)?;
     let (topology, link) = if config.follows_group() {
         match follow::begin(&config, &facts, &mut signals, inheritance.is_successor())? {
@@ -137,9 +144,11 @@ fn serve(
     };
 
     let (control, inbox) = unbounded_channel();
-    let parts = Parts { config: &config, topology: &topology, driver, tls, places, control };
-    let listeners = Listeners { plain: listening.plain, tls: listening.tls };
-    let shards = start_shards(&parts, listeners, &bearer(&facts.token.get(), facts.process))?;
+    let listed = link.as_ref().map(control::Link::peers).unwrap_or_default();
+    let view = Arc::new(View::new(&facts.peer, &listed, Standing::Serving));
+    let parts = Parts { config: &config, topology: &topology, view, driver, tls, places, control };
+    let shards =
+        start_shards(&parts, listening.clients, &bearer(&facts.token.get(), facts.process))?;
     drop(parts);
     if let Listen::Unix(path) = config.listen()? {
         // It is removed at the end. If this process had failed until now, its predecessor would
@@ -150,8 +159,10 @@ fn serve(
     // Clients matter more than scripts that look for the process.
     let _pidfile = pidfile.inspect_err(|error| tracing::warn!("{error}"));
     tracing::info!(
-        proxy_addr = listening.proxy_addr,
-        proxy_tls_addr = listening.proxy_tls_addr,
+        proxy_addr,
+        proxy_tls_addr,
+        proxy_cluster_addr = Some(proxy_cluster_addr).filter(|bound| !bound.is_empty()),
+        proxy_sentinel_addr = Some(proxy_sentinel_addr).filter(|bound| !bound.is_empty()),
         %admin_addr,
         ncpu,
         product = config.product_name,
@@ -210,6 +221,7 @@ fn source(cli: &Cli, shards: usize) -> Source {
 struct Parts<'a> {
     config: &'a Arc<ProxyConfig>,
     topology: &'a Arc<Topology>,
+    view: Arc<View>,
     driver: Driver,
     tls: Arc<Tls>,
     places: Vec<Option<usize>>,
@@ -219,7 +231,7 @@ struct Parts<'a> {
 /// Starts a thread for each shard. Shard 0 accepts the connections for all.
 fn start_shards(
     parts: &Parts<'_>,
-    listeners: Listeners,
+    listeners: Vec<Listener>,
     bearer: &str,
 ) -> Result<Vec<ShardSender>, String> {
     let mut senders = Vec::new();
@@ -227,14 +239,16 @@ fn start_shards(
     for _ in &parts.places {
         let (sender, mailbox) =
             shard::mailbox().map_err(|error| format!("cannot create an eventfd: {error}"))?;
-        let first = ShardMessage::Topology(Arc::clone(parts.topology));
-        sender.send(first).map_err(|error| error.to_string())?;
+        let topology = ShardMessage::Topology(Arc::clone(parts.topology));
+        for first in [topology, ShardMessage::View(Arc::clone(&parts.view))] {
+            sender.send(first).map_err(|error| error.to_string())?;
+        }
         senders.push(sender);
         mailboxes.push(mailbox);
     }
     let loads: Arc<[AtomicUsize]> = parts.places.iter().map(|_| AtomicUsize::new(0)).collect();
-    let clients_max = parts.config.proxy_max_clients;
-    let mut acceptor = Some(Acceptor::new(listeners, senders.clone(), clients_max));
+    let listeners = listeners.into_iter().map(|one| (one.socket, one.entrance)).collect();
+    let mut acceptor = Some(Acceptor::new(listeners, senders.clone(), parts.config));
     // Shard 0 accepts connections at once, so it is the last one to start.
     for (number, mailbox) in mailboxes.into_iter().enumerate().rev() {
         let config = ShardConfig {
@@ -325,8 +339,8 @@ fn topology(
             return fillslots::parse(&json).map_err(|error| format!("inherited slots: {error}"));
         }
         tracing::warn!(
-            "every slot is offline until a Codis dashboard assigns slots: see --meta and \
-             --fillslots"
+            "every slot is offline until a metadata group or a Codis dashboard adds this proxy: see \
+             --meta, --fillslots and `codis-admin proxy add`"
         );
         return Ok(Topology::offline());
     };

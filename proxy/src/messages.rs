@@ -1,14 +1,16 @@
 //! The messages between the control thread and the shards. None is needed to forward an ordinary
 //! request.
 
-use crate::clients::{ClientInfo, KillFilter, SlowEntry};
+use crate::balancers::Header;
+use crate::clients::{ClientInfo, Entrance, KillFilter, SlowEntry};
 use crate::config::ProxyConfig;
-use crate::figures::Figures;
 use crate::ids::{BackendId, SessionId};
+use crate::peers::View;
 use crate::resp::Protocol;
 use crate::stats::ShardStats;
 use crate::tls::Tls;
 use crate::topology::{Address, Topology};
+use codis_state::scripts::News;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -16,7 +18,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 /// A connection that one shard accepted for another.
 #[derive(Debug)]
@@ -25,8 +27,19 @@ pub struct Accepted {
     pub socket: OwnedFd,
     /// The client's id, unique in the process.
     pub client: u64,
-    /// Whether the client uses TLS.
-    pub encrypted: bool,
+    /// How the client has reached the proxy.
+    pub entrance: Entrance,
+    /// The client's address, if a load balancer has named it.
+    pub named: Option<SocketAddr>,
+}
+
+/// Where a load balancer's connection comes from, and where it has arrived.
+#[derive(Debug, Clone, Copy)]
+pub struct Arrival {
+    /// The load balancer.
+    pub balancer: SocketAddr,
+    /// The port.
+    pub entrance: Entrance,
 }
 
 /// Lines for clients that run MONITOR. Their bytes are counted until they are delivered.
@@ -68,11 +81,38 @@ pub struct ClientsWeight {
     pub largest: u64,
 }
 
+/// What all masters are asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Survey {
+    /// INFO, then two counts of the keys in database 0 that do not belong to clients.
+    Info,
+    /// `CONFIG GET *`
+    Config,
+}
+
+impl Survey {
+    /// How many replies each master gives.
+    #[must_use]
+    pub fn replies(self) -> usize {
+        match self {
+            Self::Info => 3,
+            Self::Config => 1,
+        }
+    }
+}
+
+/// Takes each reply of a survey, with the address of its master.
+pub type SurveyReplies = mpsc::UnboundedSender<(Address, Vec<u8>)>;
+
 /// A message to a shard, from the control thread or from the shard that accepts connections.
 #[derive(Debug)]
 pub enum ShardMessage {
     /// A connection that the shard will serve.
     Accepted(Accepted),
+    /// The answer to [`ControlMessage::ReadHeader`].
+    Header(Arrival, Header),
+    /// What to tell clients about the product's proxies from now on.
+    View(Arc<View>),
     /// A topology to install, if it is newer than the installed one.
     Topology(Arc<Topology>),
     /// Settings changed at run time.
@@ -97,8 +137,15 @@ pub enum ShardMessage {
     },
     /// Reply with the counters.
     Stats(oneshot::Sender<ShardStats>),
-    /// Ask the masters for the figures that only they know.
-    Figures(oneshot::Sender<Figures>),
+    /// Ask all masters.
+    Survey {
+        /// It differs from the numbers of recent surveys.
+        survey: u32,
+        /// What to ask.
+        what: Survey,
+        /// Where the replies go.
+        replies: SurveyReplies,
+    },
     /// Whether the shard has this client: 1 or 0.
     Knows(u64, oneshot::Sender<u64>),
     /// Invalidated keys for a client of this shard: sessions of another shard redirect their
@@ -136,6 +183,22 @@ pub enum ShardMessage {
         /// Notified when the pause has begun.
         done: oneshot::Sender<()>,
     },
+    /// See [`Engine::hold_writes`](crate::engine::Engine::hold_writes).
+    HoldWrites {
+        /// Identifies the attempt.
+        cut: u64,
+        /// Writes continue after this long in any case, in microseconds.
+        limit_us: u64,
+        /// Notified when no write is in flight any more.
+        held: oneshot::Sender<()>,
+    },
+    /// Let these writes continue.
+    ReleaseWrites {
+        /// Identifies the attempt.
+        cut: u64,
+        /// Receives whether they were held until now.
+        was_held: oneshot::Sender<bool>,
+    },
     /// End the pause of clients.
     Unpause(oneshot::Sender<()>),
     /// Reply with the slow log, the newest entry first.
@@ -152,8 +215,17 @@ pub enum ShardMessage {
     /// The server at this address is busy with a command of another shard, which explains its
     /// silence.
     Busy(Address),
-    /// Remember a script that clients may call by its digest, or with `None` forget all of them.
-    Scripts(Option<Arc<[u8]>>),
+    /// Scripts have changed in another shard or proxy.
+    Scripts {
+        /// What has changed.
+        news: Arc<News>,
+        /// See [`Engine::on_scripts`](crate::engine::Engine::on_scripts).
+        completes: bool,
+        /// Receives an answer when the shard has the news.
+        done: oneshot::Sender<()>,
+    },
+    /// The answer to [`ControlMessage::Scripts`], with its waiter.
+    ScriptsShared(u32),
     /// Lines for this shard's clients that run MONITOR.
     MonitorLines(Arc<MonitorLines>),
     /// Empty the slow log.
@@ -175,6 +247,8 @@ pub enum ShardMessage {
 pub enum ControlMessage {
     /// A client's command needs all shards. The reply is exactly one [`ShardMessage::Answer`].
     Ask(Ask),
+    /// Read the header of the PROXY protocol. Shard 0 gets exactly one [`ShardMessage::Header`].
+    ReadHeader(Arrival, OwnedFd),
     /// Resolve `address` (`host:port`). The reply is a [`ShardMessage::Resolved`].
     Resolve {
         /// The shard that asks.
@@ -187,8 +261,17 @@ pub enum ControlMessage {
     /// A server is busy with a command of this shard, which explains its silence. Every shard is
     /// told.
     Busy(Address),
-    /// A client of this shard has loaded a script, or with `None` removed all. Every shard is told.
-    Scripts(Option<Arc<[u8]>>),
+    /// A master has begun to refuse connections. The metadata group is told at once.
+    MasterLost,
+    /// A client has loaded a script or removed all. Every shard and every proxy is told.
+    Scripts {
+        /// The client's shard.
+        shard: usize,
+        /// What has changed.
+        news: News,
+        /// Set if the shard waits for that.
+        waiter: Option<u32>,
+    },
     /// The shard has received so much that its clients may exceed `maxmemory_clients` now.
     WeighClients,
     /// The shard has applied the topology of this epoch. All requests in changed slots that were
@@ -265,6 +348,8 @@ pub struct Ask {
 pub enum Question {
     /// `INFO [section ...]`
     Info,
+    /// The same on the cluster port.
+    InfoOfNode,
     /// `CLIENT LIST [...]`
     ClientList,
     /// Whether a client with the id in the only argument exists; used by `CLIENT TRACKING ON

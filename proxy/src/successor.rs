@@ -26,7 +26,7 @@ use std::io::{self, IoSlice, IoSliceMut, Seek, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::parent_id;
+use std::os::unix::process::{CommandExt as _, parent_id};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -40,7 +40,7 @@ use tracing::{error, info, warn};
 const VARIABLE: &str = "CODIS_PREDECESSOR";
 
 /// The most sockets and files that can be passed on.
-const SOCKETS_MAX: usize = 5;
+const SOCKETS_MAX: usize = 7;
 
 /// The longest list of sockets, in bytes.
 const LIST_BYTES_MAX: usize = 4096;
@@ -186,6 +186,17 @@ impl Drop for Handover {
         if let Some(path) = &self.socket_file {
             drop(std::fs::remove_file(path));
         }
+    }
+}
+
+/// Starts the program again in this process, with the same arguments. Returns only if that fails.
+#[must_use]
+pub fn start_again() -> io::Error {
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_default();
+    match program() {
+        Ok(program) => Command::new(program).arg0(name).args(arguments).env_remove(VARIABLE).exec(),
+        Err(error) => error,
     }
 }
 

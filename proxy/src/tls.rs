@@ -37,7 +37,12 @@ impl ProxyConfig {
     /// Whether connections to clients or to servers use TLS.
     #[must_use]
     pub fn uses_tls(&self) -> bool {
-        self.backend_tls || !self.proxy_tls_addr.is_empty()
+        self.backend_tls || self.serves_tls()
+    }
+
+    /// Whether connections to clients may use TLS.
+    pub(crate) fn serves_tls(&self) -> bool {
+        self.proxy_cluster_tls || !self.proxy_tls_addr.is_empty()
     }
 }
 
@@ -47,7 +52,7 @@ impl Tls {
     /// # Errors
     /// The first file that cannot be used.
     pub fn load(config: &ProxyConfig) -> Result<Self, TlsError> {
-        let clients = (!config.proxy_tls_addr.is_empty()).then(|| serving(config)).transpose()?;
+        let clients = config.serves_tls().then(|| serving(config)).transpose()?;
         Ok(Self { clients, servers: dialing(config)? })
     }
 }

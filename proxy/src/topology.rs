@@ -5,6 +5,7 @@
 
 mod from_group;
 
+pub use codis_proto::meta::v1::ScriptKeys;
 pub use from_group::{NotATopology, from_group};
 
 use codis_state::placement::Placement;
@@ -23,6 +24,18 @@ pub struct WriteAcks {
     pub replicas: u8,
     /// How long the replicas may take, in microseconds.
     pub timeout_us: u64,
+}
+
+/// What follows from the product's settings for all proxies. The default applies without a metadata
+/// group, and before cluster version 3.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Rules {
+    /// What happens if a script uses a key of another server.
+    pub script_keys: ScriptKeys,
+    /// Nothing replaces a dead master by itself.
+    pub manual_failover: bool,
+    /// A proxy that stops sends MOVING to clients that have asked for it.
+    pub maint_notifications: bool,
 }
 
 /// One master and its replicas.
@@ -107,6 +120,8 @@ pub struct Topology {
     pub placement: Arc<Placement>,
     /// The metadata group has cluster version 1, with other fences and names of connections.
     pub is_v1: bool,
+    /// The product's rules for proxies.
+    pub rules: Rules,
 }
 
 impl Topology {
@@ -120,6 +135,7 @@ impl Topology {
             slots: vec![slot; SLOT_COUNT],
             placement: Arc::default(),
             is_v1: false,
+            rules: Rules::default(),
         }
     }
 

@@ -76,6 +76,7 @@ fn a_hangup_reopens_the_log_and_a_term_drains_the_shards() {
     kill_process(getpid(), Signal::HUP).expect("a signal to ourselves");
     next(&reopens);
     kill_process(getpid(), Signal::TERM).expect("a signal to ourselves");
+    assert!(matches!(next(&messages), ShardMessage::View(_)), "clients are told where to go");
     assert!(matches!(next(&messages), ShardMessage::Drain(_)));
     to_control.send(ControlMessage::Drained { shard: 0 }).expect("the control plane runs");
     assert!(matches!(next(&messages), ShardMessage::Stop));

@@ -14,7 +14,7 @@ use rustix::process::{Resource, getrlimit};
 use rustix::thread::set_current_timer_slack;
 use std::error::Error;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -135,7 +135,7 @@ fn start_redis(count: usize) -> Redis {
 /// Writes the value that all clients read. Lets codis-proxy take `count` clients: by default, it
 /// keeps a part of its files for server connections of clients that block.
 fn prepare(contender: &Contender, count: usize) {
-    let mut client = Client::connect(contender.address());
+    let mut client = Client::connect(&contender.address);
     assert_eq!(client.run("SET key value"), Value::ok(), "{}", contender.name);
     if contender.name == CODIS {
         let clients = count + OTHER_CLIENTS;
@@ -146,10 +146,10 @@ fn prepare(contender: &Contender, count: usize) {
 
 /// One rush of clients. Also returns why some of them got no reply.
 fn measure(contender: &Contender, process: &Process, count: usize) -> (Round, Vec<io::Error>) {
-    let mut client = Client::connect(contender.address());
+    let mut client = Client::connect(&contender.address);
     let (before, ()) = beside(&mut client, || thread::sleep(BEFORE));
     let (files, cpu) = (open_files(process), process.cpu_time());
-    let server = SocketAddr::from((Ipv4Addr::LOCALHOST, contender.port));
+    let server: SocketAddr = contender.address.parse().expect("it listens on an IP address");
     let (during, rush) = beside(&mut client, || Rush::on(server, count));
     let cpu_us = process.cpu_time().since(cpu).total_ns as f64 / 1000.0 / count as f64;
     let half_ms = rush.half().as_secs_f64() * 1000.0;

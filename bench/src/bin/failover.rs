@@ -1,5 +1,5 @@
-//! Measures how long clients cannot write after a master fails, and how many writes are lost, with
-//! Codis and with Redis Sentinel. Prints Markdown.
+//! Measures how long clients cannot write after a master fails, how many requests fail, and how
+//! many writes are lost, with Codis and with Redis Sentinel. Prints Markdown.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
 
 use clap::{Parser, ValueEnum};
@@ -26,7 +26,7 @@ struct Options {
     rounds: u64,
     /// The faults
     #[arg(long, value_delimiter = ',', value_enum)]
-    #[arg(default_values_t = [Fault::Killed, Fault::Frozen, Fault::Emptied, Fault::Outdated])]
+    #[arg(default_values_t = Fault::value_variants().to_vec())]
     faults: Vec<Fault>,
     /// Writes per second of all clients together
     #[arg(long, default_value_t = 20_000)]
@@ -45,6 +45,11 @@ struct Options {
 /// The number of clients, and the number of writes that each sends at a time.
 const WRITERS: u64 = 8;
 const BATCH: u64 = 50;
+
+/// The number of further clients that send one request at a time, and their pause between two. Half
+/// of them read, and the others write.
+const PROBES: u64 = 8;
+const PROBE_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long half of the clients wait for a master's reply. The others have no such limit, like
 /// those of node-redis and ioredis by default.
@@ -67,6 +72,8 @@ const SETTLE: Duration = Duration::from_secs(3);
 enum Fault {
     /// Its process is killed
     Killed,
+    /// Its process gets SIGTERM
+    Terminated,
     /// Its process does not run, but its connections stay open
     Frozen,
     /// It is killed and restarted at once, without its data
@@ -96,14 +103,15 @@ fn main() {
         "A master with one replica, {} writes/s by {WRITERS} clients. From the last write that the \
          old master answered to the first of the new one. A frozen master continues when the new \
          one serves. Half of the clients wait at most {PATIENCE:?} for a reply, the others without \
-         a limit.\n",
+         a limit. Failed requests are those of {PROBES} further clients, which either read or \
+         write, one request at a time with pauses of {PROBE_PAUSE:?}.\n",
         options.rate
     );
     println!(
         "| | master | rounds | p50 s | p99 s | longest s | writes lost per round | rounds with \
-         losses |"
+         losses | failed reads, all rounds | most failed writes of a client in a round |"
     );
-    println!("|---|---|--:|--:|--:|--:|--:|--:|");
+    println!("|---|---|--:|--:|--:|--:|--:|--:|--:|--:|");
     let mut systems = vec![System::new("Codis", [codis(&options)])];
     if !options.alone {
         // A master that is back follows the new one only after 10 s.
@@ -131,31 +139,47 @@ struct System {
     gaps: Histogram<u64>,
     /// Acknowledged writes that were lost, per round.
     lost: Vec<u64>,
+    failed: Failed,
+}
+
+/// The failed requests of the clients that send one at a time.
+#[derive(Debug, Clone, Copy, Default)]
+struct Failed {
+    reads: u64,
+    /// The most of one client in one round.
+    writes_max: u64,
+}
+
+impl Failed {
+    fn and(self, other: Self) -> Self {
+        Self { reads: self.reads + other.reads, writes_max: self.writes_max.max(other.writes_max) }
+    }
 }
 
 impl System {
     fn new(name: &'static str, beds: impl IntoIterator<Item = Bed>) -> Self {
         let gaps = Histogram::new_with_bounds(1, 120_000, 3).expect("bounds that can be");
         let recovering = beds.into_iter().map(recover).collect();
-        Self { name, recovering, gaps, lost: Vec::new() }
+        Self { name, recovering, gaps, lost: Vec::new(), failed: Failed::default() }
     }
 
     fn once(mut self, options: &Options, fault: Fault, round: u64) -> Self {
         let recovery = self.recovering.pop_front().expect("there is a cluster");
         let mut bed = recovery.join().expect("it recovers");
-        let (gap, missing) = once(&mut bed, options, fault, round);
+        let (gap, missing, failed) = once(&mut bed, options, fault, round);
         self.gaps.saturating_record(gap.as_millis() as u64);
         self.lost.push(missing);
+        self.failed = self.failed.and(failed);
         self.recovering.push_back(recover(bed));
         self
     }
 
     /// Prints a row of the table, and starts the next one.
     fn print(&mut self, fault: Fault) {
-        let lost = std::mem::take(&mut self.lost);
+        let (lost, failed) = (std::mem::take(&mut self.lost), std::mem::take(&mut self.failed));
         let s = |ms: u64| ms as f64 / 1e3;
         println!(
-            "| {} | {fault:?} | {} | {:.2} | {:.2} | {:.2} | {:.1} | {} |",
+            "| {} | {fault:?} | {} | {:.2} | {:.2} | {:.2} | {:.1} | {} | {} | {} |",
             self.name,
             lost.len(),
             s(self.gaps.value_at_quantile(0.5)),
@@ -163,6 +187,8 @@ impl System {
             s(self.gaps.max()),
             lost.iter().sum::<u64>() as f64 / lost.len() as f64,
             lost.iter().filter(|&&lost| lost > 0).count(),
+            failed.reads,
+            failed.writes_max,
         );
         self.gaps.reset();
     }
@@ -283,9 +309,9 @@ fn wait_for_link(replica: &Redis) {
     sleep(SETTLE);
 }
 
-/// Runs one failover. Returns how long no write succeeded, and how many acknowledged writes were
-/// lost.
-fn once(bed: &mut Bed, options: &Options, fault: Fault, round: u64) -> (Duration, u64) {
+/// Runs one failover. Returns how long no write succeeded, how many acknowledged writes were lost,
+/// and which requests failed.
+fn once(bed: &mut Bed, options: &Options, fault: Fault, round: u64) -> (Duration, u64, Failed) {
     let leads = |server: &Redis| info(server).contains("role:master");
     let old = bed.servers.iter().position(leads).expect("there is a master");
     let snapshot = (fault == Fault::Outdated).then(|| bed.servers[old].snapshot());
@@ -296,6 +322,7 @@ fn once(bed: &mut Bed, options: &Options, fault: Fault, round: u64) -> (Duration
     load.shared.gap.store(0, SeqCst);
     match fault {
         Fault::Killed => bed.servers[old].kill(),
+        Fault::Terminated => bed.servers[old].process().terminate(),
         Fault::Frozen => bed.servers[old].process().freeze(),
         Fault::Emptied | Fault::Outdated => bed.servers[old].restart_with(snapshot.as_deref()),
     }
@@ -303,30 +330,30 @@ fn once(bed: &mut Bed, options: &Options, fault: Fault, round: u64) -> (Duration
     if fault.restarts() {
         wait("clients write again", || load.shared.last.load(SeqCst) > now + 1_000_000);
         let gap = Duration::from_micros(load.shared.gap.load(SeqCst));
-        let written = load.stop();
+        let (written, failed) = load.stop();
         finish(check);
         wait_for_replicas(&bed.servers);
         let master = bed.servers.iter().find(|server| leads(server)).expect("there is a master");
-        return (gap, missing(master, &written));
+        return (gap, missing(master, &written), failed);
     }
     let others = || bed.servers.iter().enumerate().filter(|(place, _)| *place != old);
     wait("a replica is the master", || others().any(|(_, server)| leads(server)));
     let new = others().find(|(_, server)| leads(server)).expect("it stays the master").1;
-    wait("clients write again", || {
-        load.shared.gap.load(SeqCst) > 200_000 && load.shared.last.load(SeqCst) > now + 200_000
-    });
+    // The old master answers no write from now on.
+    let now = load.shared.now();
+    wait("clients write again", || load.shared.last.load(SeqCst) > now + 200_000);
     let gap = Duration::from_micros(load.shared.gap.load(SeqCst));
     if fault == Fault::Frozen {
         bed.servers[old].process().thaw();
         sleep(THAWED);
     }
-    let written = load.stop();
+    let (written, failed) = load.stop();
     let missing = missing(new, &written);
     finish(check);
-    if fault == Fault::Killed {
+    if fault != Fault::Frozen {
         bed.servers[old].restart();
     }
-    (gap, missing)
+    (gap, missing, failed)
 }
 
 /// Waits in the background until the cluster has recovered.
@@ -378,6 +405,7 @@ impl Shared {
 struct Load {
     shared: Arc<Shared>,
     writers: Vec<JoinHandle<Vec<String>>>,
+    probes: Vec<JoinHandle<Failed>>,
 }
 
 impl Load {
@@ -404,16 +432,46 @@ impl Load {
             })
         };
         let writers = (0..WRITERS).map(writer).collect();
-        Self { shared, writers }
+        let prober = |number| {
+            let (shared, connect) = (Arc::clone(&shared), Arc::clone(&bed.connect));
+            std::thread::spawn(move || {
+                let failed = |request: &[&str]| probe(&shared, || connect(number), request);
+                match number < PROBES / 2 {
+                    true => Failed { reads: failed(&["GET", "probe"]), writes_max: 0 },
+                    false => Failed { reads: 0, writes_max: failed(&["INCR", "probe"]) },
+                }
+            })
+        };
+        let probes = (0..PROBES).map(prober).collect();
+        Self { shared, writers, probes }
     }
 
-    /// Stops the clients. Returns the keys of all acknowledged writes.
-    fn stop(self) -> Vec<String> {
+    /// Stops the clients. Returns the keys of all acknowledged writes, and the failures.
+    fn stop(self) -> (Vec<String>, Failed) {
+        fn join<T>(client: JoinHandle<T>) -> T {
+            client.join().expect("a client does not panic")
+        }
         self.shared.stop.store(true, SeqCst);
-        let join =
-            |writer: JoinHandle<Vec<String>>| writer.join().expect("a client does not panic");
-        self.writers.into_iter().flat_map(join).collect()
+        let failed = self.probes.into_iter().map(join).fold(Failed::default(), Failed::and);
+        (self.writers.into_iter().flat_map(join).collect(), failed)
     }
+}
+
+/// Repeats a request. Returns how often it got an error, no reply or no connection.
+fn probe(shared: &Shared, connect: impl Fn() -> io::Result<Client>, request: &[&str]) -> u64 {
+    let (mut client, mut failed) = (None, 0);
+    while !shared.stop.load(SeqCst) {
+        sleep(PROBE_PAUSE);
+        let ask = |mut open: Client| {
+            open.set_patience(ROUND_MAX);
+            let reply = open.try_send(encode(request)).and_then(|()| open.try_read());
+            reply.is_ok_and(|reply| reply.error().is_none()).then_some(open)
+        };
+        // After a failure it connects again, because the master may have changed.
+        client = client.take().or_else(|| connect().ok()).and_then(ask);
+        failed += u64::from(client.is_none());
+    }
+    failed
 }
 
 fn write(

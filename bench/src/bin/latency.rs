@@ -255,7 +255,8 @@ fn load(
 ) -> Result<Outcome, Box<dyn Error>> {
     let shares = MIX.split(',').map(str::parse).collect::<Result<Vec<Share>, _>>()?;
     let mix = Mix::new(&shares, &[], "key:")?;
-    let target = Target { host: "127.0.0.1".to_owned(), address: contender.address().parse()? };
+    let target =
+        Target { host: "127.0.0.1".to_owned(), address: contender.address.clone().parse()? };
     let mut plan = Plan::new(vec![target], mix, Values::new(&ValueSizes::Fixed(VALUE_BYTES), 1));
     (plan.clients, plan.keys, plan.rate) = (CLIENTS, KEYS, rate);
     (plan.warmup, plan.duration) = (duration, duration);

@@ -76,7 +76,7 @@ fn measure(
     let core = (threads == 1).then(|| codis_testbed::cores() - 1);
     let contender = start(kind, backends, Pinning { threads, core });
     let value = "x".repeat(VALUE_BYTES);
-    assert_eq!(Client::connect(contender.address()).call(&["SET", "key", &value]), Value::ok());
+    assert_eq!(Client::connect(&contender.address).call(&["SET", "key", &value]), Value::ok());
     let at_start = settled(&contender);
     let idle = hold_idle(&contender, options.idle);
     let with_idle = settled(&contender);
@@ -120,7 +120,7 @@ fn resident(contender: &Contender) -> u64 {
 fn hold_idle(contender: &Contender, count: usize) -> Vec<Client> {
     let get = encode(&["GET", "key"]);
     let open = |i: usize| {
-        let mut client = Client::try_connect_small(contender.address())
+        let mut client = Client::try_connect_small(&contender.address)
             .unwrap_or_else(|error| panic!("connection {i} of {count}: {error}"));
         client.send(&get);
         assert!(matches!(client.read(), Value::Bulk(_)), "connection {i}");
@@ -134,8 +134,8 @@ fn hold_idle(contender: &Contender, count: usize) -> Vec<Client> {
 fn pipeline_as_a_crowd(contender: &Contender, count: usize) -> u64 {
     let batch = encode(&["GET", "key"]).repeat(PIPELINE);
     let drive = |clients: usize| {
-        let address = contender.address();
-        let mut clients: Vec<Client> = (0..clients).map(|_| Client::connect(&address)).collect();
+        let address = &contender.address;
+        let mut clients: Vec<Client> = (0..clients).map(|_| Client::connect(address)).collect();
         for _ in 0..ROUNDS {
             clients.iter_mut().for_each(|client| client.send(&batch));
             for client in &mut clients {

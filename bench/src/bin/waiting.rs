@@ -37,21 +37,22 @@ fn main() {
     let core = codis_testbed::cores() - 1;
     let contender = start(&kind, &backends, Pinning { threads: 1, core: Some(core) });
     let bench = Bench {
-        command: "get",
+        args: &["-t", "get"],
         pipeline: 1,
         requests: options.requests,
         clients: 50,
         value_bytes: 64,
         core,
-        more: &[],
+        keys: 100_000,
     };
+    let run = || bench.run(&contender).unwrap_or_else(|why| panic!("no result: {why}"));
     // Warm up: open connections, and fill memory pools.
-    let _ = bench.run(&contender);
+    run();
     let (mut alone, mut beside) = (Vec::new(), Vec::new());
     for round in 1..=options.rounds {
-        alone.push(bench.run(&contender));
+        alone.push(run());
         let waiting = hold(&contender, &backends, options.clients);
-        beside.push(bench.run(&contender));
+        beside.push(run());
         eprintln!(
             "round {round}: {:.3} us, {:.3} us",
             alone[round - 1].cpu_us(),
@@ -66,7 +67,7 @@ fn main() {
 /// Opens clients in BLPOP and subscribers, and waits until all of them are blocked.
 fn hold(contender: &Contender, backends: &[Redis], count: usize) -> Vec<Client> {
     let open = |request: Vec<u8>| {
-        let mut client = Client::try_connect_small(contender.address())
+        let mut client = Client::try_connect_small(&contender.address)
             .unwrap_or_else(|error| panic!("a connection that is to wait: {error}"));
         client.send(request);
         client

@@ -78,7 +78,8 @@ impl Value {
     /// The text of a string; empty for any other reply.
     #[must_use]
     pub fn into_text(self) -> String {
-        self.into_bytes().map_or_else(String::new, |text| String::from_utf8_lossy(&text).into())
+        let text = String::from_utf8(self.into_bytes().unwrap_or_default());
+        text.unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into())
     }
 
     /// The texts in an array; empty for any other reply.

@@ -29,17 +29,18 @@ impl<'a> MarkCopy<'a> {
     /// Parses the name of a user. `None` if it has no valid seal.
     #[must_use]
     pub fn parse(user: &'a str, secret: &str) -> Option<Self> {
-        let mut parts = user.split(':');
-        let (name, number, run) = (parts.next()?, parts.next()?.parse().ok()?, parts.next()?);
-        let copy = Self { name, number, run };
-        (copy.user(secret) == user).then_some(copy)
+        let (sealed, its_seal) = user.rsplit_once(':')?;
+        let (name, value) = sealed.split_once(':')?;
+        let (number, run) = value.split_once(':')?;
+        let copy = Self { name, number: number.parse().ok()?, run };
+        (seal(sealed, "", "", secret) == its_seal).then_some(copy)
     }
 
     /// The name of its user.
     #[must_use]
     pub fn user(&self, secret: &str) -> String {
-        let value = format!(":{}:{}", self.number, self.run);
-        format!("{}{value}:{}", self.name, seal(self.name, "", &value, secret))
+        let sealed = format!("{}:{}:{}", self.name, self.number, self.run);
+        format!("{sealed}:{}", seal(&sealed, "", "", secret))
     }
 }
 
@@ -56,6 +57,8 @@ impl FenceCopy {
     /// Reads it from the users of a server in the run `run`. If that is unknown, and so empty, the
     /// copies of all runs count. They can only keep a proxy out, until the leader removes them.
     pub fn of<'a>(users: impl Iterator<Item = &'a str>, run: &str, secret: &str) -> Self {
+        // Checking a seal costs more than all the rest.
+        let users = users.filter(|user| user.starts_with(FENCE_KEY) || user.starts_with(ADMITTED));
         let copies = users.filter_map(|user| MarkCopy::parse(user, secret));
         let mut found = Self::default();
         for copy in copies.filter(|copy| run.is_empty() || copy.run == run) {
@@ -93,6 +96,7 @@ mod tests {
     #[test]
     fn a_copy_is_accepted_only_with_its_seal() {
         let named = user(FENCE_KEY, 7, "a1");
+        assert_eq!(named, "__codis_fence__:7:a1:5c7d507aecaa078cf46ebe7cb8bae57e7b312a7c");
         let copy = MarkCopy { name: FENCE_KEY, number: 7, run: "a1" };
         assert_eq!(MarkCopy::parse(&named, "secret"), Some(copy));
         assert_eq!(MarkCopy::parse(&named, "other"), None);

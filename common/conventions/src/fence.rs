@@ -67,11 +67,14 @@ pub fn secret_of(password: &str) -> String {
 }
 
 pub(crate) fn seal(key: &str, number: &str, rest: &str, secret: &str) -> String {
-    hex(&Sha1::digest(format!("{key}{number}{rest}{secret}")))
+    hex(&[key, number, rest, secret].iter().fold(Sha1::new(), Sha1::chain_update).finalize())
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    let mut text = String::with_capacity(2 * bytes.len());
+    text.extend(digits.filter_map(|digit| char::from_digit(digit.into(), 16)));
+    text
 }
 
 #[cfg(test)]

@@ -9,7 +9,10 @@ pub fn fields(info: &str) -> impl Iterator<Item = (&str, &str)> {
 /// A field of INFO.
 #[must_use]
 pub fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
-    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
+    let begins_line = |at: &usize| *at == 0 || info.as_bytes()[at - 1] == b'\n';
+    let mut starts = memchr::memmem::find_iter(info.as_bytes(), name).filter(begins_line);
+    let rest = starts.find_map(|at| info[at + name.len()..].strip_prefix(':'))?;
+    Some(rest.lines().next().unwrap_or_default().trim())
 }
 
 /// A part of a field's value, such as `port` in `ip=10.0.0.1,port=6379`.

@@ -54,6 +54,11 @@ pub const MARK_KEY: &str = "__codis_mark__";
 /// millisecond, so they are not among [`RESERVED_KEYS`].
 pub const LENT_PREFIX: &[u8] = b"__codis_{lent}__:";
 
+/// The channel on which the mover marks the end of its writes before a handover, on the source and
+/// the targets. The message is the number of the source's group, or 0 for a change of placement
+/// rules. Proxies hide channels with this prefix from clients.
+pub const HANDOVER_CHANNEL: &str = "__codis_subscribers__:handover";
+
 /// The reserved keys that survive a flush of the server.
 pub const KEPT_KEYS: [&str; 6] = [FENCE_KEY, ORDER_KEY, TICK_KEY, ACKS_KEY, MOVER_KEY, WAIT_KEY];
 

@@ -3,7 +3,7 @@
 //! Sans-I/O: bytes in, events out. The crate uses no sockets, clocks or files, and does not know
 //! about slots or products.
 //!
-//! - [`rdb`] reads snapshots, which are RDB files.
+//! - [`rdb`] reads and writes snapshots, which are RDB files.
 //! - [`stream`] reads the commands that follow, with their offsets.
 //! - [`writes`] says which keys those commands write.
 //! - [`link`] is a replica's connection to its master, which carries both.
@@ -20,6 +20,6 @@ pub mod value;
 pub mod writes;
 
 pub use link::{Link, LinkError, LinkEvent, Login, Start, Temporary};
-pub use rdb::{Event, Key, Kind, RdbError, RdbReader};
+pub use rdb::{Event, Key, Kind, RdbError, RdbReader, RdbWriter};
 pub use stream::{Command, CommandStream, StreamError};
 pub use writes::Writes;

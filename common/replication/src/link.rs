@@ -211,6 +211,11 @@ impl Link {
         self.snapshot.position() + self.skipped
     }
 
+    /// The reader of the snapshot, to [make a copy](RdbReader::begin_copy).
+    pub fn snapshot_reader(&mut self) -> &mut RdbReader {
+        &mut self.snapshot
+    }
+
     /// Drops the rest of a snapshot that cannot be read. The next events are the commands after it.
     pub fn skip_snapshot(&mut self) {
         if self.state == State::Snapshot {

@@ -33,6 +33,27 @@ fn without_passwords(mut error: clap::Error) -> clap::Error {
     error
 }
 
+/// Replaces a password of the file with that of a flag, or else of an environment variable that is
+/// not empty.
+///
+/// # Errors
+/// The variable is not UTF-8.
+pub fn override_secret(
+    password: &mut Secret,
+    flag: &Option<Secret>,
+    variable: &str,
+) -> Result<(), CliError> {
+    match (flag, std::env::var(variable)) {
+        (Some(given), _) => password.clone_from(given),
+        (None, Ok(given)) if !given.is_empty() => *password = Secret::new(&given),
+        (None, Err(std::env::VarError::NotUnicode(_))) => {
+            return Err(CliError::Flag(format!("the environment's {variable} is not UTF-8")));
+        }
+        (None, _) => {}
+    }
+    Ok(())
+}
+
 /// Parses a [`Period`], for `value_parser`. A number of seconds may have an exponent.
 ///
 /// # Errors

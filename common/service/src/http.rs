@@ -16,7 +16,8 @@ pub async fn send(
     request: request::Builder,
     body: Vec<u8>,
 ) -> Result<Response<Body>, Box<dyn std::error::Error + Send + Sync>> {
-    let request = request.header(header::HOST, address).body(Body::from(body))?;
+    let mut request = request.body(Body::from(body))?;
+    request.headers_mut().entry(header::HOST).or_insert(address.parse()?);
     let stream = TokioIo::new(TcpStream::connect(address).await?);
     // Simple receivers compare the names of headers with their case.
     let handshake = http1::Builder::new().title_case_headers(true).handshake(stream);

@@ -37,6 +37,8 @@ pub(crate) struct Clients {
     paused: AtomicBool,
     /// How many writers may have requests in flight.
     busy: AtomicUsize,
+    /// How many batches of the writers have got an error.
+    failures: AtomicUsize,
 }
 
 /// A connection to a proxy that is opened again after it has failed.
@@ -86,6 +88,7 @@ impl Clients {
             ledger: Mutex::default(),
             paused: AtomicBool::new(true),
             busy: AtomicUsize::new(0),
+            failures: AtomicUsize::new(0),
         });
         for (number, proxy) in (0..).zip(&clients.proxies) {
             let writer = Writer {
@@ -112,6 +115,10 @@ impl Clients {
     /// Whether the writers have paused, with a reply to each request.
     pub(crate) fn are_idle(&self) -> bool {
         self.paused.load(SeqCst) && self.busy.load(SeqCst) == 0
+    }
+
+    pub(crate) fn failures(&self) -> usize {
+        self.failures.load(SeqCst)
     }
 
     pub(crate) fn resume(&self) {
@@ -276,7 +283,10 @@ impl Writer {
         let retries = self.failed.len().min(8);
         batch.extend(self.failed.drain(..retries).map(|index| (index, false)));
         self.own.extend(new);
-        match self.clients.write(&mut self.session, &batch) {
+        let written = self.clients.write(&mut self.session, &batch);
+        let has_failed = !written.as_ref().is_ok_and(|results| results.iter().all(|it| *it));
+        self.clients.failures.fetch_add(usize::from(has_failed), SeqCst);
+        match written {
             Ok(results) => {
                 let failed = batch.iter().zip(results).filter(|(_, succeeded)| !succeeded);
                 self.failed.extend(failed.map(|((index, _), _)| index));

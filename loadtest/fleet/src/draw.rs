@@ -12,7 +12,28 @@ pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) setup: Setup,
     pub(crate) episodes: Vec<Episode>,
+    pub(crate) rounds: Vec<Round>,
     pub(crate) import: Option<Import>,
+    /// Seeds the choices of a continuous backup after the episodes, if there is one.
+    pub(crate) backups: Option<u64>,
+}
+
+/// A change of the product's shape after the episodes, with a fault or without.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Round {
+    pub(crate) change: Reshape,
+    pub(crate) fault: Option<Fault>,
+    pub(crate) choices: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reshape {
+    /// `scale` or `apply` adds a group.
+    Grow,
+    /// A replica dies, a spare replaces it, and it returns.
+    Replace,
+    /// `scale` or `apply` removes the last group.
+    Shrink,
 }
 
 /// An import from a master with a replica, after the episodes.
@@ -171,7 +192,31 @@ pub(crate) fn plan(seed: u64, installed: &[Release]) -> Plan {
     // It would only wait for room.
     let import =
         import.filter(|_| !(setup.memory == Memory::Full && setup.may_run_out_of_memory()));
-    Plan { seed, setup, episodes, import }
+    // A server that evicts or refuses writes would make transfers fail by itself.
+    let has_one_release = setup.groups.iter().flatten().all(|it| *it == setup.groups[0][0]);
+    let backups = (setup.memory == Memory::Roomy && has_one_release).then(|| rng.u64(..));
+    // Slots must be able to move in both directions.
+    let can_reshape = has_one_release && !setup.may_run_out_of_memory() && percent(rng, 60);
+    let changes = [Reshape::Grow, Reshape::Replace, Reshape::Shrink].into_iter();
+    let rounds = changes.filter(|_| can_reshape).map(|it| round(rng, &setup, it)).collect();
+    Plan { seed, setup, episodes, rounds, import, backups }
+}
+
+/// Only faults after which nobody has to choose a master.
+fn round(rng: &mut Rng, setup: &Setup, change: Reshape) -> Round {
+    use Victim::{Leader, Master, Proxy, Replica};
+    // A group that has lost its replica has nothing to fail over to.
+    let on_servers = u32::from(change != Reshape::Replace && !setup.config_renamed);
+    let faults = [
+        (4, None),
+        (3, Some(Fault::Kill(Leader, Disk::Kept))),
+        (1, Some(Fault::Isolate(Leader))),
+        (1, Some(Fault::Kill(Proxy, Disk::Kept))),
+        (3 * on_servers, Some(Fault::Kill(Master, Disk::Kept))),
+        (on_servers, Some(Fault::Freeze(Master))),
+        (on_servers, Some(Fault::Kill(Replica, Disk::Lost))),
+    ];
+    Round { change, fault: weighted(rng, &faults), choices: rng.u64(..) }
 }
 
 fn import(rng: &mut Rng, installed: &[Release]) -> Import {
@@ -311,6 +356,8 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "seed {}: {:?}", self.seed, self.setup)?;
         self.episodes.iter().try_for_each(|episode| write!(f, "\n  {episode}"))?;
+        self.rounds.iter().try_for_each(|round| write!(f, "\n  {round:?}"))?;
+        self.backups.iter().try_for_each(|_| write!(f, "\n  a continuous backup"))?;
         self.import.iter().try_for_each(|import| write!(f, "\n  {import:?}"))
     }
 }

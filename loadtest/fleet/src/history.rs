@@ -1,8 +1,9 @@
 //! The history of one seed: episodes, each followed by healing and a check of all data.
 
+use crate::backups;
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, kill, say};
-use crate::draw::{Episode, Operation, Persistence, Plan};
+use crate::draw::{Episode, Operation, Persistence, Plan, Reshape, Round};
 use crate::faults::{Damage, Strike, Survives};
 use crate::imports;
 use crate::ledger::{Allowance, Exposure};
@@ -11,6 +12,7 @@ use crate::operator::{self, Healed};
 use crate::releases::Installed;
 use crate::rules::{Broken, Checked, PATIENCE, Rule};
 use crate::server::PASSWORD;
+use crate::shapes;
 use crate::status::{Group, Status};
 use crate::traits::{self, Traits};
 use crate::watchdog::Watchdog;
@@ -64,12 +66,20 @@ pub(crate) fn run(
         // A status that hides errors may be why the operator did not help.
         history.watchdog.check().and(result)?;
     }
+    for round in &plan.rounds {
+        say(&format!("ROUND: {round:?}"));
+        let result = history.reshape(round);
+        history.watchdog.check().and(result)?;
+    }
     history.minor.pop().map_or(Ok(()), Err)?;
+    let backed_up = plan.backups.map(|it| backups::run(&mut history.cluster, &history.clients, it));
+    let backed_up = backed_up.transpose()?.map(|it| format!("; {it}")).unwrap_or_default();
     let imported = plan.import.map(|import| imports::run(&mut history.cluster, import));
     let imported = imported.transpose()?.map(|summary| format!("; {summary}")).unwrap_or_default();
     check_passwords(&mut history.cluster)?;
     let History { items_checked, remedies, .. } = history;
-    Ok(format!("{items_checked} values checked, remedies by the operator: {remedies}{imported}"))
+    let checked = format!("{items_checked} values checked, remedies by the operator: {remedies}");
+    Ok(format!("{checked}{backed_up}{imported}"))
 }
 
 impl History {
@@ -124,9 +134,47 @@ impl History {
         self.clients.resume();
         sleep(Duration::from_millis(rng.u64(300..1200)));
         let events = self.play(episode, rng)?;
+        self.settle(&events, rng)
+    }
+
+    /// Changes the product's shape while a fault strikes.
+    fn reshape(&mut self, round: &Round) -> Checked {
+        let (rng, mut events) = (&mut Rng::with_seed(round.choices), Events::default());
+        let (cluster, status) = (&mut self.cluster, &self.healed.status);
+        let (failures, ids) = (self.clients.failures(), self.healed.replication_ids.clone());
+        // On a busy machine, a slow proxy would be fenced off.
+        let deadline = if round.fault.is_some() { "2s" } else { "1m" };
+        cluster.must(&format!("config set barrier_deadline={deadline}"))?;
+        self.clients.resume();
+        let Some(declared) = shapes::begin(round.change, cluster, status, rng)? else {
+            return Ok(());
+        };
+        if let Some(fault) = round.fault {
+            sleep(Duration::from_millis(rng.u64(..2000)));
+            // The last group may be gone by now.
+            let gid = status.groups[rng.usize(..status.groups.len() - 1)].gid;
+            events.damages = Strike { cluster, status, gid, is_alone: false, rng }.run(fault)?;
+        }
+        declared.converge(cluster)?;
+        cluster.must("config set barrier_deadline=2s")?;
+        self.settle(&events, rng)?;
+        let now = &self.healed.replication_ids;
+        let has_same_masters = ids.iter().all(|(gid, id)| now.get(gid).is_none_or(|it| it == id));
+        // With write_acks, a group with a dead replica may refuse writes.
+        let is_undisturbed = round.fault.is_none() && round.change != Reshape::Replace;
+        match self.clients.failures() - failures {
+            count @ 1.. if is_undisturbed && has_same_masters => {
+                Err(Rule::Shapes.broken(format!("{count} batches of writes have failed")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Heals the product, and checks all data.
+    fn settle(&mut self, events: &Events, rng: &mut Rng) -> Checked {
         let healed = operator::heal(&mut self.cluster, &self.clients)?;
         self.remedies += healed.remedies;
-        let exposures = self.exposures(&events, &healed);
+        let exposures = self.exposures(events, &healed);
         self.healed = healed;
         // A server takes its last evictions with it when it is killed.
         let uncounted = if events.damages.is_empty() { 0 } else { 100 };
@@ -187,11 +235,11 @@ impl History {
     fn exposures(&self, events: &Events, now: &Healed) -> Vec<Exposure> {
         let (before, after) = (&self.healed.status, &now.status);
         let mut damages = events.damages.clone();
-        for (place, gid) in after.groups.iter().map(|group| group.gid).enumerate() {
+        for (&gid, id) in &now.replication_ids {
             // Any failover may lose the last writes, also one that a busy machine has caused.
             let is_explained = events.handed_over == Some(gid)
                 || events.damages.iter().any(|damage| damage.gid == gid);
-            let has_changed = self.healed.replication_ids[place] != now.replication_ids[place];
+            let has_changed = self.healed.replication_ids.get(&gid).is_some_and(|old| old != id);
             if (has_changed && !is_explained) || now.forced.contains(&gid) {
                 damages.push(Damage { gid, survives: Survives::Replicated, until: None });
             }

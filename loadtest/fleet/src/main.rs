@@ -9,6 +9,7 @@
 
 #![allow(clippy::print_stdout, reason = "the output is the result of this program")]
 
+mod backups;
 mod clients;
 mod cluster;
 mod draw;
@@ -21,8 +22,10 @@ mod operator;
 mod releases;
 mod rules;
 mod server;
+mod shapes;
 mod status;
 mod traits;
+mod transfers;
 mod values;
 mod watchdog;
 

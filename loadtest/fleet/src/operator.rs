@@ -7,11 +7,12 @@ use crate::cluster::{Cluster, say};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::{Info, Server};
 use crate::status::{Group, Status};
+use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// How long the operator leaves a problem to the product, and waits after each remedy.
-const HESITATION: Duration = Duration::from_secs(4);
+pub(crate) const HESITATION: Duration = Duration::from_secs(4);
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -22,7 +23,7 @@ pub(crate) struct Healed {
     /// Every write that was acknowledged before this moment is on all servers of its group.
     pub(crate) at: Instant,
     /// The replication id of each group's master. Each change of master changes it.
-    pub(crate) replication_ids: Vec<String>,
+    pub(crate) replication_ids: BTreeMap<u64, String>,
     /// How often the operator had to act.
     pub(crate) remedies: u64,
     /// The groups whose master the operator has chosen by force.
@@ -50,7 +51,8 @@ pub(crate) fn heal(cluster: &mut Cluster, clients: &Clients) -> Checked<Healed> 
             {
                 let id = |group: &Group| {
                     let info = cluster.server(&group.servers[0]).info();
-                    info.map(|info| info.text("master_replid").to_owned()).unwrap_or_default()
+                    let id = info.map(|info| info.text("master_replid").to_owned());
+                    (group.gid, id.unwrap_or_default())
                 };
                 let replication_ids = status.groups.iter().map(id).collect();
                 return Ok(Healed { status, at, replication_ids, remedies, forced });
@@ -195,6 +197,11 @@ fn repair(cluster: &Cluster, status: &Status, group: &Group, forced: &mut Vec<u6
         forced.push(gid);
         return true;
     }
+    sync_left_alone(cluster, status, group)
+}
+
+/// Syncs the servers that `status` leaves to the operator. Returns whether there were any.
+pub(crate) fn sync_left_alone(cluster: &Cluster, status: &Status, group: &Group) -> bool {
     let is_left_alone = |address: &&String| {
         status.reports(&[address, "sync"])
             && cluster.server(address).info().is_ok_and(|info| info.text("role") == "master")

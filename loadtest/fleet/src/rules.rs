@@ -19,6 +19,8 @@ pub(crate) enum Rule {
     OperationsEnd,
     NoStaleProxy,
     Passwords,
+    Backups,
+    Shapes,
 }
 
 impl Rule {
@@ -33,6 +35,8 @@ impl Rule {
             Self::Heals => "the product heals, or tells the operator what helps",
             Self::OperationsEnd => "an operation without an obstacle succeeds",
             Self::NoStaleProxy => "a proxy that is cut off with a replaced master notices",
+            Self::Backups => "a restore gives the data of its moment",
+            Self::Shapes => "the product takes its declared shape, and clients get no error",
             Self::Passwords => "passwords stay secret and in force",
         }
     }

@@ -12,6 +12,8 @@ pub(crate) struct Status {
     pub(crate) slots: Vec<Slot>,
     /// The address of the leader.
     pub(crate) leader: String,
+    /// The leader works towards a declared shape.
+    pub(crate) is_reshaping: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -59,17 +61,26 @@ impl Status {
             has_leftovers: list(&slot["leftovers_at"]).next().is_some(),
         };
         let leader = list(&status["members"]["members"]).find(|member| member["role"] == "leader");
+        // A group has no server for a moment before it is removed.
+        let groups = list(&status["groups"]["groups"]).map(group);
+        let problems = || list(&status["problems"]);
+        let with_details = |problem: &Value| {
+            let parts = list(&problem["causes"]).chain(list(&problem["details"]));
+            parts.map(|part| text(&part["text"])).collect::<Vec<_>>()
+        };
+        let warnings = list(&status["warnings"]).map(text);
         Ok(Self {
+            is_reshaping: problems().any(|problem| problem["code"] == "ShapeUnfinished"),
             passes: ran.code == Some(0),
-            problems: list(&status["warnings"]).map(text).collect(),
-            groups: list(&status["groups"]["groups"]).map(group).collect(),
+            problems: warnings.chain(problems().flat_map(with_details)).collect(),
+            groups: groups.filter(|group| !group.servers.is_empty()).collect(),
             slots: list(&status["slots"]["slots"]).map(slot).collect(),
             leader: leader.map(|member| text(&member["addr"])).unwrap_or_default(),
         })
     }
 
     pub(crate) fn group(&self, gid: u64) -> &Group {
-        self.groups.iter().find(|group| group.gid == gid).expect("no group is ever removed")
+        self.groups.iter().find(|group| group.gid == gid).expect("the group exists")
     }
 
     pub(crate) fn master(&self, gid: u64) -> &str {

@@ -67,11 +67,18 @@ fn range(len: usize, from: i64, to: i64) -> std::ops::Range<usize> {
     place(from).min(end)..end
 }
 
+/// More bits than the proxy's cursor has room for.
+const CURSOR_BITS: u32 = 31;
+
 fn hash(key: &[u8], seed: u64) -> u64 {
     let start = seed ^ 0xcbf2_9ce4_8422_2325;
     let hash = key.iter().fold(start, |h, b| (h ^ u64::from(*b)).wrapping_mul(0x100_0000_01b3));
-    // The proxy supports cursors of this size.
-    (hash ^ (hash >> 29)) >> 33
+    (hash ^ (hash >> 29)) >> (64 - CURSOR_BITS)
+}
+
+/// Turns a hash into a cursor, and back. As in Redis, cursors count in their high bits first.
+fn reversed(value: u64) -> u64 {
+    value.reverse_bits() >> (64 - CURSOR_BITS)
 }
 
 fn flat(items: impl IntoIterator<Item = Vec<u8>>) -> Reply {
@@ -428,9 +435,9 @@ impl<'a> Call<'a> {
     }
 
     /// Returns every key that exists during the whole iteration at least once, in an arbitrary
-    /// order. A key may be returned several times. The cursor is the hash of the next key.
+    /// order. A key may be returned several times. The cursor names the hash of the next key.
     fn scan(&mut self, args: &[Vec<u8>]) -> Ran {
-        let from = number(&args[1])? as u64;
+        let from = reversed(number(&args[1])? as u64);
         let keys =
             self.data.of_database(self.database).map(|(key, _)| (hash(key, self.order), key));
         let mut keys: Vec<(u64, &Vec<u8>)> = keys.collect();
@@ -439,7 +446,7 @@ impl<'a> Call<'a> {
         let end = (next + self.rng.usize(1..=6)).min(keys.len());
         // Return all keys with the same hash together, like those in one bucket.
         let end = (end..keys.len()).find(|at| *at == 0 || keys[*at].0 != keys[at - 1].0);
-        let cursor = end.map_or(0, |end| keys[end].0);
+        let cursor = end.map_or(0, |end| reversed(keys[end].0));
         let mut told: Vec<Vec<u8>> =
             keys[next..end.unwrap_or(keys.len())].iter().map(|(_, key)| key.to_vec()).collect();
         if next > 0 && self.rng.u8(..4) == 0 {

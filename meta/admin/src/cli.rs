@@ -1,8 +1,8 @@
 //! The command line. Each group of commands is defined beside its implementation, in `commands`.
 
 use crate::commands::{
-    ConfigCommand, GroupCommand, Import, KeysCommand, MetaCommand, PlacementCommand, ProxyCommand,
-    SentinelCommand, SlotsCommand, Verify,
+    Apply, BackupCommand, ConfigCommand, Create, GroupCommand, Import, KeysCommand, MetaCommand,
+    PlacementCommand, ProxyCommand, Scale, SentinelCommand, SlotsCommand, SpareCommand, Verify,
 };
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
@@ -14,9 +14,7 @@ const EXAMPLES: &str = "\
 Examples:
   codis-admin status
   codis-admin --meta=10.0.0.1:18080,10.0.0.2:18080,10.0.0.3:18080 group list
-  codis-admin group create --gid 1
-  codis-admin group add --gid 1 --addr 10.0.1.1:6379
-  codis-admin slots assign --beg 0 --end 1023 --gid 1
+  codis-admin create 10.0.1.1:6379 10.0.1.2:6379 10.0.2.1:6379 10.0.2.2:6379 --replicas 1
   CODIS_META=10.0.0.1:18080 CODIS_AUTH=secret codis-admin --json status | jq .epoch
 
 Exit codes: 0 success, 1 failure, 2 invalid command line.";
@@ -101,6 +99,34 @@ pub(crate) enum Command {
         #[arg(long)]
         check: bool,
     },
+    /// Form groups from servers, and give them the slots; safe to repeat
+    #[command(after_help = "Examples:
+  codis-admin create 10.0.1.1:6379 10.0.1.2:6379 10.0.2.1:6379 10.0.2.2:6379 --replicas 1 --confirm
+  codis-admin create a:6379=east b:6379=west            # with zones; shows the plan, then asks")]
+    Create(Create),
+    /// Add or remove groups and replicas, and move the slots accordingly
+    #[command(after_help = "Examples:
+  codis-admin scale --add 10.0.3.1:6379 10.0.3.2:6379   # a new group
+  codis-admin scale --groups 2                          # drains the others, and frees their servers")]
+    Scale(Scale),
+    /// Show how the product differs from a file, ask, and make it so
+    #[command(after_help = "Example:\n  codis-admin apply -f product.toml")]
+    Apply(Apply),
+    /// Print the product as a file for `apply`
+    #[command(after_help = "Example:\n  codis-admin export > product.toml")]
+    Export,
+    /// Take over the groups and slots of a running Codis 3.2
+    #[command(after_help = "Example:\n  codis-admin adopt --dashboard 10.0.0.9:18080")]
+    Adopt {
+        /// The address of its dashboard
+        #[arg(long, value_name = "HOST:PORT", value_parser = codis_service::address::plain)]
+        dashboard: String,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Empty servers that take the place of replicas which stay down
+    #[command(subcommand, after_help = "Example:\n  codis-admin spare list")]
+    Spare(SpareCommand),
     /// Groups of Redis servers: each has a master and its replicas
     #[command(subcommand, after_help = "Example:\n  codis-admin group list")]
     Group(GroupCommand),
@@ -116,7 +142,13 @@ pub(crate) enum Command {
     /// The proxies of the product
     #[command(subcommand, after_help = "Example:\n  codis-admin proxy list")]
     Proxy(ProxyCommand),
-    /// The members of the metadata group, and backups
+    /// Backups of the data, and restores to any second
+    #[command(
+        subcommand,
+        after_help = "Example:\n  codis-admin backup list --from file:///backups"
+    )]
+    Backup(Box<BackupCommand>),
+    /// The members of the metadata group, and backups of the topology
     #[command(subcommand, after_help = "Example:\n  codis-admin meta status")]
     Meta(MetaCommand),
     /// The product's settings

@@ -3,14 +3,15 @@
 //! `cli` defines the command line. `commands` runs the commands: each makes its calls through
 //! `codis_member::client` and passes the reply to `output`, which prints a table for people or JSON
 //! for scripts. `top` is the live view in the terminal. `confirm` asks before changes that cannot
-//! be undone. `compat` recognizes the flags of Codis's own codis-admin. Exit codes: 0 success, 1
-//! failure, 2 invalid command line.
+//! be undone. `declaration` is the file of `apply`. `compat` recognizes the flags of Codis's own
+//! codis-admin. Exit codes: 0 success, 1 failure, 2 invalid command line.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
 
 mod cli;
 mod commands;
 mod compat;
 mod confirm;
+mod declaration;
 mod output;
 mod top;
 

@@ -30,7 +30,7 @@ pub(crate) async fn run(lane: &mut Lane, shared: &Shared, args: &[&[u8]]) -> Res
         return Ok(());
     }
     if error.contains("already exists") {
-        if is_loaded(lane, args.last().copied().unwrap_or_default()).await? {
+        if is_loaded(lane, args.last().copied().unwrap_or_default()).await? == Some(true) {
             return Ok(());
         }
         if shared.on_conflict == OnConflict::Skip {
@@ -43,24 +43,25 @@ pub(crate) async fn run(lane: &mut Lane, shared: &Shared, args: &[&[u8]]) -> Res
     Ok(())
 }
 
-/// Whether the target has a library with this code.
-async fn is_loaded(lane: &mut Lane, code: &[u8]) -> Result<bool> {
+/// Whether the target has a library with this code. `None` if it has none with that name.
+pub(crate) async fn is_loaded(lane: &mut Lane, code: &[u8]) -> Result<Option<bool>> {
     // It begins with `#!lua name=NAME`.
     let mut words = first_line(code).split(u8::is_ascii_whitespace);
     let Some(name) = words.find_map(|word| word.strip_prefix(b"name=")) else {
-        return Ok(false);
+        return Ok(None);
     };
     let list: &[&[u8]] = &[b"FUNCTION", b"LIST", b"LIBRARYNAME", name, b"WITHCODE"];
     let libraries = lane.call(0, list).await?.into_list();
     let code = Value::Bytes(code.to_vec());
-    Ok(libraries.into_iter().flat_map(Value::into_list).any(|field| field == code))
+    let fields: Vec<Value> = libraries.into_iter().flat_map(Value::into_list).collect();
+    Ok((!fields.is_empty()).then(|| fields.contains(&code)))
 }
 
 fn first_line(text: &[u8]) -> &[u8] {
     text.split(|byte| *byte == b'\n').next().unwrap_or_default()
 }
 
-fn shown(arg: &[u8]) -> String {
+pub(crate) fn shown(arg: &[u8]) -> String {
     let line = first_line(arg);
     line[..line.len().min(SHOWN_BYTES)].escape_ascii().to_string()
 }

@@ -5,9 +5,10 @@
 
 use crate::compat::flags::Retired;
 use crate::config::{self, Configuration, Loaded, MetaConfig, Secret};
+use crate::coordinator;
 use clap::Parser;
 use codis_service::address::plain;
-use codis_service::flags::{CliError, STYLES, secret};
+use codis_service::flags::{CliError, STYLES, override_secret, secret};
 use codis_service::logging::Level;
 use std::path::PathBuf;
 
@@ -68,7 +69,7 @@ pub struct Cli {
     pub product_name: Option<String>,
 
     /// Overrides product_auth: the password of the product. Other users can see the command line,
-    /// so a file is safer
+    /// so a file or the environment variable CODIS_PRODUCT_AUTH is safer
     #[arg(
         long = "product_auth", alias = "product-auth", value_name = "PASSWORD",
         value_parser = secret
@@ -81,6 +82,9 @@ pub struct Cli {
 
     #[command(flatten)]
     retired: Retired,
+
+    #[command(flatten)]
+    coordinator: coordinator::Flags,
 }
 
 impl Cli {
@@ -98,8 +102,11 @@ impl Cli {
         if let Some(name) = &self.product_name {
             config.product_name.clone_from(name);
         }
-        if let Some(password) = &self.product_auth {
-            config.product_auth.clone_from(password);
+        override_secret(&mut config.product_auth, &self.product_auth, "CODIS_PRODUCT_AUTH")?;
+        override_secret(&mut config.viewer_auth, &None, "CODIS_VIEWER_AUTH")?;
+        if let Some((name, given)) = self.coordinator.given() {
+            name.clone_into(&mut config.coordinator_name);
+            (config.coordinator_addr, config.coordinator_auth) = (given.addr, given.auth);
         }
         if let Some(address) = &self.host_admin {
             config.host_admin.clone_from(address);
@@ -178,16 +185,13 @@ mod tests {
     #[test]
     fn obsolete_flags_cause_a_warning_and_are_hidden() {
         let given = cli(&["--zookeeper=10.0.0.1:2181", "--remove-lock"]);
-        assert_eq!(
-            given.settings().expect("good settings").warnings,
-            [
-                "--zookeeper is ignored: ZooKeeper, etcd and the file system are no longer needed: \
-                 the group's members keep the topology themselves, in data_dir",
-                "--remove-lock is ignored: members leave no lock behind when they die",
-            ]
-        );
+        let loaded = given.settings().expect("good settings");
+        let ignored = "--remove-lock is ignored: members leave no lock behind when they die";
+        assert_eq!(loaded.warnings, [ignored]);
+        assert_eq!(loaded.config.coordinator_name, "zookeeper");
+        assert_eq!(loaded.config.coordinator_addr, "10.0.0.1:2181");
         let help = Cli::command().render_long_help().to_string();
-        assert!(!help.contains("zookeeper") && help.contains("--ncpu <N>"));
+        assert!(!help.contains("remove-lock") && help.contains("--ncpu <N>"));
     }
 
     #[test]

@@ -11,3 +11,13 @@ pub fn time_text(unix_ms: u64) -> String {
     let time = OffsetDateTime::from_unix_timestamp_nanos(nanos).ok();
     time.and_then(|time| time.format(format).ok()).unwrap_or_else(|| "at no time".to_owned())
 }
+
+/// Like [`time_text`], but only the time of day if that is less than a day before `now_unix_ms`.
+#[must_use]
+pub fn recent_text(unix_ms: u64, now_unix_ms: u64) -> String {
+    let whole = time_text(unix_ms);
+    match whole.split_once('T').filter(|_| now_unix_ms.saturating_sub(unix_ms) < 86_400_000) {
+        Some((_, time)) => time.replace('Z', " UTC"),
+        None => whole,
+    }
+}

@@ -20,3 +20,5 @@ pub mod json;
 pub mod load;
 pub mod server;
 pub mod transport;
+
+pub use compat::coordinator;

@@ -122,6 +122,11 @@ table! { (Severity, Effect, Remedy);
          maxmemory_clients)"
         "{server} 会关闭消息过大的连接（{setting}），而代理在这些连接上承载许多客户端的订阅：请将其 {setting} 设为 \
          \"{value}\"，并在代理上限制客户端（session_output_hard、maxmemory_clients）";
+    ServerSettingRefused { server, group, setting, reason } Risk None CheckServer
+        "{server} refuses {setting}, which all servers should have ({reason}): allow CONFIG there, or change or remove \
+         the setting with `codis-admin config servers`"
+        "{server} 拒绝了所有服务器都应具有的设置 {setting}（{reason}）：请在该服务器上允许 CONFIG，\
+         或用 `codis-admin config servers` 修改或移除该设置";
     ClientCommandMissing { server, group, reason } Risk Errors CheckServer
         "{server} answers CLIENT with an error ({reason}), which proxies and this group need: take `rename-command \
          CLIENT` out of its configuration, or allow the command to the default user, and restart it"
@@ -210,6 +215,147 @@ table! { (Severity, Effect, Remedy);
         "the sentinel {sentinel} is out of sync: {reason}"
         "哨兵 {sentinel} 未同步：{reason}";
 
+    // Outages of groups. Each sums up the findings about the group's servers.
+    OnlyServerDown { server, group } Outage Errors CheckServer
+        "{server}, the only server of group {group}, is down. Start it."
+        "组 {group} 唯一的服务器 {server} 已宕机。请启动它。";
+    BothServersDown { group } Outage Errors CheckGroup
+        "both servers of group {group} are down. Start one of them."
+        "组 {group} 的两台服务器都已宕机。请启动其中一台。";
+    AllServersDown { group, count } Outage Errors CheckGroup
+        "all {count} servers of group {group} are down. Start one of them."
+        "组 {group} 的 {count} 台服务器全部宕机。请启动其中一台。";
+    MasterBeingReplaced { server, group } Outage Delays CheckGroup
+        "the master {server} of group {group} is down. A replica is about to take over."
+        "组 {group} 的主节点 {server} 已宕机。从节点即将接替。";
+    MasterLeftToSentinels { server, group } Outage Errors ListSentinels
+        "the master {server} of group {group} is down, and its sentinels have not replaced it yet."
+        "组 {group} 的主节点 {server} 已宕机，哨兵尚未完成切换。";
+    MasterLeftToOperator { server, group } Outage Errors CheckGroup
+        "the master {server} of group {group} is down, and automatic failover is off. Start it, or choose a replica \
+         with `codis-admin group promote --gid {group} --addr A --force`."
+        "组 {group} 的主节点 {server} 已宕机，且自动故障转移已关闭。请启动它，\
+         或用 `codis-admin group promote --gid {group} --addr A --force` 选择一个从节点。";
+    MasterLacksSuccessor { server, group } Outage Errors CheckGroup
+        "the master {server} of group {group} is down, and no replica is known to have its writes. Start it, or \
+         choose a replica with `codis-admin group promote --gid {group} --addr A --force`, which may lose writes."
+        "组 {group} 的主节点 {server} 已宕机，且无法确认哪个从节点有它的写入。请启动它，\
+         或用 `codis-admin group promote --gid {group} --addr A --force` 选择一个从节点，这可能丢失写入。";
+    RestartedMasterWaits { server, group } Outage Errors CheckGroup
+        "the master {server} of group {group} was restarted, and serves no clients yet, because a replica may have \
+         more data. Start replicas that are down. Or continue with a replica's data by `codis-admin group promote \
+         --gid {group} --addr A --force`, or with the master's by removing that replica with `group del`."
+        "组 {group} 的主节点 {server} 已重启，暂不服务客户端，因为从节点可能有更多数据。\
+         请启动宕机的从节点。也可用 `codis-admin group promote --gid {group} --addr A --force` \
+         沿用从节点的数据，或用 `group del` 移除该从节点以沿用主节点的数据。";
+    ReplicaPosition { server, group, offset, keys } Note None PromoteServer
+        "replica {server} is at offset {offset}, and has {keys} keys"
+        "从节点 {server} 的偏移量为 {offset}，有 {keys} 个键";
+    MasterPosition { server, offset, keys } Note None None
+        "master {server} is at offset {offset}, and has {keys} keys"
+        "主节点 {server} 的偏移量为 {offset}，有 {keys} 个键";
+    LastPosition { role, server, offset, keys } Note None None
+        "{role} {server} is down; it was last seen at offset {offset} with {keys} keys"
+        "{role} {server} 已宕机；最后一次观测到的偏移量为 {offset}，有 {keys} 个键";
+    UnknownPosition { role, server } Note None None
+        "{role} {server} is down, and its position is unknown"
+        "{role} {server} 已宕机，复制位置未知";
+    SentinelsTooFew { count, needed } Risk None ListSentinels
+        "no master is replaced if it dies: {needed} sentinels must agree, but {count} answer. Add sentinels, lower \
+         sentinel_quorum, or remove all of them"
+        "主节点宕机时不会被替换：需要 {needed} 个哨兵达成一致，但只有 {count} 个有响应。\
+         请添加哨兵、降低 sentinel_quorum，或移除所有哨兵";
+
+    // Spares, and the way to a declared shape.
+    SpareSilent { server } Note None ListSpares
+        "the spare {server} does not answer"
+        "备用服务器 {server} 无响应";
+    ServerHasKeys { server, keys } Note None WipeServer
+        "{server} has {keys} keys, which would be lost: name it with --wipe to delete them"
+        "{server} 有 {keys} 个键，使用它会丢失这些键：如要删除，请用 --wipe 指明它";
+    ServerFollowsAnother { server, master } Note None WipeServer
+        "{server} is a replica of {master}: name it with --wipe to end that and delete its keys"
+        "{server} 是 {master} 的从节点：如要停止复制并删除它的键，请用 --wipe 指明它";
+    NewServerSilent { server, reason } Note None None
+        "{reason}: correct the address, or start the server"
+        "{reason}：请更正地址，或启动该服务器";
+    NewServerUnfit { server, reason } Note None None
+        "{reason}"
+        "{reason}";
+    ReplicaReplaced { server, group } Risk None CheckServer
+        "replica {server} of group {group} is down, and a spare is taking its place"
+        "组 {group} 的从节点 {server} 已宕机，备用服务器正在接替";
+    NoSpareFits { server, group, size } Risk None ListSpares
+        "replica {server} of group {group} is down, and no spare can replace it. Add one with at least {size} of \
+         memory and the master's release or a newer one, on another host and in another zone than the master"
+        "组 {group} 的从节点 {server} 已宕机，且没有合适的备用服务器。请添加一台：\
+         内存不少于 {size}，版本不低于主节点，且与主节点不在同一主机和可用区";
+    TooManyDown { count, total } Risk None ListGroups
+        "no replica is replaced, because {count} of {total} servers are down at once. Check the network, and \
+         remove servers that are gone for good"
+        "{total} 台服务器中有 {count} 台同时宕机，因此不会替换任何从节点。\
+         请检查网络，并移除已永久失效的服务器";
+    StepRefused { reason } Note None ListSpares
+        "a step is retried: {reason}"
+        "某个步骤正在重试：{reason}";
+    ShapeUnfinished {} Note None ListSpares
+        "the product is taking a new shape; `codis-admin scale --cancel` stops that"
+        "产品正在调整为新的形态；可用 `codis-admin scale --cancel` 停止";
+    AwaitsServer { server } Note None None
+        "{server} is being prepared"
+        "正在准备 {server}";
+    AwaitsReplica { server, group } Note None None
+        "{server} is not in sync with the master of group {group} yet"
+        "{server} 尚未与组 {group} 的主节点同步";
+    AwaitsMaster { group } Note None None
+        "the master of group {group} does not serve, or is being changed"
+        "组 {group} 的主节点不可用，或正在切换";
+    AwaitsWriteAcks { group, wanted } Note None None
+        "write_acks becomes {wanted} when group {group} has that many replicas in sync"
+        "组 {group} 有 {wanted} 个同步的从节点后，write_acks 才会改为该值";
+    AwaitsRules {} Note None None
+        "keys are moving for other placement rules"
+        "正在为新的放置规则迁移键";
+    AwaitsMoves {} Note None None
+        "slots are moving"
+        "槽位正在迁移";
+    AwaitsOldCopies { group } Note None None
+        "group {group} keeps its old copies until the moved keys are safe"
+        "组 {group} 保留旧副本，直到迁出的键确认安全";
+    NewServerLacksDatabases { server, count, needed } Note None None
+        "{server} has {count} databases, but needs {needed} like the other servers: raise its `databases`"
+        "{server} 有 {count} 个数据库，但需要与其他服务器一样的 {needed} 个：请调高其 `databases`";
+    TargetTooOld { source, version, target, older } Note None None
+        "keys cannot move from {source} ({version}) to {target} ({older}), which cannot read them: use the same \
+         release or a newer one"
+        "键无法从 {source}（{version}）迁移到 {target}（{older}），后者无法读取：请使用相同或更新的版本";
+    GroupsShareHost { groups } Note None None
+        "servers of group {groups} share a host, because there are too few hosts"
+        "组 {groups} 的服务器位于同一主机，因为主机数量不足";
+    GroupsShareZone { groups } Note None None
+        "servers of group {groups} share a zone, because there are too few servers in other zones"
+        "组 {groups} 的服务器位于同一可用区，因为其他可用区的服务器不足";
+
+    // Settings that turn a protection off.
+    FailoverOff {} Note None None
+        "with failover_after = 0, a master that dies stays down until an operator promotes a replica"
+        "failover_after = 0 时，宕机的主节点不会被替换，直到运维人员提升从节点";
+    WriteAcksOff {} Note DataLoss None
+        "with write_acks = 0, a failover can lose writes that were acknowledged"
+        "write_acks = 0 时，故障转移可能丢失已确认的写入";
+    DurabilityOff {} Note DataLoss None
+        "with migration_durability = none, moved keys are lost if their new master dies right after a move"
+        "migration_durability = none 时，若新的主节点在迁移后立即宕机，迁入的键会丢失";
+    ScriptChecksOff { value } Note DataLoss None
+        "with script_keys = {value}, a script that uses a key of another server gives wrong results without an error"
+        "script_keys = {value} 时，使用其他服务器上的键的脚本会得到错误结果且不报错";
+    SparesOff {} Note None None
+        "with replace_after = 0, spares do not replace replicas that are down"
+        "replace_after = 0 时，备用服务器不会替换宕机的从节点";
+    DivergedDiscarded {} Note DataLoss None
+        "with failover_keep_diverged = false, writes that only a replaced master has are deleted when it returns"
+        "failover_keep_diverged = false 时，仅存在于旧主节点的写入会在它恢复时被删除";
+
     // Groups, and what has happened to their masters.
     WriteAcksUnmet { group, count, wanted } Outage WriteErrors CheckGroup
         "group {group} accepts no writes: {count} replicas follow its master, but write_acks requires {wanted}"
@@ -223,7 +369,7 @@ table! { (Severity, Effect, Remedy);
     Failover { group, successor, time, steps, reason } Note Unknown CheckGroup
         "the failover of group {group} to {successor} began at {time} ({steps}). Its old master: {reason}"
         "组 {group} 于 {time} 开始故障切换到 {successor}（{steps}）。原主节点：{reason}";
-    RestartLostAll { server, group } Note DataLoss CheckServer
+    RestartLostAll { server, group } Risk DataLoss CheckServer
         "the master {server} of group {group} was restarted, and stays the master because no replica has more data: \
          all of the group's data is lost"
         "组 {group} 的主节点 {server} 已重启；没有从节点拥有更多数据，因此它仍是主节点：该组的数据已全部丢失";
@@ -283,6 +429,11 @@ table! { (Severity, Effect, Remedy);
     NoProxy {} Outage Errors ListProxies
         "no proxy is running, so no client can connect"
         "没有正在运行的代理，客户端无法连接";
+    ProxiesFail { proxies } Outage Errors ListProxies
+        "all requests through {proxies} fail: no master answers there, although masters answer the leader. Check \
+         backend_tls and product_auth in proxy.toml, and the network; /healthz of the proxy has the error"
+        "经过 {proxies} 的所有请求都失败：代理连不上任何主节点，而领导者可以。\
+         请检查 proxy.toml 中的 backend_tls、product_auth 以及网络；错误详见代理的 /healthz";
     ProxiesLost { proxies } Risk Unknown ListProxies
         "proxies are not connected to the group but may still be serving clients: {proxies}"
         "这些代理没有连接到元数据组，但可能仍在为客户端服务：{proxies}";
@@ -379,11 +530,36 @@ table! { (Severity, Effect, Remedy);
         "it keeps the reserved keys for as long as its master has them"
         "只要其主节点还有保留键，它也会保留这些键";
 
+    // Clients.
+    ScriptUsesKeyElsewhere { client, key, database, advice } Risk DataLoss ListPlacement
+        "a script of {client} uses the key or channel \"{key}\" of database {database} on a server that does not have \
+         it, so its results may be wrong. What helps: {advice}"
+        "{client} 的脚本在不拥有数据库 {database} 的键或频道 \"{key}\" 的服务器上\
+         使用了它，结果可能有误。解决办法：{advice}";
+
+    // Backups of the data.
+    BackupOverdue { url, since, reason } Risk None ListBackups
+        "no backup has reached {url} since {since}: {reason}"
+        "自 {since} 起没有备份写入 {url}：{reason}";
+    BackupLags { url, seconds, reason } Risk None ListBackups
+        "the writes of the last {seconds} s cannot be restored from {url}: {reason}"
+        "最近 {seconds} 秒的写入无法从 {url} 恢复：{reason}";
+    BackupHeldUp { url, reason } Note None ListBackups
+        "the backup to {url} is held up: {reason}"
+        "到 {url} 的备份受阻：{reason}";
+    BackupFolderOfLeader { url } Note None None
+        "whichever member is the leader writes to {url} on its own machine: mount the same file system there on \
+         all members"
+        "{url} 由当时的 leader 成员在其所在机器上写入：\
+         请在所有成员上挂载同一个文件系统";
+
     // Replies to calls about slots.
     DefaultRulesRemoved {} Note None ListPlacement
         "the servers already have keys, stored in the slots of their names. So the default placement rules of new \
-         products were removed. `codis-admin placement add` adds rules and moves the keys accordingly"
-        "服务器上已有按名称存入槽位的键，因此已移除新产品的默认放置规则。\
+         products were removed, and `script_keys` and `maint_notifications` have their defaults. \
+         `codis-admin placement add` adds rules and moves the keys accordingly"
+        "服务器上已有按名称存入槽位的键，因此已移除新产品的默认放置规则，\
+         `script_keys` 和 `maint_notifications` 也已恢复默认值。\
          `codis-admin placement add` 可添加规则并相应地迁移键";
     KeysUnreachable { group, key } Note DataLoss None
         "group {group} has keys in slots that belong to other groups, so clients will not find them; one is \
@@ -414,6 +590,9 @@ table! { (Severity, Effect, Remedy);
     PlanOmitsOffline { count } Note None AssignSlots
         "{count} slots are offline and not part of the plan"
         "{count} 个槽位已离线，不在计划中";
+    PlanAssignsUsed { count } Note DataLoss None
+        "{count} offline slots begin empty at their new group, unless it has had them before"
+        "{count} 个离线槽位在新的组中从空开始，除非该组以前拥有它们";
     PlanCountsMoving { count } Note None None
         "{count} slots are already moving, and count for their target group"
         "{count} 个槽位正在迁移，按其目标组计算";
@@ -459,6 +638,9 @@ table! { (Severity, Effect, Remedy);
     ProxyLeaving { proxy } Note Unknown ListProxies
         "proxy {proxy} may still run: it is being shut out of every server, and is listed as leaving until then"
         "代理 {proxy} 可能仍在运行：正在让所有服务器拒绝它，在此之前它显示为正在退出";
+    ProxyAdded { proxy, address } Note None None
+        "the proxy at {address} follows this metadata group as {proxy}"
+        "代理 {address} 已作为 {proxy} 跟随本元数据组";
     ProxyReplaced { pid, proxy } Note None None
         "process {pid} serves now, as proxy {proxy}"
         "进程 {pid} 现已作为代理 {proxy} 提供服务";
@@ -491,6 +673,12 @@ table! { (Severity, Effect, Remedy);
     WrongPassword {} Note None None
         "this is not the product's password"
         "密码不正确";
+    ReadOnly {} Note None None
+        "this login can change nothing: log in with the product's password (product_auth)"
+        "此登录为只读：请使用产品的密码（product_auth）登录";
+    OnlyFromItsMachine {} Note None None
+        "without a password this member serves only its own machine: set product_auth, or protected_mode = false"
+        "未设置密码时，此成员只服务本机：请设置 product_auth，或 protected_mode = false";
     TooManyPasswords {} Note None None
         "too many wrong passwords came from this address: wait a minute"
         "此地址输错密码的次数过多：请等一分钟";

@@ -116,6 +116,7 @@ impl From<catalogue::Arguments> for Problem {
             remedy: remedy.into(),
             text: fill(entry.english, &arguments),
             arguments,
+            ..Self::default()
         }
     }
 }
@@ -150,6 +151,29 @@ fn fill(text: &str, arguments: &Values) -> String {
 pub fn english(phrase: &Phrase) -> String {
     let entry = phrases::ENTRIES.iter().find(|entry| entry.code == phrase.code);
     entry.map_or_else(|| phrase.code.clone(), |entry| fill(entry.english, &phrase.arguments))
+}
+
+/// Puts what a problem means for clients before its text.
+pub fn lead_with(problem: &mut Problem, impact: Phrase) {
+    problem.text.insert_str(0, &english(&impact));
+    problem.impact = Some(impact);
+}
+
+/// A problem in Chinese; in English if this release does not know its code.
+#[must_use]
+pub fn chinese(problem: &Problem) -> String {
+    let Some(entry) = catalogue::ENTRIES.iter().find(|entry| entry.code == problem.code) else {
+        return problem.text.clone();
+    };
+    let mut arguments = problem.arguments.clone();
+    if let Some(name) = arguments.get_mut("role") {
+        *name = if name == role(true) { "主节点" } else { "从节点" }.to_owned();
+    }
+    let impact = problem.impact.as_ref().and_then(|impact| {
+        let entry = phrases::ENTRIES.iter().find(|entry| entry.code == impact.code)?;
+        Some(fill(entry.chinese, &impact.arguments))
+    });
+    impact.unwrap_or_default() + &fill(entry.chinese, &arguments)
 }
 
 /// The text of a server's problem without the server's name, for a row that has the name already.
@@ -197,7 +221,7 @@ macro_rules! notes {
 
 notes! {
     api::Changed, api::MovesChecked, api::PlacementSuggestions, api::ProxyDone, api::RebalancePlan,
-    api::ReleasedServer, codis_proto::link::v1::Done
+    api::ReleasedServer, api::ShapePlan, codis_proto::link::v1::Done
 }
 
 /// The metadata key of the problem for which a call has failed.

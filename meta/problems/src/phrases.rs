@@ -68,12 +68,82 @@ table! { ();
     SentinelAdded { sentinel } "the sentinel {sentinel} monitors the masters" "哨兵 {sentinel} 开始监控主节点";
     SentinelRemoved { sentinel } "the sentinel {sentinel} is removed" "哨兵 {sentinel} 已移除";
     SettingsSet { values } "settings: {values}" "设置：{values}";
+    ServerSettingsSet { values } "settings of all servers: {values}" "所有服务器的设置：{values}";
+    BackupsScheduled { url } "backups to {url} are scheduled" "已安排定期备份到 {url}";
+    BackupsUnscheduled {} "no backups are scheduled any more" "已取消定期备份";
+    BackupOrdered { url } "a backup to {url} is ordered" "已请求备份到 {url}";
+    BackupMade { url } "a backup to {url} is complete" "到 {url} 的备份已完成";
+    BackupNotMade { url, reason } "a backup to {url} has failed: {reason}" "到 {url} 的备份失败：{reason}";
+    GoalSet {} "the product begins to take a new shape" "产品开始调整为新的形态";
+    GoalCancelled {} "the change of shape is cancelled" "形态变更已取消";
+    GoalReached {} "the product has its declared shape" "产品已达到声明的形态";
+    SpareAdded { server } "{server} is a spare" "{server} 已成为备用服务器";
+    SpareRemoved { server } "{server} leaves the pool of spares" "{server} 已离开备用池";
+    SpareEmptied { server } "the spare {server} is emptied" "备用服务器 {server} 已清空";
+    SpareUsed { server, dead, group }
+        "the spare {server} takes the place of {dead} in group {group}"
+        "备用服务器 {server} 在组 {group} 中接替 {dead}";
+    SpareReturned { server } "the replaced server {server} is back" "被替换的服务器 {server} 已恢复";
+    ServerRetired { server } "{server} leaves its group" "{server} 已离开所在的组";
+    AddressChanged { server, address } "{server} is now at {address}" "{server} 的地址已改为 {address}";
     MemberStarted { member } "member {member} has started" "成员 {member} 已启动";
     MemberRemoved { member } "member {member} is removed" "成员 {member} 已移除";
     MemberAdded { member, address } "member {member} is added at {address}" "成员 {member}（{address}）已加入";
     HoursPassed { hours } "{hours} hours have passed" "已经过 {hours} 小时";
     VersionRaised {} "the upgrade is complete" "升级已完成";
     BackupRestored {} "a backup is restored" "备份已恢复";
+
+    // What an outage means for clients. The problem's own text follows.
+    SlotsFail { count, percent, time }
+        "{count} slots ({percent} % of the keys) fail since {time}: "
+        "{count} 个槽位（{percent}% 的键）自 {time} 起不可用：";
+    SlotsRefuseWrites { count, percent, time }
+        "{count} slots ({percent} % of the keys) accept no writes since {time}: "
+        "{count} 个槽位（{percent}% 的键）自 {time} 起拒绝写入：";
+    SlotsWait { count, percent, time }
+        "{count} slots ({percent} % of the keys) wait since {time}: "
+        "{count} 个槽位（{percent}% 的键）的请求自 {time} 起在等待：";
+
+    // The steps of a plan.
+    StepCreateGroup { group, server }
+        "create group {group} with the master {server}" "创建组 {group}，主节点为 {server}";
+    StepAddReplica { server, group }
+        "add {server} to group {group} as a replica" "将 {server} 作为从节点加入组 {group}";
+    StepKeepKeys { server, keys }
+        "keep the {keys} keys of {server} as the product's data" "保留 {server} 的 {keys} 个键作为产品的数据";
+    StepWipe { server, keys } "DELETE the {keys} keys of {server}" "删除 {server} 的 {keys} 个键";
+    StepAssign { count } "assign {count} slots" "分配 {count} 个槽位";
+    StepMove { count } "move {count} slots" "迁移 {count} 个槽位";
+    StepDrain { group }
+        "move all slots off group {group}, and remove it" "迁出组 {group} 的所有槽位，并删除该组";
+    StepPromote { group, server }
+        "make a replica the master of group {group} instead of {server}"
+        "提升一个从节点取代 {server} 成为组 {group} 的主节点";
+    StepFree { server, group }
+        "take {server} out of group {group}, and free it" "将 {server} 移出组 {group} 并释放";
+    StepToPool { server, group }
+        "take {server} out of group {group}, and keep it as a spare" "将 {server} 移出组 {group}，留作备用";
+    StepAddSpare { server } "keep {server} as a spare" "将 {server} 留作备用";
+    StepRemoveSpare { server } "remove the spare {server}" "移除备用服务器 {server}";
+    StepZone { server, zone } "set the zone of {server} to \"{zone}\"" "将 {server} 的可用区设为 \"{zone}\"";
+    StepSetting { name, old, new } "change {name} from {old} to {new}" "将 {name} 从 {old} 改为 {new}";
+    StepServerSetting { name, value }
+        "set {name} to \"{value}\" on all servers" "在所有服务器上将 {name} 设为 \"{value}\"";
+    StepAddRules { rules } "add placement rules for {rules}" "添加放置规则：{rules}";
+    StepRemoveRules { rules } "remove the placement rules for {rules}" "移除放置规则：{rules}";
+    StepOrderRules {} "change the order of the placement rules" "调整放置规则的顺序";
+    StepContinue {} "take over from the change of shape that is under way" "接续正在进行的形态变更";
+
+    // The state of a spare.
+    SpareReady {} "ready" "就绪";
+    SpareUnchecked {} "not checked yet" "尚未检查";
+    SpareDown {} "does not answer" "无响应";
+    SpareAway {} "was replaced, and has not returned" "已被替换，尚未恢复";
+    SpareBusy {} "is being prepared" "正在准备";
+    SpareLeaving {} "is leaving" "正在离开";
+    SpareJoining { group } "is joining group {group}" "正在加入组 {group}";
+    SpareFilled { keys } "has {keys} keys" "有 {keys} 个键";
+    SpareFollowing { master } "follows {master}" "正在复制 {master}";
 
     // The valid values of a setting.
     Numbers { min, max } "a whole number from {min} to {max}" "{min} 到 {max} 的整数";

@@ -101,7 +101,7 @@ fn place(state: &pb::State, gid: u32, addr: &str) -> Option<NewGroup> {
     Some(NewGroup { master: master.map(|server| server.address.clone()), epoch: state.epoch })
 }
 
-fn refuse_unfit(addr: &str, gid: u32, seen: &Seen) -> Result<(), Unfit> {
+pub(super) fn refuse_unfit(addr: &str, gid: u32, seen: &Seen) -> Result<(), Unfit> {
     kind::refuse_unsupported(addr, seen)?;
     if seen.info("loading") == "1" || seen.marks.is_none() {
         return Err(format!("{addr} is still loading its data: add it when it has finished").into());
@@ -111,7 +111,7 @@ fn refuse_unfit(addr: &str, gid: u32, seen: &Seen) -> Result<(), Unfit> {
 
 /// Refuses a server that is already in a group under another address. All known servers are polled
 /// for this. The state has the last word, because another call may be adding the same server now.
-async fn refuse_known<M: Member, S: Masters>(
+pub(super) async fn refuse_known<M: Member, S: Masters>(
     context: &Context<M, S>,
     addr: &str,
     seen: &Seen,

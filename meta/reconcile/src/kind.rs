@@ -132,12 +132,28 @@ impl Program {
 }
 
 /// Whether a server can read the snapshots of another one. True if a version is not reported.
-pub(super) fn can_follow(replica: &ServerFacts, master: &ServerFacts) -> bool {
-    let Some((replica, master)) = Program::of(replica).zip(Program::of(master)) else {
+#[must_use]
+pub fn can_follow(replica: &ServerFacts, master: &ServerFacts) -> bool {
+    can_read(replica, master, Program::writes_for)
+}
+
+/// Whether keys can move from `source` to `target`. True if a version is not reported.
+#[must_use]
+pub fn can_restore(target: &ServerFacts, source: &ServerFacts) -> bool {
+    can_read(target, source, |source, _| source.format())
+}
+
+/// `format` is the version that the writer uses for the reader.
+fn can_read(
+    reader: &ServerFacts,
+    writer: &ServerFacts,
+    format: fn(Program, Program) -> u16,
+) -> bool {
+    let Some((reader, writer)) = Program::of(reader).zip(Program::of(writer)) else {
         return true;
     };
-    let is_as_new = replica.kind == master.kind && replica.release >= master.release;
-    is_as_new || replica.reads(master.writes_for(replica))
+    let is_as_new = reader.kind == writer.kind && reader.release >= writer.release;
+    is_as_new || reader.reads(format(writer, reader))
 }
 
 /// Why the server at `address` cannot replicate from its master. `None` if it can, or does not
@@ -167,6 +183,19 @@ mod tests {
         match version.strip_prefix('v') {
             Some(own) => parse(&format!("redis_version:7.2.4\r\nvalkey_version:{own}\r\n")),
             None => parse(&format!("redis_version:{version}\r\n")),
+        }
+    }
+
+    #[test]
+    fn keys_move_only_to_a_server_that_can_read_them() {
+        for (target, source, can) in [
+            ("7.0.15", "6.2.14", true),
+            ("6.0.20", "6.2.14", true),
+            ("6.2.14", "7.0.15", false),
+            ("v9.1.0", "7.0.15", true),
+            ("7.2.4", "v9.1.0", false),
+        ] {
+            assert_eq!(can_restore(&facts(target), &facts(source)), can, "{source} to {target}");
         }
     }
 

@@ -19,7 +19,8 @@
 //!
 //! Cluster version 1 has none of this: every master counts as let in.
 
-use codis_conventions::reserved::{ORDER_KEY, TICK_KEY};
+use codis_conventions::info::field;
+use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, TICK_KEY};
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
@@ -35,7 +36,7 @@ use super::redis::settings::{
     LOGIN_USER as USER, forget_login_of_master, has_login_user as has_user, set, setting,
 };
 use super::redis::{CallError, CallResult, Client, Value, request};
-use super::server::{Masters, Pulse, ServerError};
+use super::server::{Masters, Pulse, SHUTS_DOWN, Seen, ServerError};
 use super::wire::replicaof;
 
 /// The password of a replica that must not reconnect to its master.
@@ -60,10 +61,17 @@ async fn master_user(connection: &mut Client) -> CallResult<Option<String>> {
     setting(connection, "masteruser").await
 }
 
-/// The run id of a server.
-async fn run_id_of(connection: &mut Client) -> CallResult<String> {
-    let info = connection.call(&["INFO", "server"]).await?.into_text();
-    Ok(info::parse(&info).info.remove("run_id").unwrap_or_default())
+/// What the section `server` of INFO says about a process.
+pub(super) struct Process {
+    run_id: String,
+    /// See [`Seen::shuts_down`].
+    pub(super) shuts_down: bool,
+}
+
+pub(super) async fn process_of(connection: &mut Client) -> CallResult<Process> {
+    let about = connection.call(&["INFO", "server"]).await?.into_text();
+    let run_id = field(&about, "run_id").unwrap_or_default().to_owned();
+    Ok(Process { run_id, shuts_down: field(&about, SHUTS_DOWN).is_some() })
 }
 
 /// Makes a replica follow its master as [`USER`], with this password.
@@ -144,16 +152,26 @@ impl RedisServers {
 
     async fn pulse_once(&self, address: &str, raise: Option<(&str, u64)>) -> CallResult<Pulse> {
         let mut connection = self.kept(address).await?;
-        let run_id = run_id_of(&mut connection).await?;
+        let Process { run_id, shuts_down } = process_of(&mut connection).await?;
+        if shuts_down {
+            return Ok(Pulse::ShutsDown);
+        }
         // A connection belongs to one run, so the commands after this reach no other run.
         let Some((_, tick)) = raise.filter(|(run, _)| *run == run_id && !self.is_v1()) else {
             return Ok(Pulse::Beats { run_id, tick: None });
         };
         let raise = raise_marks("", self.seal(), &[(TICK_KEY, tick)]);
-        match write_marks(&mut connection, &raise).await {
-            Ok(tick) => {
+        // Usually one round trip does both.
+        let raised = match Held::read_after(&mut connection, self, raise.clone()).await {
+            Err(CallError::Refused(_)) => match write_marks(&mut connection, &raise).await {
+                Ok(tick) => Ok((Held::read(&mut connection, self).await?, tick)),
+                Err(error) => Err(error),
+            },
+            both => both,
+        };
+        match raised {
+            Ok((held, tick)) => {
                 let [tick] = numbers(tick).ok_or_else(CallError::odd)?;
-                let held = Held::read(&mut connection, self).await?;
                 // A refusal is tried again at the next tick.
                 if let Err(CallError::Lost(error)) =
                     held.restore_keys(&mut connection, &self.secret).await
@@ -196,6 +214,23 @@ impl Masters for RedisServers {
         };
         self.forget(address);
         pulse
+    }
+
+    async fn info(&self, address: &str) -> Result<Seen, ServerError> {
+        self.call(address, "INFO", async |mut connection| {
+            let facts = info::parse(&connection.call(&["INFO"]).await?.into_text());
+            Ok(Seen { facts, ..Seen::default() })
+        })
+        .await
+    }
+
+    async fn raise_fence_copy(&self, address: &str, fence: u64) -> Result<(), ServerError> {
+        self.call(address, "ACL SETUSER", async |mut connection| {
+            let mut copies = Copies::read(&mut connection, self.seal()).await?;
+            let requests = copies.raise(FENCE_KEY, fence);
+            copies.write(&mut connection, requests).await
+        })
+        .await
     }
 
     async fn accepts(&self, address: &str) -> bool {
@@ -245,7 +280,7 @@ impl Masters for RedisServers {
         let what = "the script that lets replicas and proxies in";
         let password = hashed(self.replica_password());
         let done = self.call(address, what, async |mut connection| {
-            if run_id_of(&mut connection).await? != run_id {
+            if process_of(&mut connection).await?.run_id != run_id {
                 return Ok(false);
             }
             if self.is_v1() {

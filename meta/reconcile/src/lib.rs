@@ -19,7 +19,8 @@
 //! [`check`] examines a server before it is added, [`identity`] and [`kind`] before it loses its
 //! data. [`server`] and [`member`] are traits for the two sides that the driver connects. [`redis`]
 //! is the client for servers, [`wire`] what they are asked, [`marks`] what is written to them, and
-//! [`info`] parses their INFO.
+//! [`info`] parses their INFO. [`server_settings`] gives them the settings that all must have.
+//! [`outsider`] examines and resets servers that are in no group.
 
 mod barriers;
 mod check;
@@ -35,11 +36,13 @@ mod look;
 mod marks;
 mod member;
 pub mod moves;
+mod outsider;
 mod promotion;
 mod redis;
 mod release;
 mod sentinels;
 mod server;
+mod server_settings;
 mod sync;
 mod take_over;
 #[cfg(test)]
@@ -64,11 +67,14 @@ use failover::observe::{Reports, poll};
 use moves::{Board, Exclusion};
 use redis::servers::RedisServers;
 use redis::{Net, Sockets};
+use server_settings::ServerSettings;
 use troubles::Troubles;
 
 pub use check::{Fit, Unfit};
 pub use condition::{FINDINGS, is_serving, remarks};
+pub use kind::{can_follow, can_restore};
 pub use member::{Lost, Member};
+pub use outsider::{Outsider, Reset};
 pub use redis::{ServerDialer, TlsSettings};
 pub use sentinels::{SentinelSeen, masters_named_by};
 pub use server::{Guard, Marks, Masters, Processes, Pulse, Seen, ServerError, Servers};
@@ -147,6 +153,7 @@ pub struct DriveHandle {
 
 struct Running {
     context: Arc<Context<Node, RedisServers>>,
+    settings: Arc<ServerSettings>,
     product_auth: String,
     task: JoinHandle<()>,
 }
@@ -163,11 +170,14 @@ impl Drop for Running {
 /// connections to them. Must be called within a tokio runtime.
 #[must_use]
 pub fn start(node: Node, product_auth: String, dialer: ServerDialer) -> DriveHandle {
-    let servers =
-        RedisServers::new(product_auth.clone()).through(dialer.clone()).of_member(node.standing());
+    let servers = || {
+        RedisServers::new(product_auth.clone()).through(dialer.clone()).of_member(node.standing())
+    };
+    let (servers, settings) = (servers(), Arc::new(ServerSettings::new(servers())));
     let context = Arc::new(Context::new(node, servers, Sockets::new(dialer)));
-    let task = tokio::spawn(work::run(Arc::clone(&context), product_auth.clone()));
-    DriveHandle { running: Arc::new(Running { context, product_auth, task }) }
+    let work = work::run(Arc::clone(&context), Arc::clone(&settings), product_auth.clone());
+    let task = tokio::spawn(work);
+    DriveHandle { running: Arc::new(Running { context, settings, product_auth, task }) }
 }
 
 impl DriveHandle {
@@ -177,6 +187,44 @@ impl DriveHandle {
     /// The server cannot be added. The message says why and what to do.
     pub async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit, Unfit> {
         check::new_server(&self.running.context, gid, addr).await
+    }
+
+    /// Reads a server that need not be in a group.
+    ///
+    /// # Errors
+    /// It did not answer. The message says why.
+    pub async fn look_at(&self, addr: &str) -> Result<Outsider, String> {
+        let seen = self.running.context.servers.look(addr).await;
+        seen.map(Outsider::from).map_err(|error| error.to_string())
+    }
+
+    /// The number of databases on a server; `None` if it does not say.
+    pub async fn databases(&self, addr: &str) -> Option<u32> {
+        self.running.context.servers.databases(addr).await.ok().flatten()
+    }
+
+    /// Checks a server before it enters the pool. The inner error says why it cannot.
+    ///
+    /// # Errors
+    /// It did not answer. The message says why.
+    pub async fn examine(&self, addr: &str) -> Result<Result<Outsider, Unfit>, String> {
+        outsider::examine(&self.running.context, addr).await
+    }
+
+    /// Resets one run of a server in the pool.
+    ///
+    /// # Errors
+    /// Why that is not complete.
+    pub async fn reset(&self, addr: &str, run_id: &str, how: Reset) -> Result<(), String> {
+        outsider::reset(&self.running.context, (addr, run_id), how).await
+    }
+
+    /// Ends the link of a replica, so that its next sync connects to the master's address anew.
+    ///
+    /// # Errors
+    /// It did not answer. The message says why.
+    pub async fn cut_off(&self, group: u32, addr: &str) -> Result<(), String> {
+        identity::cut_off(&self.running.context, group, addr).await.map_err(|it| it.to_string())
     }
 
     /// Polls every server now instead of at the next round, and records in the state what it needs.
@@ -194,6 +242,22 @@ impl DriveHandle {
     /// The marks could not be written. The driver retries by itself.
     pub async fn prepare_master(&self, addr: &str) -> Result<(), String> {
         check::prepare_master(&self.running.context, addr).await
+    }
+
+    /// Finds out whether the servers accept these settings, without changing them.
+    ///
+    /// # Errors
+    /// A server's error, or a master with slots does not answer.
+    pub async fn try_settings(&self, values: &BTreeMap<String, String>) -> Result<(), String> {
+        self.running.settings.try_out(&self.running.context, values).await
+    }
+
+    /// Gives every server the stored settings now.
+    ///
+    /// # Errors
+    /// As [`Self::try_settings`]. The driver retries by itself.
+    pub async fn enforce_settings(&self) -> Result<(), String> {
+        self.running.settings.enforce_all(&self.running.context).await
     }
 
     /// Reports what another metadata group has left on a server. With `confirm`, this group takes

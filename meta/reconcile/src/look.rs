@@ -6,6 +6,7 @@ use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, RESERVED_KEYS, TICK_KEY};
 use codis_proto::admin::v1::ServerFacts;
 
 use super::condition::{FINDINGS, Finding, REPLIES_MAX, SETTINGS, SUBSCRIBERS_DEFAULT};
+use super::let_in::process_of;
 use super::marks::{COPIED, Held, V1_KEYS, numbers, raise_marks};
 use super::redis::config_file::{DUE, REWRITTEN};
 use super::redis::copies::Copies;
@@ -29,6 +30,10 @@ impl RedisServers {
     }
 
     async fn look_at(&self, connection: &mut Client, address: &str) -> CallResult<Seen> {
+        // The scripts below would hang, and with them all other calls on this connection.
+        if process_of(connection).await?.shuts_down {
+            return Err(std::io::Error::other("it is shutting down").into());
+        }
         // A server that wants a password answers more than ten arguments with a protocol error,
         // which would hide the reason. So some questions are two requests.
         let questions = [

@@ -93,10 +93,21 @@ impl Held {
 
     /// Asks a server.
     pub(super) async fn read(connection: &mut Client, servers: &RedisServers) -> CallResult<Self> {
+        Ok(Self::read_after(connection, servers, request(&["EXISTS", FENCE_KEY])).await?.0)
+    }
+
+    /// The same, together with a request that runs before the keys are read. Returns its reply too.
+    pub(super) async fn read_after(
+        connection: &mut Client,
+        servers: &RedisServers,
+        first: Request,
+    ) -> CallResult<(Self, Value)> {
         let script = raise_marks("", servers.seal(), &COPIED.map(|key| (key, 0)));
-        let more = [script, request(&["GET", FENCE_KEY])];
-        let (copies, [keys, fence]) = Copies::read_with(connection, servers.seal(), more).await?;
-        Ok(Self::of(copies, numbers(keys).ok_or_else(CallError::odd)?, fence, &servers.secret))
+        let more = [first, script, request(&["GET", FENCE_KEY])];
+        let (copies, [reply, keys, fence]) =
+            Copies::read_with(connection, servers.seal(), more).await?;
+        let keys = numbers(keys).ok_or_else(CallError::odd)?;
+        Ok((Self::of(copies, keys, fence, &servers.secret), reply))
     }
 
     /// The numbers of [`COPIED`]. A replica's keys overrule its copies, because a takeover of its

@@ -67,6 +67,23 @@ impl Seen {
         self.facts.role == "master"
     }
 
+    /// Whether it waits for its replicas before it exits. Until then, it runs no write and no
+    /// script that may write. Servers before Redis 7.0 exit without waiting.
+    pub(super) fn shuts_down(&self) -> bool {
+        self.facts.info.contains_key(SHUTS_DOWN)
+    }
+
+    /// Whether it is a replica with every write that `master` had when it answered.
+    pub(super) fn has_all_of(&self, master: &Seen) -> bool {
+        let id = master.info("master_replid");
+        let is_same_history = !id.is_empty() && self.info("master_replid") == id;
+        is_same_history
+            && master.is_master()
+            && !self.is_master()
+            && !self.is_copying()
+            && self.facts.replication_offset >= master.facts.replication_offset
+    }
+
     /// Whether it follows `master`, or would if it had not been cut off by the port 0.
     pub(super) fn is_told_to_follow(&self, master: &str) -> bool {
         let told = self.facts.master_addr.as_str();
@@ -152,6 +169,9 @@ impl Seen {
     }
 }
 
+/// The field of INFO for [`Seen::shuts_down`], in the section `server`.
+pub(super) const SHUTS_DOWN: &str = "shutdown_in_milliseconds";
+
 /// The order that a server must hold for a command to run there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guard {
@@ -208,6 +228,8 @@ pub enum Pulse {
         /// The tick that it holds, if it was to be raised and could be; 0 if its marks are gone.
         tick: Option<u64>,
     },
+    /// It answers, but is about to exit, and has paused writes.
+    ShutsDown,
     /// Nothing listens at its address: the process is gone.
     Refused(String),
     /// No answer arrived in time.
@@ -252,7 +274,7 @@ pub enum ServerError {
 /// Each call ends within about a second. Dropping a call does not cancel it: the server may still
 /// run a command that it has received.
 pub trait Servers: Send + Sync + 'static {
-    /// Reads the state of a server.
+    /// Reads the state of a server. One that shuts down counts as silent.
     fn look(&self, address: &str) -> impl Future<Output = Result<Seen, ServerError>> + Send;
 
     /// Raises the numbers under a master's reserved keys to at least `marks`. Returns the resulting
@@ -309,6 +331,16 @@ pub trait Masters: Servers {
         address: &str,
         raise: Option<(&str, u64)>,
     ) -> impl Future<Output = Pulse> + Send;
+
+    /// Reads only a server's INFO. This also works while it shuts down.
+    fn info(&self, address: &str) -> impl Future<Output = Result<Seen, ServerError>> + Send;
+
+    /// Raises the copy of a master's fence, but not its key. This also works while it shuts down.
+    fn raise_fence_copy(
+        &self,
+        address: &str,
+        fence: u64,
+    ) -> impl Future<Output = Result<(), ServerError>> + Send;
 
     /// Whether connections to a server are accepted, even if the server then does not answer.
     fn accepts(&self, address: &str) -> impl Future<Output = bool> + Send;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use codis_problems::Problem;
+use codis_raft::node::unix_ms;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -24,6 +25,8 @@ pub(super) enum About {
     Script(String),
     /// A server, by its address.
     Server(String),
+    /// A server that refuses a setting for all servers, by its address.
+    Settings(String),
     /// A sentinel, by its address.
     Sentinel(String),
     /// The condition of a server that has the right role, by its address.
@@ -51,7 +54,9 @@ impl Troubles {
                     tracing::info!("{address} has recovered; the problem was: {}", was.text);
                 }
             }
-            Some(problem) => {
+            Some(mut problem) => {
+                problem.since_unix_ms =
+                    problems.get(&about).map_or_else(unix_ms, |known| known.since_unix_ms);
                 if !problems.get(&about).is_some_and(|known| is_alike(&known.text, &problem.text)) {
                     tracing::warn!("{}", problem.text);
                 }
@@ -80,6 +85,7 @@ impl Troubles {
             About::Server(address)
             | About::Condition(address)
             | About::Script(address)
+            | About::Settings(address)
             | About::Unprotected(address) => known(address),
             About::Fence | About::Master(_) | About::Sentinel(_) => true,
         });

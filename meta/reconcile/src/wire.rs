@@ -98,6 +98,47 @@ impl RedisServers {
     }
 }
 
+impl RedisServers {
+    /// Deletes all keys of the process `run_id`, if the order on it satisfies `guard`.
+    pub(super) async fn flush(
+        &self,
+        address: &str,
+        run_id: &str,
+        guard: Guard,
+    ) -> Result<(), ServerError> {
+        let mut connection = in_time(address, "AUTH", self.connect(address)).await?;
+        // A restart would end this connection, so the run stays the same.
+        let about = in_time(address, "INFO", connection.call(&["INFO", "server"])).await?;
+        let is_run = codis_conventions::info::field(&about.into_text(), "run_id") == Some(run_id);
+        let refused = |why: &str| ServerError::Refused {
+            address: address.into(),
+            what: "FLUSHALL",
+            why: why.into(),
+        };
+        if !is_run {
+            return Err(refused("it was restarted"));
+        }
+        let mut attempt = async |is_full: bool| {
+            let held = in_time(address, "WATCH", watch(&mut connection, self)).await?;
+            refuse_outranked(address, order_for(guard, &held), guard)?;
+            let flush = vec![request(&["FLUSHALL"])];
+            match is_full {
+                true => {
+                    in_time(address, "FLUSHALL", transact_when_full(&mut connection, flush)).await
+                }
+                false => in_time(address, "FLUSHALL", connection.transact(flush)).await,
+            }
+        };
+        let ran = match attempt(false).await {
+            Err(ServerError::Refused { why, .. }) if why.starts_with("OOM") => {
+                attempt(true).await?
+            }
+            ran => ran?,
+        };
+        ran.map(drop).ok_or_else(|| refused("its order has changed"))
+    }
+}
+
 impl Servers for RedisServers {
     async fn look(&self, address: &str) -> Result<Seen, ServerError> {
         let (is_kept, began) = (self.has_kept(address), Instant::now());

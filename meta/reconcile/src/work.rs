@@ -15,6 +15,7 @@ use super::member::Member;
 use super::moves::Mover;
 use super::redis::servers::RedisServers;
 use super::server::Masters;
+use super::server_settings::ServerSettings;
 use super::{Context, failover, fence, hours, poll, promotion, sentinels, sync};
 use codis_raft::node::Node;
 
@@ -25,7 +26,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs as long as the member.
-pub(super) async fn run(context: Arc<Context<Node, RedisServers>>, password: String) {
+pub(super) async fn run(
+    context: Arc<Context<Node, RedisServers>>,
+    settings: Arc<ServerSettings>,
+    password: String,
+) {
     let mut standing = context.member.standing();
     let mut last: Option<Era> = None;
     loop {
@@ -58,6 +63,7 @@ pub(super) async fn run(context: Arc<Context<Node, RedisServers>>, password: Str
                         mover.run(),
                         mover.finish_v1(is_upgraded),
                         sentinels,
+                        settings.run(&context),
                         hours
                     );
                 }

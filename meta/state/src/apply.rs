@@ -149,6 +149,12 @@ fn crc(change: &Change) -> u32 {
         Change::ServerAdd(add) => {
             Change::ServerAdd(pb::ServerAdd { run_id: String::new(), ..add.clone() })
         }
+        Change::ServerSetAddress(set) => {
+            Change::ServerSetAddress(pb::ServerSetAddress { run_id: String::new(), ..set.clone() })
+        }
+        Change::SpareAdd(add) => {
+            Change::SpareAdd(pb::SpareAdd { expendable_run: String::new(), ..add.clone() })
+        }
         other => other.clone(),
     };
     let mut bytes = Vec::with_capacity(asked.encoded_len());

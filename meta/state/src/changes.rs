@@ -6,8 +6,8 @@ use super::placement::shown;
 use super::refusal::Refusal;
 use super::text::ranges;
 use super::{
-    actions, barrier, groups, hours, identity, members, placement_rules, product, promotion,
-    proxies, restore, sentinels, settings, slots, sync,
+    actions, backups, barrier, goal, groups, hours, identity, members, placement_rules, product,
+    promotion, proxies, restore, sentinels, server_settings, settings, slots, spares, sync,
 };
 use codis_problems::{Phrase, phrase};
 use codis_proto::meta::v1 as pb;
@@ -28,7 +28,10 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::SlotsAssign(change) => slots::assign(data, change),
         Change::SlotsOffline(change) => slots::offline(data, change),
         Change::SlotActionCreate(change) => actions::create(data, change),
-        Change::SlotActionCancel(change) => actions::cancel(data, change),
+        // Otherwise the leader would queue the moves again.
+        Change::SlotActionCancel(change) => {
+            actions::cancel(data, change).map(|()| goal::give_up(data))
+        }
         Change::SlotActionAdvance(change) => actions::advance(data, change),
         Change::SlotsSwept(change) => actions::swept(data, change),
         Change::PlacementEdit(change) => placement_rules::edit(data, change),
@@ -49,6 +52,20 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::SentinelAdd(change) => sentinels::add(data, change, now),
         Change::SentinelRemove(change) => sentinels::remove(data, change),
         Change::SettingsSet(change) => settings::set(data, change),
+        Change::ServerSettingsSet(change) => server_settings::set(data, change),
+        Change::BackupSchedule(change) => backups::schedule(data, change, now),
+        Change::BackupOrder(change) => backups::order(data, change),
+        Change::BackupResult(change) => backups::ended(data, change),
+        Change::GoalSet(change) => goal::set(data, change),
+        Change::GoalCancel(_) => goal::cancel(data),
+        Change::GoalReached(change) => goal::reached(data, change),
+        Change::SpareAdd(change) => spares::add(data, change),
+        Change::SpareRemove(change) => spares::remove(data, change),
+        Change::SpareEmptied(change) => spares::emptied(data, change),
+        Change::SpareUse(change) => spares::take(data, change),
+        Change::SpareReturn(change) => spares::take_back(data, change, now),
+        Change::ServerRetire(change) => spares::retire(data, change),
+        Change::ServerSetAddress(change) => groups::set_address(data, change),
         Change::FenceAdvance(change) => barrier::advance_fence(data, change),
         Change::MemberStarted(change) => members::started(data, change),
         Change::HourPassed(change) => hours::passed(data, change),
@@ -68,13 +85,13 @@ pub(super) fn may_be_seen_by_proxies(change: &Change) -> bool {
             | Change::ProxyOnline(_)
             | Change::ProxyOffline(_)
             | Change::FenceAdvance(_)
-            | Change::SentinelAdd(_)
-            | Change::SentinelRemove(_)
             | Change::MemberStarted(_)
             | Change::MemberChange(_)
             | Change::SlotsSwept(_)
             | Change::PlacementSwept(_)
             | Change::HourPassed(_)
+            | Change::ServerSettingsSet(_)
+            | Change::BackupResult(_)
     )
 }
 
@@ -93,6 +110,9 @@ pub fn is_for_operators(change: &Change) -> bool {
             | Change::GroupSetWriteAcks(_)
             | Change::SlotsOffline(_)
             | Change::SlotActionCancel(_)
+            | Change::GoalSet(_)
+            | Change::GoalCancel(_)
+            | Change::SpareRemove(_)
     )
 }
 
@@ -192,6 +212,33 @@ pub fn describe(change: &Change) -> Phrase {
                 value => format!("{name} = {value}"),
             };
             phrase!(SettingsSet { values: listed(it.values.iter().map(one)) })
+        }
+        Change::ServerSettingsSet(it) => {
+            let set = it.values.iter().map(|(name, value)| format!("{name} = {value:?}"));
+            let removed = it.remove.iter().map(|name| format!("{name} = unset"));
+            phrase!(ServerSettingsSet { values: listed(removed.chain(set)) })
+        }
+        Change::BackupSchedule(it) if it.url.is_empty() => phrase!(BackupsUnscheduled {}),
+        Change::BackupSchedule(it) => phrase!(BackupsScheduled { url: it.url }),
+        Change::BackupOrder(it) => phrase!(BackupOrdered { url: it.url }),
+        Change::BackupResult(it) => match it.failure.as_str() {
+            "" => phrase!(BackupMade { url: it.url }),
+            reason => phrase!(BackupNotMade { url: it.url, reason }),
+        },
+        Change::GoalSet(_) => phrase!(GoalSet {}),
+        Change::GoalCancel(_) => phrase!(GoalCancelled {}),
+        Change::GoalReached(_) => phrase!(GoalReached {}),
+        Change::SpareAdd(it) => phrase!(SpareAdded { server: it.address }),
+        Change::SpareRemove(it) => phrase!(SpareRemoved { server: it.address }),
+        Change::SpareEmptied(it) => phrase!(SpareEmptied { server: it.address }),
+        Change::SpareUse(it) => match it.replaces.as_str() {
+            "" => phrase!(ServerAdded { server: it.address, group: it.group }),
+            dead => phrase!(SpareUsed { server: it.address, dead, group: it.group }),
+        },
+        Change::SpareReturn(it) => phrase!(SpareReturned { server: it.address }),
+        Change::ServerRetire(it) => phrase!(ServerRetired { server: it.address }),
+        Change::ServerSetAddress(it) => {
+            phrase!(AddressChanged { server: it.address, address: it.new_address })
         }
         Change::MemberStarted(it) => phrase!(MemberStarted { member: it.id }),
         Change::MemberChange(it) => match it.address.as_str() {

@@ -43,6 +43,7 @@ pub fn diff(from: &pb::Topology, to: &pb::Topology) -> TopologyChange {
         moves: to.moves.filter(|_| from.moves != to.moves),
         moves_gone: from.moves.is_some() && to.moves.is_none(),
         removals: to.removals,
+        rules: to.rules,
         placement: (from.placement != to.placement)
             .then(|| PlacementRules { rules: to.placement.clone() }),
     }
@@ -92,6 +93,7 @@ pub fn apply(topology: &mut pb::Topology, change: &TopologyChange) -> Result<(),
     }
     topology.moves = change.moves.or(topology.moves).filter(|_| !change.moves_gone);
     topology.removals = change.removals;
+    topology.rules = change.rules;
     topology.epoch = change.epoch;
     Ok(())
 }

@@ -3,7 +3,7 @@
 use super::address::{self, Kind};
 use super::limits::{GROUP_ID_MAX, GROUP_SERVERS_MAX, NAME_BYTES_MAX, WRITE_ACKS_MAX};
 use super::refusal::Refusal;
-use super::{identity, slots, text};
+use super::{goal, identity, slots, spares, sync, text, version};
 use codis_conventions::text::count;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -88,6 +88,7 @@ pub(super) fn remove(data: &mut pb::State, change: &pb::GroupRemove) -> Result<(
         )
     })?;
     data.groups.remove(&change.group);
+    spares::forget_group(data, change.group);
     Ok(())
 }
 
@@ -115,6 +116,7 @@ pub(super) fn add_server(data: &mut pb::State, change: &pb::ServerAdd) -> Result
             group.id
         )
     })?;
+    data.spares.remove(&address);
     get_mut(data, change.group).servers.push(pb::Server {
         address,
         datacenter: change.datacenter.clone(),
@@ -161,6 +163,41 @@ pub(super) fn remove_server(
         slots::forget_leftovers(data, change.group);
     }
     Ok(())
+}
+
+/// Gives a server another address. The replicas of a master are synced, which points them there.
+pub(super) fn set_address(
+    data: &mut pb::State,
+    change: &pb::ServerSetAddress,
+) -> Result<(), Refusal> {
+    version::need_v3(data, "the address of a server cannot be changed")?;
+    let (id, position) = sync::place(data, &change.address)?;
+    let new = address::canonical(&change.new_address, Kind::TcpOrPath)?;
+    refuse_promoting(get(data, id)?)?;
+    refuse_taken(data, &new)?;
+    Refusal::whole(data, |data| {
+        let server = &mut get_mut(data, id).servers[position];
+        let old = std::mem::replace(&mut server.address, new.clone());
+        let known_run = std::mem::take(&mut server.run_id);
+        identity::refuse_known(data, &new, &change.run_id)?;
+        data.spares.remove(&new);
+        goal::rename(data, &old, &new);
+        let group = get_mut(data, id);
+        let server = &mut group.servers[position];
+        server.restarted |= known_run != change.run_id;
+        server.run_id.clone_from(&change.run_id);
+        let follows = |server: &&pb::Server| {
+            position == 0
+                && server.has_followed
+                && server.sync.is_none()
+                && server.deposed.is_none()
+        };
+        let replicas = group.servers[1..].iter().filter(follows).map(|it| it.address.clone());
+        let replicas: Vec<String> = replicas.collect();
+        replicas
+            .into_iter()
+            .try_for_each(|address| sync::begin(data, &pb::GroupSyncBegin { address }))
+    })
 }
 
 pub(super) fn set_write_acks(

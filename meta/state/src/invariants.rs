@@ -7,7 +7,7 @@ use super::limits::{
     SENTINELS_MAX, SLOT_COUNT, WRITE_ACKS_MAX,
 };
 use super::slots::LEFTOVERS_MAX;
-use super::{actions, placement_rules, promotion, settings, text, version};
+use super::{actions, placement_rules, promotion, settings, spares, text, version};
 use codis_proto::meta::v1 as pb;
 use pb::promotion::Phase as PromotionPhase;
 use pb::slot_action::Phase as SlotPhase;
@@ -27,6 +27,7 @@ pub fn check(data: &pb::State) -> Result<(), String> {
     check_slots(data, &mut orders)?;
     check_proxies(data)?;
     placement_rules::check(data)?;
+    spares::check(data)?;
     check_sentinels(data)?;
     check_members(data)?;
     check_settings(data)?;
@@ -233,6 +234,12 @@ fn check_settings(data: &pb::State) -> Result<(), String> {
         let canonical = spec.values.canonical(value);
         let good = canonical.as_ref() == Some(value) && value != spec.default_in(data.version);
         ensure(good, || format!("the setting {name} is {value:?}"))?;
+    }
+    let may_back_up = data.version >= version::V3;
+    ensure(may_back_up || data.backups.is_none(), || "it has backups before version 3".into())?;
+    for (name, value) in &data.server_settings {
+        let good = crate::server_settings::check(data.version, name, value).is_ok();
+        ensure(good, || format!("the servers' setting {name:?} is {value:?}"))?;
     }
     Ok(())
 }

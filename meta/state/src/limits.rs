@@ -12,6 +12,8 @@ pub const WRITE_ACKS_MAX: u32 = 16;
 pub const PROXIES_MAX: usize = 10_000;
 /// Members that have ever started.
 pub const MEMBERS_SEEN_MAX: usize = 1024;
+/// Servers in the pool, and in one declaration.
+pub const SPARES_MAX: usize = 4096;
 /// Sentinels.
 pub const SENTINELS_MAX: usize = 64;
 /// Length of an address, in bytes.

@@ -11,13 +11,14 @@
 //! Proxies and the code that moves keys both use this module, so that they always agree.
 
 mod advice;
+mod lua;
 mod programs;
 
 use codis_conventions::shell;
 use codis_conventions::slots::{self, SLOT_COUNT, hash_tag};
 use codis_proto::meta::v1 as pb;
 
-pub use advice::{Advice, Suggestion, advise, merged, slots_of, stem, suggest};
+pub use advice::{Advice, Suggestion, advise, merge, merged, slots_of, stem, suggest};
 pub use programs::{Program, programs};
 
 /// How many names a pattern can have.
@@ -177,6 +178,11 @@ impl Rule {
 
     /// What the names match in `key`, or `None` if the rule does not apply to it.
     fn find(&self, key: &[u8]) -> Option<Found> {
+        self.find_with_end(key).map(|(found, _)| found)
+    }
+
+    /// The same, with the place at which a final `*` begins.
+    fn find_with_end(&self, key: &[u8]) -> Option<(Found, usize)> {
         let mut found = Found::default();
         let mut at = 0;
         for (place, part) in self.keys.iter().enumerate() {
@@ -198,7 +204,7 @@ impl Rule {
                 }
             }
         }
-        (self.open || at == key.len()).then_some(found)
+        (self.open || at == key.len()).then_some((found, at))
     }
 
     fn slot(&self, key: &[u8], found: &Found) -> u16 {
@@ -337,6 +343,20 @@ impl Placement {
         Some(rule.slot(prefix, &rule.find(prefix).filter(|_| rule.open)?))
     }
 
+    /// The length of a prefix of `key` such that all keys with it are in the slot of `key`, unless
+    /// a `{` follows it.
+    #[must_use]
+    pub fn shared_prefix(&self, database: u32, key: &[u8]) -> Option<usize> {
+        if let Some(tag) = hash_tag(key) {
+            return Some(key.iter().position(|byte| *byte == b'{')? + tag.len() + 2);
+        }
+        let mut rules =
+            self.rules.iter().filter(|rule| rule.database.is_none_or(|of| of == database));
+        let (_, end) = rules.find_map(|rule| rule.find_with_end(key))?;
+        let prefix = &key[..end];
+        (!prefix.contains(&b'{') && self.of_prefix(database, prefix).is_some()).then_some(end)
+    }
+
     /// The commands that remove the rules which apply to a key in only one of these databases.
     #[must_use]
     pub fn removal(&self, key: &[u8], databases: [u32; 2]) -> String {
@@ -472,5 +492,8 @@ mod tests {
         for prefix in ["q:mail", "my:", "my:o", "only", "other", ""] {
             assert_eq!(slot(prefix), None, "{prefix}");
         }
+        let shared = |key: &str| placement(&rules).shared_prefix(0, key.as_bytes());
+        assert_eq!(["q:mail:wait", "a{b}c", "my:own:1"].map(shared), [Some(7), Some(4), Some(7)]);
+        assert_eq!(["my:a", "only", "other", "q:{:1"].map(shared), [None; 4]);
     }
 }

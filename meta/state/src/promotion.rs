@@ -93,6 +93,7 @@ pub(super) fn begin_failover(
     actions::yield_to_failover(data, change.group);
     placement_rules::yield_to_failover(data, change.group);
     let epoch = data.epoch + 1;
+    let shutdown = change.shutdown && data.version >= V3;
     let group = groups::get_mut(data, change.group);
     // Nothing can be copied from a master that is gone. Running syncs wait for the new one.
     for sync in group.servers.iter_mut().filter_map(|server| server.sync.as_mut()) {
@@ -110,6 +111,7 @@ pub(super) fn begin_failover(
             cut_off: change.cut_off,
             acks: change.acks,
             donor,
+            shutdown,
         }),
     });
     group.promotion_failure.clear();

@@ -2,7 +2,7 @@
 //!
 //! `docs/reference/refusals.md` explains each code.
 
-use codis_proto::meta::v1::RefusalCode as Code;
+use codis_proto::meta::v1::{self as pb, RefusalCode as Code};
 
 /// Why a command changed nothing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -17,6 +17,17 @@ pub struct Refusal {
 impl Refusal {
     pub(super) fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
+    }
+
+    /// Makes a change of several parts, each with its own rules: all of them, or none.
+    pub(super) fn whole(
+        data: &mut pb::State,
+        change: impl FnOnce(&mut pb::State) -> Result<(), Self>,
+    ) -> Result<(), Self> {
+        let mut changed = data.clone();
+        change(&mut changed)?;
+        *data = changed;
+        Ok(())
     }
 
     /// Returns a refusal if a rule does not hold.

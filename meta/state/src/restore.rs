@@ -15,7 +15,7 @@
 //!   Changes that were at a barrier go back to their start.
 
 use super::refusal::Refusal;
-use super::{actions, invariants, old_versions, promotion, version};
+use super::{actions, goal, invariants, old_versions, promotion, spares, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::slot_action::{Pending, Phase};
@@ -124,6 +124,10 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
         remembered: Vec::new(),
         ..backup.clone()
     };
+    // The servers of the pool may have joined groups since.
+    goal::give_up(&mut restored);
+    spares::revoke_consents(&mut restored);
+    restored.spares.retain(|_, spare| !spare.leaves && spare.former.is_none());
     for proxy in restored.proxies.values_mut() {
         proxy.set_presence(pb::Presence::Lost);
         (proxy.acked_epoch, proxy.fenced_epoch) = (0, 0);
@@ -133,7 +137,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
     for server in restored.groups.values_mut().flat_map(|group| &mut group.servers) {
         // The master may have changed since. Do not discard a server's data because of outdated
         // facts.
-        (server.deposed, server.in_step) = (None, false);
+        (server.deposed, server.in_step, server.replaced_by) = (None, false, 0);
         if server.sync.take().is_some() {
             server.sync_failure =
                 format!("{ROLLED_BACK}: check which server is the master, and sync this one again");

@@ -19,6 +19,7 @@ pub enum Setting {
     BarrierDeadline,
     FailoverAfter,
     FailoverKeepDiverged,
+    MaintNotifications,
     MigrationMethod,
     MigrationParallelSlots,
     MigrationAsyncMaxbulks,
@@ -33,6 +34,8 @@ pub enum Setting {
     MigrationBatchTime,
     MigrationBigBytes,
     MigrationBigElements,
+    ReplaceAfter,
+    ScriptKeys,
     SentinelClientTimeout,
     SentinelQuorum,
     SentinelParallelSyncs,
@@ -86,7 +89,10 @@ impl Spec {
             | Setting::MigrationSnapshot
             | Setting::WriteAcks
             | Setting::WriteAcksTimeout => version::V2,
-            Setting::MigrationMbPerSecond => version::V3,
+            Setting::MaintNotifications
+            | Setting::MigrationMbPerSecond
+            | Setting::ReplaceAfter
+            | Setting::ScriptKeys => version::V3,
             _ => version::V1,
         }
     }
@@ -118,14 +124,20 @@ macro_rules! specs {
     };
 }
 
+/// The values with which new products start. As defaults, they could break programs that work.
+pub const OF_NEW_PRODUCTS: [(&str, &str); 2] =
+    [("maint_notifications", "true"), ("script_keys", "refuse")];
+
 /// Every setting, sorted by name within its family.
-pub const SPECS: [Spec; 26] = specs! {
+pub const SPECS: [Spec; 29] = specs! {
     BarrierDeadline "barrier_deadline" Values::Time(100 * MS, 60 * SECOND), "2s",
         "How long clients of a slot wait at a barrier before the change is rolled back";
     FailoverAfter "failover_after" Values::Time(0, HOUR), "2s",
         "How long a master must be silent before a replica replaces it; 0 leaves that to operators";
     FailoverKeepDiverged "failover_keep_diverged" Values::Flag, "false",
         "Leave a replaced master alone if it has writes that the new master lacks";
+    MaintNotifications "maint_notifications" Values::Flag, "false",
+        "A proxy that stops names another one to clients that ask; new products start with `true`";
     MigrationMethod "migration_method" Values::Choice(&["sync", "semi-async"]), "semi-async",
         "No effect: accepted for compatibility with Codis";
     MigrationParallelSlots "migration_parallel_slots" Values::Number(1, 1024), "1024",
@@ -155,6 +167,10 @@ pub const SPECS: [Spec; 26] = specs! {
         "Larger keys are copied in pieces";
     MigrationBigElements "migration_big_elements" Values::Number(100, 1_000_000_000), "10000",
         "No longer has an effect: see `migration_big_bytes`";
+    ReplaceAfter "replace_after" Values::Time(0, 720 * HOUR), "10m",
+        "How long a replica must be down before a spare takes its place; 0 turns that off";
+    ScriptKeys "script_keys" Values::Choice(&["refuse", "report", "off"]), "report",
+        "What happens if a script uses a key of another server; new products start with `refuse`";
     SentinelClientTimeout "sentinel_client_timeout" Values::Time(MS, HOUR), "10s",
         "How long a sentinel may take to answer";
     SentinelQuorum "sentinel_quorum" Values::Number(1, 1000), "2",
@@ -306,10 +322,10 @@ pub(super) fn set(data: &mut pb::State, change: &pb::SettingsSet) -> Result<(), 
 }
 
 /// Sets all of `values`, or none of them.
-pub(super) fn set_values(
-    data: &mut pb::State,
-    values: &BTreeMap<String, String>,
-) -> Result<(), Refusal> {
+///
+/// # Errors
+/// A name is unknown, or a value is invalid.
+pub fn set_values(data: &mut pb::State, values: &BTreeMap<String, String>) -> Result<(), Refusal> {
     let mut canonical = Vec::with_capacity(values.len());
     for (name, value) in values {
         let spec = find(name).ok_or_else(|| {

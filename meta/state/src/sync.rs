@@ -11,7 +11,7 @@ use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 
 /// The group and the position of the server `address`.
-fn place(data: &pb::State, address: &str) -> Result<(u32, usize), Refusal> {
+pub(super) fn place(data: &pb::State, address: &str) -> Result<(u32, usize), Refusal> {
     let address = address::canonical(address, Kind::TcpOrPath)?;
     groups::find(data, &address).ok_or_else(|| {
         Refusal::new(

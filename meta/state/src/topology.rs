@@ -5,7 +5,7 @@ use pb::slot_action::Phase;
 use std::collections::BTreeSet;
 
 use super::settings::{self, Setting};
-use super::{old_versions, placement_rules, promotion};
+use super::{old_versions, placement_rules, promotion, version};
 
 /// The topology of `data`, at its epoch.
 #[must_use]
@@ -17,6 +17,7 @@ pub fn of(data: &pb::State) -> pb::Topology {
         .map(|group| group.id)
         .collect();
     let parked = placement_rules::is_preparing(data);
+    let has_servers = data.groups.values().any(|group| !group.servers.is_empty());
     pb::Topology {
         epoch: data.epoch,
         groups: data.groups.values().filter_map(|one| group(data, one)).collect(),
@@ -24,6 +25,21 @@ pub fn of(data: &pb::State) -> pb::Topology {
         moves: old_versions::v1::move_rules(data),
         removals: data.removals,
         placement: data.placement.as_ref().map(|all| all.rules.clone()).unwrap_or_default(),
+        rules: (data.version >= version::V3 && has_servers).then(|| rules(data)),
+    }
+}
+
+fn rules(data: &pb::State) -> pb::ProxyRules {
+    let script_keys = match settings::text(data, Setting::ScriptKeys) {
+        "refuse" => pb::ScriptKeys::Refuse,
+        "report" => pb::ScriptKeys::Report,
+        _ => pb::ScriptKeys::Off,
+    };
+    let leaves_it = settings::number(data, Setting::FailoverAfter) == 0;
+    pb::ProxyRules {
+        script_keys: script_keys.into(),
+        manual_failover: leaves_it && data.sentinels.is_empty(),
+        maint_notifications: settings::flag(data, Setting::MaintNotifications),
     }
 }
 

@@ -30,6 +30,13 @@ pub const VERSION: u32 = 3;
 pub(crate) const FINISH_UPGRADE: &str =
     "finish the upgrade of all members and proxies first (`codis-admin status` lists them)";
 
+/// Refuses a change of version 3 under an older one. `what` says what cannot be done.
+pub(crate) fn need_v3(data: &pb::State, what: &str) -> Result<(), Refusal> {
+    Refusal::unless(data.version >= V3, Code::UnsupportedVersion, || {
+        format!("{what} yet: {FINISH_UPGRADE}")
+    })
+}
+
 /// A version as commands and snapshots have it. The release of version 2 did not raise the number.
 #[must_use]
 pub fn stored(version: u32) -> u32 {

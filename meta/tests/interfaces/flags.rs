@@ -18,7 +18,7 @@ const ALIASES: [&str; 5] = [
 const LEGACY: &str = include_str!("../../admin/src/compat/mod.rs");
 
 pub(crate) fn observe(programs: &Programs, found: &mut List) {
-    for program in ["codis-proxy", "codis-meta", "codis-admin", "codis-loadtest"] {
+    for program in ["codis-proxy", "codis-meta", "codis-admin", "codis-loadtest", "codis-fe"] {
         command(programs, program, &BTreeSet::new(), found);
         for (case, flag) in [("success", "--version"), ("invalid command line", "--no-such-flag")] {
             let code = programs.run(&format!("{program} {flag}")).code;

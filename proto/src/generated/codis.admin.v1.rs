@@ -98,6 +98,273 @@ pub struct Status {
     /// The warnings, with their codes.
     #[prost(message, repeated, tag = "14")]
     pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+    /// Not set if no backup of the data was ever ordered or scheduled.
+    #[prost(message, optional, tag = "15")]
+    pub backups: ::core::option::Option<BackupStatus>,
+    #[prost(message, repeated, tag = "16")]
+    pub spares: ::prost::alloc::vec::Vec<Spare>,
+    /// Whether only operators replace a master that is down.
+    #[prost(bool, tag = "17")]
+    pub manual_failover: bool,
+}
+/// What a product should be like.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Declaration {
+    /// If not empty, another product refuses the declaration.
+    #[prost(string, tag = "1")]
+    pub product: ::prost::alloc::string::String,
+    #[prost(uint32, optional, tag = "2")]
+    pub groups: ::core::option::Option<u32>,
+    /// Per group. If not set, each group keeps its number, and new groups get the most common one.
+    #[prost(uint32, optional, tag = "3")]
+    pub replicas: ::core::option::Option<u32>,
+    /// Those that no group needs are spares.
+    #[prost(message, repeated, tag = "4")]
+    pub servers: ::prost::alloc::vec::Vec<DeclaredServer>,
+    /// Settings that are not listed keep their values.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub settings: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(btree_map = "string, string", tag = "6")]
+    pub server_settings: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// All placement rules, in their order. Not set if the rules stay.
+    #[prost(message, optional, tag = "7")]
+    pub placement: ::core::option::Option<super::super::meta::v1::goal::Rules>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeclaredServer {
+    #[prost(string, tag = "1")]
+    pub addr: ::prost::alloc::string::String,
+    /// Its zone. If not set, a known server keeps its own.
+    #[prost(string, optional, tag = "2")]
+    pub datacenter: ::core::option::Option<::prost::alloc::string::String>,
+    /// The group that it must be in; 0 for any.
+    #[prost(uint32, tag = "3")]
+    pub gid: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetShapeRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Shape {
+    /// The product as it is when the goal is reached.
+    #[prost(message, optional, tag = "1")]
+    pub declaration: ::core::option::Option<Declaration>,
+    #[prost(message, optional, tag = "2")]
+    pub goal: ::core::option::Option<super::super::meta::v1::Goal>,
+    /// What the running goal waits for.
+    #[prost(message, repeated, tag = "3")]
+    pub waits: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+    #[prost(message, repeated, tag = "4")]
+    pub spares: ::prost::alloc::vec::Vec<Spare>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Spare {
+    #[prost(string, tag = "1")]
+    pub addr: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub datacenter: ::prost::alloc::string::String,
+    /// Whether it can replace a replica now.
+    #[prost(bool, tag = "3")]
+    pub ready: bool,
+    /// Its state in words.
+    #[prost(message, optional, tag = "4")]
+    pub state: ::core::option::Option<super::super::problem::v1::Phrase>,
+    #[prost(string, tag = "5")]
+    pub version: ::prost::alloc::string::String,
+    /// Its maxmemory, or else the memory of its machine; 0 if unknown.
+    #[prost(uint64, tag = "6")]
+    pub memory_bytes: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlanShapeRequest {
+    #[prost(enumeration = "plan_shape_request::Mode", tag = "1")]
+    pub mode: i32,
+    #[prost(message, optional, tag = "2")]
+    pub declaration: ::core::option::Option<Declaration>,
+    /// The servers whose data may be deleted.
+    #[prost(string, repeated, tag = "3")]
+    pub wipe: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Nested message and enum types in `PlanShapeRequest`.
+pub mod plan_shape_request {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Mode {
+        /// The declaration has all servers. Others leave the product.
+        Apply = 0,
+        /// Its servers form as many groups as they can, in a product that has no other groups.
+        Create = 1,
+        /// Its servers are added to those of the product. Servers that fewer groups or replicas do not
+        /// need leave the product.
+        Scale = 2,
+        /// Like MODE_APPLY, but nothing is added or set.
+        Shrink = 3,
+    }
+    impl Mode {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Apply => "MODE_APPLY",
+                Self::Create => "MODE_CREATE",
+                Self::Scale => "MODE_SCALE",
+                Self::Shrink => "MODE_SHRINK",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "MODE_APPLY" => Some(Self::Apply),
+                "MODE_CREATE" => Some(Self::Create),
+                "MODE_SCALE" => Some(Self::Scale),
+                "MODE_SHRINK" => Some(Self::Shrink),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ShapePlan {
+    /// The `expect_epoch` for the change.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// Not set if there is nothing to do, or if there are obstacles.
+    #[prost(message, optional, tag = "2")]
+    pub change: ::core::option::Option<super::super::meta::v1::GoalSet>,
+    /// What the change does, one sentence each, and the same for translations.
+    #[prost(string, repeated, tag = "3")]
+    pub steps: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "4")]
+    pub phrases: ::prost::alloc::vec::Vec<super::super::problem::v1::Phrase>,
+    /// Notes for the operator, and the same with their codes.
+    #[prost(string, repeated, tag = "5")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "6")]
+    pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+    /// Why the plan cannot be carried out.
+    #[prost(message, repeated, tag = "7")]
+    pub obstacles: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+    /// As in MovesChecked.
+    #[prost(message, repeated, tag = "8")]
+    pub refused: ::prost::alloc::vec::Vec<PlacementSuggestion>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddSpareRequest {
+    #[prost(message, optional, tag = "1")]
+    pub call: ::core::option::Option<Call>,
+    #[prost(string, tag = "2")]
+    pub addr: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub datacenter: ::prost::alloc::string::String,
+    /// Delete its keys, and end its replication.
+    #[prost(bool, tag = "4")]
+    pub wipe: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetServerAddressRequest {
+    #[prost(message, optional, tag = "1")]
+    pub call: ::core::option::Option<Call>,
+    #[prost(string, tag = "2")]
+    pub addr: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub new_addr: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetServerRequest {
+    #[prost(string, tag = "1")]
+    pub addr: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LocateKeyRequest {
+    #[prost(uint32, tag = "1")]
+    pub database: u32,
+    #[prost(bytes = "vec", tag = "2")]
+    pub key: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyLocation {
+    #[prost(uint32, tag = "1")]
+    pub slot: u32,
+    /// 0 if the slot is offline.
+    #[prost(uint32, tag = "2")]
+    pub gid: u32,
+    #[prost(string, tag = "3")]
+    pub master: ::prost::alloc::string::String,
+    /// The group that the slot moves to; 0 for none.
+    #[prost(uint32, tag = "4")]
+    pub target_gid: u32,
+    /// Whether a placement rule decides the slot.
+    #[prost(bool, tag = "5")]
+    pub by_rule: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddProxyRequest {
+    /// The proxy's admin address.
+    #[prost(string, tag = "1")]
+    pub addr: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateBackupRequest {
+    #[prost(message, optional, tag = "1")]
+    pub call: ::core::option::Option<Call>,
+    #[prost(message, optional, tag = "2")]
+    pub order: ::core::option::Option<super::super::meta::v1::BackupOrder>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduleBackupsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub call: ::core::option::Option<Call>,
+    /// If it is not set, the schedule ends. The store keeps its backups.
+    #[prost(message, optional, tag = "2")]
+    pub schedule: ::core::option::Option<super::super::meta::v1::BackupSchedule>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetBackupsRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupStatus {
+    #[prost(message, optional, tag = "1")]
+    pub stored: ::core::option::Option<super::super::meta::v1::Backups>,
+    /// The age of the last good backup, in milliseconds; not set without one.
+    #[prost(uint64, optional, tag = "2")]
+    pub age_ms: ::core::option::Option<u64>,
+    /// The age of the newest moment that can be restored, in milliseconds. Set only for continuous
+    /// backups. Until this leader knows of such a moment, it counts from the last base, or else from
+    /// the start of the schedule.
+    #[prost(uint64, optional, tag = "3")]
+    pub lag_ms: ::core::option::Option<u64>,
+    /// The work on the single backup, and that for the schedule.
+    #[prost(message, optional, tag = "4")]
+    pub ordered: ::core::option::Option<BackupWork>,
+    #[prost(message, optional, tag = "5")]
+    pub scheduled: ::core::option::Option<BackupWork>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupWork {
+    /// How many groups there are, and how many of them still need a snapshot.
+    #[prost(uint32, tag = "1")]
+    pub groups: u32,
+    #[prost(uint32, tag = "2")]
+    pub groups_left: u32,
+    /// What holds it up; empty if nothing does.
+    #[prost(string, tag = "3")]
+    pub trouble: ::prost::alloc::string::String,
 }
 /// How far an upgrade has come. It is complete when the two versions are equal.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -225,6 +492,9 @@ pub struct Server {
     /// Why the server is not as it should be; not set if it is.
     #[prost(message, optional, tag = "8")]
     pub problem: ::core::option::Option<super::super::problem::v1::Problem>,
+    /// A spare has taken its place.
+    #[prost(bool, tag = "9")]
+    pub replaced: bool,
 }
 /// What a server reports about itself.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -716,6 +986,9 @@ pub struct RebalanceRequest {
     /// If not 0: plan the moves that empty this group.
     #[prost(uint32, tag = "2")]
     pub drain_gid: u32,
+    /// Also plan which groups get the offline slots.
+    #[prost(bool, tag = "3")]
+    pub assign_offline: bool,
 }
 /// Nested message and enum types in `RebalanceRequest`.
 pub mod rebalance_request {
@@ -736,6 +1009,9 @@ pub mod rebalance_request {
         /// By MEMORY USAGE. This needs a walk through the keys of all masters.
         Bytes = 1,
         Keys = 2,
+        /// By the requests that proxies have sampled in the last minutes. Weights are requests in 1,000
+        /// seconds.
+        Load = 3,
     }
     impl By {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -747,6 +1023,7 @@ pub mod rebalance_request {
                 Self::Slots => "BY_SLOTS",
                 Self::Bytes => "BY_BYTES",
                 Self::Keys => "BY_KEYS",
+                Self::Load => "BY_LOAD",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -755,6 +1032,7 @@ pub mod rebalance_request {
                 "BY_SLOTS" => Some(Self::Slots),
                 "BY_BYTES" => Some(Self::Bytes),
                 "BY_KEYS" => Some(Self::Keys),
+                "BY_LOAD" => Some(Self::Load),
                 _ => None,
             }
         }
@@ -778,6 +1056,9 @@ pub struct RebalancePlan {
     /// The notes, with their codes.
     #[prost(message, repeated, tag = "5")]
     pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+    /// The calls that assign the offline slots.
+    #[prost(message, repeated, tag = "6")]
+    pub assignments: ::prost::alloc::vec::Vec<AssignSlotsRequest>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlannedMove {
@@ -973,6 +1254,12 @@ pub struct GetSettingsRequest {}
 pub struct Settings {
     #[prost(message, repeated, tag = "1")]
     pub settings: ::prost::alloc::vec::Vec<Setting>,
+    /// The settings that every Redis server gets, by Redis's names.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub servers: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Setting {
@@ -1004,6 +1291,19 @@ pub struct SetSettingsRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetServerSettingsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub call: ::core::option::Option<Call>,
+    /// As in codis.meta.v1.ServerSettingsSet.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub values: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(string, repeated, tag = "3")]
+    pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateGroupRequest {
@@ -1222,7 +1522,8 @@ pub mod admin_client {
         }
         /// Makes a change that needs nothing but the rules of the replicated state: creates or removes a
         /// group, removes a server, allows reads from a replica, sets how many replicas must confirm a
-        /// write, takes slots offline, or cancels moves. Other changes have calls of their own.
+        /// write, takes slots offline, cancels moves, sets or cancels the goal, or removes a spare. Other
+        /// changes have calls of their own.
         pub async fn change(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeRequest>,
@@ -1242,6 +1543,72 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "Change"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The product as a declaration, its spares, and what the goal waits for.
+        pub async fn get_shape(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetShapeRequest>,
+        ) -> std::result::Result<tonic::Response<super::Shape>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/GetShape",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "GetShape"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Compares the product with a declaration. Changes nothing: Change carries the plan out.
+        pub async fn plan_shape(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PlanShapeRequest>,
+        ) -> std::result::Result<tonic::Response<super::ShapePlan>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/PlanShape",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "PlanShape"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Puts a server into the pool, after a check that it answers and is empty.
+        pub async fn add_spare(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AddSpareRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/AddSpare",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "AddSpare"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn list_groups(
@@ -1336,6 +1703,50 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "SyncServer"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Follows a server to a new address, after a check that it is the same server.
+        pub async fn set_server_address(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetServerAddressRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/SetServerAddress",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "SetServerAddress"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// What one server of a group last reported.
+        pub async fn get_server(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetServerRequest>,
+        ) -> std::result::Result<tonic::Response<super::ServerFacts>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/GetServer",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "GetServer"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Shows what another metadata group has left on a server. On request, takes the server over.
         pub async fn take_over(
             &mut self,
@@ -1421,6 +1832,28 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "AssignSlots"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The slot, the group and the master of a key, whether or not it exists.
+        pub async fn locate_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LocateKeyRequest>,
+        ) -> std::result::Result<tonic::Response<super::KeyLocation>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/LocateKey",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "LocateKey"));
             self.inner.unary(req, path, codec).await
         }
         /// Moves slots to another group while clients use them. The moves are queued; GetMoves reports
@@ -1696,6 +2129,28 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "ListProxies"));
             self.inner.unary(req, path, codec).await
         }
+        /// Makes a proxy that was started without a metadata group follow this one.
+        pub async fn add_proxy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AddProxyRequest>,
+        ) -> std::result::Result<tonic::Response<super::ProxyDone>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/AddProxy",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "AddProxy"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn remove_proxy(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveProxyRequest>,
@@ -1917,6 +2372,71 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "Restore"));
             self.inner.client_streaming(req, path, codec).await
         }
+        /// Orders one backup of the data, after a check of the store. GetBackups reports its end.
+        pub async fn create_backup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateBackupRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/CreateBackup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "CreateBackup"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sets or ends the schedule of backups of the data.
+        pub async fn schedule_backups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ScheduleBackupsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/ScheduleBackups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "ScheduleBackups"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn get_backups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetBackupsRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/GetBackups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "GetBackups"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get_settings(
             &mut self,
             request: impl tonic::IntoRequest<super::GetSettingsRequest>,
@@ -1957,6 +2477,51 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "SetSettings"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Has a note for each protection that these settings would turn off. Changes nothing.
+        pub async fn check_settings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetSettingsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/CheckSettings",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "CheckSettings"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Changes the settings that every Redis server gets. Values that a server refuses are not stored.
+        /// The reply comes when all servers that answer have them.
+        pub async fn set_server_settings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetServerSettingsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/SetServerSettings",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "SetServerSettings"));
             self.inner.unary(req, path, codec).await
         }
         /// The same as Change with `group_create`.
@@ -2130,10 +2695,26 @@ pub mod admin_server {
         ) -> std::result::Result<tonic::Response<super::History>, tonic::Status>;
         /// Makes a change that needs nothing but the rules of the replicated state: creates or removes a
         /// group, removes a server, allows reads from a replica, sets how many replicas must confirm a
-        /// write, takes slots offline, or cancels moves. Other changes have calls of their own.
+        /// write, takes slots offline, cancels moves, sets or cancels the goal, or removes a spare. Other
+        /// changes have calls of their own.
         async fn change(
             &self,
             request: tonic::Request<super::ChangeRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
+        /// The product as a declaration, its spares, and what the goal waits for.
+        async fn get_shape(
+            &self,
+            request: tonic::Request<super::GetShapeRequest>,
+        ) -> std::result::Result<tonic::Response<super::Shape>, tonic::Status>;
+        /// Compares the product with a declaration. Changes nothing: Change carries the plan out.
+        async fn plan_shape(
+            &self,
+            request: tonic::Request<super::PlanShapeRequest>,
+        ) -> std::result::Result<tonic::Response<super::ShapePlan>, tonic::Status>;
+        /// Puts a server into the pool, after a check that it answers and is empty.
+        async fn add_spare(
+            &self,
+            request: tonic::Request<super::AddSpareRequest>,
         ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
         async fn list_groups(
             &self,
@@ -2162,6 +2743,16 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::SyncServerRequest>,
         ) -> std::result::Result<tonic::Response<Self::SyncServerStream>, tonic::Status>;
+        /// Follows a server to a new address, after a check that it is the same server.
+        async fn set_server_address(
+            &self,
+            request: tonic::Request<super::SetServerAddressRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
+        /// What one server of a group last reported.
+        async fn get_server(
+            &self,
+            request: tonic::Request<super::GetServerRequest>,
+        ) -> std::result::Result<tonic::Response<super::ServerFacts>, tonic::Status>;
         /// Shows what another metadata group has left on a server. On request, takes the server over.
         async fn take_over(
             &self,
@@ -2181,6 +2772,11 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::AssignSlotsRequest>,
         ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
+        /// The slot, the group and the master of a key, whether or not it exists.
+        async fn locate_key(
+            &self,
+            request: tonic::Request<super::LocateKeyRequest>,
+        ) -> std::result::Result<tonic::Response<super::KeyLocation>, tonic::Status>;
         /// Moves slots to another group while clients use them. The moves are queued; GetMoves reports
         /// their progress.
         async fn migrate_slots(
@@ -2250,6 +2846,11 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ListProxiesRequest>,
         ) -> std::result::Result<tonic::Response<super::Proxies>, tonic::Status>;
+        /// Makes a proxy that was started without a metadata group follow this one.
+        async fn add_proxy(
+            &self,
+            request: tonic::Request<super::AddProxyRequest>,
+        ) -> std::result::Result<tonic::Response<super::ProxyDone>, tonic::Status>;
         async fn remove_proxy(
             &self,
             request: tonic::Request<super::RemoveProxyRequest>,
@@ -2304,6 +2905,20 @@ pub mod admin_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::BackupChunk>>,
         ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
+        /// Orders one backup of the data, after a check of the store. GetBackups reports its end.
+        async fn create_backup(
+            &self,
+            request: tonic::Request<super::CreateBackupRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
+        /// Sets or ends the schedule of backups of the data.
+        async fn schedule_backups(
+            &self,
+            request: tonic::Request<super::ScheduleBackupsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
+        async fn get_backups(
+            &self,
+            request: tonic::Request<super::GetBackupsRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupStatus>, tonic::Status>;
         async fn get_settings(
             &self,
             request: tonic::Request<super::GetSettingsRequest>,
@@ -2311,6 +2926,17 @@ pub mod admin_server {
         async fn set_settings(
             &self,
             request: tonic::Request<super::SetSettingsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
+        /// Has a note for each protection that these settings would turn off. Changes nothing.
+        async fn check_settings(
+            &self,
+            request: tonic::Request<super::SetSettingsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
+        /// Changes the settings that every Redis server gets. Values that a server refuses are not stored.
+        /// The reply comes when all servers that answer have them.
+        async fn set_server_settings(
+            &self,
+            request: tonic::Request<super::SetServerSettingsRequest>,
         ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
         /// The same as Change with `group_create`.
         async fn create_group(
@@ -2594,6 +3220,135 @@ pub mod admin_server {
                     };
                     Box::pin(fut)
                 }
+                "/codis.admin.v1.Admin/GetShape" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetShapeSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::GetShapeRequest>
+                    for GetShapeSvc<T> {
+                        type Response = super::Shape;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetShapeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::get_shape(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetShapeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/PlanShape" => {
+                    #[allow(non_camel_case_types)]
+                    struct PlanShapeSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::PlanShapeRequest>
+                    for PlanShapeSvc<T> {
+                        type Response = super::ShapePlan;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PlanShapeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::plan_shape(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PlanShapeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/AddSpare" => {
+                    #[allow(non_camel_case_types)]
+                    struct AddSpareSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::AddSpareRequest>
+                    for AddSpareSvc<T> {
+                        type Response = super::Changed;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AddSpareRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::add_spare(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AddSpareSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/codis.admin.v1.Admin/ListGroups" => {
                     #[allow(non_camel_case_types)]
                     struct ListGroupsSvc<T: Admin>(pub Arc<T>);
@@ -2771,6 +3526,94 @@ pub mod admin_server {
                     };
                     Box::pin(fut)
                 }
+                "/codis.admin.v1.Admin/SetServerAddress" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetServerAddressSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::SetServerAddressRequest>
+                    for SetServerAddressSvc<T> {
+                        type Response = super::Changed;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetServerAddressRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::set_server_address(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetServerAddressSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/GetServer" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetServerSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::GetServerRequest>
+                    for GetServerSvc<T> {
+                        type Response = super::ServerFacts;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetServerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::get_server(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetServerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/codis.admin.v1.Admin/TakeOver" => {
                     #[allow(non_camel_case_types)]
                     struct TakeOverSvc<T: Admin>(pub Arc<T>);
@@ -2930,6 +3773,49 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AssignSlotsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/LocateKey" => {
+                    #[allow(non_camel_case_types)]
+                    struct LocateKeySvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::LocateKeyRequest>
+                    for LocateKeySvc<T> {
+                        type Response = super::KeyLocation;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LocateKeyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::locate_key(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LocateKeySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -3477,6 +4363,49 @@ pub mod admin_server {
                     };
                     Box::pin(fut)
                 }
+                "/codis.admin.v1.Admin/AddProxy" => {
+                    #[allow(non_camel_case_types)]
+                    struct AddProxySvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::AddProxyRequest>
+                    for AddProxySvc<T> {
+                        type Response = super::ProxyDone;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AddProxyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::add_proxy(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AddProxySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/codis.admin.v1.Admin/RemoveProxy" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveProxySvc<T: Admin>(pub Arc<T>);
@@ -3918,6 +4847,139 @@ pub mod admin_server {
                     };
                     Box::pin(fut)
                 }
+                "/codis.admin.v1.Admin/CreateBackup" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateBackupSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::CreateBackupRequest>
+                    for CreateBackupSvc<T> {
+                        type Response = super::Changed;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateBackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::create_backup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateBackupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/ScheduleBackups" => {
+                    #[allow(non_camel_case_types)]
+                    struct ScheduleBackupsSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::ScheduleBackupsRequest>
+                    for ScheduleBackupsSvc<T> {
+                        type Response = super::Changed;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ScheduleBackupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::schedule_backups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ScheduleBackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/GetBackups" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetBackupsSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::GetBackupsRequest>
+                    for GetBackupsSvc<T> {
+                        type Response = super::BackupStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetBackupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::get_backups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetBackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/codis.admin.v1.Admin/GetSettings" => {
                     #[allow(non_camel_case_types)]
                     struct GetSettingsSvc<T: Admin>(pub Arc<T>);
@@ -3989,6 +5051,94 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetSettingsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/CheckSettings" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckSettingsSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::SetSettingsRequest>
+                    for CheckSettingsSvc<T> {
+                        type Response = super::Changed;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetSettingsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::check_settings(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckSettingsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/SetServerSettings" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetServerSettingsSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::SetServerSettingsRequest>
+                    for SetServerSettingsSvc<T> {
+                        type Response = super::Changed;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetServerSettingsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::set_server_settings(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetServerSettingsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

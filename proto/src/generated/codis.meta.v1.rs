@@ -84,6 +84,231 @@ pub struct State {
     /// A group has had slots, so servers may have keys that were placed by the rules.
     #[prost(bool, tag = "22")]
     pub has_served: bool,
+    /// The settings that the leader gives every Redis server, by Redis's names. Since cluster version
+    /// 3.
+    #[prost(btree_map = "string, string", tag = "26")]
+    pub server_settings: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The backups of the data. Since cluster version 3.
+    #[prost(message, optional, tag = "27")]
+    pub backups: ::core::option::Option<Backups>,
+    /// The pool: servers in no group that the leader may put into one, by address. Since cluster
+    /// version 3.
+    #[prost(btree_map = "string, message", tag = "28")]
+    pub spares: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        Spare,
+    >,
+    /// The last change of shape that an operator has ordered. Since cluster version 3.
+    #[prost(message, optional, tag = "29")]
+    pub goal: ::core::option::Option<Goal>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Spare {
+    #[prost(string, tag = "1")]
+    pub datacenter: ::prost::alloc::string::String,
+    /// The run id of the process whose data the leader may delete; empty for none. An operator has
+    /// named the server for that, or its data is a copy that its group no longer needs.
+    #[prost(string, tag = "2")]
+    pub expendable_run: ::prost::alloc::string::String,
+    /// It leaves the pool as soon as the leader has removed its marks from it.
+    #[prost(bool, tag = "3")]
+    pub leaves: bool,
+    /// Before that, it stops following the master of the group that it has left.
+    #[prost(bool, tag = "4")]
+    pub detaches: bool,
+    /// Set for a replica that was replaced while it was down.
+    #[prost(message, optional, tag = "5")]
+    pub former: ::core::option::Option<spare::Former>,
+}
+/// Nested message and enum types in `Spare`.
+pub mod spare {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Former {
+        /// 0 if its group has been removed since.
+        #[prost(uint32, tag = "1")]
+        pub group: u32,
+        /// Its record in that group.
+        #[prost(message, optional, tag = "2")]
+        pub server: ::core::option::Option<super::Server>,
+    }
+}
+/// The work that takes a product to a declared shape. The leader does what is left of it, and skips
+/// servers and groups that an operator has removed meanwhile.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Goal {
+    /// Counts the goals of the product.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(enumeration = "goal::Phase", tag = "2")]
+    pub phase: i32,
+    /// Servers of the pool that go into groups. The first one of a new group is its master.
+    #[prost(message, repeated, tag = "3")]
+    pub joins: ::prost::alloc::vec::Vec<goal::Join>,
+    #[prost(message, repeated, tag = "4")]
+    pub leaves: ::prost::alloc::vec::Vec<goal::Leave>,
+    /// The groups that give all their slots away, and are then removed.
+    #[prost(uint32, repeated, tag = "5")]
+    pub drained: ::prost::alloc::vec::Vec<u32>,
+    /// Whether offline slots are assigned.
+    #[prost(bool, tag = "6")]
+    pub assigns: bool,
+    /// Whether slots move until all groups have the same number.
+    #[prost(bool, tag = "7")]
+    pub balances: bool,
+    /// The master that comes with keys, and therefore gets all slots first; empty for none.
+    #[prost(string, tag = "8")]
+    pub keeper: ::prost::alloc::string::String,
+    /// As in SettingsSet and ServerSettingsSet.
+    #[prost(btree_map = "string, string", tag = "9")]
+    pub settings: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(btree_map = "string, string", tag = "10")]
+    pub server_settings: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Not set if the rules stay.
+    #[prost(message, optional, tag = "11")]
+    pub placement: ::core::option::Option<goal::Rules>,
+}
+/// Nested message and enum types in `Goal`.
+pub mod goal {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Join {
+        #[prost(string, tag = "1")]
+        pub address: ::prost::alloc::string::String,
+        #[prost(uint32, tag = "2")]
+        pub group: u32,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Leave {
+        #[prost(string, tag = "1")]
+        pub address: ::prost::alloc::string::String,
+        /// Whether it becomes a spare. Otherwise it leaves the product with its data.
+        #[prost(bool, tag = "2")]
+        pub to_pool: bool,
+        /// Whether an operator has agreed that its keys are deleted.
+        #[prost(bool, tag = "3")]
+        pub wipe: bool,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Rules {
+        #[prost(message, repeated, tag = "1")]
+        pub rules: ::prost::alloc::vec::Vec<super::PlacementRule>,
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Phase {
+        Running = 0,
+        Reached = 1,
+        Cancelled = 2,
+    }
+    impl Phase {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Running => "PHASE_RUNNING",
+                Self::Reached => "PHASE_REACHED",
+                Self::Cancelled => "PHASE_CANCELLED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "PHASE_RUNNING" => Some(Self::Running),
+                "PHASE_REACHED" => Some(Self::Reached),
+                "PHASE_CANCELLED" => Some(Self::Cancelled),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Backups {
+    /// Not set if no backups are scheduled.
+    #[prost(message, optional, tag = "1")]
+    pub schedule: ::core::option::Option<BackupSchedule>,
+    /// A single backup that the leader has yet to make.
+    #[prost(message, optional, tag = "2")]
+    pub ordered: ::core::option::Option<BackupOrder>,
+    /// How the last single backup has ended.
+    #[prost(message, optional, tag = "3")]
+    pub last_ordered: ::core::option::Option<BackupResult>,
+    /// The last good backup of the schedule's store.
+    #[prost(message, optional, tag = "4")]
+    pub last_scheduled: ::core::option::Option<BackupResult>,
+    /// The last good backup of either kind.
+    #[prost(message, optional, tag = "5")]
+    pub last_good: ::core::option::Option<BackupResult>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupSchedule {
+    /// file:///FOLDER or s3://BUCKET/PREFIX. It has no credentials.
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    /// The time between two bases, in seconds.
+    #[prost(uint64, tag = "2")]
+    pub every_s: u64,
+    /// How far back a restore must be possible, in seconds.
+    #[prost(uint64, tag = "3")]
+    pub keep_s: u64,
+    /// Whether all writes between the bases are stored too.
+    #[prost(bool, tag = "4")]
+    pub continuous: bool,
+    /// When the schedule was set. The leader fills it in.
+    #[prost(uint64, tag = "5")]
+    pub since_unix_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupOrder {
+    /// Chosen at random by the client; not 0.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// As in BackupSchedule.
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupResult {
+    /// The id of the order; 0 for a backup of the schedule.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
+    /// Why there is no backup; empty if there is one.
+    #[prost(string, tag = "3")]
+    pub failure: ::prost::alloc::string::String,
+    /// The moment that the backup holds.
+    #[prost(uint64, tag = "4")]
+    pub unix_ms: u64,
+    /// Its folder in the store, and the number of a segment of its log.
+    #[prost(string, tag = "5")]
+    pub series: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "6")]
+    pub segment: u64,
+    /// The keys in its snapshots, and the size of these files.
+    #[prost(uint64, tag = "7")]
+    pub keys: u64,
+    #[prost(uint64, tag = "8")]
+    pub bytes: u64,
 }
 /// Where keys without a hash tag are placed: see docs/using/placement.md.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -315,6 +540,10 @@ pub struct Server {
     /// before.
     #[prost(bool, tag = "10")]
     pub restarted: bool,
+    /// Not 0 if a spare has taken its place: it leaves the group once this many other servers are in
+    /// step. Since cluster version 3.
+    #[prost(uint32, tag = "11")]
+    pub replaced_by: u32,
 }
 /// A master that was replaced while it did not answer. When it answers again, it is fenced and then
 /// synced.
@@ -395,6 +624,10 @@ pub mod promotion {
         /// The target copies the rest from it before it becomes the master. Empty if there is none.
         #[prost(string, tag = "5")]
         pub donor: ::prost::alloc::string::String,
+        /// From cluster version 3 on: the previous master is shutting down, and still answers. The
+        /// promotion is prepared only if the target has all its writes.
+        #[prost(bool, tag = "12")]
+        pub shutdown: bool,
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Prepared {
@@ -551,6 +784,21 @@ pub struct Topology {
     /// Which keys without a hash tag are placed together. The first matching rule applies.
     #[prost(message, repeated, tag = "6")]
     pub placement: ::prost::alloc::vec::Vec<PlacementRule>,
+    /// Set from cluster version 3 on, if there are groups.
+    #[prost(message, optional, tag = "7")]
+    pub rules: ::core::option::Option<ProxyRules>,
+}
+/// What follows from the product's settings for all proxies.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProxyRules {
+    #[prost(enumeration = "ScriptKeys", tag = "1")]
+    pub script_keys: i32,
+    /// Nothing replaces a dead master by itself: `failover_after` is 0, and there are no sentinels.
+    #[prost(bool, tag = "2")]
+    pub manual_failover: bool,
+    /// A proxy that stops sends MOVING to clients that have asked for it.
+    #[prost(bool, tag = "3")]
+    pub maint_notifications: bool,
 }
 /// One master and its replicas.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -625,6 +873,36 @@ pub struct MoveRules {
     pub patience_ms: u64,
     #[prost(uint64, tag = "6")]
     pub big_patience_ms: u64,
+}
+/// What happens if a script uses a key of another server: the setting `script_keys`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ScriptKeys {
+    Off = 0,
+    Report = 1,
+    Refuse = 2,
+}
+impl ScriptKeys {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Off => "SCRIPT_KEYS_OFF",
+            Self::Report => "SCRIPT_KEYS_REPORT",
+            Self::Refuse => "SCRIPT_KEYS_REFUSE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SCRIPT_KEYS_OFF" => Some(Self::Off),
+            "SCRIPT_KEYS_REPORT" => Some(Self::Report),
+            "SCRIPT_KEYS_REFUSE" => Some(Self::Refuse),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -726,7 +1004,7 @@ pub struct Command {
     pub proposer_version: u32,
     #[prost(
         oneof = "command::Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65"
     )]
     pub change: ::core::option::Option<command::Change>,
 }
@@ -812,6 +1090,35 @@ pub mod command {
         HourPassed(super::HourPassed),
         #[prost(message, tag = "48")]
         VersionRaise(super::VersionRaise),
+        #[prost(message, tag = "52")]
+        ServerSettingsSet(super::ServerSettingsSet),
+        /// An empty URL ends the schedule.
+        #[prost(message, tag = "53")]
+        BackupSchedule(super::BackupSchedule),
+        #[prost(message, tag = "54")]
+        BackupOrder(super::BackupOrder),
+        #[prost(message, tag = "55")]
+        BackupResult(super::BackupResult),
+        #[prost(message, tag = "56")]
+        GoalSet(super::GoalSet),
+        #[prost(message, tag = "57")]
+        GoalCancel(super::GoalCancel),
+        #[prost(message, tag = "58")]
+        GoalReached(super::GoalReached),
+        #[prost(message, tag = "59")]
+        SpareAdd(super::SpareAdd),
+        #[prost(message, tag = "60")]
+        SpareRemove(super::SpareRemove),
+        #[prost(message, tag = "61")]
+        SpareEmptied(super::SpareEmptied),
+        #[prost(message, tag = "62")]
+        SpareUse(super::SpareUse),
+        #[prost(message, tag = "63")]
+        SpareReturn(super::SpareReturn),
+        #[prost(message, tag = "64")]
+        ServerRetire(super::ServerRetire),
+        #[prost(message, tag = "65")]
+        ServerSetAddress(super::ServerSetAddress),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -904,6 +1211,158 @@ pub struct ServerSetReplicaReads {
     pub address: ::prost::alloc::string::String,
     #[prost(bool, tag = "3")]
     pub enabled: bool,
+}
+/// A server has a new address. Since cluster version 3, like all changes of goals and spares.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServerSetAddress {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub new_address: ::prost::alloc::string::String,
+    /// As in ServerAdd.
+    #[prost(string, tag = "3")]
+    pub run_id: ::prost::alloc::string::String,
+}
+/// Replaces the goal.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GoalSet {
+    /// Its phase is ignored. Unless its number is 0, it must follow that of the last goal.
+    #[prost(message, optional, tag = "1")]
+    pub goal: ::core::option::Option<Goal>,
+    /// The servers that enter the pool, and those that leave it.
+    #[prost(message, repeated, tag = "2")]
+    pub added: ::prost::alloc::vec::Vec<SpareAdd>,
+    #[prost(string, repeated, tag = "3")]
+    pub removed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The new data centers of servers in groups or in the pool, by address.
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub datacenters: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+/// Gives up what is left of the goal. Syncs and moves that have begun continue.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GoalCancel {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GoalReached {
+    /// Ignored unless this goal is running.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+}
+/// Puts a server into the pool, or replaces its entry there.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpareAdd {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub datacenter: ::prost::alloc::string::String,
+    /// As in Spare.
+    #[prost(string, tag = "3")]
+    pub expendable_run: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpareRemove {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// Forget it now, and leave the server as it is.
+    #[prost(bool, tag = "2")]
+    pub at_once: bool,
+}
+/// The leader has deleted the data of a spare.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpareEmptied {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// Ignored unless this is the spare's `expendable_run`.
+    #[prost(string, tag = "2")]
+    pub run_id: ::prost::alloc::string::String,
+}
+/// Moves a server from the pool into a group, which is created if it is missing.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpareUse {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub group: u32,
+    /// As in ServerAdd.
+    #[prost(string, tag = "3")]
+    pub run_id: ::prost::alloc::string::String,
+    /// Whether a sync of it begins.
+    #[prost(bool, tag = "4")]
+    pub syncs: bool,
+    /// The replica whose place it takes; empty for none.
+    #[prost(string, tag = "5")]
+    pub replaces: ::prost::alloc::string::String,
+}
+/// A replaced replica answers again. It returns to its group, where the leader compares its data.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpareReturn {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// As in ServerAdd.
+    #[prost(string, tag = "2")]
+    pub run_id: ::prost::alloc::string::String,
+    /// A tick that its data does not have.
+    #[prost(uint64, tag = "3")]
+    pub tick: u64,
+}
+/// Moves a server from its group into the pool.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServerRetire {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(enumeration = "server_retire::Fate", tag = "2")]
+    pub fate: i32,
+}
+/// Nested message and enum types in `ServerRetire`.
+pub mod server_retire {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Fate {
+        /// It is down, and returns to its group if it answers again.
+        Away = 0,
+        /// It becomes a spare if it has no keys.
+        Pool = 1,
+        /// Its data is deleted, and it becomes a spare.
+        Emptied = 2,
+        /// It leaves the product with its data.
+        Freed = 3,
+    }
+    impl Fate {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Away => "FATE_AWAY",
+                Self::Pool => "FATE_POOL",
+                Self::Emptied => "FATE_EMPTIED",
+                Self::Freed => "FATE_FREED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "FATE_AWAY" => Some(Self::Away),
+                "FATE_POOL" => Some(Self::Pool),
+                "FATE_EMPTIED" => Some(Self::Emptied),
+                "FATE_FREED" => Some(Self::Freed),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupSetWriteAcks {
@@ -1062,6 +1521,9 @@ pub struct GroupFailover {
     /// As in Promotion.Failover.
     #[prost(string, tag = "8")]
     pub donor: ::prost::alloc::string::String,
+    /// As in Promotion.Failover.
+    #[prost(bool, tag = "15")]
+    pub shutdown: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupPromoteAdvance {
@@ -1234,6 +1696,19 @@ pub struct SettingsSet {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+}
+/// Changes the settings that every Redis server gets, all or none. Since cluster version 3.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServerSettingsSet {
+    /// By Redis's names, in lower case. An empty value is a value.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub values: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The settings that servers no longer get. They keep their present values.
+    #[prost(string, repeated, tag = "2")]
+    pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Records a fence that is already in place.
 #[derive(Clone, PartialEq, ::prost::Message)]

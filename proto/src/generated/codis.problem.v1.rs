@@ -22,6 +22,18 @@ pub struct Problem {
     /// The problem in English, for programs that do not know the code.
     #[prost(string, tag = "7")]
     pub text: ::prost::alloc::string::String,
+    /// For an outage: how many slots it affects, and since when. `text` begins with it.
+    #[prost(message, optional, tag = "8")]
+    pub impact: ::core::option::Option<Phrase>,
+    /// When the leader first saw the problem; 0 if that is unknown.
+    #[prost(uint64, tag = "9")]
+    pub since_unix_ms: u64,
+    /// What a person needs to decide, such as the position of each replica.
+    #[prost(message, repeated, tag = "10")]
+    pub details: ::prost::alloc::vec::Vec<Problem>,
+    /// The findings that this problem sums up.
+    #[prost(message, repeated, tag = "11")]
+    pub causes: ::prost::alloc::vec::Vec<Problem>,
 }
 /// What a problem is about. All fields are empty if that is the whole product.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -152,6 +164,12 @@ pub enum Remedy {
     /// Take the server of the subject over from another metadata group.
     TakeOver = 13,
     RestartProxy = 14,
+    /// Promote the server of the subject by force.
+    PromoteServer = 15,
+    ListSpares = 16,
+    ListBackups = 17,
+    /// Agree that the data of the subject's server is deleted.
+    WipeServer = 18,
 }
 impl Remedy {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -175,6 +193,10 @@ impl Remedy {
             Self::SyncServer => "REMEDY_SYNC_SERVER",
             Self::TakeOver => "REMEDY_TAKE_OVER",
             Self::RestartProxy => "REMEDY_RESTART_PROXY",
+            Self::PromoteServer => "REMEDY_PROMOTE_SERVER",
+            Self::ListSpares => "REMEDY_LIST_SPARES",
+            Self::ListBackups => "REMEDY_LIST_BACKUPS",
+            Self::WipeServer => "REMEDY_WIPE_SERVER",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -195,6 +217,10 @@ impl Remedy {
             "REMEDY_SYNC_SERVER" => Some(Self::SyncServer),
             "REMEDY_TAKE_OVER" => Some(Self::TakeOver),
             "REMEDY_RESTART_PROXY" => Some(Self::RestartProxy),
+            "REMEDY_PROMOTE_SERVER" => Some(Self::PromoteServer),
+            "REMEDY_LIST_SPARES" => Some(Self::ListSpares),
+            "REMEDY_LIST_BACKUPS" => Some(Self::ListBackups),
+            "REMEDY_WIPE_SERVER" => Some(Self::WipeServer),
             _ => None,
         }
     }

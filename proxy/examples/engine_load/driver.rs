@@ -139,6 +139,7 @@ impl Driver {
             slots: slots.collect(),
             placement: Arc::new(Placement::of(&rules).unwrap_or_default()),
             is_v1: false,
+            rules: Default::default(),
         }));
         let (sessions, backends) = (Vec::new(), Vec::new());
         let mut driver = Self { engine, sessions, backends, replied: 0 };

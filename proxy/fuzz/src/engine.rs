@@ -1,7 +1,7 @@
 //! Fuzzes the engine: any valid order of events leaves it consistent, and empty at the end.
 
 use codis_proxy::config::ProxyConfig;
-use codis_proxy::drive::Drive;
+use codis_proxy::drive::{Drive, receive_directly};
 use codis_proxy::engine::{Effect, Engine, Segment, Settings};
 use codis_proxy::ids::{BackendId, SessionId};
 use codis_proxy::net::Token;
@@ -83,7 +83,11 @@ const REQUESTS: [&str; 23] = [
     "*1\r\n$6\r\nDBSIZE\r\n",
 ];
 
-const REPLIES: [&str; 19] = [
+const REPLIES: [&str; 22] = [
+    // Large ones, for the limit of these engines.
+    "$20\r\n01234567890123456789\r\n",
+    "*2\r\n$9\r\n012345678\r\n$10\r\n0123456789\r\n",
+    "$300\r\n",
     "+OK\r\n",
     "$-1\r\n",
     "$3\r\nabc\r\n",
@@ -198,6 +202,7 @@ impl Driver {
         settings.connect_timeout_us = 300_000;
         settings.ping_us = 400_000;
         settings.slow_us = 0;
+        settings.large_bytes = 8;
         let mut driver = Self {
             engine: Engine::new(settings, 0, 1_700_000_000_000_000, 7),
             connections: Connections::default(),
@@ -258,7 +263,10 @@ impl Driver {
             0 => self.open_client(),
             1 => self.client_bytes(input, None),
             2..4 => {
-                let request = REQUESTS[usize::from(input.byte()) % REQUESTS.len()];
+                let request = match REQUESTS.get(usize::from(input.byte()) % (REQUESTS.len() + 2)) {
+                    Some(request) => request,
+                    None => &*format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1500\r\n{:1500}\r\n", ""),
+                };
                 self.client_bytes(input, Some(request.as_bytes()));
             }
             4 => {
@@ -333,7 +341,25 @@ impl Driver {
         };
         if !self.clients[&session].ended && !self.closing_clients.contains(&session) {
             let bytes = request.unwrap_or_else(|| input.piece());
-            self.engine.on_client_bytes(session, bytes);
+            self.receive(input, User::Session(session), bytes);
+        }
+    }
+
+    /// Delivers bytes at once, or by direct reads of any size. Each client takes a limited number
+    /// of the bytes that are passed to it.
+    fn receive(&mut self, input: &mut Input<'_>, user: User, bytes: &[u8]) {
+        match (usize::from(input.byte()).checked_sub(127), user) {
+            (None | Some(0), User::Session(session)) => self.engine.on_client_bytes(session, bytes),
+            (None | Some(0), User::Backend(backend)) => {
+                self.engine.on_backend_bytes(backend, bytes)
+            }
+            (Some(size), _) => {
+                let room = size / 4;
+                for piece in bytes.chunks((size % bytes.len().max(1)).max(1)) {
+                    let engine = (&mut self.engine, &self.connections);
+                    receive_directly(engine, user, piece, |_, bytes| bytes.len().min(room));
+                }
+            }
         }
     }
 
@@ -343,7 +369,7 @@ impl Driver {
         };
         if self.backends[&backend].open && !self.closing_backends.contains(&backend) {
             let bytes = reply.unwrap_or_else(|| input.piece());
-            self.engine.on_backend_bytes(backend, bytes);
+            self.receive(input, User::Backend(backend), bytes);
         }
     }
 
@@ -480,6 +506,7 @@ impl Driver {
             groups,
             placement: Arc::default(),
             is_v1: false,
+            rules: Default::default(),
         }));
     }
 

@@ -8,7 +8,7 @@
 
 use super::modules::{self, ANY_USE, Rule};
 use super::{Begin, COMMANDS, Command, CommandId, FanOut, Find, Flags, KeyFlags, KeySpec, Route};
-use crate::resp::read;
+use crate::resp::read::{self, field};
 use std::sync::OnceLock;
 
 /// How many commands can be learned by all shards together.
@@ -197,13 +197,6 @@ fn positive(number: i64) -> Option<u8> {
 /// The spec used in place of one that this proxy cannot parse.
 fn unreadable() -> KeySpec {
     KeySpec { begin: Begin::Unknown, find: Find::Unknown, flags: ANY_USE }
-}
-
-/// The value of a map's field. In RESP2 a map is an array of alternating names and values.
-fn field<'a>(map: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
-    let elements: Vec<&[u8]> = read::elements(map)?.collect();
-    let pair = elements.chunks_exact(2).find(|pair| read::word(pair[0]) == Some(name))?;
-    Some(pair[1])
 }
 
 fn spec(reply: &[u8]) -> KeySpec {

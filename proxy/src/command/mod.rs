@@ -40,7 +40,7 @@ pub use glob::{
 pub use keys::{KeysError, Streams, keys};
 pub use learned::{LEARNED_MAX, find as find_learned, learn};
 pub use lookup::{by_full_name as lookup_full_name, lookup, resolve};
-pub use refusal::{copies_to, crossslot, crossslot_of_move, database, refusal};
+pub use refusal::{advice, copies_to, crossslot, crossslot_of_move, database, refusal};
 pub use reply::{CATEGORIES, in_category, is_in_category, reply};
 pub use sort::{By, Pattern, Sort, sort_patterns};
 pub use split::{Split, Splittable};
@@ -201,6 +201,10 @@ pub enum Local {
     ClientTrackingInfo,
     /// `CLIENT GETREDIR`
     ClientGetRedir,
+    /// `CLIENT MAINT_NOTIFICATIONS ON|OFF [moving-endpoint-type type]`
+    ClientMaintNotifications,
+    /// `ASKING`, and the subcommands of CLUSTER that clients need
+    Cluster,
     /// `INFO [section ...]`
     Info,
     /// `CONFIG GET pattern ...`
@@ -304,6 +308,8 @@ pub enum FanOut {
     Running,
     /// All servers do the same. Returns the first reply, or the first error.
     Alike,
+    /// The same on the cluster port, where another proxy may have just run the command.
+    Repeated,
     /// Asks all servers and adds up their numbers.
     Sum,
     /// Asks all servers and returns the minimum.
@@ -318,6 +324,8 @@ pub enum FanOut {
     Counts,
     /// Asks all servers and returns the maximum.
     Most,
+    /// `MEMORY STATS`: the sums over all servers.
+    Memory,
     /// All servers would give the same reply, so only the first one is asked.
     First,
     /// Supported only if there is one group.

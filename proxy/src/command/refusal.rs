@@ -28,8 +28,16 @@ fn shown(key: Option<&[u8]>) -> String {
 #[must_use]
 pub fn crossslot(database: u16, keys: [Option<&[u8]>; 2], why: Option<&str>) -> String {
     let known: Vec<&[u8]> = keys.into_iter().flatten().collect();
-    let advice = placement::advise(database.into(), &known);
-    // Nothing follows the command, so that it can be pasted.
+    let [one, other] = keys.map(shown);
+    let why = why.map(|why| format!(", and {why}")).unwrap_or_default();
+    let advice = advice(database, &known);
+    format!("{CROSSSLOT}: {one} and {other} are on different servers{why}; {advice}")
+}
+
+/// What puts these keys on one server. It ends with a command, so that this can be pasted.
+#[must_use]
+pub fn advice(database: u16, keys: &[&[u8]]) -> String {
+    let advice = placement::advise(database.into(), keys);
     let first = match advice {
         Advice::Database(_) if database == 0 => "keep them in database 1 and ",
         _ => "",
@@ -37,13 +45,7 @@ pub fn crossslot(database: u16, keys: [Option<&[u8]>; 2], why: Option<&str>) -> 
     let rule = advice.arguments().map(|arguments| {
         format!(", or {first}place them together: codis-admin placement add {arguments}")
     });
-    let [one, other] = keys.map(shown);
-    format!(
-        "{CROSSSLOT}: {one} and {other} are on different servers{}; give them the same hash tag, \
-         as in {{user:42}}:name{}",
-        why.map(|why| format!(", and {why}")).unwrap_or_default(),
-        rule.unwrap_or_default()
-    )
+    format!("give them the same hash tag, as in {{user:42}}:name{}", rule.unwrap_or_default())
 }
 
 /// The error for a MOVE between two databases in which rules place the key on different servers.

@@ -83,10 +83,16 @@ impl Splittable {
     }
 
     /// The encoded arguments of the key with this index.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn of_key<'a>(self, request: &Request<'a>, key: usize) -> &'a [u8] {
         request.raw(self.first + key * self.stride, self.stride)
+    }
+
+    /// The same for one key after the other. The arguments after the keys may follow.
+    #[inline]
+    pub fn of_keys<'a>(self, request: &Request<'a>) -> impl Iterator<Item = &'a [u8]> {
+        request.raw_runs(self.first, self.stride)
     }
 
     /// How many arguments a part with this many keys has, including the command's name.

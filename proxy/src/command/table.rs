@@ -184,7 +184,7 @@ static SPECS_50: [KeySpec; 2] = [
 ];
 
 /// Every command, sorted by name; a container's subcommands follow it.
-pub static COMMANDS: [Command; 450] = [
+pub static COMMANDS: [Command; 451] = [
     Command { name: "acl", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 13, why: "users are defined in the proxy's configuration: see `users`" },
     Command { name: "acl|cat", arity: -2, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::AclCat), specs: &[], subcommands: 0, why: "" },
     Command { name: "acl|deluser", arity: -3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "users are defined in the proxy's configuration: see `users`" },
@@ -218,7 +218,7 @@ pub static COMMANDS: [Command; 450] = [
     Command { name: "arscan", arity: -4, flags: F::of(&[F::READONLY]), route: Route::Key, specs: &SPECS_1, subcommands: 0, why: "" },
     Command { name: "arseek", arity: 3, flags: F::of(&[F::WRITE, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
     Command { name: "arset", arity: -4, flags: F::of(&[F::WRITE, F::DENYOOM, F::FAST]), route: Route::Key, specs: &SPECS_3, subcommands: 0, why: "" },
-    Command { name: "asking", arity: 1, flags: F::of(&[F::FAST]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "asking", arity: 1, flags: F::of(&[F::FAST]), route: Route::Local(Local::Cluster), specs: &[], subcommands: 0, why: "" },
     Command { name: "auth", arity: -2, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST, F::NO_AUTH, F::ALLOW_BUSY]), route: Route::Local(Local::Auth), specs: &[], subcommands: 0, why: "" },
     Command { name: "bgrewriteaof", arity: 1, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::NO_ASYNC_LOADING]), route: Route::FanOut(FanOut::Alike), specs: &[], subcommands: 0, why: "" },
     Command { name: "bgsave", arity: -1, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::NO_ASYNC_LOADING]), route: Route::FanOut(FanOut::Alike), specs: &[], subcommands: 0, why: "" },
@@ -235,7 +235,7 @@ pub static COMMANDS: [Command; 450] = [
     Command { name: "bzmpop", arity: -5, flags: F::of(&[F::WRITE, F::BLOCKING, F::MOVABLEKEYS]), route: Route::Blocking, specs: &SPECS_7, subcommands: 0, why: "" },
     Command { name: "bzpopmax", arity: -3, flags: F::of(&[F::WRITE, F::BLOCKING, F::FAST]), route: Route::Blocking, specs: &SPECS_8, subcommands: 0, why: "" },
     Command { name: "bzpopmin", arity: -3, flags: F::of(&[F::WRITE, F::BLOCKING, F::FAST]), route: Route::Blocking, specs: &SPECS_8, subcommands: 0, why: "" },
-    Command { name: "client", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 20, why: "" },
+    Command { name: "client", arity: -2, flags: F::of(&[]), route: Route::Unsupported, specs: &[], subcommands: 21, why: "" },
     Command { name: "client|caching", arity: 3, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientCaching), specs: &[], subcommands: 0, why: "" },
     Command { name: "client|capa", arity: -3, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE, F::ALLOW_BUSY]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "it is about the client of a server, which is the proxy here" },
     Command { name: "client|getname", arity: 2, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientGetName), specs: &[], subcommands: 0, why: "" },
@@ -246,6 +246,7 @@ pub static COMMANDS: [Command; 450] = [
     Command { name: "client|info", arity: 2, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientInfo), specs: &[], subcommands: 0, why: "" },
     Command { name: "client|kill", arity: -3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientKill), specs: &[], subcommands: 0, why: "" },
     Command { name: "client|list", arity: -2, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientList), specs: &[], subcommands: 0, why: "" },
+    Command { name: "client|maint_notifications", arity: -3, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientMaintNotifications), specs: &[], subcommands: 0, why: "" },
     Command { name: "client|no-evict", arity: 3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientNoEvict), specs: &[], subcommands: 0, why: "" },
     Command { name: "client|no-touch", arity: 3, flags: F::of(&[F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientNoTouch), specs: &[], subcommands: 0, why: "" },
     Command { name: "client|pause", arity: -3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::Local(Local::ClientPause), specs: &[], subcommands: 0, why: "" },
@@ -272,25 +273,25 @@ pub static COMMANDS: [Command; 450] = [
     Command { name: "cluster|getkeysinslot", arity: 4, flags: F::of(&[F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|getslotmigrations", arity: 2, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|help", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Help), specs: &[], subcommands: 0, why: "" },
-    Command { name: "cluster|info", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|keyslot", arity: 3, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|info", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Cluster), specs: &[], subcommands: 0, why: "" },
+    Command { name: "cluster|keyslot", arity: 3, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Cluster), specs: &[], subcommands: 0, why: "" },
     Command { name: "cluster|links", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|meet", arity: -4, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|migrateslots", arity: -4, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|migration", arity: -4, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|myid", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|myshardid", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|nodes", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|replicas", arity: 3, flags: F::of(&[F::ADMIN, F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|myid", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Cluster), specs: &[], subcommands: 0, why: "" },
+    Command { name: "cluster|myshardid", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Cluster), specs: &[], subcommands: 0, why: "" },
+    Command { name: "cluster|nodes", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Cluster), specs: &[], subcommands: 0, why: "" },
+    Command { name: "cluster|replicas", arity: 3, flags: F::of(&[F::ADMIN, F::LOADING, F::STALE]), route: Route::Local(Local::Cluster), specs: &[], subcommands: 0, why: "" },
     Command { name: "cluster|replicate", arity: 3, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|reset", arity: -2, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|saveconfig", arity: 2, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|set-config-epoch", arity: 3, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "cluster|setslot", arity: -4, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|shards", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|slaves", arity: 3, flags: F::of(&[F::ADMIN, F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|shards", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Cluster), specs: &[], subcommands: 0, why: "" },
+    Command { name: "cluster|slaves", arity: 3, flags: F::of(&[F::ADMIN, F::LOADING, F::STALE]), route: Route::Local(Local::Cluster), specs: &[], subcommands: 0, why: "" },
     Command { name: "cluster|slot-stats", arity: -4, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
-    Command { name: "cluster|slots", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
+    Command { name: "cluster|slots", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Cluster), specs: &[], subcommands: 0, why: "" },
     Command { name: "cluster|syncslots", arity: -3, flags: F::of(&[F::ADMIN, F::STALE, F::NO_ASYNC_LOADING]), route: Route::Unsupported, specs: &[], subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "clusterscan", arity: -2, flags: F::of(&[F::READONLY]), route: Route::Unsupported, specs: &SPECS_9, subcommands: 0, why: "only nodes of a Redis Cluster support it" },
     Command { name: "codis.server", arity: -3, flags: F::of(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE]), route: Route::FanOut(FanOut::Server), specs: &[], subcommands: 0, why: "" },
@@ -435,7 +436,7 @@ pub static COMMANDS: [Command; 450] = [
     Command { name: "memory|help", arity: 2, flags: F::of(&[F::LOADING, F::STALE]), route: Route::Local(Local::Help), specs: &[], subcommands: 0, why: "" },
     Command { name: "memory|malloc-stats", arity: 2, flags: F::of(&[]), route: Route::FanOut(FanOut::Text), specs: &[], subcommands: 0, why: "" },
     Command { name: "memory|purge", arity: 2, flags: F::of(&[]), route: Route::FanOut(FanOut::Alike), specs: &[], subcommands: 0, why: "" },
-    Command { name: "memory|stats", arity: 2, flags: F::of(&[]), route: Route::FanOut(FanOut::Single), specs: &[], subcommands: 0, why: "" },
+    Command { name: "memory|stats", arity: 2, flags: F::of(&[]), route: Route::FanOut(FanOut::Memory), specs: &[], subcommands: 0, why: "" },
     Command { name: "memory|usage", arity: -3, flags: F::of(&[F::READONLY]), route: Route::Keys, specs: &SPECS_25, subcommands: 0, why: "" },
     Command { name: "mget", arity: -2, flags: F::of(&[F::READONLY, F::FAST]), route: Route::Split(Split::Mget), specs: &SPECS_26, subcommands: 0, why: "" },
     Command { name: "migrate", arity: -6, flags: F::of(&[F::WRITE, F::MOVABLEKEYS]), route: Route::Unsupported, specs: &SPECS_27, subcommands: 0, why: "it administers a single server: connect to that server" },
@@ -763,782 +764,784 @@ pub mod ids {
     pub const CLIENT_KILL: CommandId = CommandId(59);
     /// `client|list`
     pub const CLIENT_LIST: CommandId = CommandId(60);
+    /// `client|maint_notifications`
+    pub const CLIENT_MAINT_NOTIFICATIONS: CommandId = CommandId(61);
     /// `client|no-evict`
-    pub const CLIENT_NO_EVICT: CommandId = CommandId(61);
+    pub const CLIENT_NO_EVICT: CommandId = CommandId(62);
     /// `client|no-touch`
-    pub const CLIENT_NO_TOUCH: CommandId = CommandId(62);
+    pub const CLIENT_NO_TOUCH: CommandId = CommandId(63);
     /// `client|pause`
-    pub const CLIENT_PAUSE: CommandId = CommandId(63);
+    pub const CLIENT_PAUSE: CommandId = CommandId(64);
     /// `client|reply`
-    pub const CLIENT_REPLY: CommandId = CommandId(64);
+    pub const CLIENT_REPLY: CommandId = CommandId(65);
     /// `client|setinfo`
-    pub const CLIENT_SETINFO: CommandId = CommandId(65);
+    pub const CLIENT_SETINFO: CommandId = CommandId(66);
     /// `client|setname`
-    pub const CLIENT_SETNAME: CommandId = CommandId(66);
+    pub const CLIENT_SETNAME: CommandId = CommandId(67);
     /// `client|tracking`
-    pub const CLIENT_TRACKING: CommandId = CommandId(67);
+    pub const CLIENT_TRACKING: CommandId = CommandId(68);
     /// `client|trackinginfo`
-    pub const CLIENT_TRACKINGINFO: CommandId = CommandId(68);
+    pub const CLIENT_TRACKINGINFO: CommandId = CommandId(69);
     /// `client|unblock`
-    pub const CLIENT_UNBLOCK: CommandId = CommandId(69);
+    pub const CLIENT_UNBLOCK: CommandId = CommandId(70);
     /// `client|unpause`
-    pub const CLIENT_UNPAUSE: CommandId = CommandId(70);
+    pub const CLIENT_UNPAUSE: CommandId = CommandId(71);
     /// `cluster`
-    pub const CLUSTER: CommandId = CommandId(71);
+    pub const CLUSTER: CommandId = CommandId(72);
     /// `cluster|addslots`
-    pub const CLUSTER_ADDSLOTS: CommandId = CommandId(72);
+    pub const CLUSTER_ADDSLOTS: CommandId = CommandId(73);
     /// `cluster|addslotsrange`
-    pub const CLUSTER_ADDSLOTSRANGE: CommandId = CommandId(73);
+    pub const CLUSTER_ADDSLOTSRANGE: CommandId = CommandId(74);
     /// `cluster|bumpepoch`
-    pub const CLUSTER_BUMPEPOCH: CommandId = CommandId(74);
+    pub const CLUSTER_BUMPEPOCH: CommandId = CommandId(75);
     /// `cluster|cancelslotmigrations`
-    pub const CLUSTER_CANCELSLOTMIGRATIONS: CommandId = CommandId(75);
+    pub const CLUSTER_CANCELSLOTMIGRATIONS: CommandId = CommandId(76);
     /// `cluster|count-failure-reports`
-    pub const CLUSTER_COUNT_FAILURE_REPORTS: CommandId = CommandId(76);
+    pub const CLUSTER_COUNT_FAILURE_REPORTS: CommandId = CommandId(77);
     /// `cluster|countkeysinslot`
-    pub const CLUSTER_COUNTKEYSINSLOT: CommandId = CommandId(77);
+    pub const CLUSTER_COUNTKEYSINSLOT: CommandId = CommandId(78);
     /// `cluster|delslots`
-    pub const CLUSTER_DELSLOTS: CommandId = CommandId(78);
+    pub const CLUSTER_DELSLOTS: CommandId = CommandId(79);
     /// `cluster|delslotsrange`
-    pub const CLUSTER_DELSLOTSRANGE: CommandId = CommandId(79);
+    pub const CLUSTER_DELSLOTSRANGE: CommandId = CommandId(80);
     /// `cluster|failover`
-    pub const CLUSTER_FAILOVER: CommandId = CommandId(80);
+    pub const CLUSTER_FAILOVER: CommandId = CommandId(81);
     /// `cluster|flushslot`
-    pub const CLUSTER_FLUSHSLOT: CommandId = CommandId(81);
+    pub const CLUSTER_FLUSHSLOT: CommandId = CommandId(82);
     /// `cluster|flushslots`
-    pub const CLUSTER_FLUSHSLOTS: CommandId = CommandId(82);
+    pub const CLUSTER_FLUSHSLOTS: CommandId = CommandId(83);
     /// `cluster|forget`
-    pub const CLUSTER_FORGET: CommandId = CommandId(83);
+    pub const CLUSTER_FORGET: CommandId = CommandId(84);
     /// `cluster|getkeysinslot`
-    pub const CLUSTER_GETKEYSINSLOT: CommandId = CommandId(84);
+    pub const CLUSTER_GETKEYSINSLOT: CommandId = CommandId(85);
     /// `cluster|getslotmigrations`
-    pub const CLUSTER_GETSLOTMIGRATIONS: CommandId = CommandId(85);
+    pub const CLUSTER_GETSLOTMIGRATIONS: CommandId = CommandId(86);
     /// `cluster|help`
-    pub const CLUSTER_HELP: CommandId = CommandId(86);
+    pub const CLUSTER_HELP: CommandId = CommandId(87);
     /// `cluster|info`
-    pub const CLUSTER_INFO: CommandId = CommandId(87);
+    pub const CLUSTER_INFO: CommandId = CommandId(88);
     /// `cluster|keyslot`
-    pub const CLUSTER_KEYSLOT: CommandId = CommandId(88);
+    pub const CLUSTER_KEYSLOT: CommandId = CommandId(89);
     /// `cluster|links`
-    pub const CLUSTER_LINKS: CommandId = CommandId(89);
+    pub const CLUSTER_LINKS: CommandId = CommandId(90);
     /// `cluster|meet`
-    pub const CLUSTER_MEET: CommandId = CommandId(90);
+    pub const CLUSTER_MEET: CommandId = CommandId(91);
     /// `cluster|migrateslots`
-    pub const CLUSTER_MIGRATESLOTS: CommandId = CommandId(91);
+    pub const CLUSTER_MIGRATESLOTS: CommandId = CommandId(92);
     /// `cluster|migration`
-    pub const CLUSTER_MIGRATION: CommandId = CommandId(92);
+    pub const CLUSTER_MIGRATION: CommandId = CommandId(93);
     /// `cluster|myid`
-    pub const CLUSTER_MYID: CommandId = CommandId(93);
+    pub const CLUSTER_MYID: CommandId = CommandId(94);
     /// `cluster|myshardid`
-    pub const CLUSTER_MYSHARDID: CommandId = CommandId(94);
+    pub const CLUSTER_MYSHARDID: CommandId = CommandId(95);
     /// `cluster|nodes`
-    pub const CLUSTER_NODES: CommandId = CommandId(95);
+    pub const CLUSTER_NODES: CommandId = CommandId(96);
     /// `cluster|replicas`
-    pub const CLUSTER_REPLICAS: CommandId = CommandId(96);
+    pub const CLUSTER_REPLICAS: CommandId = CommandId(97);
     /// `cluster|replicate`
-    pub const CLUSTER_REPLICATE: CommandId = CommandId(97);
+    pub const CLUSTER_REPLICATE: CommandId = CommandId(98);
     /// `cluster|reset`
-    pub const CLUSTER_RESET: CommandId = CommandId(98);
+    pub const CLUSTER_RESET: CommandId = CommandId(99);
     /// `cluster|saveconfig`
-    pub const CLUSTER_SAVECONFIG: CommandId = CommandId(99);
+    pub const CLUSTER_SAVECONFIG: CommandId = CommandId(100);
     /// `cluster|set-config-epoch`
-    pub const CLUSTER_SET_CONFIG_EPOCH: CommandId = CommandId(100);
+    pub const CLUSTER_SET_CONFIG_EPOCH: CommandId = CommandId(101);
     /// `cluster|setslot`
-    pub const CLUSTER_SETSLOT: CommandId = CommandId(101);
+    pub const CLUSTER_SETSLOT: CommandId = CommandId(102);
     /// `cluster|shards`
-    pub const CLUSTER_SHARDS: CommandId = CommandId(102);
+    pub const CLUSTER_SHARDS: CommandId = CommandId(103);
     /// `cluster|slaves`
-    pub const CLUSTER_SLAVES: CommandId = CommandId(103);
+    pub const CLUSTER_SLAVES: CommandId = CommandId(104);
     /// `cluster|slot-stats`
-    pub const CLUSTER_SLOT_STATS: CommandId = CommandId(104);
+    pub const CLUSTER_SLOT_STATS: CommandId = CommandId(105);
     /// `cluster|slots`
-    pub const CLUSTER_SLOTS: CommandId = CommandId(105);
+    pub const CLUSTER_SLOTS: CommandId = CommandId(106);
     /// `cluster|syncslots`
-    pub const CLUSTER_SYNCSLOTS: CommandId = CommandId(106);
+    pub const CLUSTER_SYNCSLOTS: CommandId = CommandId(107);
     /// `clusterscan`
-    pub const CLUSTERSCAN: CommandId = CommandId(107);
+    pub const CLUSTERSCAN: CommandId = CommandId(108);
     /// `codis.server`
-    pub const CODIS_SERVER: CommandId = CommandId(108);
+    pub const CODIS_SERVER: CommandId = CommandId(109);
     /// `command`
-    pub const COMMAND: CommandId = CommandId(109);
+    pub const COMMAND: CommandId = CommandId(110);
     /// `command|count`
-    pub const COMMAND_COUNT: CommandId = CommandId(110);
+    pub const COMMAND_COUNT: CommandId = CommandId(111);
     /// `command|docs`
-    pub const COMMAND_DOCS: CommandId = CommandId(111);
+    pub const COMMAND_DOCS: CommandId = CommandId(112);
     /// `command|getkeys`
-    pub const COMMAND_GETKEYS: CommandId = CommandId(112);
+    pub const COMMAND_GETKEYS: CommandId = CommandId(113);
     /// `command|getkeysandflags`
-    pub const COMMAND_GETKEYSANDFLAGS: CommandId = CommandId(113);
+    pub const COMMAND_GETKEYSANDFLAGS: CommandId = CommandId(114);
     /// `command|help`
-    pub const COMMAND_HELP: CommandId = CommandId(114);
+    pub const COMMAND_HELP: CommandId = CommandId(115);
     /// `command|info`
-    pub const COMMAND_INFO: CommandId = CommandId(115);
+    pub const COMMAND_INFO: CommandId = CommandId(116);
     /// `command|list`
-    pub const COMMAND_LIST: CommandId = CommandId(116);
+    pub const COMMAND_LIST: CommandId = CommandId(117);
     /// `commandlog`
-    pub const COMMANDLOG: CommandId = CommandId(117);
+    pub const COMMANDLOG: CommandId = CommandId(118);
     /// `commandlog|get`
-    pub const COMMANDLOG_GET: CommandId = CommandId(118);
+    pub const COMMANDLOG_GET: CommandId = CommandId(119);
     /// `commandlog|help`
-    pub const COMMANDLOG_HELP: CommandId = CommandId(119);
+    pub const COMMANDLOG_HELP: CommandId = CommandId(120);
     /// `commandlog|len`
-    pub const COMMANDLOG_LEN: CommandId = CommandId(120);
+    pub const COMMANDLOG_LEN: CommandId = CommandId(121);
     /// `commandlog|reset`
-    pub const COMMANDLOG_RESET: CommandId = CommandId(121);
+    pub const COMMANDLOG_RESET: CommandId = CommandId(122);
     /// `config`
-    pub const CONFIG: CommandId = CommandId(122);
+    pub const CONFIG: CommandId = CommandId(123);
     /// `config|get`
-    pub const CONFIG_GET: CommandId = CommandId(123);
+    pub const CONFIG_GET: CommandId = CommandId(124);
     /// `config|help`
-    pub const CONFIG_HELP: CommandId = CommandId(124);
+    pub const CONFIG_HELP: CommandId = CommandId(125);
     /// `config|resetstat`
-    pub const CONFIG_RESETSTAT: CommandId = CommandId(125);
+    pub const CONFIG_RESETSTAT: CommandId = CommandId(126);
     /// `config|rewrite`
-    pub const CONFIG_REWRITE: CommandId = CommandId(126);
+    pub const CONFIG_REWRITE: CommandId = CommandId(127);
     /// `config|set`
-    pub const CONFIG_SET: CommandId = CommandId(127);
+    pub const CONFIG_SET: CommandId = CommandId(128);
     /// `copy`
-    pub const COPY: CommandId = CommandId(128);
+    pub const COPY: CommandId = CommandId(129);
     /// `dbsize`
-    pub const DBSIZE: CommandId = CommandId(129);
+    pub const DBSIZE: CommandId = CommandId(130);
     /// `debug`
-    pub const DEBUG: CommandId = CommandId(130);
+    pub const DEBUG: CommandId = CommandId(131);
     /// `decr`
-    pub const DECR: CommandId = CommandId(131);
+    pub const DECR: CommandId = CommandId(132);
     /// `decrby`
-    pub const DECRBY: CommandId = CommandId(132);
+    pub const DECRBY: CommandId = CommandId(133);
     /// `del`
-    pub const DEL: CommandId = CommandId(133);
+    pub const DEL: CommandId = CommandId(134);
     /// `delex`
-    pub const DELEX: CommandId = CommandId(134);
+    pub const DELEX: CommandId = CommandId(135);
     /// `delifeq`
-    pub const DELIFEQ: CommandId = CommandId(135);
+    pub const DELIFEQ: CommandId = CommandId(136);
     /// `digest`
-    pub const DIGEST: CommandId = CommandId(136);
+    pub const DIGEST: CommandId = CommandId(137);
     /// `discard`
-    pub const DISCARD: CommandId = CommandId(137);
+    pub const DISCARD: CommandId = CommandId(138);
     /// `dump`
-    pub const DUMP: CommandId = CommandId(138);
+    pub const DUMP: CommandId = CommandId(139);
     /// `echo`
-    pub const ECHO: CommandId = CommandId(139);
+    pub const ECHO: CommandId = CommandId(140);
     /// `eval`
-    pub const EVAL: CommandId = CommandId(140);
+    pub const EVAL: CommandId = CommandId(141);
     /// `eval_ro`
-    pub const EVAL_RO: CommandId = CommandId(141);
+    pub const EVAL_RO: CommandId = CommandId(142);
     /// `evalsha`
-    pub const EVALSHA: CommandId = CommandId(142);
+    pub const EVALSHA: CommandId = CommandId(143);
     /// `evalsha_ro`
-    pub const EVALSHA_RO: CommandId = CommandId(143);
+    pub const EVALSHA_RO: CommandId = CommandId(144);
     /// `exec`
-    pub const EXEC: CommandId = CommandId(144);
+    pub const EXEC: CommandId = CommandId(145);
     /// `exists`
-    pub const EXISTS: CommandId = CommandId(145);
+    pub const EXISTS: CommandId = CommandId(146);
     /// `expire`
-    pub const EXPIRE: CommandId = CommandId(146);
+    pub const EXPIRE: CommandId = CommandId(147);
     /// `expireat`
-    pub const EXPIREAT: CommandId = CommandId(147);
+    pub const EXPIREAT: CommandId = CommandId(148);
     /// `expiretime`
-    pub const EXPIRETIME: CommandId = CommandId(148);
+    pub const EXPIRETIME: CommandId = CommandId(149);
     /// `failover`
-    pub const FAILOVER: CommandId = CommandId(149);
+    pub const FAILOVER: CommandId = CommandId(150);
     /// `fcall`
-    pub const FCALL: CommandId = CommandId(150);
+    pub const FCALL: CommandId = CommandId(151);
     /// `fcall_ro`
-    pub const FCALL_RO: CommandId = CommandId(151);
+    pub const FCALL_RO: CommandId = CommandId(152);
     /// `flushall`
-    pub const FLUSHALL: CommandId = CommandId(152);
+    pub const FLUSHALL: CommandId = CommandId(153);
     /// `flushdb`
-    pub const FLUSHDB: CommandId = CommandId(153);
+    pub const FLUSHDB: CommandId = CommandId(154);
     /// `function`
-    pub const FUNCTION: CommandId = CommandId(154);
+    pub const FUNCTION: CommandId = CommandId(155);
     /// `function|delete`
-    pub const FUNCTION_DELETE: CommandId = CommandId(155);
+    pub const FUNCTION_DELETE: CommandId = CommandId(156);
     /// `function|dump`
-    pub const FUNCTION_DUMP: CommandId = CommandId(156);
+    pub const FUNCTION_DUMP: CommandId = CommandId(157);
     /// `function|flush`
-    pub const FUNCTION_FLUSH: CommandId = CommandId(157);
+    pub const FUNCTION_FLUSH: CommandId = CommandId(158);
     /// `function|help`
-    pub const FUNCTION_HELP: CommandId = CommandId(158);
+    pub const FUNCTION_HELP: CommandId = CommandId(159);
     /// `function|kill`
-    pub const FUNCTION_KILL: CommandId = CommandId(159);
+    pub const FUNCTION_KILL: CommandId = CommandId(160);
     /// `function|list`
-    pub const FUNCTION_LIST: CommandId = CommandId(160);
+    pub const FUNCTION_LIST: CommandId = CommandId(161);
     /// `function|load`
-    pub const FUNCTION_LOAD: CommandId = CommandId(161);
+    pub const FUNCTION_LOAD: CommandId = CommandId(162);
     /// `function|restore`
-    pub const FUNCTION_RESTORE: CommandId = CommandId(162);
+    pub const FUNCTION_RESTORE: CommandId = CommandId(163);
     /// `function|stats`
-    pub const FUNCTION_STATS: CommandId = CommandId(163);
+    pub const FUNCTION_STATS: CommandId = CommandId(164);
     /// `geoadd`
-    pub const GEOADD: CommandId = CommandId(164);
+    pub const GEOADD: CommandId = CommandId(165);
     /// `geodist`
-    pub const GEODIST: CommandId = CommandId(165);
+    pub const GEODIST: CommandId = CommandId(166);
     /// `geohash`
-    pub const GEOHASH: CommandId = CommandId(166);
+    pub const GEOHASH: CommandId = CommandId(167);
     /// `geopos`
-    pub const GEOPOS: CommandId = CommandId(167);
+    pub const GEOPOS: CommandId = CommandId(168);
     /// `georadius`
-    pub const GEORADIUS: CommandId = CommandId(168);
+    pub const GEORADIUS: CommandId = CommandId(169);
     /// `georadius_ro`
-    pub const GEORADIUS_RO: CommandId = CommandId(169);
+    pub const GEORADIUS_RO: CommandId = CommandId(170);
     /// `georadiusbymember`
-    pub const GEORADIUSBYMEMBER: CommandId = CommandId(170);
+    pub const GEORADIUSBYMEMBER: CommandId = CommandId(171);
     /// `georadiusbymember_ro`
-    pub const GEORADIUSBYMEMBER_RO: CommandId = CommandId(171);
+    pub const GEORADIUSBYMEMBER_RO: CommandId = CommandId(172);
     /// `geosearch`
-    pub const GEOSEARCH: CommandId = CommandId(172);
+    pub const GEOSEARCH: CommandId = CommandId(173);
     /// `geosearchstore`
-    pub const GEOSEARCHSTORE: CommandId = CommandId(173);
+    pub const GEOSEARCHSTORE: CommandId = CommandId(174);
     /// `get`
-    pub const GET: CommandId = CommandId(174);
+    pub const GET: CommandId = CommandId(175);
     /// `getbit`
-    pub const GETBIT: CommandId = CommandId(175);
+    pub const GETBIT: CommandId = CommandId(176);
     /// `getdel`
-    pub const GETDEL: CommandId = CommandId(176);
+    pub const GETDEL: CommandId = CommandId(177);
     /// `getex`
-    pub const GETEX: CommandId = CommandId(177);
+    pub const GETEX: CommandId = CommandId(178);
     /// `getrange`
-    pub const GETRANGE: CommandId = CommandId(178);
+    pub const GETRANGE: CommandId = CommandId(179);
     /// `getset`
-    pub const GETSET: CommandId = CommandId(179);
+    pub const GETSET: CommandId = CommandId(180);
     /// `hdel`
-    pub const HDEL: CommandId = CommandId(180);
+    pub const HDEL: CommandId = CommandId(181);
     /// `hello`
-    pub const HELLO: CommandId = CommandId(181);
+    pub const HELLO: CommandId = CommandId(182);
     /// `hexists`
-    pub const HEXISTS: CommandId = CommandId(182);
+    pub const HEXISTS: CommandId = CommandId(183);
     /// `hexpire`
-    pub const HEXPIRE: CommandId = CommandId(183);
+    pub const HEXPIRE: CommandId = CommandId(184);
     /// `hexpireat`
-    pub const HEXPIREAT: CommandId = CommandId(184);
+    pub const HEXPIREAT: CommandId = CommandId(185);
     /// `hexpiretime`
-    pub const HEXPIRETIME: CommandId = CommandId(185);
+    pub const HEXPIRETIME: CommandId = CommandId(186);
     /// `hget`
-    pub const HGET: CommandId = CommandId(186);
+    pub const HGET: CommandId = CommandId(187);
     /// `hgetall`
-    pub const HGETALL: CommandId = CommandId(187);
+    pub const HGETALL: CommandId = CommandId(188);
     /// `hgetdel`
-    pub const HGETDEL: CommandId = CommandId(188);
+    pub const HGETDEL: CommandId = CommandId(189);
     /// `hgetex`
-    pub const HGETEX: CommandId = CommandId(189);
+    pub const HGETEX: CommandId = CommandId(190);
     /// `hincrby`
-    pub const HINCRBY: CommandId = CommandId(190);
+    pub const HINCRBY: CommandId = CommandId(191);
     /// `hincrbyfloat`
-    pub const HINCRBYFLOAT: CommandId = CommandId(191);
+    pub const HINCRBYFLOAT: CommandId = CommandId(192);
     /// `hkeys`
-    pub const HKEYS: CommandId = CommandId(192);
+    pub const HKEYS: CommandId = CommandId(193);
     /// `hlen`
-    pub const HLEN: CommandId = CommandId(193);
+    pub const HLEN: CommandId = CommandId(194);
     /// `hmget`
-    pub const HMGET: CommandId = CommandId(194);
+    pub const HMGET: CommandId = CommandId(195);
     /// `hmset`
-    pub const HMSET: CommandId = CommandId(195);
+    pub const HMSET: CommandId = CommandId(196);
     /// `hotkeys`
-    pub const HOTKEYS: CommandId = CommandId(196);
+    pub const HOTKEYS: CommandId = CommandId(197);
     /// `hotkeys|get`
-    pub const HOTKEYS_GET: CommandId = CommandId(197);
+    pub const HOTKEYS_GET: CommandId = CommandId(198);
     /// `hotkeys|help`
-    pub const HOTKEYS_HELP: CommandId = CommandId(198);
+    pub const HOTKEYS_HELP: CommandId = CommandId(199);
     /// `hotkeys|reset`
-    pub const HOTKEYS_RESET: CommandId = CommandId(199);
+    pub const HOTKEYS_RESET: CommandId = CommandId(200);
     /// `hotkeys|start`
-    pub const HOTKEYS_START: CommandId = CommandId(200);
+    pub const HOTKEYS_START: CommandId = CommandId(201);
     /// `hotkeys|stop`
-    pub const HOTKEYS_STOP: CommandId = CommandId(201);
+    pub const HOTKEYS_STOP: CommandId = CommandId(202);
     /// `hpersist`
-    pub const HPERSIST: CommandId = CommandId(202);
+    pub const HPERSIST: CommandId = CommandId(203);
     /// `hpexpire`
-    pub const HPEXPIRE: CommandId = CommandId(203);
+    pub const HPEXPIRE: CommandId = CommandId(204);
     /// `hpexpireat`
-    pub const HPEXPIREAT: CommandId = CommandId(204);
+    pub const HPEXPIREAT: CommandId = CommandId(205);
     /// `hpexpiretime`
-    pub const HPEXPIRETIME: CommandId = CommandId(205);
+    pub const HPEXPIRETIME: CommandId = CommandId(206);
     /// `hpttl`
-    pub const HPTTL: CommandId = CommandId(206);
+    pub const HPTTL: CommandId = CommandId(207);
     /// `hrandfield`
-    pub const HRANDFIELD: CommandId = CommandId(207);
+    pub const HRANDFIELD: CommandId = CommandId(208);
     /// `hscan`
-    pub const HSCAN: CommandId = CommandId(208);
+    pub const HSCAN: CommandId = CommandId(209);
     /// `hset`
-    pub const HSET: CommandId = CommandId(209);
+    pub const HSET: CommandId = CommandId(210);
     /// `hsetex`
-    pub const HSETEX: CommandId = CommandId(210);
+    pub const HSETEX: CommandId = CommandId(211);
     /// `hsetnx`
-    pub const HSETNX: CommandId = CommandId(211);
+    pub const HSETNX: CommandId = CommandId(212);
     /// `hstrlen`
-    pub const HSTRLEN: CommandId = CommandId(212);
+    pub const HSTRLEN: CommandId = CommandId(213);
     /// `httl`
-    pub const HTTL: CommandId = CommandId(213);
+    pub const HTTL: CommandId = CommandId(214);
     /// `hvals`
-    pub const HVALS: CommandId = CommandId(214);
+    pub const HVALS: CommandId = CommandId(215);
     /// `incr`
-    pub const INCR: CommandId = CommandId(215);
+    pub const INCR: CommandId = CommandId(216);
     /// `incrby`
-    pub const INCRBY: CommandId = CommandId(216);
+    pub const INCRBY: CommandId = CommandId(217);
     /// `incrbyfloat`
-    pub const INCRBYFLOAT: CommandId = CommandId(217);
+    pub const INCRBYFLOAT: CommandId = CommandId(218);
     /// `increx`
-    pub const INCREX: CommandId = CommandId(218);
+    pub const INCREX: CommandId = CommandId(219);
     /// `info`
-    pub const INFO: CommandId = CommandId(219);
+    pub const INFO: CommandId = CommandId(220);
     /// `keys`
-    pub const KEYS: CommandId = CommandId(220);
+    pub const KEYS: CommandId = CommandId(221);
     /// `lastsave`
-    pub const LASTSAVE: CommandId = CommandId(221);
+    pub const LASTSAVE: CommandId = CommandId(222);
     /// `latency`
-    pub const LATENCY: CommandId = CommandId(222);
+    pub const LATENCY: CommandId = CommandId(223);
     /// `latency|doctor`
-    pub const LATENCY_DOCTOR: CommandId = CommandId(223);
+    pub const LATENCY_DOCTOR: CommandId = CommandId(224);
     /// `latency|graph`
-    pub const LATENCY_GRAPH: CommandId = CommandId(224);
+    pub const LATENCY_GRAPH: CommandId = CommandId(225);
     /// `latency|help`
-    pub const LATENCY_HELP: CommandId = CommandId(225);
+    pub const LATENCY_HELP: CommandId = CommandId(226);
     /// `latency|histogram`
-    pub const LATENCY_HISTOGRAM: CommandId = CommandId(226);
+    pub const LATENCY_HISTOGRAM: CommandId = CommandId(227);
     /// `latency|history`
-    pub const LATENCY_HISTORY: CommandId = CommandId(227);
+    pub const LATENCY_HISTORY: CommandId = CommandId(228);
     /// `latency|latest`
-    pub const LATENCY_LATEST: CommandId = CommandId(228);
+    pub const LATENCY_LATEST: CommandId = CommandId(229);
     /// `latency|reset`
-    pub const LATENCY_RESET: CommandId = CommandId(229);
+    pub const LATENCY_RESET: CommandId = CommandId(230);
     /// `lcs`
-    pub const LCS: CommandId = CommandId(230);
+    pub const LCS: CommandId = CommandId(231);
     /// `lindex`
-    pub const LINDEX: CommandId = CommandId(231);
+    pub const LINDEX: CommandId = CommandId(232);
     /// `linsert`
-    pub const LINSERT: CommandId = CommandId(232);
+    pub const LINSERT: CommandId = CommandId(233);
     /// `llen`
-    pub const LLEN: CommandId = CommandId(233);
+    pub const LLEN: CommandId = CommandId(234);
     /// `lmove`
-    pub const LMOVE: CommandId = CommandId(234);
+    pub const LMOVE: CommandId = CommandId(235);
     /// `lmpop`
-    pub const LMPOP: CommandId = CommandId(235);
+    pub const LMPOP: CommandId = CommandId(236);
     /// `lolwut`
-    pub const LOLWUT: CommandId = CommandId(236);
+    pub const LOLWUT: CommandId = CommandId(237);
     /// `lpop`
-    pub const LPOP: CommandId = CommandId(237);
+    pub const LPOP: CommandId = CommandId(238);
     /// `lpos`
-    pub const LPOS: CommandId = CommandId(238);
+    pub const LPOS: CommandId = CommandId(239);
     /// `lpush`
-    pub const LPUSH: CommandId = CommandId(239);
+    pub const LPUSH: CommandId = CommandId(240);
     /// `lpushx`
-    pub const LPUSHX: CommandId = CommandId(240);
+    pub const LPUSHX: CommandId = CommandId(241);
     /// `lrange`
-    pub const LRANGE: CommandId = CommandId(241);
+    pub const LRANGE: CommandId = CommandId(242);
     /// `lrem`
-    pub const LREM: CommandId = CommandId(242);
+    pub const LREM: CommandId = CommandId(243);
     /// `lset`
-    pub const LSET: CommandId = CommandId(243);
+    pub const LSET: CommandId = CommandId(244);
     /// `ltrim`
-    pub const LTRIM: CommandId = CommandId(244);
+    pub const LTRIM: CommandId = CommandId(245);
     /// `memory`
-    pub const MEMORY: CommandId = CommandId(245);
+    pub const MEMORY: CommandId = CommandId(246);
     /// `memory|doctor`
-    pub const MEMORY_DOCTOR: CommandId = CommandId(246);
+    pub const MEMORY_DOCTOR: CommandId = CommandId(247);
     /// `memory|help`
-    pub const MEMORY_HELP: CommandId = CommandId(247);
+    pub const MEMORY_HELP: CommandId = CommandId(248);
     /// `memory|malloc-stats`
-    pub const MEMORY_MALLOC_STATS: CommandId = CommandId(248);
+    pub const MEMORY_MALLOC_STATS: CommandId = CommandId(249);
     /// `memory|purge`
-    pub const MEMORY_PURGE: CommandId = CommandId(249);
+    pub const MEMORY_PURGE: CommandId = CommandId(250);
     /// `memory|stats`
-    pub const MEMORY_STATS: CommandId = CommandId(250);
+    pub const MEMORY_STATS: CommandId = CommandId(251);
     /// `memory|usage`
-    pub const MEMORY_USAGE: CommandId = CommandId(251);
+    pub const MEMORY_USAGE: CommandId = CommandId(252);
     /// `mget`
-    pub const MGET: CommandId = CommandId(252);
+    pub const MGET: CommandId = CommandId(253);
     /// `migrate`
-    pub const MIGRATE: CommandId = CommandId(253);
+    pub const MIGRATE: CommandId = CommandId(254);
     /// `module`
-    pub const MODULE: CommandId = CommandId(254);
+    pub const MODULE: CommandId = CommandId(255);
     /// `module|help`
-    pub const MODULE_HELP: CommandId = CommandId(255);
+    pub const MODULE_HELP: CommandId = CommandId(256);
     /// `module|list`
-    pub const MODULE_LIST: CommandId = CommandId(256);
+    pub const MODULE_LIST: CommandId = CommandId(257);
     /// `module|load`
-    pub const MODULE_LOAD: CommandId = CommandId(257);
+    pub const MODULE_LOAD: CommandId = CommandId(258);
     /// `module|loadex`
-    pub const MODULE_LOADEX: CommandId = CommandId(258);
+    pub const MODULE_LOADEX: CommandId = CommandId(259);
     /// `module|unload`
-    pub const MODULE_UNLOAD: CommandId = CommandId(259);
+    pub const MODULE_UNLOAD: CommandId = CommandId(260);
     /// `monitor`
-    pub const MONITOR: CommandId = CommandId(260);
+    pub const MONITOR: CommandId = CommandId(261);
     /// `move`
-    pub const MOVE: CommandId = CommandId(261);
+    pub const MOVE: CommandId = CommandId(262);
     /// `mset`
-    pub const MSET: CommandId = CommandId(262);
+    pub const MSET: CommandId = CommandId(263);
     /// `msetex`
-    pub const MSETEX: CommandId = CommandId(263);
+    pub const MSETEX: CommandId = CommandId(264);
     /// `msetnx`
-    pub const MSETNX: CommandId = CommandId(264);
+    pub const MSETNX: CommandId = CommandId(265);
     /// `multi`
-    pub const MULTI: CommandId = CommandId(265);
+    pub const MULTI: CommandId = CommandId(266);
     /// `object`
-    pub const OBJECT: CommandId = CommandId(266);
+    pub const OBJECT: CommandId = CommandId(267);
     /// `object|encoding`
-    pub const OBJECT_ENCODING: CommandId = CommandId(267);
+    pub const OBJECT_ENCODING: CommandId = CommandId(268);
     /// `object|freq`
-    pub const OBJECT_FREQ: CommandId = CommandId(268);
+    pub const OBJECT_FREQ: CommandId = CommandId(269);
     /// `object|help`
-    pub const OBJECT_HELP: CommandId = CommandId(269);
+    pub const OBJECT_HELP: CommandId = CommandId(270);
     /// `object|idletime`
-    pub const OBJECT_IDLETIME: CommandId = CommandId(270);
+    pub const OBJECT_IDLETIME: CommandId = CommandId(271);
     /// `object|refcount`
-    pub const OBJECT_REFCOUNT: CommandId = CommandId(271);
+    pub const OBJECT_REFCOUNT: CommandId = CommandId(272);
     /// `persist`
-    pub const PERSIST: CommandId = CommandId(272);
+    pub const PERSIST: CommandId = CommandId(273);
     /// `pexpire`
-    pub const PEXPIRE: CommandId = CommandId(273);
+    pub const PEXPIRE: CommandId = CommandId(274);
     /// `pexpireat`
-    pub const PEXPIREAT: CommandId = CommandId(274);
+    pub const PEXPIREAT: CommandId = CommandId(275);
     /// `pexpiretime`
-    pub const PEXPIRETIME: CommandId = CommandId(275);
+    pub const PEXPIRETIME: CommandId = CommandId(276);
     /// `pfadd`
-    pub const PFADD: CommandId = CommandId(276);
+    pub const PFADD: CommandId = CommandId(277);
     /// `pfcount`
-    pub const PFCOUNT: CommandId = CommandId(277);
+    pub const PFCOUNT: CommandId = CommandId(278);
     /// `pfdebug`
-    pub const PFDEBUG: CommandId = CommandId(278);
+    pub const PFDEBUG: CommandId = CommandId(279);
     /// `pfmerge`
-    pub const PFMERGE: CommandId = CommandId(279);
+    pub const PFMERGE: CommandId = CommandId(280);
     /// `pfselftest`
-    pub const PFSELFTEST: CommandId = CommandId(280);
+    pub const PFSELFTEST: CommandId = CommandId(281);
     /// `ping`
-    pub const PING: CommandId = CommandId(281);
+    pub const PING: CommandId = CommandId(282);
     /// `psetex`
-    pub const PSETEX: CommandId = CommandId(282);
+    pub const PSETEX: CommandId = CommandId(283);
     /// `psubscribe`
-    pub const PSUBSCRIBE: CommandId = CommandId(283);
+    pub const PSUBSCRIBE: CommandId = CommandId(284);
     /// `psync`
-    pub const PSYNC: CommandId = CommandId(284);
+    pub const PSYNC: CommandId = CommandId(285);
     /// `pttl`
-    pub const PTTL: CommandId = CommandId(285);
+    pub const PTTL: CommandId = CommandId(286);
     /// `publish`
-    pub const PUBLISH: CommandId = CommandId(286);
+    pub const PUBLISH: CommandId = CommandId(287);
     /// `pubsub`
-    pub const PUBSUB: CommandId = CommandId(287);
+    pub const PUBSUB: CommandId = CommandId(288);
     /// `pubsub|channels`
-    pub const PUBSUB_CHANNELS: CommandId = CommandId(288);
+    pub const PUBSUB_CHANNELS: CommandId = CommandId(289);
     /// `pubsub|help`
-    pub const PUBSUB_HELP: CommandId = CommandId(289);
+    pub const PUBSUB_HELP: CommandId = CommandId(290);
     /// `pubsub|numpat`
-    pub const PUBSUB_NUMPAT: CommandId = CommandId(290);
+    pub const PUBSUB_NUMPAT: CommandId = CommandId(291);
     /// `pubsub|numsub`
-    pub const PUBSUB_NUMSUB: CommandId = CommandId(291);
+    pub const PUBSUB_NUMSUB: CommandId = CommandId(292);
     /// `pubsub|shardchannels`
-    pub const PUBSUB_SHARDCHANNELS: CommandId = CommandId(292);
+    pub const PUBSUB_SHARDCHANNELS: CommandId = CommandId(293);
     /// `pubsub|shardnumsub`
-    pub const PUBSUB_SHARDNUMSUB: CommandId = CommandId(293);
+    pub const PUBSUB_SHARDNUMSUB: CommandId = CommandId(294);
     /// `punsubscribe`
-    pub const PUNSUBSCRIBE: CommandId = CommandId(294);
+    pub const PUNSUBSCRIBE: CommandId = CommandId(295);
     /// `quit`
-    pub const QUIT: CommandId = CommandId(295);
+    pub const QUIT: CommandId = CommandId(296);
     /// `randomkey`
-    pub const RANDOMKEY: CommandId = CommandId(296);
+    pub const RANDOMKEY: CommandId = CommandId(297);
     /// `readonly`
-    pub const READONLY: CommandId = CommandId(297);
+    pub const READONLY: CommandId = CommandId(298);
     /// `readwrite`
-    pub const READWRITE: CommandId = CommandId(298);
+    pub const READWRITE: CommandId = CommandId(299);
     /// `rename`
-    pub const RENAME: CommandId = CommandId(299);
+    pub const RENAME: CommandId = CommandId(300);
     /// `renamenx`
-    pub const RENAMENX: CommandId = CommandId(300);
+    pub const RENAMENX: CommandId = CommandId(301);
     /// `replconf`
-    pub const REPLCONF: CommandId = CommandId(301);
+    pub const REPLCONF: CommandId = CommandId(302);
     /// `replicaof`
-    pub const REPLICAOF: CommandId = CommandId(302);
+    pub const REPLICAOF: CommandId = CommandId(303);
     /// `reset`
-    pub const RESET: CommandId = CommandId(303);
+    pub const RESET: CommandId = CommandId(304);
     /// `restore`
-    pub const RESTORE: CommandId = CommandId(304);
+    pub const RESTORE: CommandId = CommandId(305);
     /// `restore-asking`
-    pub const RESTORE_ASKING: CommandId = CommandId(305);
+    pub const RESTORE_ASKING: CommandId = CommandId(306);
     /// `role`
-    pub const ROLE: CommandId = CommandId(306);
+    pub const ROLE: CommandId = CommandId(307);
     /// `rpop`
-    pub const RPOP: CommandId = CommandId(307);
+    pub const RPOP: CommandId = CommandId(308);
     /// `rpoplpush`
-    pub const RPOPLPUSH: CommandId = CommandId(308);
+    pub const RPOPLPUSH: CommandId = CommandId(309);
     /// `rpush`
-    pub const RPUSH: CommandId = CommandId(309);
+    pub const RPUSH: CommandId = CommandId(310);
     /// `rpushx`
-    pub const RPUSHX: CommandId = CommandId(310);
+    pub const RPUSHX: CommandId = CommandId(311);
     /// `sadd`
-    pub const SADD: CommandId = CommandId(311);
+    pub const SADD: CommandId = CommandId(312);
     /// `save`
-    pub const SAVE: CommandId = CommandId(312);
+    pub const SAVE: CommandId = CommandId(313);
     /// `scan`
-    pub const SCAN: CommandId = CommandId(313);
+    pub const SCAN: CommandId = CommandId(314);
     /// `scard`
-    pub const SCARD: CommandId = CommandId(314);
+    pub const SCARD: CommandId = CommandId(315);
     /// `script`
-    pub const SCRIPT: CommandId = CommandId(315);
+    pub const SCRIPT: CommandId = CommandId(316);
     /// `script|debug`
-    pub const SCRIPT_DEBUG: CommandId = CommandId(316);
+    pub const SCRIPT_DEBUG: CommandId = CommandId(317);
     /// `script|exists`
-    pub const SCRIPT_EXISTS: CommandId = CommandId(317);
+    pub const SCRIPT_EXISTS: CommandId = CommandId(318);
     /// `script|flush`
-    pub const SCRIPT_FLUSH: CommandId = CommandId(318);
+    pub const SCRIPT_FLUSH: CommandId = CommandId(319);
     /// `script|help`
-    pub const SCRIPT_HELP: CommandId = CommandId(319);
+    pub const SCRIPT_HELP: CommandId = CommandId(320);
     /// `script|kill`
-    pub const SCRIPT_KILL: CommandId = CommandId(320);
+    pub const SCRIPT_KILL: CommandId = CommandId(321);
     /// `script|load`
-    pub const SCRIPT_LOAD: CommandId = CommandId(321);
+    pub const SCRIPT_LOAD: CommandId = CommandId(322);
     /// `script|show`
-    pub const SCRIPT_SHOW: CommandId = CommandId(322);
+    pub const SCRIPT_SHOW: CommandId = CommandId(323);
     /// `sdiff`
-    pub const SDIFF: CommandId = CommandId(323);
+    pub const SDIFF: CommandId = CommandId(324);
     /// `sdiffstore`
-    pub const SDIFFSTORE: CommandId = CommandId(324);
+    pub const SDIFFSTORE: CommandId = CommandId(325);
     /// `select`
-    pub const SELECT: CommandId = CommandId(325);
+    pub const SELECT: CommandId = CommandId(326);
     /// `set`
-    pub const SET: CommandId = CommandId(326);
+    pub const SET: CommandId = CommandId(327);
     /// `setbit`
-    pub const SETBIT: CommandId = CommandId(327);
+    pub const SETBIT: CommandId = CommandId(328);
     /// `setex`
-    pub const SETEX: CommandId = CommandId(328);
+    pub const SETEX: CommandId = CommandId(329);
     /// `setnx`
-    pub const SETNX: CommandId = CommandId(329);
+    pub const SETNX: CommandId = CommandId(330);
     /// `setrange`
-    pub const SETRANGE: CommandId = CommandId(330);
+    pub const SETRANGE: CommandId = CommandId(331);
     /// `shutdown`
-    pub const SHUTDOWN: CommandId = CommandId(331);
+    pub const SHUTDOWN: CommandId = CommandId(332);
     /// `sinter`
-    pub const SINTER: CommandId = CommandId(332);
+    pub const SINTER: CommandId = CommandId(333);
     /// `sintercard`
-    pub const SINTERCARD: CommandId = CommandId(333);
+    pub const SINTERCARD: CommandId = CommandId(334);
     /// `sinterstore`
-    pub const SINTERSTORE: CommandId = CommandId(334);
+    pub const SINTERSTORE: CommandId = CommandId(335);
     /// `sismember`
-    pub const SISMEMBER: CommandId = CommandId(335);
+    pub const SISMEMBER: CommandId = CommandId(336);
     /// `slaveof`
-    pub const SLAVEOF: CommandId = CommandId(336);
+    pub const SLAVEOF: CommandId = CommandId(337);
     /// `slotshashkey`
-    pub const SLOTSHASHKEY: CommandId = CommandId(337);
+    pub const SLOTSHASHKEY: CommandId = CommandId(338);
     /// `slotsinfo`
-    pub const SLOTSINFO: CommandId = CommandId(338);
+    pub const SLOTSINFO: CommandId = CommandId(339);
     /// `slotsmapping`
-    pub const SLOTSMAPPING: CommandId = CommandId(339);
+    pub const SLOTSMAPPING: CommandId = CommandId(340);
     /// `slowlog`
-    pub const SLOWLOG: CommandId = CommandId(340);
+    pub const SLOWLOG: CommandId = CommandId(341);
     /// `slowlog|get`
-    pub const SLOWLOG_GET: CommandId = CommandId(341);
+    pub const SLOWLOG_GET: CommandId = CommandId(342);
     /// `slowlog|help`
-    pub const SLOWLOG_HELP: CommandId = CommandId(342);
+    pub const SLOWLOG_HELP: CommandId = CommandId(343);
     /// `slowlog|len`
-    pub const SLOWLOG_LEN: CommandId = CommandId(343);
+    pub const SLOWLOG_LEN: CommandId = CommandId(344);
     /// `slowlog|reset`
-    pub const SLOWLOG_RESET: CommandId = CommandId(344);
+    pub const SLOWLOG_RESET: CommandId = CommandId(345);
     /// `smembers`
-    pub const SMEMBERS: CommandId = CommandId(345);
+    pub const SMEMBERS: CommandId = CommandId(346);
     /// `smismember`
-    pub const SMISMEMBER: CommandId = CommandId(346);
+    pub const SMISMEMBER: CommandId = CommandId(347);
     /// `smove`
-    pub const SMOVE: CommandId = CommandId(347);
+    pub const SMOVE: CommandId = CommandId(348);
     /// `sort`
-    pub const SORT: CommandId = CommandId(348);
+    pub const SORT: CommandId = CommandId(349);
     /// `sort_ro`
-    pub const SORT_RO: CommandId = CommandId(349);
+    pub const SORT_RO: CommandId = CommandId(350);
     /// `spop`
-    pub const SPOP: CommandId = CommandId(350);
+    pub const SPOP: CommandId = CommandId(351);
     /// `spublish`
-    pub const SPUBLISH: CommandId = CommandId(351);
+    pub const SPUBLISH: CommandId = CommandId(352);
     /// `srandmember`
-    pub const SRANDMEMBER: CommandId = CommandId(352);
+    pub const SRANDMEMBER: CommandId = CommandId(353);
     /// `srem`
-    pub const SREM: CommandId = CommandId(353);
+    pub const SREM: CommandId = CommandId(354);
     /// `sscan`
-    pub const SSCAN: CommandId = CommandId(354);
+    pub const SSCAN: CommandId = CommandId(355);
     /// `ssubscribe`
-    pub const SSUBSCRIBE: CommandId = CommandId(355);
+    pub const SSUBSCRIBE: CommandId = CommandId(356);
     /// `strlen`
-    pub const STRLEN: CommandId = CommandId(356);
+    pub const STRLEN: CommandId = CommandId(357);
     /// `subscribe`
-    pub const SUBSCRIBE: CommandId = CommandId(357);
+    pub const SUBSCRIBE: CommandId = CommandId(358);
     /// `substr`
-    pub const SUBSTR: CommandId = CommandId(358);
+    pub const SUBSTR: CommandId = CommandId(359);
     /// `sunion`
-    pub const SUNION: CommandId = CommandId(359);
+    pub const SUNION: CommandId = CommandId(360);
     /// `sunionstore`
-    pub const SUNIONSTORE: CommandId = CommandId(360);
+    pub const SUNIONSTORE: CommandId = CommandId(361);
     /// `sunsubscribe`
-    pub const SUNSUBSCRIBE: CommandId = CommandId(361);
+    pub const SUNSUBSCRIBE: CommandId = CommandId(362);
     /// `swapdb`
-    pub const SWAPDB: CommandId = CommandId(362);
+    pub const SWAPDB: CommandId = CommandId(363);
     /// `sync`
-    pub const SYNC: CommandId = CommandId(363);
+    pub const SYNC: CommandId = CommandId(364);
     /// `time`
-    pub const TIME: CommandId = CommandId(364);
+    pub const TIME: CommandId = CommandId(365);
     /// `touch`
-    pub const TOUCH: CommandId = CommandId(365);
+    pub const TOUCH: CommandId = CommandId(366);
     /// `trimslots`
-    pub const TRIMSLOTS: CommandId = CommandId(366);
+    pub const TRIMSLOTS: CommandId = CommandId(367);
     /// `ttl`
-    pub const TTL: CommandId = CommandId(367);
+    pub const TTL: CommandId = CommandId(368);
     /// `type`
-    pub const TYPE: CommandId = CommandId(368);
+    pub const TYPE: CommandId = CommandId(369);
     /// `unlink`
-    pub const UNLINK: CommandId = CommandId(369);
+    pub const UNLINK: CommandId = CommandId(370);
     /// `unsubscribe`
-    pub const UNSUBSCRIBE: CommandId = CommandId(370);
+    pub const UNSUBSCRIBE: CommandId = CommandId(371);
     /// `unwatch`
-    pub const UNWATCH: CommandId = CommandId(371);
+    pub const UNWATCH: CommandId = CommandId(372);
     /// `vadd`
-    pub const VADD: CommandId = CommandId(372);
+    pub const VADD: CommandId = CommandId(373);
     /// `vcard`
-    pub const VCARD: CommandId = CommandId(373);
+    pub const VCARD: CommandId = CommandId(374);
     /// `vdim`
-    pub const VDIM: CommandId = CommandId(374);
+    pub const VDIM: CommandId = CommandId(375);
     /// `vemb`
-    pub const VEMB: CommandId = CommandId(375);
+    pub const VEMB: CommandId = CommandId(376);
     /// `vgetattr`
-    pub const VGETATTR: CommandId = CommandId(376);
+    pub const VGETATTR: CommandId = CommandId(377);
     /// `vinfo`
-    pub const VINFO: CommandId = CommandId(377);
+    pub const VINFO: CommandId = CommandId(378);
     /// `vismember`
-    pub const VISMEMBER: CommandId = CommandId(378);
+    pub const VISMEMBER: CommandId = CommandId(379);
     /// `vlinks`
-    pub const VLINKS: CommandId = CommandId(379);
+    pub const VLINKS: CommandId = CommandId(380);
     /// `vrandmember`
-    pub const VRANDMEMBER: CommandId = CommandId(380);
+    pub const VRANDMEMBER: CommandId = CommandId(381);
     /// `vrange`
-    pub const VRANGE: CommandId = CommandId(381);
+    pub const VRANGE: CommandId = CommandId(382);
     /// `vrem`
-    pub const VREM: CommandId = CommandId(382);
+    pub const VREM: CommandId = CommandId(383);
     /// `vsetattr`
-    pub const VSETATTR: CommandId = CommandId(383);
+    pub const VSETATTR: CommandId = CommandId(384);
     /// `vsim`
-    pub const VSIM: CommandId = CommandId(384);
+    pub const VSIM: CommandId = CommandId(385);
     /// `wait`
-    pub const WAIT: CommandId = CommandId(385);
+    pub const WAIT: CommandId = CommandId(386);
     /// `waitaof`
-    pub const WAITAOF: CommandId = CommandId(386);
+    pub const WAITAOF: CommandId = CommandId(387);
     /// `watch`
-    pub const WATCH: CommandId = CommandId(387);
+    pub const WATCH: CommandId = CommandId(388);
     /// `xack`
-    pub const XACK: CommandId = CommandId(388);
+    pub const XACK: CommandId = CommandId(389);
     /// `xackdel`
-    pub const XACKDEL: CommandId = CommandId(389);
+    pub const XACKDEL: CommandId = CommandId(390);
     /// `xadd`
-    pub const XADD: CommandId = CommandId(390);
+    pub const XADD: CommandId = CommandId(391);
     /// `xautoclaim`
-    pub const XAUTOCLAIM: CommandId = CommandId(391);
+    pub const XAUTOCLAIM: CommandId = CommandId(392);
     /// `xcfgset`
-    pub const XCFGSET: CommandId = CommandId(392);
+    pub const XCFGSET: CommandId = CommandId(393);
     /// `xclaim`
-    pub const XCLAIM: CommandId = CommandId(393);
+    pub const XCLAIM: CommandId = CommandId(394);
     /// `xdel`
-    pub const XDEL: CommandId = CommandId(394);
+    pub const XDEL: CommandId = CommandId(395);
     /// `xdelex`
-    pub const XDELEX: CommandId = CommandId(395);
+    pub const XDELEX: CommandId = CommandId(396);
     /// `xgroup`
-    pub const XGROUP: CommandId = CommandId(396);
+    pub const XGROUP: CommandId = CommandId(397);
     /// `xgroup|create`
-    pub const XGROUP_CREATE: CommandId = CommandId(397);
+    pub const XGROUP_CREATE: CommandId = CommandId(398);
     /// `xgroup|createconsumer`
-    pub const XGROUP_CREATECONSUMER: CommandId = CommandId(398);
+    pub const XGROUP_CREATECONSUMER: CommandId = CommandId(399);
     /// `xgroup|delconsumer`
-    pub const XGROUP_DELCONSUMER: CommandId = CommandId(399);
+    pub const XGROUP_DELCONSUMER: CommandId = CommandId(400);
     /// `xgroup|destroy`
-    pub const XGROUP_DESTROY: CommandId = CommandId(400);
+    pub const XGROUP_DESTROY: CommandId = CommandId(401);
     /// `xgroup|help`
-    pub const XGROUP_HELP: CommandId = CommandId(401);
+    pub const XGROUP_HELP: CommandId = CommandId(402);
     /// `xgroup|setid`
-    pub const XGROUP_SETID: CommandId = CommandId(402);
+    pub const XGROUP_SETID: CommandId = CommandId(403);
     /// `xidmprecord`
-    pub const XIDMPRECORD: CommandId = CommandId(403);
+    pub const XIDMPRECORD: CommandId = CommandId(404);
     /// `xinfo`
-    pub const XINFO: CommandId = CommandId(404);
+    pub const XINFO: CommandId = CommandId(405);
     /// `xinfo|consumers`
-    pub const XINFO_CONSUMERS: CommandId = CommandId(405);
+    pub const XINFO_CONSUMERS: CommandId = CommandId(406);
     /// `xinfo|groups`
-    pub const XINFO_GROUPS: CommandId = CommandId(406);
+    pub const XINFO_GROUPS: CommandId = CommandId(407);
     /// `xinfo|help`
-    pub const XINFO_HELP: CommandId = CommandId(407);
+    pub const XINFO_HELP: CommandId = CommandId(408);
     /// `xinfo|stream`
-    pub const XINFO_STREAM: CommandId = CommandId(408);
+    pub const XINFO_STREAM: CommandId = CommandId(409);
     /// `xlen`
-    pub const XLEN: CommandId = CommandId(409);
+    pub const XLEN: CommandId = CommandId(410);
     /// `xnack`
-    pub const XNACK: CommandId = CommandId(410);
+    pub const XNACK: CommandId = CommandId(411);
     /// `xpending`
-    pub const XPENDING: CommandId = CommandId(411);
+    pub const XPENDING: CommandId = CommandId(412);
     /// `xrange`
-    pub const XRANGE: CommandId = CommandId(412);
+    pub const XRANGE: CommandId = CommandId(413);
     /// `xread`
-    pub const XREAD: CommandId = CommandId(413);
+    pub const XREAD: CommandId = CommandId(414);
     /// `xreadgroup`
-    pub const XREADGROUP: CommandId = CommandId(414);
+    pub const XREADGROUP: CommandId = CommandId(415);
     /// `xrevrange`
-    pub const XREVRANGE: CommandId = CommandId(415);
+    pub const XREVRANGE: CommandId = CommandId(416);
     /// `xsetid`
-    pub const XSETID: CommandId = CommandId(416);
+    pub const XSETID: CommandId = CommandId(417);
     /// `xtrim`
-    pub const XTRIM: CommandId = CommandId(417);
+    pub const XTRIM: CommandId = CommandId(418);
     /// `zadd`
-    pub const ZADD: CommandId = CommandId(418);
+    pub const ZADD: CommandId = CommandId(419);
     /// `zcard`
-    pub const ZCARD: CommandId = CommandId(419);
+    pub const ZCARD: CommandId = CommandId(420);
     /// `zcount`
-    pub const ZCOUNT: CommandId = CommandId(420);
+    pub const ZCOUNT: CommandId = CommandId(421);
     /// `zdiff`
-    pub const ZDIFF: CommandId = CommandId(421);
+    pub const ZDIFF: CommandId = CommandId(422);
     /// `zdiffstore`
-    pub const ZDIFFSTORE: CommandId = CommandId(422);
+    pub const ZDIFFSTORE: CommandId = CommandId(423);
     /// `zincrby`
-    pub const ZINCRBY: CommandId = CommandId(423);
+    pub const ZINCRBY: CommandId = CommandId(424);
     /// `zinter`
-    pub const ZINTER: CommandId = CommandId(424);
+    pub const ZINTER: CommandId = CommandId(425);
     /// `zintercard`
-    pub const ZINTERCARD: CommandId = CommandId(425);
+    pub const ZINTERCARD: CommandId = CommandId(426);
     /// `zinterstore`
-    pub const ZINTERSTORE: CommandId = CommandId(426);
+    pub const ZINTERSTORE: CommandId = CommandId(427);
     /// `zlexcount`
-    pub const ZLEXCOUNT: CommandId = CommandId(427);
+    pub const ZLEXCOUNT: CommandId = CommandId(428);
     /// `zmpop`
-    pub const ZMPOP: CommandId = CommandId(428);
+    pub const ZMPOP: CommandId = CommandId(429);
     /// `zmscore`
-    pub const ZMSCORE: CommandId = CommandId(429);
+    pub const ZMSCORE: CommandId = CommandId(430);
     /// `zpopmax`
-    pub const ZPOPMAX: CommandId = CommandId(430);
+    pub const ZPOPMAX: CommandId = CommandId(431);
     /// `zpopmin`
-    pub const ZPOPMIN: CommandId = CommandId(431);
+    pub const ZPOPMIN: CommandId = CommandId(432);
     /// `zrandmember`
-    pub const ZRANDMEMBER: CommandId = CommandId(432);
+    pub const ZRANDMEMBER: CommandId = CommandId(433);
     /// `zrange`
-    pub const ZRANGE: CommandId = CommandId(433);
+    pub const ZRANGE: CommandId = CommandId(434);
     /// `zrangebylex`
-    pub const ZRANGEBYLEX: CommandId = CommandId(434);
+    pub const ZRANGEBYLEX: CommandId = CommandId(435);
     /// `zrangebyscore`
-    pub const ZRANGEBYSCORE: CommandId = CommandId(435);
+    pub const ZRANGEBYSCORE: CommandId = CommandId(436);
     /// `zrangestore`
-    pub const ZRANGESTORE: CommandId = CommandId(436);
+    pub const ZRANGESTORE: CommandId = CommandId(437);
     /// `zrank`
-    pub const ZRANK: CommandId = CommandId(437);
+    pub const ZRANK: CommandId = CommandId(438);
     /// `zrem`
-    pub const ZREM: CommandId = CommandId(438);
+    pub const ZREM: CommandId = CommandId(439);
     /// `zremrangebylex`
-    pub const ZREMRANGEBYLEX: CommandId = CommandId(439);
+    pub const ZREMRANGEBYLEX: CommandId = CommandId(440);
     /// `zremrangebyrank`
-    pub const ZREMRANGEBYRANK: CommandId = CommandId(440);
+    pub const ZREMRANGEBYRANK: CommandId = CommandId(441);
     /// `zremrangebyscore`
-    pub const ZREMRANGEBYSCORE: CommandId = CommandId(441);
+    pub const ZREMRANGEBYSCORE: CommandId = CommandId(442);
     /// `zrevrange`
-    pub const ZREVRANGE: CommandId = CommandId(442);
+    pub const ZREVRANGE: CommandId = CommandId(443);
     /// `zrevrangebylex`
-    pub const ZREVRANGEBYLEX: CommandId = CommandId(443);
+    pub const ZREVRANGEBYLEX: CommandId = CommandId(444);
     /// `zrevrangebyscore`
-    pub const ZREVRANGEBYSCORE: CommandId = CommandId(444);
+    pub const ZREVRANGEBYSCORE: CommandId = CommandId(445);
     /// `zrevrank`
-    pub const ZREVRANK: CommandId = CommandId(445);
+    pub const ZREVRANK: CommandId = CommandId(446);
     /// `zscan`
-    pub const ZSCAN: CommandId = CommandId(446);
+    pub const ZSCAN: CommandId = CommandId(447);
     /// `zscore`
-    pub const ZSCORE: CommandId = CommandId(447);
+    pub const ZSCORE: CommandId = CommandId(448);
     /// `zunion`
-    pub const ZUNION: CommandId = CommandId(448);
+    pub const ZUNION: CommandId = CommandId(449);
     /// `zunionstore`
-    pub const ZUNIONSTORE: CommandId = CommandId(449);
+    pub const ZUNIONSTORE: CommandId = CommandId(450);
 }

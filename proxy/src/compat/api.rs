@@ -1,6 +1,6 @@
 //! Codis's JSON pages and API calls, with its keys, meanings and status codes.
 
-use super::{fillslots, sentinels};
+use super::{fillslots, join, sentinels};
 use crate::control::facts::{CODIS_VERSION, Model};
 use crate::control::http::{BODY_BYTES_MAX, BODY_TIMEOUT};
 use crate::control::link;
@@ -49,6 +49,8 @@ pub(crate) fn routes() -> Router<Arc<State>> {
         .route("/api/proxy/fillslots/{xauth}", put(fill_slots))
         .route("/api/proxy/sentinels/{xauth}", put(set_sentinels))
         .route("/api/proxy/sentinels/{xauth}/rewatch", put(rewatch_sentinels))
+        // Not of Codis: members call it.
+        .route("/api/proxy/follow/{xauth}", put(follow))
         // There is no garbage collector, so this only checks the xauth.
         .route("/api/proxy/forcegc/{xauth}", put(xping))
 }
@@ -377,6 +379,22 @@ async fn fill_slots(state: Shared, Path(xauth): Path<String>, body: Body) -> Rep
     tracing::warn!("slots were filled through the admin pages: epoch {}", topology.epoch);
     state.sentinels.forget_switch();
     state.install_topology(topology);
+    done()
+}
+
+/// The metadata group that adds this proxy.
+#[derive(Deserialize)]
+struct GroupGiven {
+    members: Vec<String>,
+}
+
+/// `PUT /api/proxy/follow/{xauth}`: the body lists the members to follow.
+async fn follow(state: Shared, Path(xauth): Path<String>, body: Body) -> Reply {
+    verify(&state, &xauth)?;
+    let body = read_body(body).await.map_err(Failure)?;
+    let GroupGiven { members } =
+        serde_json::from_str(&body).map_err(|it| Failure(it.to_string()))?;
+    join::join(&state, &members).map_err(Failure)?;
     done()
 }
 

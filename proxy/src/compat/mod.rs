@@ -4,6 +4,7 @@
 //! - [`fillslots`]: its JSON list of slots, from a file or from its dashboard.
 //! - `sentinels`: follows the sentinels that its dashboard names.
 //! - `jodis`: registers the proxy in ZooKeeper or etcd, for its clients.
+//! - [`join`]: finds the metadata group as its proxy found the dashboard.
 //! - `report`: sends stats to an HTTP server, InfluxDB or statsd.
 //! - `flags`: its flags that have no effect here.
 //!
@@ -14,5 +15,6 @@ pub(crate) mod api;
 pub mod fillslots;
 pub(crate) mod flags;
 pub(crate) mod jodis;
+pub mod join;
 pub(crate) mod report;
 pub(crate) mod sentinels;

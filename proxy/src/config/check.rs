@@ -4,7 +4,8 @@ use super::JodisName;
 use super::ProxyConfig;
 use super::listen::{Listen, ProtoType};
 use crate::address::{check_tcp, host_port};
-use crate::command::REDIS_VERSION;
+use crate::balancers::Network;
+use crate::figures::Version;
 use crate::users::User;
 use codis_member::auth::Token;
 use codis_service::config::{Configuration, Fault, Table};
@@ -16,6 +17,7 @@ impl Configuration for ProxyConfig {
         users(self, &mut found);
         group(self, &mut found);
         tls(self, &mut found);
+        modes(self, &mut found);
         sizes(self, &mut found);
         jodis(self, &mut found);
         found
@@ -26,6 +28,10 @@ impl Configuration for ProxyConfig {
             "admin_addr",
             "proxy_addr",
             "proxy_tls_addr",
+            "proxy_cluster_addr",
+            "proxy_cluster_announce",
+            "proxy_sentinel_addr",
+            "proxy_sentinel_announce",
             "meta_addr",
             "jodis_addr",
             "metrics_report_statsd_server",
@@ -47,11 +53,9 @@ fn names(config: &ProxyConfig, found: &mut Vec<Fault>) {
             format!("\"{name}\" has characters other than letters, digits, '_', '-' and '.'");
         fault(found, "product_name", what);
     }
-    let version = &config.session_redis_version;
-    let is_number = |part: &str| part.len() <= 9 && part.parse::<u32>().is_ok();
-    if version.split('.').count() != 3 || !version.split('.').all(is_number) {
+    if let Some(version) = config.fixed_redis_version().filter(|it| Version::parse(it).is_none()) {
         let what = format!(
-            "\"{version}\" is not a version: give three numbers, such as \"{REDIS_VERSION}\""
+            "\"{version}\" is not a version: give three numbers, such as \"7.0.15\", or \"auto\""
         );
         fault(found, "session_redis_version", what);
     }
@@ -116,6 +120,11 @@ fn tls(config: &ProxyConfig, found: &mut Vec<Fault>) {
         serves && unset(&config.proxy_tls_certificate),
     );
     needs("proxy_tls_addr", "proxy_tls_key", serves && unset(&config.proxy_tls_key));
+    let cluster = config.proxy_cluster_tls;
+    let has_certificate = !unset(&config.proxy_tls_certificate);
+    needs("proxy_cluster_tls", "proxy_tls_certificate", cluster && !has_certificate);
+    needs("proxy_cluster_tls", "proxy_tls_key", cluster && unset(&config.proxy_tls_key));
+    needs("proxy_sentinel_tls", "proxy_tls_addr", config.proxy_sentinel_tls && !serves);
     let names = config.proxy_tls_users && unset(&config.proxy_tls_client_ca);
     needs("proxy_tls_users", "proxy_tls_client_ca", names);
     needs("backend_tls", "backend_tls_ca", config.backend_tls && unset(&config.backend_tls_ca));
@@ -124,6 +133,43 @@ fn tls(config: &ProxyConfig, found: &mut Vec<Fault>) {
     needs("backend_tls_key", "backend_tls_certificate", !unset(key) && unset(certificate));
     if serves && let Err(what) = Listen::parse(ProtoType::Tcp, &config.proxy_tls_addr) {
         fault(found, "proxy_tls_addr", what);
+    }
+}
+
+/// Checks the ports for clients in cluster mode and in Sentinel mode, and the load balancers.
+fn modes(config: &ProxyConfig, found: &mut Vec<Fault>) {
+    let ports = [
+        (
+            ("proxy_cluster_addr", &config.proxy_cluster_addr),
+            ("proxy_cluster_announce", &config.proxy_cluster_announce),
+        ),
+        (
+            ("proxy_sentinel_addr", &config.proxy_sentinel_addr),
+            ("proxy_sentinel_announce", &config.proxy_sentinel_announce),
+        ),
+    ];
+    for ((key, address), (other, announced)) in ports {
+        if !address.is_empty()
+            && let Err(what) = Listen::parse(ProtoType::Tcp, address)
+        {
+            fault(found, key, what);
+        }
+        if announced.is_empty() {
+            continue;
+        }
+        if address.is_empty() {
+            found.push(Fault { keys: vec![other, key], what: format!("{other} needs {key}") });
+        } else if let Err(what) = check_tcp(announced) {
+            fault(found, other, what);
+        }
+    }
+    let names_path = !config.proxy_sentinel_tls && host_port(&config.proxy_addr).is_err();
+    if !config.proxy_sentinel_addr.is_empty() && names_path {
+        let what = "a Sentinel cannot name a unix socket: give proxy_addr as host:port".to_owned();
+        found.push(Fault { keys: vec!["proxy_sentinel_addr", "proxy_addr"], what });
+    }
+    for what in config.proxy_protocol_from.iter().filter_map(|text| Network::parse(text).err()) {
+        fault(found, "proxy_protocol_from", what);
     }
 }
 

@@ -34,10 +34,10 @@ const OF_THE_PROXY: [&str; 9] = [
     "backend_tls_name",
 ];
 
-/// Whether a key of meta.toml is allowed in the section. Ignored keys are not needed: no old file
-/// has this section.
+/// Whether a key of meta.toml is allowed in the section. The coordinator's keys are not needed: no
+/// old file has this section.
 fn belongs(key: &Key) -> bool {
-    !key.is_ignored() && !OF_THE_PROXY.contains(&key.name)
+    !key.name.starts_with("coordinator_") && !OF_THE_PROXY.contains(&key.name)
 }
 
 impl Table for Embedded {

@@ -44,6 +44,12 @@ impl ProxyConfig {
         config::entries(self)
     }
 
+    /// The version that `session_redis_version` names; `None` if the masters decide.
+    #[must_use]
+    pub fn fixed_redis_version(&self) -> Option<&str> {
+        Some(self.session_redis_version.as_str()).filter(|version| *version != "auto")
+    }
+
     /// The `config` object of Codis's `/proxy` page: see [`config::to_json`].
     #[must_use]
     pub fn to_json(&self) -> Value {

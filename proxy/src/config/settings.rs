@@ -10,7 +10,6 @@ use super::io::Io;
 use super::listen::ProtoType;
 use super::switch::Switch;
 use super::transactions::Transactions;
-use crate::command::REDIS_VERSION;
 use crate::users::Users;
 use codis_service::config::{ByteSize, MemoryLimit, Period, Secret, SlowThreshold, ZeroOr};
 use codis_service::settings;
@@ -80,6 +79,27 @@ settings! {
         /// Whether the common name (CN) in a client's certificate names its user, who then needs no
         /// password. If [[users]] has no such user, the client logs in as usual.
         (Live) proxy_tls_users: bool = false;
+        /// An additional address for clients that are configured for Redis Cluster: host:port.
+        /// Empty for none. See docs/using/client-modes.md.
+        (Restart) proxy_cluster_addr: String = String::new();
+        /// The address at which clients reach that port, behind NAT or in a container: host:port.
+        /// Empty for the same port, at the host of --host-proxy if that is given.
+        (Restart) proxy_cluster_announce: String = String::new();
+        /// Whether that port uses TLS, with proxy_tls_certificate.
+        (Restart) proxy_cluster_tls: bool = false;
+        /// An additional address for clients that are configured for Sentinel: host:port. Empty for
+        /// none. The name of the master is product_name. See docs/using/client-modes.md.
+        (Restart) proxy_sentinel_addr: String = String::new();
+        /// Like proxy_cluster_announce, for that port.
+        (Restart) proxy_sentinel_announce: String = String::new();
+        /// Whether that port uses TLS, and names the proxy_tls_addr of a proxy as the master.
+        (Restart) proxy_sentinel_tls: bool = false;
+        /// The password of that port, which shows only addresses. Empty for none. The passwords of
+        /// users are accepted too.
+        (Live) proxy_sentinel_auth: Secret = Secret::default();
+        /// The addresses or networks of load balancers that send the PROXY protocol, version 1 or
+        /// 2, such as ["10.0.0.5", "10.1.0.0/16"]. They must send it, and nobody else can.
+        (Live) proxy_protocol_from: Vec<String> = Vec::new();
         /// How the proxy does network I/O: "io_uring", "epoll", or "auto" for io_uring if the
         /// system allows it.
         (Restart) io: Io = Io::Auto;
@@ -229,10 +249,9 @@ settings! {
         (Live) hot_keys_exclude: Vec<String> = Vec::new();
         /// The databases whose keys may be cached, such as [0, 3]. Empty for all databases.
         (Live) hot_keys_databases: Vec<u16> = Vec::new();
-        /// The Redis version that HELLO and INFO report to clients, as three numbers. Some
-        /// libraries choose features by it (redis-py needs 7.4 for client-side caching), so set it
-        /// to the lowest version of your servers.
-        (Live) session_redis_version: String = REDIS_VERSION.into();
+        /// The Redis version that HELLO and INFO report, by which libraries choose features. "auto"
+        /// is that of the oldest master; otherwise give three numbers.
+        (Live) session_redis_version: String = "auto".into();
         /// While a session has more bytes of unsent replies than this, no requests are read from
         /// it.
         (Live) session_output_soft: ByteSize = ByteSize(16 * MB), in ByteSize(16 * KB)..=SIZE_MAX;

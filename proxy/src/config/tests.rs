@@ -241,7 +241,7 @@ fn each_bad_value_has_its_own_message() {
         (
             "session_redis_version = \"7.4\"",
             "session_redis_version: \"7.4\" is not a version: give three numbers, such as \
-             \"7.0.15\"",
+             \"7.0.15\", or \"auto\"",
         ),
         (
             "product_name = \"a b\"",

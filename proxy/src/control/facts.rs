@@ -2,6 +2,7 @@
 
 use crate::config::ProxyConfig;
 use codis_conventions::identity::{TOKEN_BYTES, TOKEN_DIGITS};
+use codis_proto::link::v1::Peer;
 use codis_service::address::{self, host_port};
 use codis_service::compat::time_text;
 use codis_service::hex::hex;
@@ -13,10 +14,6 @@ use std::path::Path;
 use std::sync::Arc;
 use time::OffsetDateTime;
 use tokio::time::Instant;
-
-/// The version of Redis whose commands, replies and INFO fields the proxy follows. Client libraries
-/// check it to decide what they may send.
-pub const REDIS_COMPATIBLE_VERSION: &str = "7.0.15";
 
 /// The version of this proxy.
 pub const CODIS_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -53,6 +50,8 @@ impl SharedToken {
 /// Facts about this process, gathered once at start.
 #[derive(Debug, Clone)]
 pub struct Facts {
+    /// Where the leader of the metadata group is published, if a flag says so.
+    pub coordinator: Option<codis_member::coordinator::Coordinator>,
     /// The first digits of `run_id`, which is random. A proxy that follows a metadata group uses
     /// the token in its data directory instead, any other proxy [`Self::lasting_token`].
     pub token: SharedToken,
@@ -73,6 +72,8 @@ pub struct Facts {
     pub proxy_addr: String,
     /// The address for clients that use TLS, in the same way. Empty if there is none.
     pub proxy_tls_addr: String,
+    /// The addresses that other proxies tell their clients.
+    pub peer: Peer,
     /// The process id.
     pub pid: u32,
     /// The working directory.
@@ -118,6 +119,8 @@ impl Facts {
             admin_addr: reachable(admin, &host),
             proxy_addr: proxy.parse().map_or_else(|_| proxy.to_owned(), |ip| reachable(ip, &host)),
             proxy_tls_addr: String::new(),
+            peer: Peer::default(),
+            coordinator: None,
             pid: std::process::id(),
             pwd: path(std::env::current_dir()),
             os: format!("{os} {release} {machine}"),

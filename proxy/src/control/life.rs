@@ -192,7 +192,7 @@ impl Life {
             Phase::Serving(handover) => {
                 notify_service_manager(&[NotifyState::Stopping]);
                 self.state.set_draining();
-                let time = self.state.config().drain_time.0;
+                let time = self.state.config().drain_time.0.max(self.state.notice());
                 if time.is_zero() {
                     return self.drain(handover);
                 }

@@ -22,7 +22,9 @@ pub(crate) mod facts;
 pub(crate) mod http;
 mod life;
 pub(crate) mod link;
+mod masters;
 mod monitors;
+mod peers;
 mod questions;
 mod rate;
 mod reload;
@@ -37,18 +39,20 @@ pub(crate) mod testing;
 mod tests;
 pub(crate) mod totals;
 
-pub use facts::{CODIS_VERSION, Facts, Model, REDIS_COMPATIBLE_VERSION, SharedToken};
+pub use crate::figures::REDIS_COMPATIBLE_VERSION;
+pub use facts::{CODIS_VERSION, Facts, Model, SharedToken};
 pub use life::notify_service_manager;
 pub use link::{Begin, FIRST_WAIT, Kept, Link, LinkConfig};
 pub use reload::Source;
 pub use shards::{ShardGone, ShardMailbox};
 
+use crate::balancers;
 use crate::clients::shard_of;
 use crate::compat::{jodis, report, sentinels};
 use crate::config::ProxyConfig;
 use crate::ids::BackendId;
 use crate::logging::{Level, LogControl};
-use crate::messages::{Ask, ControlMessage, ShardMessage};
+use crate::messages::{Arrival, Ask, ControlMessage, ShardMessage};
 use crate::successor::Handover;
 use crate::topology::{Address, Topology};
 use aside::Aside;
@@ -56,6 +60,7 @@ use life::Life;
 use resolve::Lookups;
 use state::State;
 use std::net::TcpListener;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -246,12 +251,14 @@ async fn serve(
     } = control;
     let shards = shards::Shards::new(shards);
     let state = State::new(shards, facts, log, source, config, topology, sender);
+    let state = state.with_setter(link.as_ref().map(Link::setter));
     let state = Arc::new(state.with_link(link.as_ref().map(Link::status)));
     let started = {
         let _there = aside.enter();
         report::start(&state);
         reload::watch(&state);
         sentinels::follow(&state, handover.sentinels.clone());
+        crate::compat::join::start(&state);
         let registered = jodis::start(&state);
         http::Server::start(admin, Arc::clone(&state)).map(|pages| (pages, registered))
     };
@@ -278,8 +285,9 @@ async fn serve(
                 Some(ControlMessage::Busy(address)) => {
                     state.shards.tell_all(|| ShardMessage::Busy(Address::clone(&address)));
                 }
-                Some(ControlMessage::Scripts(loaded)) => {
-                    state.shards.tell_all(|| ShardMessage::Scripts(loaded.clone()));
+                Some(ControlMessage::MasterLost) => state.master_lost.notify_one(),
+                Some(ControlMessage::Scripts { shard, news, waiter }) => {
+                    link::share_scripts(&state, link.as_ref(), news, waiter.map(|it| (shard, it)));
                 }
                 Some(ControlMessage::WeighClients) => answering.weigh_clients(),
                 Some(ControlMessage::Settled { shard, epoch }) => {
@@ -309,6 +317,9 @@ async fn serve(
                 Some(ControlMessage::Failed { shard, reason }) => {
                     break Exit::Failed(format!("shard {shard}: {reason}"));
                 }
+                Some(ControlMessage::ReadHeader(arrival, socket)) => {
+                    answering.read_header(arrival, socket);
+                }
                 Some(ControlMessage::Ask(ask)) => answering.take(ask),
                 Some(ControlMessage::Resolve { shard, backend, address }) => {
                     answering.resolve(shard, backend, address);
@@ -337,7 +348,7 @@ async fn serve(
     let exit = end(&state, exit);
     if let Some(link) = link {
         say_goodbye(link, inbox, succeeded).await;
-    } else if !state.facts.proxy_tls_addr.is_empty() {
+    } else if state.config().serves_tls() {
         // Shards send close_notify to the clients that are left.
         shards_end(inbox).await;
     }
@@ -476,6 +487,15 @@ impl QuestionTasks {
             };
             let reply = ShardMessage::Answer { session, sequence, reply };
             let _ = state.shards.tell(shard, reply);
+        });
+    }
+
+    /// Reads the header of a load balancer's connection, for the shard that accepts connections.
+    fn read_header(&self, arrival: Arrival, socket: OwnedFd) {
+        let state = Arc::clone(&self.state);
+        self.aside.spawn(async move {
+            let header = balancers::read_header(socket).await;
+            let _ = state.shards.tell(0, ShardMessage::Header(arrival, header));
         });
     }
 

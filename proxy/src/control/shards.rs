@@ -4,19 +4,15 @@
 //! names the shards that did not answer.
 
 use crate::clients::{ClientInfo, KillFilter, SlowEntry};
-use crate::figures::Figures;
 use crate::messages::ShardMessage;
 use crate::stats::ShardStats;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 /// How long shards may take to answer. A shard answers between two turns of its event loop, each
 /// well under a millisecond. A shard that takes this long is stuck.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
-
-/// How long INFO waits for the servers. A server that hangs must not block a monitoring client.
-const FIGURES_PATIENCE: Duration = Duration::from_millis(100);
 
 /// The sending end of a shard's mailbox. `send` must not block: it puts the message in a queue and
 /// wakes the shard.
@@ -139,13 +135,6 @@ impl Shards {
     /// The counters of every shard.
     pub(super) async fn stats(&self) -> Answers<ShardStats> {
         self.ask_all(ShardMessage::Stats).await
-    }
-
-    /// Figures that only the servers know, from the servers that answer in time.
-    pub(super) async fn figures(&self) -> Option<Figures> {
-        let (sender, receiver) = oneshot::channel();
-        self.tell(0, ShardMessage::Figures(sender)).ok()?;
-        timeout(FIGURES_PATIENCE, receiver).await.ok()?.ok()
     }
 
     /// Every session, by id.

@@ -3,7 +3,9 @@
 
 use super::facts::Facts;
 use super::link;
+use super::masters::Masters;
 use super::monitors::Monitors;
+use super::peers::Known;
 use super::rate::{Rate, Rates, Sample, WINDOW_MIN};
 use super::reload::Source;
 use super::shards::{Missing, Shards};
@@ -11,7 +13,6 @@ use super::totals::Totals;
 use super::{Log, Signal};
 use crate::compat::sentinels::Sentinels;
 use crate::config::ProxyConfig;
-use crate::figures::Figures;
 use crate::messages::ShardMessage;
 use crate::stats::ShardStats;
 use crate::successor::Successor;
@@ -43,10 +44,20 @@ pub(crate) struct State {
     pub(super) monitors: Monitors,
     /// The sentinels that a Codis dashboard has named.
     pub(crate) sentinels: Sentinels,
+    /// What the masters say about themselves.
+    pub(super) masters: Masters,
+    /// Passes settings for all servers to the metadata group, if the proxy follows one.
+    pub(super) setter: Option<link::Setter>,
     /// Where the settings are loaded from.
     pub(super) source: Source,
     /// The masters that may have been replaced, found once for simultaneous callers.
     pub(super) replaced: Rounds<Vec<String>>,
+    /// Wakes the task that reports to the metadata group.
+    pub(super) master_lost: tokio::sync::Notify,
+    /// Since when no master has answered.
+    pub(super) unreached: Mutex<Option<Instant>>,
+    /// The other proxies.
+    pub(super) peers: Mutex<Known>,
     config: watch::Sender<Arc<ProxyConfig>>,
     topology: watch::Sender<Arc<Topology>>,
     /// Requests to stop or restart go here, as if they were signals.
@@ -63,7 +74,6 @@ pub(crate) struct State {
     snapshots: Rounds<Arc<Snapshot>>,
     rate: Mutex<Rate>,
     sampler: Mutex<Sampler>,
-    figures: Mutex<Figures>,
 }
 
 /// Whether the task that samples the rates is running, and until when it should run.
@@ -111,6 +121,9 @@ impl State {
             sentinels: Sentinels::default(),
             source,
             replaced: Rounds::default(),
+            master_lost: tokio::sync::Notify::new(),
+            peers: Mutex::default(),
+            unreached: Mutex::default(),
             config: watch::Sender::new(config),
             topology: watch::Sender::new(topology),
             signals,
@@ -122,13 +135,19 @@ impl State {
             snapshots: Rounds::default(),
             rate: Mutex::new(Rate::new(started)),
             sampler: Mutex::new(Sampler { runs: false, until: started }),
-            figures: Mutex::default(),
+            masters: Masters::default(),
+            setter: None,
         }
     }
 
     /// Sets where to read the state of the link to the metadata group.
     pub(super) fn with_link(self, link: Option<watch::Receiver<link::Status>>) -> Self {
         Self { link, ..self }
+    }
+
+    /// Sets where settings for all servers go.
+    pub(super) fn with_setter(self, setter: Option<link::Setter>) -> Self {
+        Self { setter, ..self }
     }
 
     /// The state of the link to the metadata group; `None` if the proxy follows none.
@@ -178,18 +197,6 @@ impl State {
         self.topology.send_replace(topology);
     }
 
-    /// Updates the figures that only the servers know.
-    pub(super) async fn look_at_servers(&self) {
-        if let Some(figures) = self.shards.figures().await {
-            *self.figures.lock() = figures;
-        }
-    }
-
-    /// The latest figures from the servers.
-    pub(super) fn figures(&self) -> Figures {
-        self.figures.lock().clone()
-    }
-
     /// Whether the proxy serves. A proxy without a metadata group and without slots waits for a
     /// Codis dashboard, which then sends the slots.
     pub(crate) fn is_online(&self) -> bool {
@@ -217,6 +224,7 @@ impl State {
     /// Records that the proxy stops.
     pub(super) fn set_draining(&self) {
         self.draining.send_replace(true);
+        self.show_peers();
     }
 
     /// Replaces this process with a new one, as SIGUSR2 does, and waits for the outcome.

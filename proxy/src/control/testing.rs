@@ -6,10 +6,10 @@ use super::state::State;
 use super::{Control, Facts, Log, ShardGone, ShardMailbox, Signal, Source};
 use crate::clients::{ClientInfo, CutReason, KillFilter, SlowEntry};
 use crate::config::ProxyConfig;
-use crate::figures::Figures;
 use crate::ids::{BackendId, SessionId};
 use crate::logging::Level;
-use crate::messages::{ClientsWeight, ControlMessage, ShardMessage};
+use crate::messages::{ClientsWeight, ControlMessage, ShardMessage, Survey};
+use crate::resp::encode;
 use crate::stats::{
     BackendMetrics, BackendState, BackendStats, CommandStats, Histogram, PubsubStats, ShardMetrics,
     ShardStats,
@@ -43,7 +43,6 @@ pub(crate) enum Seen {
     Settings(Arc<ProxyConfig>),
     Topology(Arc<Topology>),
     Busy(Address),
-    Scripts(Option<Arc<[u8]>>),
     Resolved(BackendId, Result<SocketAddr, String>),
     Kill {
         not: Option<u64>,
@@ -115,10 +114,21 @@ impl FakeShard {
             | ShardMessage::Tls(_) => {
                 unreachable!("no client of a test redirects, or speaks TLS")
             }
-            ShardMessage::Figures(answer) => {
-                let mut figures = Figures { sums: [1, 2, 3, 4, 5], ..Figures::default() };
-                figures.add("maxmemory_policy:noeviction\r\ndb2:keys=7,expires=2,avg_ttl=30\r\n");
-                let _ = answer.send(figures);
+            ShardMessage::Survey { what, replies, .. } => {
+                let info = "redis_version:7.2.4\r\nused_memory:9\r\nexpired_keys:1\r\n\
+                            number_of_cached_scripts:5\r\nmaxmemory_policy:noeviction\r\n\
+                            db2:keys=7,expires=2,avg_ttl=30\r\n";
+                let settings = "appendonly yes save  requirepass pw-of-the-product maxclients 3";
+                let settings: Vec<&[u8]> = settings.split(' ').map(str::as_bytes).collect();
+                let all = match what {
+                    Survey::Info => {
+                        vec![encode::bulk(info.as_bytes()), encode::integer(0), b"*0\r\n".to_vec()]
+                    }
+                    Survey::Config => vec![encode::request(&settings)],
+                };
+                for reply in all {
+                    let _ = replies.send(("127.0.0.1:6380".into(), reply));
+                }
                 return;
             }
             ShardMessage::Clients(answer) => {
@@ -165,8 +175,10 @@ impl FakeShard {
             ShardMessage::Settings(config) => Seen::Settings(config),
             ShardMessage::Topology(topology) => Seen::Topology(topology),
             ShardMessage::CutOff(_) => return,
+            ShardMessage::HoldWrites { .. } | ShardMessage::ReleaseWrites { .. } => return,
+            ShardMessage::View(_) | ShardMessage::Header(..) => return,
             ShardMessage::Busy(address) => Seen::Busy(address),
-            ShardMessage::Scripts(loaded) => Seen::Scripts(loaded),
+            ShardMessage::Scripts { .. } | ShardMessage::ScriptsShared(_) => return,
             ShardMessage::Monitoring { shards, done } => {
                 let _ = done.send(());
                 Seen::Monitoring(shards.iter().copied().collect())
@@ -234,6 +246,7 @@ pub(crate) fn stats(shard: usize) -> ShardStats {
     ShardStats {
         shard,
         core: shard + 2,
+        slot_loads: Vec::new(),
         epoch: 1,
         metrics: ShardMetrics {
             sessions_alive: 5,

@@ -1,14 +1,16 @@
 //! The calls of the driver that need nothing but the core or one feature. The others are with their
 //! subject: in [`flow`](super::flow), [`events`](super::events) and [`inspect`](super::inspect).
 
-use crate::clients::SlowEntry;
+use crate::clients::{Entrance, Port, SlowEntry};
 use crate::engine::commands::{acl, local};
 use crate::engine::core::Flags;
 use crate::engine::{Effect, Engine, Segment};
 use crate::ids::{BackendId, SessionId};
+use crate::peers::View;
 use crate::topology::Address;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 impl Engine {
     /// A client has connected. `client` is unique in the process.
@@ -19,6 +21,28 @@ impl Engine {
         let session = self.core.open_session(client, peer, flags);
         self.drain.on_session(&self.core, session);
         session
+    }
+
+    /// [`Engine::on_client_open`] for a client that may have used another port, or TLS.
+    pub fn on_client_enter(
+        &mut self,
+        client: u64,
+        peer: Option<SocketAddr>,
+        entrance: Entrance,
+    ) -> SessionId {
+        let session = self.on_client_open(client, peer);
+        let target = &mut self.core.sessions[session];
+        target.entrance = entrance;
+        if entrance.port == Port::Sentinel {
+            target.flags.remove(Flags::AUTHENTICATED);
+        }
+        session
+    }
+
+    /// Sets what clients are told about the product's proxies.
+    pub fn on_view(&mut self, view: &Arc<View>) {
+        self.modes.on_view(&mut self.core, view);
+        self.handle_events();
     }
 
     /// The driver has closed a session's connection and will not refer to it again. This call
@@ -59,6 +83,12 @@ impl Engine {
     #[must_use]
     pub fn has_backend(&self, backend: BackendId) -> bool {
         self.core.backends.contains(backend)
+    }
+
+    /// Whether the metadata group should hear at once that a backend's connection was refused.
+    #[must_use]
+    pub fn has_just_lost_master(&self, backend: BackendId) -> bool {
+        self.core.has_just_lost_master(backend)
     }
 
     /// The address of a backend's server: `host:port`, or the path of a unix socket.
@@ -207,15 +237,20 @@ impl Engine {
         self.core.on_busy(address);
     }
 
-    /// Another shard has loaded a script, or with `None` removed all.
-    pub fn on_scripts(&mut self, loaded: Option<&[u8]>) {
-        self.core.on_scripts(loaded);
+    /// Scripts have changed in another shard or proxy. `completes`: a proxy that has started now
+    /// has those of the other proxies, or has waited long enough for them.
+    pub fn on_scripts(&mut self, news: &codis_state::scripts::News, completes: bool) {
+        self.core.on_scripts(news, completes);
     }
 
-    /// Asks all available masters. The effect [`Effect::Figures`] follows. It also serves calls
-    /// made in the meantime.
-    pub fn ask_figures(&mut self) {
-        self.info_totals.ask_figures(&mut self.core);
+    /// The answer to [`Effect::Scripts`].
+    pub fn on_scripts_shared(&mut self, waiter: u32) {
+        self.fans.on_scripts_shared(&mut self.core, waiter);
+    }
+
+    /// Asks all masters. An [`Effect::Surveyed`] with the number `survey` follows for each reply.
+    pub fn survey(&mut self, survey: u32, what: crate::messages::Survey) {
+        super::commands::survey::ask_masters(&mut self.core, survey, what);
     }
 
     /// Closes a session for CLIENT KILL. A session that kills itself gets its reply first.
@@ -249,6 +284,17 @@ impl Engine {
     /// force.
     pub fn pause_clients(&mut self, duration_us: u64, all: bool) {
         self.pause.pause_clients(&mut self.core, duration_us, all);
+    }
+
+    /// Holds back new writes for a backup, for at most `limit_us`. [`Effect::WritesHeld`] follows
+    /// when no write is in flight any more.
+    pub fn hold_writes(&mut self, cut: u64, limit_us: u64) {
+        self.pause.begin_cut(&mut self.core, cut, limit_us);
+    }
+
+    /// Lets them continue. Returns whether no write has been sent since that effect.
+    pub fn release_writes(&mut self, cut: u64) -> bool {
+        self.pause.end_cut(&mut self.core, cut)
     }
 
     /// Ends the pause, if there is one.

@@ -1,11 +1,10 @@
 //! The actions that the engine requests from its driver.
 
-use crate::figures::Figures;
 use crate::ids::{BackendId, SessionId};
 use crate::messages::Question;
 use crate::resp::Protocol;
 use crate::topology::Address;
-use std::sync::Arc;
+use codis_state::scripts::News;
 
 /// One action. Actions are carried out in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,10 +67,14 @@ pub enum Effect {
         /// The protocol of the reply.
         protocol: Protocol,
     },
-    /// The answer to [`Engine::ask_figures`](crate::engine::Engine::ask_figures).
-    Figures {
-        /// Sums over the masters that replied.
-        figures: Figures,
+    /// A reply for [`Engine::survey`](crate::engine::Engine::survey).
+    Surveyed {
+        /// The survey's number.
+        survey: u32,
+        /// The master that was asked.
+        master: Address,
+        /// Its reply in RESP2, or the error in its place.
+        reply: Vec<u8>,
     },
     /// Send a client of another shard the invalidation of keys, by `on_redirected`. The keys were
     /// read by sessions that redirect to it.
@@ -97,10 +100,17 @@ pub enum Effect {
         /// The server.
         address: Address,
     },
-    /// The other shards need to know the scripts of this one.
+    /// The other shards and proxies need to know the scripts of this one.
     Scripts {
-        /// A script that was loaded. `None` if all were removed.
-        loaded: Option<Arc<[u8]>>,
+        /// What has changed.
+        news: News,
+        /// Pass this to `on_scripts_shared` when they know.
+        waiter: Option<u32>,
+    },
+    /// Writes are held back for a backup, and none is in flight.
+    WritesHeld {
+        /// The number that the engine was given.
+        cut: u64,
     },
     /// All requests that were sent under a topology older than this epoch, for slots that have
     /// moved since, have been answered. Epochs rise from one of these effects to the next.

@@ -194,6 +194,7 @@ impl Engine {
     /// Ends everything that features keep for a session, for RESET or the end of the session.
     pub(super) fn end_session(&mut self, session: SessionId) {
         self.pubsub.end_session(&mut self.core, session);
+        self.modes.end_session(session);
         self.monitors.end_session(&mut self.core, session);
         self.transactions.end_session(&mut self.core, session);
         self.blocking.stop_waiting(&mut self.core, session);
@@ -220,6 +221,9 @@ impl Engine {
             let Some(session) = self.core.resumable.pop_front() else { break };
             self.resume(session);
         }
+        if self.pause.is_draining() && !self.fans.are_writing() {
+            self.pause.drain(&mut self.core);
+        }
         self.monitors.send_monitor_lines(&mut self.core);
         self.traffic.on_turn(&mut self.core, &mut self.cache);
     }
@@ -236,6 +240,7 @@ impl Engine {
             .min(self.cache.due_us())
             .min(self.access.due_us())
             .min(self.pubsub.due_us())
+            .min(self.versions.due_us())
             .min(self.drain.due_us());
         (next != u64::MAX).then_some(next)
     }
@@ -247,7 +252,7 @@ impl Engine {
         }
         let now_us = self.core.now_us;
         if self.pause.due_us() <= now_us {
-            self.pause.unpause_clients(&mut self.core);
+            self.pause.end_due(&mut self.core);
         }
         self.blocking.wake_due_waiters(&mut self.core);
         if self.cache.due_us() <= now_us {
@@ -256,6 +261,9 @@ impl Engine {
         self.access.log_due_failures(&self.core);
         if self.pubsub.due_us() <= now_us {
             self.pubsub.retry_refused(&mut self.core);
+        }
+        if self.versions.due_us() <= now_us {
+            self.versions.stop_waiting(&mut self.core);
         }
         if self.drain.due_us() <= now_us {
             self.continue_draining();

@@ -36,17 +36,19 @@ mod tests;
 
 pub use self::core::connections::output::Segment;
 pub use effect::Effect;
+pub use flow::large::Intake;
 pub use inspect::audit::Audit;
 pub use settings::{HotKeySettings, Settings};
 
 use self::core::Core;
 use crate::engine::commands::acl::Access;
-use crate::engine::commands::figures::InfoTotals;
 use crate::engine::commands::learn::Learned;
 use crate::engine::commands::pause::Pause;
+use crate::engine::commands::version::Versions;
 use crate::engine::features::blocking::Blocking;
 use crate::engine::features::cache::Cache;
 use crate::engine::features::fanout::FanOuts;
+use crate::engine::features::modes::Modes;
 use crate::engine::features::pubsub::PubSub;
 use crate::engine::features::tracking::Trackers;
 use crate::engine::inspect::monitor::Monitors;
@@ -68,9 +70,10 @@ pub struct Engine {
     pubsub: PubSub,
     fans: FanOuts,
     cache: Cache,
+    modes: Modes,
 
     learned: Learned,
-    info_totals: InfoTotals,
+    versions: Versions,
     pause: Pause,
     access: Access,
 
@@ -103,8 +106,9 @@ impl Engine {
             pubsub: PubSub::default(),
             fans: FanOuts::default(),
             cache: Cache::default(),
+            modes: Modes::default(),
             learned: Learned::default(),
-            info_totals: InfoTotals::default(),
+            versions: Versions::default(),
             pause: Pause::default(),
             access: Access::default(),
             monitors: Monitors::default(),

@@ -57,7 +57,7 @@ impl Engine {
         }
         self.cut_forgotten();
         tracking::retire_lost_trackers(&mut self.core);
-        self.info_totals.give_up(&mut self.core);
+        self.versions.stop_waiting(&mut self.core);
         self.traffic = Traffic::new(&self.core.settings);
         self.cache.remove_all(&mut self.core);
         self.learned.give_up_questions();
@@ -119,6 +119,7 @@ impl Engine {
             fresh.core.effects.push(Effect::MonitorEnded { client: session.client });
         }
         let topology = Arc::clone(&self.core.routes.topology);
+        fresh.on_view(self.modes.view());
         *self = fresh;
         self.on_topology(&topology);
     }

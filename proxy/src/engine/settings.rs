@@ -35,6 +35,8 @@ pub struct Settings {
     pub monitor_output_bytes_max: usize,
     /// See `session_input_max`.
     pub input_bytes_max: usize,
+    /// From this size on, a value is large. Only simulations change it.
+    pub large_bytes: usize,
     /// See `session_recv_timeout`; in seconds, 0 for no timeout.
     pub session_recv_timeout_s: u32,
     /// See `session_send_timeout`; in seconds, 0 for no timeout.
@@ -111,6 +113,7 @@ impl Settings {
             clients_bytes_max: config.clients_bytes_max(),
             monitor_output_bytes_max: config.monitor_output_max.as_usize(),
             input_bytes_max,
+            large_bytes: 32 << 10,
             session_recv_timeout_s: whole_seconds(config.session_recv_timeout.0),
             session_send_timeout_s: whole_seconds(config.session_send_timeout.0),
             hot_keys: config.hot_keys.is_on().then(|| HotKeySettings {

@@ -3,6 +3,7 @@
 mod abandoned;
 mod cache;
 mod cross_slot;
+mod cut;
 mod drain;
 mod failover;
 mod fanout;
@@ -10,7 +11,9 @@ mod fault;
 mod fence;
 mod gone;
 mod health;
+mod heavy;
 mod hello;
+mod intake;
 mod isolation;
 mod large;
 mod learned;
@@ -68,6 +71,8 @@ fn settings() -> Settings {
     settings.ping_us = 0;
     settings.ping_timeout_us = 0;
     settings.replica_lag_us = 0;
+    // Otherwise HELLO would wait for the servers.
+    settings.config.session_redis_version = "7.0.15".into();
     settings
 }
 
@@ -142,6 +147,7 @@ fn one_group(epoch: u64, master: &str, replicas: &[&str]) -> Arc<Topology> {
         slots: vec![slot; SLOT_COUNT],
         placement: Arc::default(),
         is_v1: false,
+        rules: Default::default(),
     })
 }
 

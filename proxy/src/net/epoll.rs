@@ -4,6 +4,7 @@
 //! the next [`Poll::reap`] reports their results. Each socket is registered once, edge-triggered. A
 //! turn therefore costs one `epoll_wait`, and one system call per socket that receives or sends.
 
+use super::direct::{BUSY_BYTES, End, Mode, PIECE_BYTES_MAX};
 use super::{ACCEPTS_MAX, Event, Token};
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, EventData, EventFlags};
@@ -11,13 +12,11 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, Shutdown, SocketFlags};
 use slab::Slab;
 use socket2::{SockAddr, SockRef};
+use std::collections::VecDeque;
 use std::io;
 use std::ops::Deref;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
-
-/// The largest number of bytes in one receive.
-const RECEIVE_BYTES_MAX: usize = 64 << 10;
 
 /// The largest number of events from one `epoll_wait`.
 const EVENTS_MAX: usize = 1024;
@@ -41,6 +40,7 @@ struct Socket<B> {
     readable: bool,
     /// It is in `to_receive`.
     listed: bool,
+    mode: Mode,
     /// The peer has closed its side or there is an error, possibly after bytes still to be
     /// received.
     hung_up: bool,
@@ -79,6 +79,8 @@ pub struct Poll<B> {
     to_send: Vec<Token>,
     /// Sockets to receive from in the next reap.
     to_receive: Vec<Token>,
+    /// Sockets that wait for a direct read.
+    to_read: VecDeque<Token>,
     /// Results that the next reap reports.
     outcomes: Vec<(Token, Outcome<B>)>,
     /// Sockets to be freed at the end of the turn.
@@ -108,10 +110,11 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
             events: Vec::with_capacity(EVENTS_MAX),
             to_send: Vec::new(),
             to_receive: Vec::new(),
+            to_read: VecDeque::new(),
             outcomes: Vec::new(),
             closed: Vec::new(),
             passed: false,
-            buffer: vec![0; RECEIVE_BYTES_MAX].into_boxed_slice(),
+            buffer: vec![0; BUSY_BYTES].into_boxed_slice(),
         })
     }
 
@@ -200,6 +203,7 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
             connecting: false,
             readable: false,
             listed: false,
+            mode: Mode::default(),
             hung_up: false,
             wanted: false,
             ended: false,
@@ -267,6 +271,35 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
         }
     }
 
+    /// The next socket to read directly, and its user number. [`Self::after_read`] must follow.
+    #[inline]
+    pub(super) fn next_readable(&mut self) -> Option<(Token, u64)> {
+        while let Some(token) = self.to_read.pop_front() {
+            match self.sockets.get(token as usize).filter(|socket| socket.mode.is_held) {
+                Some(socket) if socket.wanted && socket.lingering.is_none() && !socket.closing => {
+                    return Some((token, socket.user));
+                }
+                Some(_) => self.after_read(token, End::Over, 0),
+                None => {}
+            }
+        }
+        None
+    }
+
+    /// Takes a socket back from which `bytes` were read directly.
+    pub(super) fn after_read(&mut self, token: Token, end: End, bytes: usize) {
+        let socket = &mut self.sockets[token as usize];
+        socket.mode.after(end, bytes);
+        socket.readable = end != End::Drained || socket.hung_up;
+        self.receive_next(token);
+    }
+
+    /// See [`Mode::allow_splice`].
+    pub(super) fn allow_splice(&mut self, token: Token) -> bool {
+        let socket = &mut self.sockets[token as usize];
+        socket.mode.allow_splice(&socket.fd)
+    }
+
     /// Closes a socket so that the peer can still read everything that was sent to it; see
     /// [`super::uring::Ring::finish`].
     pub fn finish(&mut self, token: Token, until: u64) -> bool {
@@ -317,7 +350,8 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
             return Ok(());
         }
         self.passed = false;
-        let idle = self.outcomes.is_empty() && self.to_receive.is_empty() && self.closed.is_empty();
+        let has_input = !self.to_receive.is_empty() || !self.to_read.is_empty();
+        let idle = self.outcomes.is_empty() && !has_input && self.closed.is_empty();
         let timeout = if idle { timeout.map(whole_ms) } else { Some(Timespec::default()) };
         self.events.clear();
         let spare = rustix::buffer::spare_capacity(&mut self.events);
@@ -331,11 +365,12 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
     fn send_rest(&mut self, token: Token) {
         let Some(socket) = self.sockets.get_mut(token as usize) else { return };
         let Some((buffer, sent)) = &mut socket.sending else { return };
-        let more =
-            if std::mem::take(&mut socket.last) { SendFlags::MORE } else { SendFlags::empty() };
+        let end = buffer.len().min(*sent + PIECE_BYTES_MAX);
+        let is_last = end == buffer.len() && std::mem::take(&mut socket.last);
+        let more = if is_last { SendFlags::MORE } else { SendFlags::empty() };
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL | more;
         let outcome = loop {
-            match rustix::net::send(&socket.fd, &buffer[*sent..], flags) {
+            match rustix::net::send(&socket.fd, &buffer[*sent..end], flags) {
                 Ok(bytes) => {
                     *sent += bytes;
                     let whole = *sent == buffer.len();
@@ -464,8 +499,12 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
     fn receive(&mut self, token: Token, on_event: &mut impl FnMut(Event<'_, B>)) {
         let socket = &mut self.sockets[token as usize];
         socket.listed = false;
-        if !socket.wanted || socket.closing {
+        if !socket.wanted || socket.closing || socket.mode.is_held {
             return;
+        }
+        if socket.mode.is_direct() {
+            socket.mode.is_held = true;
+            return self.to_read.push_back(token);
         }
         let user = socket.user;
         match rustix::net::recv(&socket.fd, &mut self.buffer[..], RecvFlags::DONTWAIT) {
@@ -480,6 +519,9 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
                 // reported: then keep reading.
                 socket.readable = bytes == self.buffer.len() || socket.hung_up;
                 if socket.lingering.is_none() {
+                    if bytes == self.buffer.len() {
+                        socket.mode.begin_direct();
+                    }
                     on_event(Event::Received { user, bytes: &self.buffer[..bytes] });
                 }
                 self.receive_next(token);

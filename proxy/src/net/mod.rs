@@ -2,15 +2,17 @@
 //!
 //! [`Sockets`] is the only interface for shards. Below it are two drivers with the same behaviour:
 //! [`uring`], and [`epoll`] for machines where io_uring is missing or forbidden. Between them,
-//! [`tls`] encrypts the connections that use TLS.
+//! [`tls`] encrypts the connections that use TLS, and [`direct`] reads those with large values.
 
 mod certificate;
+mod direct;
 pub mod epoll;
 pub mod greeting;
 mod sockets;
 mod tls;
 pub mod uring;
 
+pub use direct::Source;
 pub use sockets::{Driver, Sockets, choose, warn_of_epoll};
 
 use std::io;
@@ -48,6 +50,13 @@ pub enum Event<'a, B> {
         user: u64,
         /// The bytes, valid only while the event is being handled.
         bytes: &'a [u8],
+    },
+    /// Many bytes are arriving on an unencrypted socket, and the owner may choose where they go.
+    Readable {
+        /// The socket's user number.
+        user: u64,
+        /// The socket.
+        source: &'a mut dyn Source,
     },
     /// The peer sends no more.
     Ended {

@@ -2,6 +2,7 @@
 //!
 //! Unencrypted connections pass through: they cost one comparison per event.
 
+use super::direct::{Descriptors, End, PIECE_BYTES_MAX, Reader, Source};
 use super::epoll::Poll;
 use super::greeting::Serving;
 use super::tls::Encrypted;
@@ -23,7 +24,7 @@ use std::time::Duration;
 const ENCRYPTED: Token = 1 << 31;
 
 /// The largest buffer for encrypted bytes that is kept for reuse, and how many are kept.
-const SPARE_BYTES_MAX: usize = 16 << 10;
+const SPARE_BYTES_MAX: usize = 72 << 10;
 const SPARES_MAX: usize = 64;
 
 /// The system interface that drives sockets.
@@ -86,12 +87,26 @@ enum Driven {
 
 /// Runs the same expression with either driver.
 macro_rules! driven {
-    ($sockets:expr, $driver:ident => $what:expr) => {
-        match &mut $sockets.driver {
+    ($driven:expr, $driver:ident => $what:expr) => {
+        match &mut $driven {
             Driven::Uring($driver) => $what,
             Driven::Epoll($driver) => $what,
         }
     };
+}
+
+impl Descriptors for Driven {
+    fn socket(&self, token: Token) -> Option<&OwnedFd> {
+        match self {
+            Self::Uring(ring) => ring.descriptor(token),
+            Self::Epoll(poll) => poll.descriptor(token),
+        }
+    }
+
+    fn allow_splice(&mut self, from: Token, to: Token) -> bool {
+        to & ENCRYPTED == 0
+            && driven!(*self, it => it.can_send(to) && it.allow_splice(to) && it.allow_splice(from))
+    }
 }
 
 /// See the module's documentation. The user numbers of its sockets must not be below 2^32.
@@ -105,6 +120,7 @@ pub struct Sockets {
     due: Vec<u32>,
     /// Idle buffers for encrypted bytes.
     spare: Vec<Vec<u8>>,
+    reader: Reader,
 }
 
 impl Sockets {
@@ -124,52 +140,54 @@ impl Sockets {
             },
             Driver::Epoll => Driven::Epoll(Poll::new()?),
         };
-        Ok(Self { driver, encrypted: Slab::new(), due: Vec::new(), spare: Vec::new() })
+        let (encrypted, due, spare) = Default::default();
+        Ok(Self { driver, encrypted, due, spare, reader: Reader::new() })
     }
 
     /// Accepts connections from this listening socket.
     pub fn listen(&mut self, listener: OwnedFd, user: u64) {
-        driven!(self, driver => driver.listen(listener, user));
+        driven!(self.driver, driver => driver.listen(listener, user));
     }
 
     /// Makes the listeners accept connections again after [`Event::AcceptFailed`].
     pub fn listen_again(&mut self) {
-        driven!(self, driver => driver.listen_again());
+        driven!(self.driver, driver => driver.listen_again());
     }
 
     /// Stops accepting connections.
     pub fn stop_listening(&mut self) {
-        driven!(self, driver => driver.stop_listening());
+        driven!(self.driver, driver => driver.stop_listening());
     }
 
     /// Whether an [`Event::Accepted`] may still follow. One can after [`Self::stop_listening`].
     #[must_use]
     pub fn may_accept(&mut self) -> bool {
-        driven!(self, driver => driver.may_accept())
+        driven!(self.driver, driver => driver.may_accept())
     }
 
     /// Watches an eventfd. Each write to it causes one [`Event::Woken`] or more.
     pub fn watch(&mut self, eventfd: OwnedFd) {
-        driven!(self, driver => driver.watch(eventfd));
+        driven!(self.driver, driver => driver.watch(eventfd));
     }
 
     /// Adds a connected socket, and receives from it.
     pub fn add(&mut self, socket: OwnedFd, user: u64) -> Token {
-        driven!(self, driver => driver.add(socket, user))
+        driven!(self.driver, driver => driver.add(socket, user))
     }
 
     /// Adds a connected socket whose peer uses TLS. [`Event::Connected`] follows after the
     /// handshake.
     pub fn add_encrypted(&mut self, socket: OwnedFd, user: u64, serving: &Serving) -> Token {
         let place = self.encrypted.insert(Box::new(Encrypted::accept(user, serving)));
-        self.encrypted[place].token = driven!(self, driver => driver.add(socket, place as u64));
+        self.encrypted[place].token =
+            driven!(self.driver, driver => driver.add(socket, place as u64));
         place as Token | ENCRYPTED
     }
 
     /// Adds a socket and connects it; [`Event::Connected`] or [`Event::Failed`] follows. It
     /// receives once connected.
     pub fn connect(&mut self, socket: OwnedFd, address: SockAddr, user: u64) -> Token {
-        driven!(self, driver => driver.connect(socket, address, user))
+        driven!(self.driver, driver => driver.connect(socket, address, user))
     }
 
     /// Like [`Self::connect`] with TLS. The server's certificate must be valid for `name`.
@@ -184,7 +202,7 @@ impl Sockets {
         name: ServerName<'static>,
     ) -> Result<Token, rustls::Error> {
         let place = self.encrypted.insert(Box::new(Encrypted::connect(user, config, name)?));
-        let token = driven!(self, driver => driver.connect(socket, address, place as u64));
+        let token = driven!(self.driver, driver => driver.connect(socket, address, place as u64));
         self.encrypted[place].token = token;
         Ok(place as Token | ENCRYPTED)
     }
@@ -211,11 +229,7 @@ impl Sockets {
     /// The socket's descriptor, to look up its addresses.
     #[must_use]
     pub fn descriptor(&self, token: Token) -> Option<&OwnedFd> {
-        let token = self.raw(token)?;
-        match &self.driver {
-            Driven::Uring(ring) => ring.descriptor(token),
-            Driven::Epoll(poll) => poll.descriptor(token),
-        }
+        self.driver.socket(self.raw(token)?)
     }
 
     /// Whether a buffer may be sent now. A socket sends one buffer at a time.
@@ -227,7 +241,7 @@ impl Sockets {
             Some((_, encrypted)) => encrypted.token,
             None => token,
         };
-        driven!(self, driver => driver.can_send(raw))
+        driven!(self.driver, driver => driver.can_send(raw))
     }
 
     /// Sends a buffer. [`Event::Sent`] returns it.
@@ -237,7 +251,7 @@ impl Sockets {
             encrypted.send(bytes);
             return self.send_encrypted(place);
         }
-        driven!(self, driver => driver.send(token, bytes));
+        driven!(self.driver, driver => driver.send(token, bytes));
     }
 
     /// Like [`Self::send`], for the last bytes of a connection that is closed as soon as they are
@@ -246,20 +260,20 @@ impl Sockets {
         if self.encrypted(token).is_some() {
             return self.send(token, bytes);
         }
-        driven!(self, driver => driver.send_last(token, bytes));
+        driven!(self.driver, driver => driver.send_last(token, bytes));
     }
 
     /// Stops receiving. Events for bytes that have already arrived may still follow.
     pub fn pause(&mut self, token: Token) {
         if let Some(raw) = self.raw(token) {
-            driven!(self, driver => driver.pause(raw));
+            driven!(self.driver, driver => driver.pause(raw));
         }
     }
 
     /// Starts receiving again after [`Self::pause`].
     pub fn resume(&mut self, token: Token) {
         if let Some(raw) = self.raw(token) {
-            driven!(self, driver => driver.resume(raw));
+            driven!(self.driver, driver => driver.resume(raw));
         }
     }
 
@@ -271,19 +285,19 @@ impl Sockets {
             self.send_encrypted(place);
             return true;
         }
-        driven!(self, driver => driver.finish(token, until))
+        driven!(self.driver, driver => driver.finish(token, until))
     }
 
     /// Closes a socket that lingers since [`Self::finish`] with the same `until`, if it is still
     /// open.
     pub fn close_lingering(&mut self, token: Token, until: u64) {
         if token & ENCRYPTED == 0 {
-            return driven!(self, driver => driver.close_lingering(token, until));
+            return driven!(self.driver, driver => driver.close_lingering(token, until));
         }
         let encrypted = self.encrypted.get((token & !ENCRYPTED) as usize);
         if let Some(encrypted) = encrypted.filter(|encrypted| encrypted.finishing == Some(until)) {
             let raw = encrypted.token;
-            driven!(self, driver => driver.close(raw));
+            driven!(self.driver, driver => driver.close(raw));
         }
     }
 
@@ -293,7 +307,7 @@ impl Sockets {
         if token & ENCRYPTED != 0 {
             self.notify_of_close((token & !ENCRYPTED) as usize);
         }
-        driven!(self, driver => driver.close(raw));
+        driven!(self.driver, driver => driver.close(raw));
     }
 
     /// Sends close_notify if that is possible without waiting. Without it, a TLS library reports
@@ -301,7 +315,7 @@ impl Sockets {
     fn notify_of_close(&mut self, place: usize) {
         let token = self.encrypted[place].token;
         // Otherwise it would land in the middle of a record.
-        if !driven!(self, driver => driver.can_send(token)) {
+        if !driven!(self.driver, driver => driver.can_send(token)) {
             return;
         }
         let last = self.encrypted[place].last_words();
@@ -318,14 +332,14 @@ impl Sockets {
     /// The kernel's error, except for a timeout or a signal.
     #[inline]
     pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        driven!(self, driver => driver.wait(timeout))
+        driven!(self.driver, driver => driver.wait(timeout))
     }
 
     /// Passes all events since the last call to `on_event`, in order.
     #[inline]
     pub fn reap(&mut self, mut on_event: impl FnMut(Event<'_, Segment>)) {
-        let Self { driver, encrypted, due, spare } = self;
-        let pass = |event: Event<'_, Segment>| match user_of(&event) {
+        let Self { driver, encrypted, due, spare, reader } = self;
+        let mut pass = |event: Event<'_, Segment>| match user_of(&event) {
             Some(user) if user >> 32 == 0 => {
                 let place = user as u32;
                 if !decrypt(&mut encrypted[place as usize], spare, event, &mut on_event) {
@@ -336,9 +350,12 @@ impl Sockets {
             }
             _ => on_event(event),
         };
-        match driver {
-            Driven::Uring(ring) => ring.reap(pass),
-            Driven::Epoll(poll) => poll.reap(pass),
+        driven!(*driver, driver => driver.reap(&mut pass));
+        let mut bytes = 0;
+        while bytes < PIECE_BYTES_MAX
+            && let Some(readable) = driven!(*driver, driver => driver.next_readable())
+        {
+            bytes += read_directly(driver, reader, readable, &mut pass);
         }
         while let Some(place) = self.due.pop() {
             self.send_encrypted(place);
@@ -349,21 +366,21 @@ impl Sockets {
     fn send_encrypted(&mut self, place: u32) {
         let Some(encrypted) = self.encrypted.get_mut(place as usize) else { return };
         let token = encrypted.token;
-        if !driven!(self, driver => driver.can_send(token)) {
+        if !driven!(self.driver, driver => driver.can_send(token)) {
             return;
         }
         if encrypted.has_output() {
             let mut out = self.spare.pop().unwrap_or_default();
             if let Err(error) = encrypted.output(&mut out) {
                 tracing::warn!("an encrypted connection is closed: {error}");
-                return driven!(self, driver => driver.close(token));
+                return driven!(self.driver, driver => driver.close(token));
             }
             if !out.is_empty() {
-                return driven!(self, driver => driver.send(token, Segment::Owned(out)));
+                return driven!(self.driver, driver => driver.send(token, Segment::Owned(out)));
             }
         }
         if let Some(until) = encrypted.finishing {
-            driven!(self, driver => driver.finish(token, until));
+            driven!(self.driver, driver => driver.finish(token, until));
         }
     }
 }
@@ -375,12 +392,41 @@ impl Drop for Sockets {
     }
 }
 
+/// Reads about one piece from a socket, and returns the number of bytes.
+#[inline(never)]
+fn read_directly(
+    driver: &mut Driven,
+    reader: &mut Reader,
+    (token, user): (Token, u64),
+    on_event: &mut dyn FnMut(Event<'_, Segment>),
+) -> usize {
+    let (mut bytes, mut end) = (0, End::More);
+    while end == End::More && bytes < PIECE_BYTES_MAX {
+        let choose = |source: &mut dyn Source| on_event(Event::Readable { user, source });
+        match reader.read((driver, token), choose) {
+            Ok(piece) => {
+                (bytes, end) = (bytes + piece.count, piece.end);
+                if !piece.rest.is_empty() {
+                    on_event(Event::Received { user, bytes: piece.rest });
+                }
+            }
+            Err(error) => {
+                end = End::Over;
+                on_event(Event::Failed { user, error });
+            }
+        }
+    }
+    driven!(*driver, driver => driver.after_read(token, end, bytes));
+    bytes
+}
+
 /// The user number of the socket that an event is about.
 #[inline]
 fn user_of(event: &Event<'_, Segment>) -> Option<u64> {
     match event {
         Event::Connected { user, .. }
         | Event::Received { user, .. }
+        | Event::Readable { user, .. }
         | Event::Ended { user }
         | Event::Failed { user, .. }
         | Event::Sent { user, .. }
@@ -418,7 +464,7 @@ fn decrypt(
             on_event(Event::Closed { user });
             return false;
         }
-        // The TLS handshake comes first.
+        // The TLS handshake comes first, and the owner has no use for encrypted bytes.
         _ => {}
     }
     true

@@ -3,8 +3,9 @@
 use super::uring::RingConfig;
 use super::*;
 use crate::engine::Segment;
+use std::cell::Cell;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
@@ -36,6 +37,8 @@ macro_rules! with_both_drivers {
 with_both_drivers! {
     more_bytes_than_all_buffers_hold_arrive_in_order
     a_buffer_larger_than_the_socket_takes_is_sent_whole_and_comes_back
+    a_busy_socket_is_passed_on_in_bounded_turns_whatever_its_receiver_takes
+    a_busy_socket_can_be_paused_and_reports_its_end
     a_paused_socket_receives_nothing_until_it_is_resumed
     a_socket_is_closed_only_when_the_kernel_has_released_its_buffer
     a_token_is_not_used_again_before_its_owner_knows_that_it_is_free
@@ -130,6 +133,80 @@ fn a_buffer_larger_than_the_socket_takes_is_sent_whole_and_comes_back(driver: &D
     assert!(sockets.can_send(token));
 }
 
+fn a_busy_socket_is_passed_on_in_bounded_turns_whatever_its_receiver_takes(driver: &Driver) {
+    let mut sockets = Sockets::new(driver).expect("sockets");
+    let ((mut server, from), (mut client, to)) = (pair(), pair());
+    sockets.add(OwnedFd::from(from), FIRST);
+    let to = sockets.add(OwnedFd::from(to), SECOND);
+    let sent: Vec<u8> = (0..40_000_000_u32).map(|i| (i % 251) as u8).collect();
+    // The client reads nothing, so its socket fills up. The server is read from all the same.
+    let (mut kept, mut passed, mut ended) = (Vec::new(), 0, false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            server.write_all(&sent).and_then(|()| server.shutdown(Shutdown::Write)).expect("sends")
+        });
+        let start = Instant::now();
+        let mut is_full = false;
+        while !ended {
+            assert!(start.elapsed() < Duration::from_secs(30), "nothing more happens");
+            let before = kept.len() + passed;
+            sockets.wait(Some(Duration::from_millis(20))).expect("waits");
+            sockets.reap(|event| match event {
+                Event::Readable { source, .. } if !is_full => {
+                    let count = source.pass(to, &kept, usize::MAX);
+                    is_full = count < kept.len();
+                    kept.drain(..count.min(kept.len()));
+                    passed += count;
+                }
+                Event::Received { bytes, .. } => kept.extend_from_slice(bytes),
+                Event::Ended { user: FIRST } => ended = true,
+                _ => {}
+            });
+            assert!(kept.len() + passed - before <= 3 * direct::PIECE_BYTES_MAX);
+        }
+    });
+    assert!(passed > 0 && !kept.is_empty(), "{passed} bytes were passed");
+    let mut got = vec![0; passed];
+    client.read_exact(&mut got).expect("reads");
+    assert!([got, kept].concat() == sent);
+}
+
+fn a_busy_socket_can_be_paused_and_reports_its_end(driver: &Driver) {
+    let mut sockets = Sockets::new(driver).expect("sockets");
+    let (mut ours, theirs) = pair();
+    let token = sockets.add(OwnedFd::from(theirs), FIRST);
+    let (count, direct, ended) = (Cell::new(0), Cell::new(0), Cell::new(false));
+    let on_event = |event: Event<'_, Segment>| match event {
+        Event::Readable { source, .. } => {
+            let read = source.read(&mut Vec::with_capacity(1000), 700);
+            assert!(read <= 700);
+            direct.set(direct.get() + read);
+        }
+        Event::Received { bytes, .. } => count.set(count.get() + bytes.len()),
+        Event::Ended { .. } => ended.set(true),
+        other => panic!("{other:?}"),
+    };
+    let all = || count.get() + direct.get();
+    for sent in [30_000, 60_000] {
+        ours.write_all(&[b'x'; 30_000]).expect("writes");
+        turn_until(&mut sockets, on_event, || all() == sent);
+    }
+    assert!(direct.get() > 0);
+    let turns = |sockets: &mut Sockets| {
+        let mut turns = 0..5;
+        turn_until(sockets, on_event, || turns.next().is_none());
+    };
+    sockets.pause(token);
+    turns(&mut sockets);
+    ours.write_all(b"last").expect("writes");
+    drop(ours);
+    turns(&mut sockets);
+    assert_eq!((all(), ended.get()), (60_000, false));
+    sockets.resume(token);
+    turn_until(&mut sockets, on_event, || ended.get());
+    assert_eq!(all(), 60_004);
+}
+
 fn a_paused_socket_receives_nothing_until_it_is_resumed(driver: &Driver) {
     let mut sockets = Sockets::new(driver).expect("sockets");
     let (mut ours, theirs) = pair();
@@ -146,7 +223,7 @@ fn a_paused_socket_receives_nothing_until_it_is_resumed(driver: &Driver) {
         sockets.reap(|event| assert!(!matches!(event, Event::Received { .. }), "paused"));
     }
     sockets.resume(token);
-    let got = std::cell::Cell::new(false);
+    let got = Cell::new(false);
     turn_until(
         &mut sockets,
         |event| {
@@ -168,7 +245,7 @@ fn a_socket_is_closed_only_when_the_kernel_has_released_its_buffer(driver: &Driv
     sockets.wait(Some(Duration::from_millis(1))).expect("waits");
     sockets.reap(|_| {});
     sockets.close(token);
-    let closed = std::cell::Cell::new(false);
+    let closed = Cell::new(false);
     turn_until(
         &mut sockets,
         |event| {
@@ -216,7 +293,7 @@ fn connections_are_made_and_refused(driver: &Driver) {
             socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("one");
         sockets.connect(socket.into(), address.into(), user);
     }
-    let (good, bad) = (std::cell::Cell::new(false), std::cell::Cell::new(false));
+    let (good, bad) = (Cell::new(false), Cell::new(false));
     turn_until(
         &mut sockets,
         |event| match event {
@@ -237,7 +314,7 @@ fn a_listener_takes_connections_until_it_is_stopped(driver: &Driver) {
     let address = listener.local_addr().expect("bound");
     sockets.listen(listener.into(), 3);
     let mut clients = Vec::new();
-    let accepted = std::cell::Cell::new(0);
+    let accepted = Cell::new(0);
     for _ in 0..20 {
         clients.push(TcpStream::connect(address).expect("connects"));
     }
@@ -291,7 +368,7 @@ fn a_flood_of_connections_is_accepted_over_several_turns(driver: &Driver) {
     let connect = |_| TcpStream::connect(address).expect("connects");
     let clients: Vec<TcpStream> = (0..ACCEPTS_MAX + 30).map(connect).collect();
     sockets.listen(listener.into(), 3);
-    let (in_turn, mut all) = (std::cell::Cell::new(0), 0);
+    let (in_turn, mut all) = (Cell::new(0), 0);
     turn_until(
         &mut sockets,
         |event| in_turn.set(in_turn.get() + usize::from(matches!(event, Event::Accepted { .. }))),
@@ -311,7 +388,7 @@ fn an_eventfd_wakes_the_ring_again_and_again(driver: &Driver) {
     sockets.watch(eventfd);
     for _ in 0..3 {
         rustix::io::write(&ours, &1_u64.to_ne_bytes()).expect("writes");
-        let woken = std::cell::Cell::new(false);
+        let woken = Cell::new(false);
         turn_until(
             &mut sockets,
             |event| {
@@ -335,7 +412,7 @@ fn a_finished_socket_signals_its_end_and_drops_input_until_its_peer_closes(drive
     let mut end = [0; 1];
     assert_eq!(ours.read(&mut end).expect("no reset"), 0);
     let writer = std::thread::spawn(move || ours.write_all(&[b'x'; 3_000_000]));
-    let closed = std::cell::Cell::new(false);
+    let closed = Cell::new(false);
     turn_until(
         &mut sockets,
         |event| match event {
@@ -357,7 +434,7 @@ fn a_finished_socket_is_closed_when_its_peer_does_not_close_in_time(driver: &Dri
     sockets.wait(Some(Duration::from_millis(5))).expect("waits");
     sockets.reap(|event| panic!("{event:?}"));
     sockets.close_lingering(token, 1);
-    let closed = std::cell::Cell::new(false);
+    let closed = Cell::new(false);
     turn_until(
         &mut sockets,
         |event| closed.set(matches!(event, Event::Closed { user: FIRST })),

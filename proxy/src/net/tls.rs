@@ -261,6 +261,8 @@ impl Encrypted {
         if let Some(sending) = &mut self.sending {
             let rest = &sending.segment[sending.taken..];
             let chunk = &rest[..rest.len().min(CHUNK_BYTES)];
+            // Each record has a header and a tag.
+            out.reserve_exact(chunk.len() + 1024);
             connection.writer().write_all(chunk)?;
             sending.taken += chunk.len();
             sending.chunk += chunk.len();

@@ -6,6 +6,7 @@
 //! token      identifies this proxy within its product; followed by the inode number of the file
 //! token.mark the same, if `token` has no inode number, which the first release would not read
 //! topology   the last topology; see `file`
+//! members    the metadata group, if no setting names it; see `compat::join`
 //! ```
 //!
 //! The token identifies the proxy to people and in lists, so only one process at a time may use the
@@ -277,7 +278,7 @@ fn write_token(dir: &Path, name: &str, token: String) -> Result<String, Persiste
 }
 
 /// Replaces the content of the file `name` in `dir`: writes a new file, syncs it, then renames it.
-fn replace(
+pub(crate) fn replace(
     dir: &Path,
     name: &str,
     content: impl FnOnce(&File) -> io::Result<Vec<u8>>,

@@ -51,6 +51,14 @@ pub(crate) fn elements(reply: &[u8]) -> Option<Elements<'_>> {
     matches!(kind, b'*' | b'~').then_some(Elements { left, rest: &rest[start..] })
 }
 
+/// The names and values of a map in turn. In RESP2 a map is an array.
+pub(crate) fn map(reply: &[u8]) -> Option<Elements<'_>> {
+    let Some(rest) = reply.strip_prefix(b"%") else { return elements(reply) };
+    let start = memchr::memchr(b'\n', rest)? + 1;
+    let pairs = usize::try_from(strict_integer(rest[..start].strip_suffix(b"\r\n")?)?).ok()?;
+    Some(Elements { left: pairs.checked_mul(2)?, rest: &rest[start..] })
+}
+
 /// See [`elements`].
 #[derive(Debug, Clone)]
 pub(crate) struct Elements<'a> {
@@ -72,6 +80,13 @@ impl<'a> Iterator for Elements<'a> {
             _ => None,
         }
     }
+}
+
+/// The value of a map's field. In RESP2 a map is an array of alternating names and values.
+pub(crate) fn field<'a>(map: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
+    let elements: Vec<&[u8]> = elements(map)?.collect();
+    let pair = elements.chunks_exact(2).find(|pair| word(pair[0]) == Some(name))?;
+    Some(pair[1])
 }
 
 /// The keys in an invalidation message; `None` if it is for all keys, or is another kind of

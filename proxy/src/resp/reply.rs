@@ -54,16 +54,31 @@ impl Scanner {
     ///
     /// # Errors
     /// [`BadReply`], after which the scanner must not be used again.
+    #[inline]
     pub fn scan(&mut self, bytes: &[u8]) -> Result<Scan, BadReply> {
+        let mut position = 0;
         if self.elements == 0 {
             self.elements = 1;
             self.in_push = bytes.first() == Some(&b'>');
+            // Most replies that are not short are whole arrays of short elements.
+            if let [b'*', rest @ ..] = bytes
+                && let Some((count, header)) = short_number(rest)
+            {
+                self.elements = count as u64;
+                position = 1 + header + self.skip_short(&rest[header..]);
+                if self.elements == 0 {
+                    return Ok(Scan::End(position));
+                }
+            }
         }
-        let mut position = 0;
+        self.scan_from(bytes, position)
+    }
+
+    fn scan_from(&mut self, bytes: &[u8], mut position: usize) -> Result<Scan, BadReply> {
         while position < bytes.len() {
             let rest = &bytes[position..];
             position += if self.skip > 0 {
-                self.skip_bulk(rest)
+                self.skip_bulk(rest.len())
             } else if self.in_line {
                 self.skip_line(rest)
             } else {
@@ -83,23 +98,23 @@ impl Scanner {
     }
 
     /// Skips all elements at the start of `rest` that are short and complete.
-    #[inline(always)]
-    fn skip_short(&mut self, rest: &[u8]) -> usize {
-        let (mut position, mut elements) = (0, self.elements);
+    #[inline(never)]
+    fn skip_short(&mut self, bytes: &[u8]) -> usize {
+        let (mut rest, mut elements) = (bytes, self.elements);
         if self.header_len == 0 {
             while elements > 0
-                && let Some(end) = short_element(&rest[position..])
+                && let Some(after) = short_element(rest).and_then(|end| rest.get(end..))
             {
-                position += end;
+                rest = after;
                 elements -= 1;
             }
         }
         self.elements = elements;
-        position
+        bytes.len() - rest.len()
     }
 
-    fn skip_bulk(&mut self, rest: &[u8]) -> usize {
-        let take = self.skip.min(rest.len() as u64);
+    fn skip_bulk(&mut self, available: usize) -> usize {
+        let take = self.skip.min(available as u64);
         self.skip -= take;
         if self.skip == 0 {
             self.elements -= 1;
@@ -181,6 +196,19 @@ impl Scanner {
         Ok(())
     }
 
+    /// How many bytes of the present bulk string are missing, including its line end.
+    #[must_use]
+    pub fn missing(&self) -> usize {
+        usize::try_from(self.skip).unwrap_or(usize::MAX)
+    }
+
+    /// Skips at most [`Scanner::missing`] bytes without seeing them. Returns whether they end the
+    /// reply.
+    pub fn pass(&mut self, count: usize) -> bool {
+        assert!(count <= self.missing(), "more bytes were passed than the string has");
+        count > 0 && self.skip_bulk(count) > 0 && self.elements == 0
+    }
+
     /// Whether a push message has begun and not ended.
     #[must_use]
     pub fn is_in_push(&self) -> bool {
@@ -230,7 +258,7 @@ fn short_line(rest: &[u8]) -> Option<usize> {
     window.iter().position(|&byte| byte == b'\n').map(|end| end + 1)
 }
 
-/// A length of one to six digits at the start of `rest`, and the number of bytes of its line.
+/// A length of one to four digits at the start of `rest`, and the number of bytes of its line.
 #[inline(always)]
 fn short_number(rest: &[u8]) -> Option<(usize, usize)> {
     // Nearly every length has one or two digits. The shortest reply with a length is longer than
@@ -253,7 +281,7 @@ fn short_number(rest: &[u8]) -> Option<(usize, usize)> {
 #[inline(never)]
 fn longer_number(rest: &[u8]) -> Option<(usize, usize)> {
     let mut value = 0;
-    for (i, &byte) in rest.iter().take(7).enumerate() {
+    for (i, &byte) in rest.iter().take(5).enumerate() {
         let digit = byte.wrapping_sub(b'0');
         if digit <= 9 {
             if i == 1 && value == 0 {

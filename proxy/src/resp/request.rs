@@ -68,6 +68,17 @@ impl<'a> Request<'a> {
         };
         &self.bytes[end(first - 1)..end(first + count - 1)]
     }
+
+    /// [`Request::raw`] for each `count` arguments from `first` on.
+    #[inline]
+    pub fn raw_runs(&self, first: usize, count: usize) -> impl Iterator<Item = &'a [u8]> {
+        let end = |span: &Span| span.start as usize + span.len as usize + 2;
+        let (bytes, mut start) = (self.bytes, end(&self.args[first - 1]));
+        self.args[first..].chunks_exact(count).map(move |run| {
+            let end = end(&run[run.len() - 1]);
+            &bytes[std::mem::replace(&mut start, end)..end]
+        })
+    }
 }
 
 /// The limits on the requests of a session.

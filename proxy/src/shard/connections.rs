@@ -5,9 +5,9 @@
 //! socket is freed. Otherwise the engine could ask to close the failed connection and hit the next
 //! one. The code here uses no sockets, so that the simulation can run it too.
 
-use crate::engine::{Engine, Segment};
+use crate::engine::{Engine, Intake, Segment};
 use crate::ids::{BackendId, OfBackend, OfSession, SessionId, Table};
-use crate::net::Token;
+use crate::net::{Source, Token};
 
 /// The owner of a socket. The driver stores it as the socket's user number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,6 +113,29 @@ impl Connections {
         waits
     }
 
+    /// Lets the engine choose where the next bytes of a connection go. Returns how many of them it
+    /// has taken into its own memory.
+    pub fn readable(&self, engine: &mut Engine, user: User, source: &mut dyn Source) -> usize {
+        let intake = match user {
+            User::Session(session) => engine.client_intake(session),
+            User::Backend(backend) => engine.backend_intake(backend),
+        };
+        match (intake, user) {
+            (Intake::Few(max), _) => source.limit(max),
+            (Intake::Fill { buffer, max }, User::Session(session)) => {
+                let count = source.read(buffer, max);
+                engine.on_client_filled(session, count);
+                return count;
+            }
+            (Intake::Pass { session, head, max }, User::Backend(backend)) => {
+                let count = self.session(session).map_or(0, |to| source.pass(to, head, max));
+                engine.on_backend_passed(backend, session, count);
+            }
+            _ => {}
+        }
+        0
+    }
+
     /// Bytes were sent.
     #[inline]
     pub fn sent(&self, engine: &mut Engine, user: User, bytes: usize, done: Option<Segment>) {
@@ -215,6 +238,7 @@ mod tests {
             slots,
             placement: Arc::default(),
             is_v1: false,
+            rules: Default::default(),
         }));
         let mut connections = Connections::default();
         let connects = |effect: &Effect| match effect {

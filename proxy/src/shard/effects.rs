@@ -1,6 +1,5 @@
 //! Performs the engine's effects.
 
-use super::messages::give;
 use super::{Shard, User, options};
 use crate::clients;
 use crate::engine::Effect;
@@ -59,7 +58,13 @@ impl Shard {
                     }
                 }
                 Effect::Busy { address } => self.tell(ControlMessage::Busy(address)),
-                Effect::Scripts { loaded } => self.tell(ControlMessage::Scripts(loaded)),
+                Effect::Scripts { news, waiter } => {
+                    self.tell(ControlMessage::Scripts { shard: self.number, news, waiter });
+                }
+                Effect::WritesHeld { cut } => {
+                    // An error means that nobody waits any more.
+                    let _ = self.cut.take_if(|it| it.0 == cut).map(|(_, held)| held.send(()));
+                }
                 Effect::Settled { epoch } => {
                     self.tell(ControlMessage::Settled { shard: self.number, epoch });
                 }
@@ -76,8 +81,11 @@ impl Shard {
                     write::verbatim(&mut reply, protocol, line.as_bytes());
                     self.work(Some(session), |engine| engine.on_answer(session, sequence, &reply));
                 }
-                Effect::Figures { figures } => {
-                    self.askers.drain(..).for_each(|answer| give(answer, figures.clone()));
+                Effect::Surveyed { survey, master, reply } => {
+                    if let Some(asker) = self.askers.get(&survey) {
+                        // An error means that it no longer waits.
+                        let _ = asker.send((master, reply));
+                    }
                 }
                 Effect::Redirect { client, keys } => {
                     self.tell(ControlMessage::Redirect { shard: self.number, client, keys });

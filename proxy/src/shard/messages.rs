@@ -1,7 +1,7 @@
 //! What the control thread and other shards ask of a shard.
 
 use super::{Acceptor, Shard, options, received_max};
-use crate::clients::{ClientInfo, CutReason};
+use crate::clients::ClientInfo;
 use crate::engine::{Engine, Settings};
 use crate::ids::SessionId;
 use crate::messages::{ClientsWeight, ControlMessage, ShardMessage};
@@ -19,6 +19,8 @@ impl Shard {
     fn take_message(&mut self, message: ShardMessage) {
         match message {
             ShardMessage::Accepted(accepted) => self.add_client(accepted),
+            ShardMessage::Header(arrival, header) => self.on_header(arrival, header),
+            ShardMessage::View(view) => self.insist(|engine| engine.on_view(&view)),
             ShardMessage::Topology(topology) => self.insist(|engine| engine.on_topology(&topology)),
             ShardMessage::Settings(config) => {
                 self.keepalive = (
@@ -26,7 +28,7 @@ impl Shard {
                     config.backend_keepalive_period.non_zero(),
                 );
                 if let Some(acceptor) = &mut self.acceptor {
-                    acceptor.clients_max = config.proxy_max_clients;
+                    acceptor.on_settings(&config);
                 }
                 let settings = Settings::new(&config, &self.bearer);
                 self.received_max = received_max(settings.clients_bytes_max, self.loads.len());
@@ -65,9 +67,10 @@ impl Shard {
             ShardMessage::RedirectLost(client) => {
                 self.work(None, |engine| engine.on_redirect_lost(client));
             }
-            ShardMessage::Figures(answer) => {
-                self.askers.push(answer);
-                self.work(None, Engine::ask_figures);
+            ShardMessage::Survey { survey, what, replies } => {
+                self.askers.retain(|_, asker| !asker.is_closed());
+                self.askers.insert(survey, replies);
+                self.work(None, |engine| engine.survey(survey, what));
             }
             ShardMessage::Clients(answer) => {
                 let clients = self.clients().into_iter().map(|(_, client)| client).collect();
@@ -100,6 +103,16 @@ impl Shard {
                 self.insist(|engine| engine.pause_clients(duration_us, all));
                 give(done, ());
             }
+            ShardMessage::HoldWrites { cut, limit_us, held } => {
+                self.cut = Some((cut, held));
+                self.work(None, |engine| engine.hold_writes(cut, limit_us));
+            }
+            ShardMessage::ReleaseWrites { cut, was_held } => {
+                self.cut.take_if(|it| it.0 == cut);
+                let mut is_whole = false;
+                self.work(None, |engine| is_whole = engine.release_writes(cut));
+                give(was_held, is_whole);
+            }
             ShardMessage::Unpause(done) => {
                 self.insist(Engine::unpause_clients);
                 give(done, ());
@@ -109,8 +122,12 @@ impl Shard {
                 self.insist(|engine| engine.on_monitoring(&shards));
                 give(done, ());
             }
-            ShardMessage::Scripts(loaded) => {
-                self.work(None, |engine| engine.on_scripts(loaded.as_deref()));
+            ShardMessage::Scripts { news, completes, done } => {
+                self.insist(|engine| engine.on_scripts(&news, completes));
+                give(done, ());
+            }
+            ShardMessage::ScriptsShared(waiter) => {
+                self.work(None, |engine| engine.on_scripts_shared(waiter));
             }
             ShardMessage::CutOff(is_cut_off) => self.insist(|engine| engine.on_cut_off(is_cut_off)),
             ShardMessage::Busy(address) => self.work(None, |engine| engine.on_busy(&address)),
@@ -137,10 +154,7 @@ impl Shard {
         stats.metrics.turns = self.turns;
         stats.metrics.cpu_user_us = cpu_user_us;
         stats.metrics.cpu_system_us = cpu_system_us;
-        let refused = self.acceptor.as_ref().map_or(0, Acceptor::refused);
-        if refused > 0 {
-            stats.sessions_cut.push((CutReason::MaxClients, refused));
-        }
+        stats.sessions_cut.extend(self.acceptor.iter().flat_map(Acceptor::cuts));
         stats
     }
 

@@ -22,20 +22,19 @@ mod options;
 #[cfg(test)]
 mod tests;
 
-pub use accept::{Acceptor, Listeners};
+pub use accept::Acceptor;
 pub use connections::{Connections, User};
 pub use guard::{Fault, Guarded};
 pub use mailbox::{Mailbox, ShardSender, mailbox};
 
 use crate::engine::{Effect, Engine, Settings};
-use crate::figures::Figures;
 use crate::ids::SessionId;
-use crate::messages::{Accepted, ControlMessage};
+use crate::messages::{ControlMessage, SurveyReplies};
 use crate::net::{Driver, Event, Sockets, Token};
 use crate::tls::Tls;
 use batching::Batching;
 use monitored::Monitored;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -43,10 +42,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
-
-/// The user numbers of the listeners.
-const PLAIN: u64 = 0;
-const ENCRYPTED: u64 = 1;
 
 /// How long to wait before accepting again after a failure, such as having no file descriptor left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -124,8 +119,10 @@ struct Shard {
     hopeless: bool,
     effects: Vec<Effect>,
     monitored: Monitored,
-    /// Callers waiting for figures of the servers.
-    askers: Vec<oneshot::Sender<Figures>>,
+    /// Where the replies of each survey go.
+    askers: BTreeMap<u32, SurveyReplies>,
+    /// The cut for which writes are held, and who waits until none is in flight.
+    cut: Option<(u64, oneshot::Sender<()>)>,
 }
 
 /// The system clock, in microseconds since 1970.
@@ -146,6 +143,8 @@ pub fn run(config: ShardConfig, ready: impl FnOnce()) -> Result<(), String> {
         while !shard.stopped {
             shard.turn()?;
         }
+        // The last turn may have queued a close_notify. The sockets are closed in any case.
+        let _ = shard.sockets.wait(Some(Duration::ZERO));
         Ok(())
     };
     // The engine's panics are contained separately. A panic here is one of the driver, whose state
@@ -165,9 +164,8 @@ impl Shard {
         })?;
         sockets.watch(wake);
         let mut acceptor = config.acceptor;
-        if let Some(listeners) = acceptor.as_mut().and_then(Acceptor::take_listeners) {
-            sockets.listen(listeners.plain, PLAIN);
-            listeners.tls.into_iter().for_each(|listener| sockets.listen(listener, ENCRYPTED));
+        for (user, listener) in (0..).zip(acceptor.iter_mut().flat_map(Acceptor::take_listeners)) {
+            sockets.listen(listener, user);
         }
         let bearer = config.settings.bearer.clone();
         let unix_us = unix_us();
@@ -205,7 +203,8 @@ impl Shard {
             hopeless: false,
             effects: Vec::new(),
             monitored: Monitored::default(),
-            askers: Vec::new(),
+            askers: BTreeMap::new(),
+            cut: None,
         })
     }
 
@@ -242,6 +241,7 @@ impl Shard {
     fn is_drained(&mut self) -> bool {
         let has_none = |load: &AtomicUsize| load.load(Ordering::Relaxed) == 0;
         self.engine.sessions() == 0
+            && !self.acceptor.as_ref().is_some_and(Acceptor::awaits_headers)
             && (self.acceptor.is_none()
                 || !self.sockets.may_accept() && self.loads.iter().all(has_none))
     }
@@ -319,6 +319,7 @@ impl Shard {
         let mut accepted = Vec::new();
         let mut accept_error = None;
         let mut failed = Vec::new();
+        let mut master_lost = false;
         sockets.reap(|event| match event {
             Event::Received { user, bytes } => {
                 *received += bytes.len() as u64;
@@ -330,6 +331,12 @@ impl Shard {
                         engine.run(None, |engine| engine.on_backend_bytes(backend, bytes));
                     }
                     None => {}
+                }
+            }
+            Event::Readable { user, source } => {
+                if let Some(user) = User::of_number(user) {
+                    let read = |engine: &mut Engine| connections.readable(engine, user, source);
+                    *received += engine.run(user.session(), read).unwrap_or(0) as u64;
                 }
             }
             Event::Sent { user, bytes, done } => {
@@ -362,6 +369,10 @@ impl Shard {
                     let reason = error.to_string();
                     engine.insist(|engine| engine.on_client_tls_failed(session, &reason));
                 }
+                if let Some(User::Backend(backend)) = user {
+                    master_lost |= error.kind() == ErrorKind::ConnectionRefused
+                        && engine.has_just_lost_master(backend);
+                }
                 failed.extend(user.map(|user| (user, options::words(&error))));
             }
             Event::Closed { user } => {
@@ -371,7 +382,7 @@ impl Shard {
                 }
                 engine.insist(|engine| connections.closed(engine, user));
             }
-            Event::Accepted { user, socket } => accepted.push((socket, user == ENCRYPTED)),
+            Event::Accepted { user, socket } => accepted.push((socket, user)),
             Event::AcceptFailed(error) => accept_error = Some(error),
             Event::Woken => woken = true,
         });
@@ -382,8 +393,11 @@ impl Shard {
             }
         }
         self.after_fault();
-        for (socket, encrypted) in accepted {
-            self.accept(socket, encrypted);
+        if master_lost {
+            self.tell(ControlMessage::MasterLost);
+        }
+        for (socket, listener) in accepted {
+            self.accept(socket, listener);
         }
         if let Some(acceptor) = &mut self.acceptor {
             acceptor.wake_shards();
@@ -452,34 +466,6 @@ impl Shard {
         if self.control.send(message).is_err() {
             // The control thread ends last, so the process is about to exit.
             tracing::debug!(shard = self.number, "the control thread has ended");
-        }
-    }
-
-    fn add_client(&mut self, Accepted { socket, client, encrypted }: Accepted) {
-        let peer = options::prepare_client(&socket, self.keepalive.0);
-        let opened = self.engine.run(None, |engine| engine.on_client_open(client, peer));
-        let Some(session) = opened else {
-            self.loads[self.number].fetch_sub(1, Ordering::Relaxed);
-            return self.insist(|engine| engine.forget_client(client));
-        };
-        let user = User::Session(session).to_number();
-        let token = match self.tls.clients.as_ref().filter(|_| encrypted) {
-            None => self.sockets.add(socket, user),
-            Some(serving) => self.sockets.add_encrypted(socket, user, serving),
-        };
-        self.connections.set_session(session, token);
-    }
-
-    fn accept(&mut self, socket: std::os::fd::OwnedFd, encrypted: bool) {
-        let Some(acceptor) = &mut self.acceptor else { return };
-        let placed = acceptor.place((socket, encrypted), &self.loads);
-        let Some((shard, accepted)) = placed else { return };
-        self.loads[shard].fetch_add(1, Ordering::Relaxed);
-        if shard == self.number {
-            return self.add_client(accepted);
-        }
-        if acceptor.hand_over(shard, accepted).is_err() {
-            self.loads[shard].fetch_sub(1, Ordering::Relaxed);
         }
     }
 }

@@ -37,6 +37,7 @@ impl Running {
             slots: vec![slot; crate::slots::SLOT_COUNT],
             placement: Arc::default(),
             is_v1: false,
+            rules: Default::default(),
         };
         let (shard, mailbox) = mailbox().expect("an eventfd");
         shard.send(ShardMessage::Topology(Arc::new(topology))).expect("the shard is there");
@@ -55,9 +56,9 @@ impl Running {
             control,
             loads: Arc::clone(&loads),
             acceptor: Some(Acceptor::new(
-                Listeners { plain: listener.into(), tls: None },
+                vec![(listener.into(), crate::clients::Entrance::default())],
                 vec![shard.clone()],
-                100,
+                &ProxyConfig::default(),
             )),
         };
         let thread = Some(std::thread::spawn(move || run(config, || {})));

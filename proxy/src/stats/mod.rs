@@ -189,6 +189,8 @@ metrics! {
         Counter client_bytes_in: "codis_client_received_bytes_total";
         /// Bytes sent to clients.
         Counter client_bytes_out: "codis_client_sent_bytes_total";
+        /// Bytes of large replies that went from a server to a client without a copy.
+        Counter reply_bytes_spliced: "codis_client_spliced_bytes_total";
         /// Bytes waiting to be sent to clients.
         Gauge client_output_bytes: "codis_client_output_bytes";
         /// Protocol errors made by clients.
@@ -271,6 +273,8 @@ pub struct ShardStats {
     pub big_keys: Vec<BigKey>,
     /// The clients with the most traffic.
     pub busy_clients: Vec<BusyClient>,
+    /// The requests for each slot in 1,000 seconds, from samples. Empty without samples.
+    pub slot_loads: Vec<u64>,
 }
 
 /// How long a master has been silent, as one shard sees it.
@@ -284,6 +288,8 @@ pub struct MasterSilence {
     pub unheard_us: u64,
     /// The shard has a request in flight that can take this long.
     pub is_busy: bool,
+    /// The shard has a connection to it that is ready.
+    pub is_connected: bool,
 }
 
 #[cfg(test)]

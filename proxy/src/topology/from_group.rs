@@ -3,7 +3,7 @@
 //! The group checks everything that it accepts. Whatever is refused here comes from a bug or from
 //! corrupted bytes, and would make the proxy send requests to the wrong servers.
 
-use super::{Address, Group, GroupIndex, Slot, SlotState, Topology, WriteAcks};
+use super::{Address, Group, GroupIndex, Rules, Slot, SlotState, Topology, WriteAcks};
 use crate::address::check_server;
 use crate::slots::SLOT_COUNT;
 use codis_conventions::identity::GROUP_ID_MAX;
@@ -83,6 +83,11 @@ pub fn from_group(topology: &pb::Topology, datacenter: &str) -> Result<Topology,
         groups: named.iter().map(|group| read_group(group, datacenter)).collect(),
         placement: Arc::new(Placement::of(&topology.placement).map_err(NotATopology::Placement)?),
         is_v1: topology.moves.is_some(),
+        rules: topology.rules.map_or_else(Rules::default, |rules| Rules {
+            script_keys: rules.script_keys(),
+            manual_failover: rules.manual_failover,
+            maint_notifications: rules.maint_notifications,
+        }),
     })
 }
 

@@ -7,8 +7,8 @@ use codis_service::hex::hex;
 use sha2::{Digest, Sha256};
 
 /// Commands that the proxy itself sends on a connection of such a user. Scripts cannot misuse them:
-/// except for PING and EXISTS, they are not allowed in scripts.
-const ALWAYS: [&str; 9] = [
+/// except for PING, EXISTS and COMMAND GETKEYS, they are not allowed in scripts.
+const ALWAYS: [&str; 10] = [
     "+multi",
     "+exec",
     "+discard",
@@ -16,6 +16,7 @@ const ALWAYS: [&str; 9] = [
     "+unwatch",
     "+client",
     "+script|load",
+    "+command|getkeys",
     "+ping",
     "+exists",
 ];

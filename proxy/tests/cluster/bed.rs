@@ -47,8 +47,12 @@ impl Bed {
     /// Like [`Bed::start`], with this password for all processes.
     pub fn start_with_password(members: usize, password: &'static str) -> Self {
         let founders = MemberOptions::founders(&meta(), members);
-        let mut cluster =
-            Cluster::start(founders, &beside(Path::new(PROXY), "codis-admin"), password);
+        Self::start_with(founders, &beside(Path::new(PROXY), "codis-admin"), password)
+    }
+
+    /// The same with these members, and with this program as codis-admin.
+    pub fn start_with(founders: Vec<MemberOptions>, admin: &Path, password: &'static str) -> Self {
+        let mut cluster = Cluster::start(founders, admin, password);
         // On a machine that is busy with other tests, a proxy may be slow, and would be fenced off;
         // see `impatient`.
         cluster.admin.run("config set barrier_deadline 1m");

@@ -4,7 +4,9 @@ use crate::bed::{Bed, info, key_of};
 use crate::dataset::{assert_same, fill, snapshot};
 use crate::moves::{MOVED, count_moved, has_all};
 use codis_testbed::{Client, Redis, RedisOptions, Relay, Value, eventually};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
 
 /// The place of a group's master, and that of its replica, once the replica follows.
 fn roles(servers: &[Redis; 2]) -> [usize; 2] {
@@ -151,11 +153,73 @@ fn an_address_that_leads_to_the_server_of_another_group_is_not_used() {
     assert_eq!(replica.client().call(&["GET", &key]), Value::bulk("more"));
     assert_eq!(stranger.client().call(&["GET", &key]), Value::NullBulk, "it was written there");
     // It is not taken for the old master of group 3, which would now become a replica.
-    std::thread::sleep(std::time::Duration::from_secs(2));
+    std::thread::sleep(Duration::from_secs(2));
     assert_eq!(info(stranger, "role"), "master");
     assert_eq!(client.call(&["GET", &elsewhere]), Value::bulk("kept"));
     let status = bed.admin.run("status");
     assert!(status.contains("lead to one server"), "{status}");
+}
+
+#[test]
+fn a_master_that_shuts_down_is_replaced_while_it_waits_and_no_read_fails() {
+    let bed = Bed::start(1);
+    let ([master, replica], hung) = (&bed.servers[0], Redis::start());
+    // Servers before Redis 7.0 exit at once.
+    if master.client().run("CONFIG SET shutdown-timeout 3600").error().is_some() {
+        return;
+    }
+    assert_eq!(master.client().run("CONFIG SET repl-diskless-sync-delay 0"), Value::ok());
+    for address in [replica.address(), hung.address()] {
+        bed.admin.run(&format!("group add --gid 1 --addr {address}"));
+        bed.admin.run(&format!("group sync --addr {address} --confirm"));
+    }
+    // So that only the shutdown can explain a failover.
+    bed.admin.run("config set failover_after=1h");
+    bed.admin.run("group write-acks --gid 1 --replicas 1");
+    let (key, stop) = (key_of(0), AtomicBool::new(false));
+    let (acknowledged, reads) = (AtomicI64::new(0), AtomicI64::new(0));
+    let until = |what: &str, count: &AtomicI64| {
+        let before = count.load(SeqCst);
+        eventually(what, || count.load(SeqCst) > before + 10);
+    };
+    let run = |place: usize, mut client: Client| {
+        while !stop.load(SeqCst) {
+            let reply = client.call(&[["INCR", "GET"][place % 2], &key]);
+            match (place % 2, reply) {
+                (0, Value::Integer(count)) => drop(acknowledged.fetch_max(count, SeqCst)),
+                (0, _) => {}
+                (_, reply) => {
+                    assert_eq!(reply.error(), None);
+                    reads.fetch_add(1, SeqCst);
+                }
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    };
+    let clients = [0, 0, 1, 1].map(|proxy| bed.proxies[proxy].client());
+    std::thread::scope(|scope| {
+        for (place, client) in clients.into_iter().enumerate() {
+            scope.spawn(move || run(place, client));
+        }
+        let replaced = catch_unwind(AssertUnwindSafe(|| {
+            until("clients write", &acknowledged);
+            hung.process().freeze();
+            until("one replica lags", &acknowledged);
+            master.process().terminate();
+            eventually("the other takes over", || info(replica, "role") == "master");
+            let offset = |server, field| info(server, field).parse::<u64>().expect("a number");
+            let left = offset(replica, "second_repl_offset") - 1;
+            assert_eq!(left, offset(master, "master_repl_offset"), "it has every write");
+            // Neither of the other servers can confirm a write now.
+            bed.admin.run("group write-acks --gid 1 --replicas 0");
+            until("clients write again", &acknowledged);
+            until("clients read again", &reads);
+        }));
+        stop.store(true, SeqCst);
+        replaced.unwrap_or_else(|panic| resume_unwind(panic));
+    });
+    assert_eq!(master.client().run("SHUTDOWN ABORT"), Value::ok(), "it still waits");
+    eventually("it follows", || info(master, "master_link_status") == "up");
 }
 
 #[test]

@@ -11,6 +11,7 @@
 
 #[path = "../shared/authority.rs"]
 mod authority;
+mod backups;
 mod bed;
 mod changes;
 mod codis;
@@ -20,7 +21,9 @@ mod encrypted;
 mod failovers;
 mod imports;
 mod members;
+mod modes;
 mod moves;
+mod notifications;
 mod old_copies;
 mod placement;
 mod promotion;
@@ -29,7 +32,10 @@ mod pubsub;
 mod refusals;
 mod release;
 mod room;
+mod scripts;
 mod sentinels;
+mod server_settings;
+mod shapes;
 mod tracking;
 mod waits;
 mod write_acks;

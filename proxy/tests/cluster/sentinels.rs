@@ -145,3 +145,15 @@ fn the_group_follows_its_sentinels_and_they_follow_its_operator() {
     });
     assert_eq!(old.client().call(&["GET", &key]), Value::bulk("after"));
 }
+
+#[test]
+fn fewer_sentinels_than_their_quorum_are_a_problem() {
+    let (bed, sentinels) = (Bed::start(1), Sentinels::start());
+    let add = format!("sentinel add --addr 127.0.0.1:{}", sentinels.ports[0]);
+    eventually("it is a sentinel", || bed.admin.try_run(&add).code == Some(0));
+    let is_reported = || bed.admin.run("status").contains("2 sentinels must agree, but 1 answer");
+    eventually("status says that nothing is replaced", is_reported);
+    assert_eq!(bed.admin.try_run("status --check").code, Some(1));
+    bed.admin.run("config set sentinel_quorum=1");
+    eventually("one sentinel is enough", || !is_reported());
+}

@@ -142,9 +142,9 @@ fn command_without_a_name_gives_every_supported_command() {
 #[test]
 fn command_info_shows_an_unsupported_command_as_unknown() {
     assert_eq!(answer(&["COMMAND", "INFO", "replicaof", "nosuch"]), b"*2\r\n$-1\r\n$-1\r\n");
-    assert_eq!(answer(&["COMMAND", "DOCS", "cluster", "failover", "nosuch"]), b"*0\r\n");
+    assert_eq!(answer(&["COMMAND", "DOCS", "sync", "failover", "nosuch"]), b"*0\r\n");
     let list = listed(&parsed(&answer(&["COMMAND", "LIST"])));
-    for name in ["shutdown", "cluster", "cluster|help", "failover"] {
+    for name in ["shutdown", "cluster|meet", "sync", "failover"] {
         assert!(!list.contains(name), "{name}");
     }
     for name in ["get", "client", "client|help", "client|setinfo", "slotshashkey", "object|freq"] {

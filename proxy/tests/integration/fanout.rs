@@ -28,7 +28,7 @@ fn scan(client: &mut Client, options: &str) -> Vec<String> {
         let [next, page] = reply.items() else { panic!("SCAN {cursor}: {reply:?}") };
         keys.extend(page.items().iter().map(Value::text));
         cursor = next.text();
-        assert!(cursor.parse::<i64>().is_ok_and(|cursor| cursor >= 0), "{cursor}");
+        assert!(cursor.parse::<u64>().is_ok_and(|cursor| cursor < 1 << 53), "{cursor}");
         if cursor == "0" {
             return keys;
         }
@@ -77,6 +77,19 @@ fn scan_returns_every_key_of_every_server_once_redis_too() {
 }
 
 #[test]
+fn one_call_of_scan_returns_all_keys_if_count_is_larger() {
+    let cluster = Cluster::start();
+    let mut client = cluster.client();
+    let names = fill(&mut client, 8);
+    reserve(&cluster);
+    for (line, count) in [("SCAN 0 COUNT 20", names.len()), ("SCAN 0 COUNT 20 MATCH 1:*", 1)] {
+        let reply = client.run(line);
+        let [next, keys] = reply.items() else { panic!("{line}: {reply:?}") };
+        assert_eq!((next.text().as_str(), keys.items().len()), ("0", count), "{line}");
+    }
+}
+
+#[test]
 fn a_cursor_is_valid_in_another_session_and_on_another_shard_redis_too() {
     let cluster = Cluster::with(|options| options.shards(2));
     let names = fill(&mut cluster.client(), 300);
@@ -100,6 +113,11 @@ fn wrong_arguments_are_refused_as_redis_does_redis_too() {
         "SCAN",
         "SCAN x",
         "SCAN -1x",
+        "SCAN \"\"",
+        "SCAN +0",
+        "SCAN -0",
+        "SCAN +",
+        "SCAN \" 0\"",
         "SCAN 0 COUNT",
         "SCAN 0 COUNT x",
         "SCAN 0 COUNT 0",

@@ -194,6 +194,10 @@ fn keyspace_notifications_come_from_every_master_except_for_reserved_keys() {
         assert_eq!(client.read(), words(&["message", "__keyevent@0__:set", &key]));
         let channel = format!("__keyspace@0__:{key}");
         assert_eq!(by_key.read(), words(&["pmessage", "__keyspace@0__:*", &channel, "set"]));
+        // A server that does not own the key is not heard, but a client that publishes is.
+        cluster.backends[1 - index].client().call(&["SET", &key, "a copy"]);
+        writer.call(&["PUBLISH", &channel, "by hand"]);
+        assert_eq!(by_key.read(), words(&["pmessage", "__keyspace@0__:*", &channel, "by hand"]));
     }
 }
 

@@ -308,6 +308,37 @@ fn client_pause_stops_the_clients_of_all_shards_until_it_is_over_or_ended() {
     assert_eq!(client.run("GET {a}"), Value::bulk("1"), "it ends by itself");
 }
 
+#[test]
+fn a_pause_of_writes_lets_scripts_without_writes_run_and_counts_the_others_as_blocked_redis_too() {
+    let cluster = Cluster::with(|options| options.shards(2));
+    let (mut operator, mut reader) = (cluster.client(), cluster.client());
+    let reads = "#!lua flags=allow-stale,no-writes\nreturn 1";
+    let others = ["#!lua\nreturn 1 -- flags=no-writes", "return 1"];
+    let library = "#!lua name=l\nlocal f = function() return 1 end redis.register_function('w', f) \
+                   redis.register_function{function_name='Read', callback=f, flags={'no-writes'}}";
+    assert_eq!(operator.call(&["FUNCTION", "LOAD", library]).text(), "l");
+    let [known, writes] = [reads, others[0]].map(|it| reader.call(&["SCRIPT", "LOAD", it]).text());
+    assert_eq!(operator.run("CLIENT PAUSE 100000 WRITE"), Value::ok());
+    let waiting = [["EVAL", others[0]], ["EVAL", others[1]], ["EVALSHA", &writes], ["FCALL", "w"]];
+    let mut waiting = waiting.map(|[command, script]| {
+        let mut client = cluster.client();
+        client.send(encode(&[command, script, "1", "k"]));
+        client
+    });
+    for [command, script] in [["EVAL", reads], ["EVALSHA", &known], ["FCALL", "rEAD"]] {
+        assert_eq!(reader.call(&[command, script, "1", "k"]), Value::Integer(1), "{command}");
+        reader.run("MULTI");
+        reader.call(&[command, script, "1", "k"]);
+        assert_eq!(reader.run("EXEC"), Value::Array(vec![Value::Integer(1)]), "{command}");
+    }
+    eventually("four clients are blocked", || {
+        operator.run("INFO clients").text().contains("blocked_clients:4\r\n")
+    });
+    assert_eq!(operator.run("CLIENT LIST").text().matches(" flags=b ").count(), 4);
+    assert_eq!(operator.run("CLIENT UNPAUSE"), Value::ok());
+    waiting.iter_mut().for_each(|client| assert_eq!(client.read(), Value::Integer(1)));
+}
+
 /// How often the key was accessed, as counted by a server with exact counters.
 fn uses(client: &mut codis_testbed::Client, key: &str) -> i64 {
     client.call(&["OBJECT", "FREQ", key]).integer()

@@ -114,6 +114,28 @@ fn redis_cli_speaks_tls_to_the_proxy() {
 }
 
 #[test]
+fn the_ports_for_cluster_mode_and_sentinel_mode_use_tls_after_a_load_balancers_header() {
+    let (cluster, sentinel) = (free_port(), free_port());
+    let settings = format!(
+        "proxy_cluster_addr = \"127.0.0.1:{cluster}\"\nproxy_cluster_tls = true\n\
+         proxy_sentinel_addr = \"127.0.0.1:{sentinel}\"\nproxy_sentinel_tls = true\n\
+         proxy_protocol_from = [\"127.0.0.1\"]"
+    );
+    let secured = Secured::start(&settings, "");
+    let ask = |port: u16, request: &[&str]| {
+        let mut client = Encrypted::connect(port, &secured.authority, None).0;
+        client.sock.write_all(b"PROXY TCP4 192.0.2.9 192.0.2.1 5000 1\r\n").expect("it is sent");
+        client.write_all(&[encode(request), encode(&["QUIT"])].concat()).expect("it is sent");
+        let mut replies = String::new();
+        client.read_to_string(&mut replies).expect("it is answered");
+        replies
+    };
+    assert!(ask(secured.port, &["CLIENT", "INFO"]).contains(" addr=192.0.2.9:5000 "));
+    assert!(ask(cluster, &["CLUSTER", "SHARDS"]).contains(&format!("tls-port\r\n:{cluster}\r\n")));
+    assert!(ask(sentinel, &["SENTINEL", "MASTERS"]).contains(&format!("\n{}\r", secured.port)));
+}
+
+#[test]
 fn requests_and_replies_of_any_size_pass_through_encrypted_connections_in_order() {
     let secured = Secured::start("", "");
     let mut client = secured.connect(None);

@@ -404,3 +404,23 @@ fn a_resp2_client_gets_invalidations_on_its_redirect_connection_redis_too() {
     let refusal = reader.run("CLIENT TRACKING ON REDIRECT 999999999");
     assert!(refusal.error().is_some_and(|text| text.contains("does not exist")), "{refusal:?}");
 }
+
+#[test]
+fn another_prefix_for_the_same_redirect_connection_invalidates_nothing_redis_too() {
+    let cluster = Cluster::with(|options| options.shards(2));
+    let (mut reader, mut listener, mut other) =
+        (cluster.client(), cluster.client(), cluster.client());
+    let id = listener.run("CLIENT ID").integer();
+    assert!(listener.run("SUBSCRIBE __redis__:invalidate").error().is_none());
+    let prefixes = ["a", "b", "c"];
+    for (last, added) in prefixes.iter().enumerate() {
+        let line = format!("CLIENT TRACKING on BCAST REDIRECT {id} PREFIX {added}:");
+        assert_eq!(reader.run(&line), Value::ok());
+        for (prefix, server) in prefixes[..=last].iter().rev().flat_map(|it| [(it, 0), (it, 1)]) {
+            other.run(&format!("SET {} 1", cluster.key_on(server, "untracked")));
+            let key = cluster.key_on(server, prefix);
+            other.run(&format!("SET {key} 1"));
+            assert_eq!(listener.read().items()[2], Value::Array(vec![Value::bulk(&key)]), "{line}");
+        }
+    }
+}

@@ -5,7 +5,8 @@ use crate::report::list;
 use serde_json::Value as Json;
 use std::process::Command;
 
-const PROGRAMS: [&str; 4] = ["codis-admin", "codis-loadtest", "codis-meta", "codis-proxy"];
+const PROGRAMS: [&str; 6] =
+    ["codis-admin", "codis-dashboard", "codis-fe", "codis-loadtest", "codis-meta", "codis-proxy"];
 /// The packages in the documented command `cargo install --git URL ...`.
 const INSTALLED: [&str; 3] = ["codis-proxy", "codis-meta", "codis-loadtest"];
 
@@ -22,7 +23,7 @@ fn packages() -> Vec<Json> {
 }
 
 #[test]
-fn cargo_install_of_three_packages_installs_exactly_the_four_programs() {
+fn cargo_install_of_three_packages_installs_exactly_the_programs() {
     let mut packages = packages();
     packages.retain(|package| INSTALLED.iter().any(|name| package["name"] == *name));
     let targets = packages.iter().flat_map(|package| list(&package["targets"]));
@@ -46,6 +47,8 @@ fn every_program_shows_its_version_and_its_commit() {
     let (version, commit) = (env!("CARGO_PKG_VERSION"), codis_service::release::COMMIT);
     for name in PROGRAMS {
         let shown = output(Command::new(program(name)).arg("--version"));
+        // This is another name of the same program.
+        let name = name.replace("codis-dashboard", "codis-meta");
         assert_eq!(shown, format!("{name} {version} ({commit})\n"));
     }
 }

@@ -3,7 +3,7 @@
 use codis_bench::Programs;
 use codis_proto::admin::v1 as pb;
 use codis_proto::admin::v1::admin_client::AdminClient;
-use codis_testbed::{Cluster, Member, Redis};
+use codis_testbed::{Admin, Cluster, Member, Redis};
 use std::time::Duration;
 use tonic::transport::Channel;
 
@@ -28,15 +28,24 @@ pub(crate) struct Used {
 }
 
 impl Group {
-    /// Starts the members, waits for a leader, and creates group 1. A single member stays empty.
-    pub(crate) async fn start(programs: &Programs, count: usize) -> Self {
+    /// Starts the members, and waits for a leader.
+    pub(crate) async fn empty(programs: &Programs, count: usize) -> Self {
         let mut group =
             Self { cluster: programs.cluster(count), leader: 0, master: Redis::start() };
         group.until_led().await;
-        if count > 1 {
-            group.cluster.add_group(1, &[group.master.address()], None);
-        }
         group
+    }
+
+    /// The same, and creates group 1.
+    pub(crate) async fn start(programs: &Programs, count: usize) -> Self {
+        let group = Self::empty(programs, count).await;
+        group.cluster.add_group(1, &[group.master.address()], None);
+        group
+    }
+
+    /// The operator's tool.
+    pub(crate) fn admin(&self) -> &Admin {
+        &self.cluster.admin
     }
 
     /// Starts proxies with two shards each that follow the group.

@@ -19,13 +19,13 @@ const SLOTS: u32 = 1024;
 /// Starts a member with the large state and all slots on the move, prints its address, and keeps it
 /// running until the standard input ends. So other programs can measure it.
 pub(crate) async fn hold(programs: &Programs) {
-    let group = Group::start(programs, 1).await;
+    let group = Group::empty(programs, 1).await;
     restore(&group, &large(true)).await;
     println!("{}", group.leader_address());
     let _ = tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new())).await;
 }
 
-async fn restore(group: &Group, state: &State) {
+pub(crate) async fn restore(group: &Group, state: &State) {
     let backup = Backup {
         product: PRODUCT.to_owned(),
         cluster: state.data().cluster,
@@ -45,7 +45,7 @@ pub(crate) async fn measure(programs: &Programs) {
     println!("| | |\n|---|--:|");
     println!("| snapshot, bytes | {} |", state.snapshot().len());
 
-    let mut group = Group::start(programs, 1).await;
+    let mut group = Group::empty(programs, 1).await;
     let began = Instant::now();
     restore(&group, &state).await;
     println!("| restoring it into a new group, ms | {} |", elapsed_ms(began));
@@ -69,12 +69,7 @@ fn elapsed_ms(began: Instant) -> String {
 
 /// The state, with every slot about to move if `moving`.
 fn large(moving: bool) -> State {
-    let mut state = State::new();
-    let mut changes = vec![Change::ProductCreate(meta::ProductCreate {
-        name: PRODUCT.into(),
-        cluster: 1,
-        ..Default::default()
-    })];
+    let mut changes = Vec::new();
     for group in 1..=GROUPS {
         changes.push(Change::GroupCreate(meta::GroupCreate { group }));
         for server in 1..=SERVERS_A_GROUP {
@@ -118,7 +113,14 @@ fn large(moving: bool) -> State {
             ..meta::ProxyRegister::default()
         }));
     }
-    for (index, change) in (1..).zip(changes) {
+    state_after(changes)
+}
+
+/// The state of a new product after these changes.
+pub(crate) fn state_after(changes: Vec<Change>) -> State {
+    let mut state = State::new();
+    let product = meta::ProductCreate { name: PRODUCT.into(), cluster: 1, ..Default::default() };
+    for (index, change) in (1..).zip([Change::ProductCreate(product)].into_iter().chain(changes)) {
         let command =
             meta::Command { version: VERSION, change: Some(change), ..meta::Command::default() };
         let outcome = state.apply_command(index, &command);

@@ -1,10 +1,11 @@
 //! Measures the metadata group: how long a change takes to reach every shard, how many changes per
-//! second are possible, what 1,000 proxies cost the leader, the size of a large state, and the
-//! restart time of a member. Prints Markdown.
+//! second are possible, what 1,000 proxies cost the leader, the size of a large state, the
+//! restart time of a member, and what many servers cost an idle leader. Prints Markdown.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
 
 mod calls;
 mod group;
+mod idle;
 mod large;
 mod streams;
 
@@ -26,12 +27,18 @@ struct Options {
     /// Number of clients that make changes in parallel
     #[arg(long, default_value_t = 32)]
     clients: usize,
-    /// Duration of the parallel changes in seconds
+    /// Duration of the parallel changes, and of each measurement of an idle leader, in seconds
     #[arg(long, default_value_t = 10)]
     seconds: u64,
     /// Number of proxy streams on one leader
     #[arg(long, default_value_t = 1000)]
     streams: usize,
+    /// Numbers of groups for an idle leader; each group has two real servers
+    #[arg(long, value_delimiter = ',', default_value = "64,250,500")]
+    groups: Vec<usize>,
+    /// Measure only the idle leader
+    #[arg(long)]
+    idle: bool,
     /// Measure nothing: start a member with 500 groups and 1,000 proxies, print its address, and
     /// wait until the standard input ends
     #[arg(long)]
@@ -50,9 +57,13 @@ fn main() {
     }
     println!("# The metadata group\n\n{}.\n", describe_machine(&[]));
     runtime.block_on(async {
-        reach_of_changes(&options).await;
-        cost_of_streams(&options).await;
-        large::measure(&options.programs).await;
+        if !options.idle {
+            reach_of_changes(&options).await;
+            cost_of_streams(&options).await;
+            large::measure(&options.programs).await;
+        }
+        let duration = Duration::from_secs(options.seconds);
+        idle::measure(&options.programs, &options.groups, duration).await;
     });
 }
 

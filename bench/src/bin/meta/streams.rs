@@ -118,7 +118,7 @@ async fn follow(
             Some(FromMember::Change(change)) => {
                 link::TopologyChange::decode(change).expect("it is a change").epoch
             }
-            Some(FromMember::Welcome(_) | FromMember::Order(_)) => continue,
+            Some(_) => continue,
             None => return,
         };
         send(FromProxy::Ack(link::Ack { epoch }));

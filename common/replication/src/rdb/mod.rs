@@ -8,13 +8,16 @@
 //! - `kind` describes the structure of each type of value.
 //! - `walk` uses that to find the end of a value.
 //! - `templates` turns hashes that refer to a template into ordinary ones.
+//! - `copy` makes a copy of a file without some of its keys, and `writer` makes a new file.
 
+mod copy;
 mod error;
 mod kind;
 pub(crate) mod parts;
 pub(crate) mod templates;
 pub(crate) mod text;
 mod walk;
+mod writer;
 
 #[cfg(test)]
 mod tests;
@@ -23,7 +26,9 @@ pub use error::RdbError;
 pub use kind::{
     Flavour, Kind, ModuleName, Release, SHARED_VERSION_MAX, VALKEY_VERSION_MIN, Vendor,
 };
+pub use writer::RdbWriter;
 
+use copy::Copied;
 use crc_fast::{CrcAlgorithm, Digest};
 use parts::{Parts, SHORT};
 use std::ops::Range;
@@ -126,7 +131,7 @@ enum Found {
 }
 
 /// The attributes of a key, which come before it.
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Default, Clone, Copy, PartialEq)]
 struct Attributes {
     expires_at_ms: Option<u64>,
     idle_s: Option<u64>,
@@ -166,6 +171,7 @@ pub struct RdbReader {
     release: Option<String>,
     /// Whether `name` is that of a key.
     has_key: bool,
+    copy: Option<Box<Copied>>,
 }
 
 impl Default for RdbReader {
@@ -195,6 +201,7 @@ impl RdbReader {
             templates: Templates::default(),
             release: None,
             has_key: false,
+            copy: None,
         }
     }
 
@@ -258,7 +265,12 @@ impl RdbReader {
     )]
     pub fn next(&mut self) -> Result<Option<Event<'_>>, RdbError> {
         let found = loop {
-            match self.find()? {
+            let (from, state) = (self.at, self.state);
+            let found = self.find()?;
+            if self.copy.is_some() {
+                self.copy_step(from, state, found.as_ref());
+            }
+            match found {
                 Some(Found::Nothing) => {}
                 Some(found) => break found,
                 None => return Ok(None),

@@ -64,13 +64,12 @@ pub fn entries(config: &dyn Table) -> Vec<(String, String)> {
 }
 
 /// The `config` object of Codis's pages: sizes and times as text, ignored keys with their given
-/// values, a section as an object. Secrets are left out. The exception is ignored secrets: they are
-/// shown as empty text, because Codis's pages have them.
+/// values, a section as an object. Secrets are left out.
 #[must_use]
 pub fn to_json(config: &dyn Table) -> Value {
     let mut object = Map::new();
     for (key, setting) in config.rows() {
-        if !setting.is_secret() || key.is_ignored() {
+        if !setting.is_secret() {
             object.insert(key.name.to_owned(), json(setting.written()));
         }
     }

@@ -38,7 +38,8 @@ def count(make):
 
 
 faulthandler.dump_traceback_later(50, exit=True)
-for name in (f"lock {uuid.uuid4().hex}" for _ in range(3)):
+# The length of a name decides how far apart the slots of its two keys are.
+for name in (f"lock {uuid.uuid4().hex[:length]}" for length in (10, 24, 32)):
     count(lambda: client.lock(name, timeout=10))
     lock, other = client.lock(name, timeout=0.3), client.lock(name, timeout=10)
     expect(

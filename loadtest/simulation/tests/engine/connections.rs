@@ -149,7 +149,7 @@ impl World {
         if count > 0 {
             target.quiet_since = self.now;
             let bytes = target.to_proxy.pop(count);
-            self.work(node, None, |engine, _| engine.on_backend_bytes(backend, &bytes));
+            self.receive(node, User::Backend(backend), &bytes);
             self.wake_server_answering(conn);
         }
         if self.conns[conn].to_proxy.len() > 0 {

@@ -1,10 +1,11 @@
 //! The driver model: the functions of the sockets and the shard for an engine. The part for server
 //! connections is in [`crate::connections`].
 
+use crate::client::Client;
 use crate::ledger::Checked;
 use crate::plan::Bug;
 use crate::world::{Event, Question, World};
-use codis_proxy::drive::Drive;
+use codis_proxy::drive::{Drive, receive_directly};
 use codis_proxy::engine::Engine;
 use codis_proxy::ids::{BackendId, SessionId};
 use codis_proxy::net::Token;
@@ -154,6 +155,36 @@ impl World {
         }
     }
 
+    /// Gives received bytes to an engine. Half of the cut streams are read directly. A client then
+    /// takes any part of the bytes that are passed to it.
+    pub(crate) fn receive(&mut self, node: usize, user: User, bytes: &[u8]) {
+        if !self.plan.cut || (self.plan.seed / 3).is_multiple_of(2) {
+            self.work(node, user.session(), |engine, _| match user {
+                User::Session(session) => engine.on_client_bytes(session, bytes),
+                User::Backend(backend) => engine.on_backend_bytes(backend, bytes),
+            });
+            return;
+        }
+        let room = |client: &Client| match client.closing || client.reset {
+            true => 0,
+            false => client.from_proxy.room(),
+        };
+        let mut rooms: Vec<usize> = self.clients.iter().map(room).collect();
+        let (mut rng, mut passed) = (self.rng.fork(), Vec::new());
+        let send = |to: Token, bytes: &[u8]| {
+            let client = (to - CLIENTS) as usize;
+            let most = bytes.len().min(rooms[client]);
+            let count = if rng.bool() { most } else { rng.usize(..=most) };
+            rooms[client] -= count;
+            passed.push((client, bytes[..count].to_vec()));
+            count
+        };
+        self.work(node, user.session(), |engine, all| {
+            receive_directly((engine, all), user, bytes, send);
+        });
+        passed.into_iter().for_each(|(client, bytes)| self.reach_client(client, &bytes));
+    }
+
     // Clients.
 
     pub(crate) fn wake_client_reading(&mut self, client: usize) {
@@ -188,7 +219,7 @@ impl World {
         let count = self.chunk(if self.plan.cut { waiting.min(READ_BYTES_MAX) } else { waiting });
         if count > 0 {
             let bytes = self.clients[client].to_proxy.pop(count);
-            self.work(node, Some(session), |engine, _| engine.on_client_bytes(session, &bytes));
+            self.receive(node, User::Session(session), &bytes);
             self.wake_writer(client);
         }
         let target = &mut self.clients[client];
@@ -297,7 +328,11 @@ impl World {
         if self.plan.bug == Bug::WrongClient && self.rng.u8(..4) == 0 {
             to = (client + 1) % self.clients.len();
         }
-        self.clients[to].from_proxy.push(&bytes);
+        self.reach_client(to, &bytes);
+    }
+
+    fn reach_client(&mut self, to: usize, bytes: &[u8]) {
+        self.clients[to].from_proxy.push(bytes);
         if !self.clients[to].hearing && !self.clients[to].closed {
             self.clients[to].hearing = true;
             self.soon(self.plan.delay_us, Event::ClientReads(to));

@@ -55,9 +55,13 @@ fn run_all(test: &str, default: u64, one: impl Fn(u64) -> Result<usize, String> 
 
 #[test]
 fn every_request_has_exactly_one_answer_whatever_fails() {
-    run_all("every_request_has_exactly_one_answer_whatever_fails", SEEDS.all, |seed| {
-        checked(seed, Mode::Chaos, Bug::None).map(|outcome| outcome.replies)
+    let test = "every_request_has_exactly_one_answer_whatever_fails";
+    let (count, [replies, spliced]) = SEEDS.run(test, SEEDS.all, |seed| {
+        let outcome = checked(seed, Mode::Chaos, Bug::None)?;
+        Ok([outcome.replies as u64, outcome.spliced])
     });
+    println!("{count} seeds, {replies} replies checked, {spliced} bytes spliced");
+    assert!(count < 100 || spliced > 0, "no reply was passed on unread");
 }
 
 #[test]

@@ -77,6 +77,7 @@ impl Operator {
             groups,
             placement: Arc::default(),
             is_v1: false,
+            rules: Default::default(),
         })
     }
 

@@ -270,6 +270,8 @@ impl Plan {
             settings.product_auth = "product".into();
         }
         settings.databases = 16;
+        // With a small limit, ordinary values take the paths of large ones.
+        settings.large_bytes = [4, 24, settings.large_bytes][seed as usize % 3];
         settings.session_requests_max = [1, 2, 7, 100, 10_000][rng.usize(..5)];
         settings.config.backend_max_pipeline = [1, 2, 9, 1000][rng.usize(..4)];
         settings.backend_output_bytes_max = [100, 5_000, 1 << 20][rng.usize(..3)];

@@ -222,6 +222,7 @@ impl World {
             slots: (0..SLOT_COUNT).map(initial).collect(),
             placement: Arc::default(),
             is_v1: false,
+            rules: Default::default(),
         };
         let mut world = Self {
             rng: fastrand::Rng::with_seed(seed),

@@ -12,8 +12,10 @@ use codis_simulation::data::Value;
 use codis_simulation::reply::{Reply, request};
 use std::collections::BTreeSet;
 
-/// The bits in the proxy's cursor that show that it is not on its first pass over the groups.
-const LATER_PASS: u64 = 0b1111 << 14;
+/// Whether a cursor of the proxy is not on its first pass over the groups. The wide form hides it.
+fn is_later_pass(cursor: u64) -> bool {
+    cursor >> 12 & 0b11 != 0b11 && cursor >> 14 & 0b1111 != 0
+}
 
 /// An iteration over the keys of a database.
 #[derive(Debug, Default)]
@@ -77,7 +79,7 @@ impl World {
         if let Some(key) = strange {
             return self.fail(format!("SCAN tells {}", key.escape_ascii()));
         }
-        let ends_early = self.plan.bug == Bug::OnePass && next & LATER_PASS != 0;
+        let ends_early = self.plan.bug == Bug::OnePass && is_later_pass(next);
         let healed = self.healed;
         let Some(walk) = &mut self.clients[client].walk else { return };
         walk.seen.extend(keys);

@@ -1,7 +1,7 @@
 //! The replication protocol, which moves and imports speak, and the offsets that failovers compare.
 
 use crate::releases::{exhaust_memory, expect, info, is_refused, must, number};
-use codis_testbed::{PATIENCE, Redis, Value, encode, split_words};
+use codis_testbed::{PATIENCE, Redis, Value, encode, eventually, split_words};
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 
@@ -137,5 +137,35 @@ fn publish_advances_the_replication_offset_even_without_free_memory() {
         let before = number(&master, "master_repl_offset");
         must(&mut client, &format!("PUBLISH channel {}", "x".repeat(1000)));
         number(&master, "master_repl_offset") > before + 1000
+    });
+}
+
+/// So the leader can fence such a master by the copy of its fence, and compare offsets.
+#[test]
+fn a_master_that_waits_for_a_replica_before_it_exits_says_so_and_pauses_only_writes() {
+    expect([false, true, true, true], |release| {
+        let master = release.start("");
+        let replica = release.start_replica(&master, "");
+        let (mut client, mut writer) = (master.client(), master.client());
+        // Redis 6.2 lacks the setting, and exits at once.
+        if client.run("CONFIG SET shutdown-timeout 3600").error().is_some() {
+            return false;
+        }
+        let id = must(&mut writer, "CLIENT ID").integer();
+        replica.process().freeze();
+        must(&mut client, "SET key before");
+        master.process().terminate();
+        let shuts_down = || master.client().run("INFO server").text().contains("shutdown_in_milli");
+        eventually("it says so", shuts_down);
+        let offset = number(&master, "master_repl_offset");
+        writer.send(encode(&["SET", "key", "paused"]));
+        eventually("the write hangs", || number(&master, "blocked_clients") == 1);
+        must(&mut client, "ACL SETUSER copy");
+        assert_eq!(must(&mut client, &format!("CLIENT KILL ID {id}")).integer(), 1);
+        assert_eq!(number(&master, "master_repl_offset"), offset);
+        must(&mut client, "SHUTDOWN ABORT");
+        assert!(!shuts_down());
+        must(&mut client, "SET other after");
+        client.run("GET key") == Value::bulk("before")
     });
 }

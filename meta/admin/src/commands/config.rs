@@ -2,6 +2,7 @@
 
 use super::Session;
 use crate::cli::Wait;
+use crate::confirm::{self, Answer};
 use crate::{Failure, output};
 use clap::Subcommand;
 use codis_member::client::Api;
@@ -24,8 +25,36 @@ pub(crate) enum ConfigCommand {
         /// NAME=VALUE, or NAME VALUE for a single setting as in Redis
         #[arg(required = true, value_name = "NAME=VALUE")]
         settings: Vec<String>,
+        /// Do not ask before a change that turns a protection off; without a terminal, nobody is
+        /// asked
+        #[arg(long)]
+        confirm: bool,
         #[command(flatten)]
         wait: Wait,
+    },
+    /// Settings that all Redis servers get, such as notify-keyspace-events
+    #[command(subcommand, after_help = "Example:\n  codis-admin config servers get")]
+    Servers(ServersCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ServersCommand {
+    /// Show the settings that were set here, or by a client's CONFIG SET
+    #[command(after_help = "Example:\n  codis-admin config servers get")]
+    Get,
+    /// Set settings on all servers, also on those that join or restart later
+    #[command(after_help = "Example:\n  codis-admin config servers set notify-keyspace-events=Ex")]
+    Set {
+        /// NAME=VALUE, or NAME VALUE for a single setting as in Redis
+        #[arg(required = true, value_name = "NAME=VALUE")]
+        settings: Vec<String>,
+    },
+    /// Stop setting them; servers keep their present values until they restart
+    #[command(after_help = "Example:\n  codis-admin config servers unset notify-keyspace-events")]
+    Unset {
+        /// Names of settings
+        #[arg(required = true)]
+        names: Vec<String>,
     },
 }
 
@@ -41,8 +70,9 @@ impl Session {
                     output::settings(&settings.settings)
                 })
             }
-            ConfigCommand::Set { settings, wait } => {
+            ConfigCommand::Set { settings, confirm, wait } => {
                 let values = pairs(&settings)?;
+                self.warn_of_settings(&values, confirm).await?;
                 let call = self.change(wait);
                 let request = api::SetSettingsRequest { call, values: values.clone() };
                 let changed = self.client.call(request, Api::set_settings).await?;
@@ -52,7 +82,50 @@ impl Session {
                 });
                 self.changed(&said.collect::<Vec<_>>().join(", "), &changed)
             }
+            ConfigCommand::Servers(command) => self.server_settings(command).await,
         }
+    }
+
+    /// Warns of the protections that these values turn off, and asks if there is a terminal.
+    async fn warn_of_settings(
+        &mut self,
+        values: &BTreeMap<String, String>,
+        given: bool,
+    ) -> Result<(), Failure> {
+        let request = api::SetSettingsRequest { call: None, values: values.clone() };
+        let lost = match self.client.call(request, Api::check_settings).await {
+            // Members of an older release do not check.
+            Err(error) if error.code() == "UNIMPLEMENTED" => return Ok(()),
+            checked => checked?.problems,
+        };
+        lost.iter().for_each(|lost| eprintln!("warning: {}", output::problem(lost)));
+        match !lost.is_empty()
+            && confirm::answer("this turns a protection off", given)? == Answer::No
+        {
+            true => Err(Failure::Said("nothing was changed".to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    async fn server_settings(&mut self, command: ServersCommand) -> Result<(), Failure> {
+        let (values, remove) = match command {
+            ServersCommand::Get => {
+                let all = self.client.call(api::GetSettingsRequest {}, Api::get_settings).await?;
+                let shown = api::Settings { settings: Vec::new(), ..all };
+                return self.output.answer("codis.admin.v1.Settings", &shown, || {
+                    output::server_settings(&shown.servers)
+                });
+            }
+            ServersCommand::Set { settings } => (pairs(&settings)?, Vec::new()),
+            ServersCommand::Unset { names } => (BTreeMap::new(), names),
+        };
+        let set = values.iter().map(|(name, value)| format!("{name} is {value:?} on all servers"));
+        let unset = remove.iter().map(|name| format!("{name} is left to each server"));
+        let said = set.chain(unset).collect::<Vec<_>>().join(", ");
+        let call = self.change(Wait { no_wait: true });
+        let request = api::SetServerSettingsRequest { call, values, remove };
+        let changed = self.client.call(request, Api::set_server_settings).await?;
+        self.changed(&said, &changed)
     }
 }
 
@@ -69,7 +142,8 @@ fn chosen(all: api::Settings, names: &[String]) -> Result<api::Settings, Failure
             ))
         })
     };
-    Ok(api::Settings { settings: names.iter().map(find).collect::<Result<_, _>>()? })
+    let settings = names.iter().map(find).collect::<Result<_, _>>()?;
+    Ok(api::Settings { settings, ..api::Settings::default() })
 }
 
 /// `NAME=VALUE ...`, or `NAME VALUE`.

@@ -88,6 +88,21 @@ pub(crate) enum GroupCommand {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Follow a server to its new address; it keeps its role and its data
+    #[command(
+        after_help = "Example:\n  codis-admin group set-addr --addr 10.0.1.2:6379 --to 10.0.7.2:6379"
+    )]
+    SetAddr {
+        /// The address that its group has
+        #[arg(long, value_parser = codis_service::address::plain)]
+        addr: String,
+        /// The new address
+        #[arg(long, visible_alias = "new-addr", value_name = "ADDR")]
+        #[arg(value_parser = codis_service::address::plain)]
+        to: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Make a replica the master of its group; no acknowledged write is lost
     #[command(
         after_help = "Examples:\n  codis-admin group promote --gid 1 --addr 10.0.1.2:6379\n  \
@@ -220,6 +235,13 @@ impl Session {
                 confirm::ask(&what, consent.confirm)?;
                 let change = meta::ServerRemove { group, address };
                 self.make_by_force(Change::ServerRemove(change), force, wait).await
+            }
+            GroupCommand::SetAddr { addr, to: new_addr, wait } => {
+                let what = format!("{addr} is now at {new_addr}");
+                let request =
+                    api::SetServerAddressRequest { call: self.change(wait), addr, new_addr };
+                let changed = self.client.call(request, Api::set_server_address).await?;
+                self.changed(&what, &changed)
             }
             GroupCommand::Promote { gid, addr, force, wait } => {
                 let addr = as_listed(addr);

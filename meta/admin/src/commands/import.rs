@@ -21,7 +21,7 @@ const SHOW_EVERY: Duration = Duration::from_millis(200);
 const SAY_EVERY: Duration = Duration::from_secs(10);
 
 /// How many differences an import names.
-const NAMED_MAX: usize = 20;
+pub(super) const NAMED_MAX: usize = 20;
 
 /// Which servers, and which of their keys.
 #[derive(Debug, Args)]
@@ -33,11 +33,6 @@ pub(crate) struct Scope {
     /// Copy the keys of one database to another; can be repeated
     #[arg(long, value_name = "FROM=TO", value_parser = databases)]
     pub(crate) db: Vec<(u64, u64)>,
-
-    /// Read the sources' password from this file, for addresses without one. Other users can see
-    /// the command line
-    #[arg(long, value_name = "FILE")]
-    pub(crate) from_auth_file: Option<PathBuf>,
 
     /// The CA that signed the certificates of servers with rediss:// (PEM)
     #[arg(long, value_name = "FILE")]
@@ -83,6 +78,11 @@ pub(crate) struct Import {
     #[arg(long, value_name = "PATH")]
     pub(crate) aof: Option<PathBuf>,
 
+    /// Read the sources' password from this file, for addresses without one. Other users can see
+    /// the command line
+    #[arg(long, value_name = "FILE")]
+    pub(crate) from_auth_file: Option<PathBuf>,
+
     #[command(flatten)]
     pub(crate) scope: Scope,
 
@@ -114,6 +114,11 @@ pub(crate) struct Verify {
     /// A source, as for import; can be repeated
     #[arg(long, value_name = "URL", value_parser = Server::parse, required = true)]
     pub(crate) from: Vec<Server>,
+
+    /// Read the sources' password from this file, for addresses without one. Other users can see
+    /// the command line
+    #[arg(long, value_name = "FILE")]
+    pub(crate) from_auth_file: Option<PathBuf>,
 
     #[command(flatten)]
     pub(crate) scope: Scope,
@@ -154,13 +159,12 @@ impl From<ImportError> for Failure {
 
 impl Session {
     pub(super) async fn import(&mut self, import: Import) -> Result<(), Failure> {
-        let Import { from, rdb, aof, scope, on_conflict, verify, resume, state, spool_dir } =
-            import;
+        let Import { from, rdb, aof, scope, on_conflict, verify, resume, state, .. } = import;
         let settings = Settings {
             proxies: self.proxies(&scope).await?,
             scope: which(&scope)?,
             on_conflict: on_conflict.into(),
-            folder: spool_dir.unwrap_or_else(std::env::temp_dir),
+            folder: import.spool_dir.unwrap_or_else(std::env::temp_dir),
             state,
             resume,
             verify,
@@ -180,7 +184,7 @@ impl Session {
             self.output.said("nothing is missing");
             return Ok(());
         }
-        let sources = found(from, &scope).await?;
+        let sources = found(from, import.from_auth_file.as_deref(), &scope).await?;
         let work = codis_import::import(sources, &settings, progress.clone(), stopped);
         let outcome = self.show(work, &progress, &stop).await?;
         if matches!(outcome, Outcome::Complete | Outcome::Leftovers) {
@@ -212,7 +216,7 @@ impl Session {
 
     /// Shows the progress of an import until it ends. The first Ctrl-C lets it copy the remaining
     /// data; the second one ends it at once.
-    async fn show<T>(
+    pub(super) async fn show<T>(
         &self,
         work: impl Future<Output = Result<T, ImportError>>,
         progress: &Progress,
@@ -259,10 +263,10 @@ impl Session {
     }
 
     pub(super) async fn verify(&mut self, verify: Verify) -> Result<(), Failure> {
-        let Verify { from, scope } = verify;
+        let Verify { from, from_auth_file, scope } = verify;
         let proxies = self.proxies(&scope).await?;
         let keys = which(&scope)?;
-        let sources = found(from, &scope).await?;
+        let sources = found(from, from_auth_file.as_deref(), &scope).await?;
         let compared = Compared::default();
         let mut work = pin!(codis_import::verify(sources, proxies, &keys, &compared));
         let mut tick = tokio::time::interval(SAY_EVERY);
@@ -301,7 +305,7 @@ impl Session {
     }
 
     /// The proxies to write to.
-    async fn proxies(&mut self, scope: &Scope) -> Result<Vec<Server>, Failure> {
+    pub(super) async fn proxies(&mut self, scope: &Scope) -> Result<Vec<Server>, Failure> {
         let mut proxies = scope.to.clone();
         if proxies.is_empty() {
             let known = self.list_proxies().await?;
@@ -347,8 +351,12 @@ impl Stops {
 }
 
 /// The servers that hold the data of the sources.
-async fn found(from: Vec<Server>, scope: &Scope) -> Result<Vec<Server>, Failure> {
-    let named = prepared(from, scope.from_auth_file.as_deref(), scope)?;
+async fn found(
+    from: Vec<Server>,
+    password: Option<&Path>,
+    scope: &Scope,
+) -> Result<Vec<Server>, Failure> {
+    let named = prepared(from, password, scope)?;
     Ok(codis_import::discover(named).await?)
 }
 
@@ -404,13 +412,13 @@ fn logged_in(mut servers: Vec<Server>, file: Option<&Path>) -> Result<Vec<Server
     Ok(servers)
 }
 
-fn which(scope: &Scope) -> Result<codis_import::Scope, Failure> {
+pub(super) fn which(scope: &Scope) -> Result<codis_import::Scope, Failure> {
     let databases = scope.db.iter().copied().collect();
     codis_import::Scope::new(scope.filter.clone(), databases).map_err(Failure::Said)
 }
 
 /// Fails if anything could not be copied.
-fn lacking(progress: &Progress) -> Result<(), Failure> {
+pub(super) fn lacking(progress: &Progress) -> Result<(), Failure> {
     match progress.seen().troubles {
         0 => Ok(()),
         1 => Err(Failure::Said("1 item was not copied; it is listed above".to_owned())),

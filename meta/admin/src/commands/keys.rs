@@ -7,11 +7,12 @@ use codis_member::client::Api;
 use codis_member::load;
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::Stats;
+use std::ffi::OsString;
 
 /// How many keys are listed.
 const KEYS_MAX: usize = 50;
 
-#[derive(Debug, Clone, Copy, Subcommand)]
+#[derive(Debug, Subcommand)]
 pub(crate) enum KeysCommand {
     /// List the keys with the most requests, as the proxies sample them
     #[command(after_help = "Example:\n  codis-admin keys hot")]
@@ -19,10 +20,33 @@ pub(crate) enum KeysCommand {
     /// List the largest keys among those that clients have used in the last minutes
     #[command(after_help = "Example:\n  codis-admin keys big")]
     Big,
+    /// Show the slot, the group and the master of a key
+    #[command(after_help = "Example:\n  codis-admin keys locate user:7")]
+    Locate {
+        /// The key
+        key: OsString,
+        /// Its database
+        #[arg(long, value_name = "N", default_value_t = 0)]
+        db: u32,
+    },
 }
 
 impl Session {
     pub(super) async fn keys(&mut self, command: KeysCommand) -> Result<(), Failure> {
+        match command {
+            KeysCommand::Hot => self.list_keys(true).await,
+            KeysCommand::Big => self.list_keys(false).await,
+            KeysCommand::Locate { key, db: database } => {
+                let request = api::LocateKeyRequest { database, key: key.into_encoded_bytes() };
+                let found = self.client.call(request, Api::locate_key).await?;
+                self.output
+                    .answer("codis.admin.v1.KeyLocation", &found, || output::location(&found))
+            }
+        }
+    }
+
+    /// Lists the hot keys, or else the big ones.
+    async fn list_keys(&mut self, are_hot: bool) -> Result<(), Failure> {
         let request = api::GetStatusRequest { brief: true };
         let status = self.client.call(request, Api::get_status).await?;
         let proxies = status.proxies.unwrap_or_default().proxies;
@@ -30,19 +54,13 @@ impl Session {
         let connected = || proxies.iter().filter(|proxy| proxy.connected);
         let stats = || connected().filter_map(|proxy| proxy.stats.as_ref());
         let mut found = Stats::default();
-        match command {
-            KeysCommand::Hot => {
-                let lists = stats().flat_map(|stats| &stats.hot_keys);
-                found.hot_keys = load::hot_keys(lists, KEYS_MAX);
-            }
-            KeysCommand::Big => {
-                let lists = stats().flat_map(|stats| &stats.big_keys);
-                found.big_keys = load::big_keys(lists, KEYS_MAX);
-            }
+        match are_hot {
+            true => found.hot_keys = load::hot_keys(stats().flat_map(|it| &it.hot_keys), KEYS_MAX),
+            false => found.big_keys = load::big_keys(stats().flat_map(|it| &it.big_keys), KEYS_MAX),
         }
-        self.output.answer("codis.link.v1.Stats", &found, || match command {
-            KeysCommand::Hot => output::hot_keys(&found.hot_keys),
-            KeysCommand::Big => output::big_keys(&found.big_keys),
+        self.output.answer("codis.link.v1.Stats", &found, || match are_hot {
+            true => output::hot_keys(&found.hot_keys),
+            false => output::big_keys(&found.big_keys),
         })
     }
 }

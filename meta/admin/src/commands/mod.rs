@@ -1,5 +1,7 @@
 //! The commands: their arguments, and what they do.
 
+mod adopt;
+mod backup;
 mod config;
 mod group;
 mod import;
@@ -9,10 +11,14 @@ mod moves;
 mod placement;
 mod proxy;
 mod release;
+mod restore;
 mod sentinel;
+mod shape;
 mod slots;
+mod spare;
 mod watch;
 
+pub(crate) use backup::BackupCommand;
 pub(crate) use config::ConfigCommand;
 pub(crate) use group::GroupCommand;
 pub(crate) use import::{Import, Verify};
@@ -21,7 +27,9 @@ pub(crate) use meta::MetaCommand;
 pub(crate) use placement::PlacementCommand;
 pub(crate) use proxy::ProxyCommand;
 pub(crate) use sentinel::SentinelCommand;
+pub(crate) use shape::{Apply, Create, Scale};
 pub(crate) use slots::SlotsCommand;
+pub(crate) use spare::SpareCommand;
 
 use crate::Failure;
 use crate::cli::{Cli, Command, Group, Wait};
@@ -58,11 +66,18 @@ pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
     let mut session = Session { client: connect(cli.group)?, output, timeout };
     match cli.command {
         Command::Status { check } => session.status(check).await,
+        Command::Create(create) => session.create(create).await,
+        Command::Scale(scale) => session.scale(scale).await,
+        Command::Apply(apply) => session.apply(apply).await,
+        Command::Export => session.export_shape().await,
+        Command::Adopt { dashboard, consent } => session.adopt(&dashboard, consent).await,
+        Command::Spare(command) => session.spare(command).await,
         Command::Group(command) => session.group(command).await,
         Command::Slots(command) => session.slots(command).await,
         Command::Placement(command) => session.placement(command).await,
         Command::Sentinel(command) => session.sentinel(command).await,
         Command::Proxy(command) => session.proxy(command).await,
+        Command::Backup(command) => session.data_backup(*command).await,
         Command::Meta(command) => session.meta(command).await,
         Command::Config(command) => session.config(command).await,
         Command::Keys(command) => session.keys(command).await,

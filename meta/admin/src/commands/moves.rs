@@ -1,7 +1,7 @@
 //! Moving slots, and waiting until they have moved.
 
 use super::Session;
-use crate::cli::Consent;
+use crate::cli::{Consent, Wait};
 use crate::confirm::{self, Answer};
 use crate::output::{self, MoveBar};
 use crate::{Failure, output::Progress};
@@ -87,6 +87,8 @@ pub(crate) enum By {
     Bytes,
     /// Keys; scans all keys of every master
     Keys,
+    /// Requests, as the proxies have sampled them in the last minutes
+    Load,
 }
 
 impl From<By> for api::rebalance_request::By {
@@ -95,6 +97,7 @@ impl From<By> for api::rebalance_request::By {
             By::Slots => Self::Slots,
             By::Bytes => Self::Bytes,
             By::Keys => Self::Keys,
+            By::Load => Self::Load,
         }
     }
 }
@@ -208,7 +211,7 @@ impl Session {
         follow: Follow,
     ) -> Result<(), Failure> {
         let by = api::rebalance_request::By::from(by);
-        let request = api::RebalanceRequest { by: by.into(), drain_gid };
+        let request = api::RebalanceRequest { by: by.into(), drain_gid, assign_offline: true };
         let mut plan = self.client.call_for(PLAN_TIME, request, Api::rebalance).await?;
         let mut no_room = Vec::new();
         if !plan.moves.is_empty() {
@@ -222,7 +225,8 @@ impl Session {
             plan = plan.with_notes(parted.map(|details| problem!(PlanBreaksRequests { details })));
             no_room = checked.no_room;
         }
-        let is_run = consent.confirm && !plan.moves.is_empty();
+        let is_empty = plan.moves.is_empty() && plan.assignments.is_empty();
+        let is_run = consent.confirm && !is_empty;
         if self.output.is_for_people() || !is_run {
             self.output
                 .answer("codis.admin.v1.RebalancePlan", &plan, || output::plan(&plan, by))?;
@@ -239,22 +243,40 @@ impl Session {
             let moving = moves.into_iter().filter(|one| [0, one.from].contains(&drain_gid));
             awaited.extend(moving.filter_map(|one| Some((one.slot, one.action?.target))));
         }
-        if plan.moves.is_empty() && !awaited.is_empty() {
+        if is_empty && !awaited.is_empty() {
             return self.follow(awaited).await;
         }
-        if plan.moves.is_empty() || (!self.output.is_for_people() && !is_run) {
+        if is_empty || (!self.output.is_for_people() && !is_run) {
             return Ok(());
         }
         let slots = count(plan.moves.len(), "slot");
         awaited.extend(plan.moves.iter().map(|one| (one.slot, one.to)));
         let request = api::MigrateSlotsRequest { moves: plan.moves, ..Default::default() };
-        match confirm::answer(&format!("this moves {slots}"), consent.confirm)? {
+        let assigned: u32 = plan.assignments.iter().map(|range| range.end - range.beg + 1).sum();
+        let question = match assigned {
+            0 => format!("this moves {slots}"),
+            _ => format!("this assigns {}, and moves {slots}", count(assigned, "offline slot")),
+        };
+        match confirm::answer(&question, consent.confirm)? {
             Answer::Yes => {}
             Answer::No => return Err(Failure::Said("nothing was moved".to_owned())),
             Answer::NobodyToAsk => {
                 self.output.said("nothing was moved: use --confirm to make these moves");
                 return Ok(());
             }
+        }
+        let mut changed = api::Changed::default();
+        for range in plan.assignments {
+            let range =
+                api::AssignSlotsRequest { call: self.change(Wait { no_wait: false }), ..range };
+            let next = self.client.call(range, Api::assign_slots).await?;
+            changed = next.with_notes(changed.problems);
+        }
+        let what = format!("{} assigned", count(assigned, "slot"));
+        if request.moves.is_empty() {
+            return self.changed(&what, &changed);
+        } else if assigned > 0 {
+            self.output.said(&output::changed(&what, &changed));
         }
         self.make_moves(request, &format!("{slots} will move"), follow).await?;
         if follow.wait { self.follow(awaited).await } else { Ok(()) }

@@ -202,7 +202,7 @@ impl Session {
         })
     }
 
-    async fn edit(
+    pub(super) async fn edit(
         &mut self,
         remove: Vec<meta::PlacementRule>,
         add: Vec<meta::PlacementRule>,

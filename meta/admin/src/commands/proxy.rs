@@ -19,6 +19,16 @@ pub(crate) enum ProxyCommand {
     /// List the proxies with their counters
     #[command(after_help = "Example:\n  codis-admin proxy list")]
     List,
+    /// Add a running proxy that was started without --meta
+    ///
+    /// The proxy must have the product's name and password. It remembers the members, so it joins
+    /// again after a restart. A proxy that was started with --meta adds itself.
+    #[command(after_help = "Example:\n  codis-admin proxy add --addr 10.0.0.21:11080")]
+    Add {
+        /// The proxy's admin_addr
+        #[arg(long, value_name = "HOST:PORT")]
+        addr: String,
+    },
     /// Make proxies reload their configuration files
     #[command(after_help = "Example:\n  codis-admin proxy reload --all")]
     Reload {
@@ -71,6 +81,11 @@ impl Session {
                 let proxies = self.list_proxies().await?;
                 self.output
                     .answer("codis.admin.v1.Proxies", &proxies, || output::proxies(&proxies, None))
+            }
+            ProxyCommand::Add { addr } => {
+                let request = api::AddProxyRequest { addr: addr.clone() };
+                let done = self.client.call_for(RESTART_TIME, request, Api::add_proxy).await?;
+                self.done(&format!("the proxy at {addr} is added"), &done)
             }
             ProxyCommand::Reload { which } => {
                 for token in self.which(which).await? {

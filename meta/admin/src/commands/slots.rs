@@ -69,7 +69,8 @@ their keys would be on several groups.")]
         #[command(flatten)]
         follow: Follow,
     },
-    /// Plan the fewest moves that balance the groups, show them, and carry them out
+    /// Plan the fewest moves that balance the groups, show them, and carry them out; offline slots
+    /// are assigned
     #[command(after_help = "Examples:
   codis-admin slots rebalance                          # shows the plan, then asks
   codis-admin slots rebalance --by bytes --confirm --wait

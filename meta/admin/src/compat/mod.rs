@@ -1,6 +1,8 @@
 //! Compatibility with Codis 3.2: recognizes the flags of its codis-admin, and names the command to
 //! use here.
 
+pub(crate) mod topom;
+
 use std::ffi::OsString;
 
 /// Flags of Codis's codis-admin with the command to use here. A command line had several of them,
@@ -26,6 +28,8 @@ const FLAGS: &[(&str, &str)] = &[
          cancel, pause, resume, status",
     ),
     ("--rebalance", "slots rebalance"),
+    ("--create-proxy", "proxy add --addr HOST:PORT"),
+    ("--online-proxy", "proxy add --addr HOST:PORT"),
     ("--list-proxy", "proxy list"),
     ("--proxy-status", "proxy list"),
     ("--remove-proxy", "proxy remove --token T"),
@@ -40,14 +44,6 @@ const FLAGS: &[(&str, &str)] = &[
 
 /// Flags without an equivalent here, and why.
 const GONE: &[(&str, &str)] = &[
-    (
-        "--create-proxy",
-        "proxies register themselves: set meta_addr in its proxy.toml, or start it with --meta",
-    ),
-    (
-        "--online-proxy",
-        "proxies register themselves: set meta_addr in its proxy.toml, or start it with --meta",
-    ),
     ("--reinit-proxy", "proxies apply every change automatically"),
     ("--resync-group", "proxies apply every change automatically"),
     ("--remove-lock", "the metadata group needs no lock, and leaves none behind"),
@@ -60,6 +56,10 @@ const GONE: &[(&str, &str)] = &[
 pub(crate) fn advice(args: impl IntoIterator<Item = OsString>) -> Option<String> {
     let typed: Vec<String> =
         args.into_iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
+    // This command has a --dashboard of its own.
+    if typed.iter().any(|arg| arg == "adopt") {
+        return None;
+    }
     let typed = |flag: &str| {
         typed.iter().any(|arg| {
             arg.strip_prefix(flag).is_some_and(|rest| rest.is_empty() || rest.starts_with('='))
@@ -98,7 +98,9 @@ mod tests {
         let advice = advice_for("--dashboard=127.0.0.1:18080").expect("one");
         assert!(advice.contains("--meta=HOST:PORT"), "{advice}");
         let advice = advice_for("--dashboard=a:1 --online-proxy --addr=b:2").expect("one");
-        assert!(advice.contains("register themselves"), "{advice}");
+        assert!(advice.ends_with("proxy add --addr HOST:PORT"), "{advice}");
+        let advice = advice_for("--dashboard=a:1 --reinit-proxy --all").expect("one");
+        assert!(advice.contains("not needed here"), "{advice}");
     }
 
     #[test]
@@ -111,7 +113,8 @@ mod tests {
     fn no_current_flag_is_mistaken_for_an_old_one() {
         fn check(command: &clap::Command) {
             for long in command.get_arguments().filter_map(clap::Arg::get_long) {
-                assert_eq!(advice([format!("--{long}").into()]), None);
+                let typed = [command.get_name().into(), format!("--{long}").into()];
+                assert_eq!(advice(typed), None);
             }
             command.get_subcommands().for_each(check);
         }

@@ -44,7 +44,9 @@ fn requests(of: &api::PlacementSuggestion) -> impl Iterator<Item = String> {
     of.requests.iter().take(SHOWN_MAX).map(request).chain(more)
 }
 
-fn request(CrossSlot { command, database, keys, client, refused, unix_ms }: &CrossSlot) -> String {
+fn request(
+    CrossSlot { command, database, keys, client, refused, unix_ms, strayed }: &CrossSlot,
+) -> String {
     let keys = keys.iter().map(|key| format!("\"{}\"", key.escape_ascii()));
     let mut text = [command.to_uppercase()].into_iter().chain(keys).collect::<Vec<_>>().join(" ");
     if *database != 0 {
@@ -55,6 +57,9 @@ fn request(CrossSlot { command, database, keys, client, refused, unix_ms }: &Cro
     }
     if *refused > 0 {
         text.push_str(&format!(": refused {refused} times, last at {}", time_text(*unix_ms)));
+    } else if *strayed > 0 {
+        let last = time_text(*unix_ms);
+        text.push_str(&format!(": used a key on the wrong server {strayed} times, last at {last}"));
     }
     text
 }
@@ -71,7 +76,7 @@ mod tests {
             keys: vec![b"my:a".to_vec(), b"my:\n".to_vec()],
             client: "shop".into(),
             refused: 7,
-            unix_ms: 0,
+            ..CrossSlot::default()
         };
         let of = |requests| api::PlacementSuggestion {
             remedy: "codis-admin placement add --keys 'my:*' --tag 'my'".into(),

@@ -2,13 +2,16 @@
 //!
 //! `tables` prints the state as tables, `moves` the moves of slots, and `cross_slot` the requests
 //! whose keys must be together. `words` describes changes as sentences. `progress` shows the
-//! progress of a sync, `waiting` that of moves, and `import` that of an import. JSON is generated
-//! from the messages themselves, with the field names of the .proto files.
+//! progress of a sync, `waiting` that of moves, and `import` that of an import. `backups` shows
+//! backups. JSON is generated from the messages themselves, with the field names of the .proto
+//! files.
 
+pub(crate) mod backups;
 mod cross_slot;
 mod import;
 mod moves;
 mod progress;
+pub(crate) mod shape;
 mod tables;
 mod waiting;
 mod words;
@@ -25,10 +28,13 @@ pub(crate) use import::ImportBar;
 pub(crate) use moves::{moves, plan, unsafe_move};
 pub(crate) use progress::SyncBar;
 pub(crate) use tables::{
-    big_keys, groups, hot_keys, members, placement, proxies, sentinels, settings, slots, status,
+    big_keys, groups, hot_keys, members, placement, proxies, sentinels, server_settings, settings,
+    slots, status,
 };
 pub(crate) use waiting::{MoveBar, Progress, QUIET};
-pub(crate) use words::{at_stake, changed, event, left, noted, released};
+pub(crate) use words::{
+    at_stake, changed, event, left, location, noted, problem, problems, released,
+};
 
 /// Where replies are printed, and in which format.
 pub(crate) struct Output {

@@ -170,13 +170,17 @@ pub(super) fn micros(us: u64) -> String {
 pub(crate) fn plan(plan: &api::RebalancePlan, by: By) -> String {
     let weight = |weight: u64| match by {
         By::Bytes => bytes(weight),
+        By::Load => weight.div_ceil(1000).to_string(),
         By::Slots | By::Keys => weight.to_string(),
     };
     let mut parts = vec![match by {
         By::Slots => shares(plan, ["group", "slots now", "slots then"], |_| Vec::new()),
-        By::Bytes | By::Keys => {
+        By::Bytes | By::Keys | By::Load => {
             let header = match by {
                 By::Bytes => ["group", "slots now", "slots then", "bytes now", "bytes then"],
+                By::Load => {
+                    ["group", "slots now", "slots then", "requests/s now", "requests/s then"]
+                }
                 _ => ["group", "slots now", "slots then", "keys now", "keys then"],
             };
             shares(plan, header, |share| {
@@ -192,8 +196,13 @@ pub(crate) fn plan(plan: &api::RebalancePlan, by: By) -> String {
         let number = count(slots.len(), "slot");
         parts.push(format!("group {from} to group {to}: {number}: {}", ranges(slots)));
     }
+    let assigned = plan.assignments.iter();
+    parts.extend(
+        assigned.map(|it| format!("offline slots {} to {} go to group {}", it.beg, it.end, it.gid)),
+    );
     parts.extend(plan.notes.iter().map(|note| format!("note: {note}")));
     parts.push(match plan.moves.len() {
+        0 if !plan.assignments.is_empty() => "no keys have to move".to_owned(),
         0 => "there is nothing to move".to_owned(),
         number => format!("{} to move", count(number, "slot")),
     });

@@ -46,6 +46,7 @@ pub(crate) fn status(status: &api::Status) -> String {
         // The warnings tell of promotions.
         parts.push(servers(&found.groups));
     }
+    parts.extend((!status.spares.is_empty()).then(|| super::shape::spares(&status.spares)));
     if let Some(found) = &status.slots {
         parts.push(slots(&found.slots));
     }
@@ -55,10 +56,13 @@ pub(crate) fn status(status: &api::Status) -> String {
     if !status.sentinels.is_empty() {
         parts.push(format!("sentinels: {}", status.sentinels.join(", ")));
     }
+    parts.extend(status.backups.iter().flat_map(super::backups::status));
     let severe = status.severe_warnings as usize;
     let word = |place| if place < severe { "warning" } else { "note" };
-    let warnings = status.warnings.iter().enumerate();
-    parts.extend(warnings.map(|(place, warning)| format!("{}: {warning}", word(place))));
+    for (place, (problem, details)) in super::problems(status).into_iter().enumerate() {
+        parts.push(format!("{}: {problem}", word(place)));
+        parts.extend(details.iter().map(|detail| format!("  {detail}")));
+    }
     if status.upgrade.is_none() && runs_several_releases(status) {
         let note = "note: an upgrade is half done: the leader runs an older release than other \
                     members or proxies";
@@ -152,7 +156,7 @@ const SYNC: &str = ": sync it";
 /// The groups with their servers.
 fn servers(groups: &[api::Group]) -> String {
     if groups.is_empty() {
-        return "there is no group yet: see `codis-admin group create --help`".to_owned();
+        return "there is no group yet: see `codis-admin create --help`".to_owned();
     }
     let mut table =
         table(["group", "slots", "server", "role", "state", "memory", "keys", "version"]);
@@ -338,11 +342,13 @@ pub(crate) fn proxies(proxies: &api::Proxies, epoch: Option<u64>) -> String {
         let stats = proxy.stats.clone().unwrap_or_default();
         let (state, good) = match model.presence() {
             meta::Presence::Online if stats.draining => ("draining", true),
+            meta::Presence::Online if stats.failing => ("reaches no master", false),
             meta::Presence::Online if proxy.connected => ("online", true),
             meta::Presence::Online => ("reconnecting", true),
             meta::Presence::Lost => ("lost", false),
             meta::Presence::Stopped => ("stopped", true),
         };
+        let present = |rate: u64| if proxy.connected { Cell::new(rate) } else { Cell::new("-") };
         let behind = epoch.is_some_and(|epoch| model.acked_epoch < epoch);
         table.add_row([
             Cell::new(model.id),
@@ -350,8 +356,8 @@ pub(crate) fn proxies(proxies: &api::Proxies, epoch: Option<u64>) -> String {
             Cell::new(model.admin_addr),
             judged(state, good),
             judged(model.acked_epoch, !behind),
-            Cell::new(stats.ops_per_second),
-            Cell::new(stats.sessions_alive),
+            present(stats.ops_per_second),
+            present(stats.sessions_alive),
             Cell::new(model.token),
             Cell::new(model.version),
         ]);
@@ -371,6 +377,15 @@ pub(crate) fn settings(settings: &[api::Setting]) -> String {
             [&setting.name, &setting.value, &setting.default, &setting.values, &setting.about];
         table.add_row(cells);
     }
+    table.to_string()
+}
+
+/// The settings that all Redis servers get.
+pub(crate) fn server_settings<'a>(
+    settings: impl IntoIterator<Item = (&'a String, &'a String)>,
+) -> String {
+    let mut table = table(["setting of all servers", "value"]);
+    table.add_rows(settings.into_iter().map(|(name, value)| [name.clone(), format!("{value:?}")]));
     table.to_string()
 }
 

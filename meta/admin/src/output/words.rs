@@ -14,6 +14,25 @@ pub(crate) fn changed(what: &str, changed: &api::Changed) -> String {
     text
 }
 
+/// A problem in the user's language: Chinese if the locale asks for it, otherwise English.
+pub(crate) fn problem(problem: &codis_problems::Problem) -> String {
+    let set = ["LC_ALL", "LC_MESSAGES", "LANG"].iter().filter_map(|name| std::env::var(name).ok());
+    match set.into_iter().find(|locale| !locale.is_empty()) {
+        Some(locale) if locale.starts_with("zh") => codis_problems::chinese(problem),
+        _ => problem.text.clone(),
+    }
+}
+
+/// Each problem of a status with the lines of its details. Older leaders send only texts.
+pub(crate) fn problems(status: &api::Status) -> Vec<(String, Vec<String>)> {
+    let one =
+        |it: &codis_problems::Problem| (problem(it), it.details.iter().map(problem).collect());
+    match status.problems.is_empty() {
+        true => status.warnings.iter().map(|text| (text.clone(), Vec::new())).collect(),
+        false => status.problems.iter().map(one).collect(),
+    }
+}
+
 /// What was done, followed by the notes for the operator.
 pub(crate) fn noted(what: &str, notes: &[String]) -> String {
     let notes = notes.iter().map(|note| format!("\nnote: {note}"));
@@ -63,6 +82,19 @@ pub(crate) fn released(released: &api::Released) -> String {
         lines.for_each(|line| text.push_str(&format!("  {line}\n")));
     }
     text
+}
+
+/// Where a key is.
+pub(crate) fn location(found: &api::KeyLocation) -> String {
+    let api::KeyLocation { slot, gid, master, target_gid, by_rule } = found;
+    let rule = if *by_rule { " (by a placement rule)" } else { "" };
+    match (gid, target_gid) {
+        (0, _) => format!("slot {slot}{rule}, which is offline"),
+        (_, 0) => format!("slot {slot}{rule}, group {gid}, master {master}"),
+        _ => {
+            format!("slot {slot}{rule}, group {gid}, master {master}; moving to group {target_gid}")
+        }
+    }
 }
 
 /// One line of `watch`.

@@ -69,14 +69,17 @@ impl Content {
         meter.read_connected(proxies);
         let severe = status.severe_warnings as usize;
         let tone = |place| if place < severe { Tone::Bad } else { Tone::Warning };
-        let warnings = status.warnings.iter().enumerate();
+        let warnings = crate::output::problems(status).into_iter().enumerate();
+        let warning = |(place, (text, details)): (usize, (String, Vec<String>))| {
+            cell([vec![text], details].concat().join("\n  "), tone(place))
+        };
         let members = status.members.clone().unwrap_or_default();
         let leader = members.members.iter().find(|member| member.id == members.leader);
         let leader = leader.map_or("none", |member| &member.addr);
         Self {
             product: format!("{}   epoch {}   leader {leader}", status.product, status.epoch),
             load: load_of_all(&meter.all(), proxies, groups),
-            warnings: warnings.map(|(place, text)| cell(text, tone(place))).collect(),
+            warnings: warnings.map(warning).collect(),
             lists: vec![
                 moves(status.moves.as_ref()),
                 groups_list(groups),
@@ -162,7 +165,7 @@ fn groups_list(groups: &[api::Group]) -> List {
             _ if group.servers.is_empty() => cell("no servers", Tone::Warning),
             ("", "") => cell("good", Tone::Good),
             ("", trouble) => cell(trouble, Tone::Warning),
-            (error, _) => cell(error, Tone::Bad),
+            _ => cell("down", Tone::Bad),
         };
         let memory = match (facts.used_memory_bytes, facts.max_memory_bytes) {
             (used, 0) => plain(BinaryBytes(used)),
@@ -175,7 +178,7 @@ fn groups_list(groups: &[api::Group]) -> List {
             plain(group.gid),
             plain(group.servers.first().map_or("", |master| &master.addr)),
             plain(group.slots),
-            plain(count(ops(&facts))),
+            if facts.error.is_empty() { plain(count(ops(&facts))) } else { plain("-") },
             plain(count(facts.keys)),
             memory,
             replicas(group),
@@ -218,20 +221,22 @@ fn proxies_list(proxies: &[api::Proxy], meter: &Meter) -> List {
         let busiest = rates.shards.iter().map(|(_, core)| core * 100.0).fold(0.0, f64::max);
         let state = match (proxy.connected, stats.draining) {
             _ if model.presence() == Presence::Stopped => plain("stopped"),
+            (true, false) if stats.failing => cell("failing", Tone::Bad),
             (true, false) => cell("serving", Tone::Good),
             (true, true) => cell("draining", Tone::Warning),
             (false, _) => cell("not connected", Tone::Bad),
         };
         let tone = if busiest > 90.0 { Tone::Warning } else { Tone::Plain };
+        let present = |cell: Cell| if proxy.connected { cell } else { plain("-") };
         vec![
             plain(&model.proxy_addr),
-            plain(count(rates.ops as u64)),
-            plain(count(rates.errors as u64)),
-            plain(milliseconds(&rates.latencies, 50.0)),
-            plain(milliseconds(&rates.latencies, 99.0)),
-            plain(count(stats.sessions_alive)),
-            cell(format!("{busiest:.0} %"), tone),
-            plain(BinaryBytes(stats.resident_bytes)),
+            present(plain(count(rates.ops as u64))),
+            present(plain(count(rates.errors as u64))),
+            present(plain(milliseconds(&rates.latencies, 50.0))),
+            present(plain(milliseconds(&rates.latencies, 99.0))),
+            present(plain(count(stats.sessions_alive))),
+            present(cell(format!("{busiest:.0} %"), tone)),
+            present(plain(BinaryBytes(stats.resident_bytes))),
             plain(&model.version),
             state,
         ]

@@ -5,10 +5,12 @@ use ratatui::Frame;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::crossterm::event::KeyCode;
+use ratatui::crossterm::terminal;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Style, Stylize as _};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, Row, Table};
+use std::io::IsTerminal as _;
 
 /// How many warnings are shown above the lists.
 const WARNINGS_MAX: usize = 5;
@@ -22,8 +24,27 @@ const PRINTED_ROWS_MAX: usize = 20;
 /// More rows than any screen has.
 const ROWS_MAX: u16 = 10_000;
 
-/// The width of the output when it is not a terminal.
-const PRINTED_COLUMNS: u16 = 160;
+/// The width of the output if neither a terminal nor `COLUMNS` gives one.
+const PRINTED_COLUMNS: u16 = 80;
+
+/// The columns that are left out of a list that is too wide, in this order.
+const DISPENSABLE: [&str; 9] = [
+    "version",
+    "busiest core",
+    "median",
+    "bytes/s",
+    "user",
+    "memory",
+    "server",
+    "database",
+    "name",
+];
+
+/// The space between two columns.
+const SPACING: usize = 2;
+
+/// No column is cut to less than this, so that an address stays whole.
+const CUT_MIN: usize = 21;
 
 const HELP: &str =
     "q quit   Tab, 1-6 single list   0 all lists   \u{2191} \u{2193} PgUp PgDn scroll";
@@ -110,14 +131,15 @@ pub(super) fn screen(frame: &mut Frame<'_>, content: &Content, view: &mut View) 
 
 /// The lines above the lists.
 fn head(content: &Content, width: u16) -> Vec<Line<'_>> {
-    let mut lines =
-        vec![Line::from(content.product.as_str()).bold(), Line::from(content.load.as_str())];
+    let mut lines = vec![Line::from(content.product.as_str()).bold()];
+    lines.extend(folded(&content.load, width, "   ").map(Line::from));
     if let Some(why) = &content.outdated {
-        lines.push(Line::styled(format!("out of date: {why}"), color(Tone::Bad)));
+        let text = format!("out of date: {why}");
+        lines.extend(folded(&text, width, " ").map(|line| Line::styled(line, color(Tone::Bad))));
     }
     let shown = content.warnings.iter().take(WARNINGS_MAX);
     for Cell { text, tone } in shown {
-        lines.extend(folded(text, width).map(|line| Line::styled(line, color(*tone))));
+        lines.extend(folded(text, width, " ").map(|line| Line::styled(line, color(*tone))));
     }
     match content.warnings.len().saturating_sub(WARNINGS_MAX) {
         0 if content.warnings.is_empty() => {
@@ -130,12 +152,53 @@ fn head(content: &Content, width: u16) -> Vec<Line<'_>> {
     lines
 }
 
-/// Splits text into lines of at most `width` characters.
-fn folded(text: &str, width: u16) -> impl Iterator<Item = String> {
-    let chars: Vec<char> = text.chars().collect();
-    let width = usize::from(width.max(1));
-    let lines: Vec<String> = chars.chunks(width).map(|line| line.iter().collect()).collect();
-    lines.into_iter()
+/// Splits text into lines of at most `width` columns, at `gap` where possible.
+fn folded(text: &str, width: u16, gap: &str) -> impl Iterator<Item = String> + use<> {
+    let columns = |text: &str| Span::from(text).width();
+    let (width, mut lines) = (usize::from(width.max(2)), Vec::<String>::new());
+    for paragraph in text.lines() {
+        let mut line = String::new();
+        for word in paragraph.split_inclusive(gap) {
+            let needed = columns(word.trim_end());
+            if columns(&line) + needed > width && needed <= width {
+                lines.push(std::mem::take(&mut line));
+            }
+            for letter in word.chars() {
+                if letter != ' '
+                    && columns(&line) + columns(letter.encode_utf8(&mut [0; 4])) > width
+                {
+                    lines.push(std::mem::take(&mut line));
+                }
+                line.push(letter);
+            }
+        }
+        lines.push(line);
+    }
+    lines.into_iter().map(|line| line.trim_end().to_owned())
+}
+
+/// The columns of a list that fit into `width`, each with its position and its width.
+fn fitting(list: &List, width: u16) -> Vec<(usize, usize)> {
+    let widest = |column: usize| {
+        let cells = list.rows.iter().filter_map(|row| row.get(column));
+        cells
+            .map(|cell| Span::from(&cell.text).width())
+            .fold(list.columns[column].len(), usize::max)
+    };
+    let mut columns: Vec<(usize, usize)> =
+        (0..list.columns.len()).map(|at| (at, widest(at))).collect();
+    let excess = |columns: &[(usize, usize)], most: usize| {
+        let needed: usize = columns.iter().map(|(_, width)| (*width).min(most) + SPACING).sum();
+        needed.saturating_sub(usize::from(width) + SPACING)
+    };
+    for name in DISPENSABLE {
+        if excess(&columns, CUT_MIN) > 0 {
+            columns.retain(|(at, _)| list.columns[*at] != name);
+        }
+    }
+    let most =
+        (1..=usize::from(width)).rev().find(|most| excess(&columns, *most) == 0).unwrap_or(1);
+    columns.into_iter().map(|(at, width)| (at, width.min(most))).collect()
 }
 
 /// Divides `total` lines among lists that need this many each. Short lists get all the lines that
@@ -161,36 +224,49 @@ fn draw_list(frame: &mut Frame<'_>, list: &List, first: usize, area: Rect) {
         more => Span::from(format!("   {more} more")).dim(),
     };
     frame.render_widget(Line::from(vec![Span::from(list.title).bold(), more]), title);
-    let width = |column: usize| {
-        let cells = list.rows.iter().filter_map(|row| row.get(column));
-        let widest = cells.map(|cell| cell.text.chars().count()).max().unwrap_or(0);
-        let width = widest.max(list.columns[column].len());
-        Constraint::Length(u16::try_from(width).unwrap_or(u16::MAX))
-    };
+    let columns = fitting(list, area.width);
     let row = |row: &Vec<Cell>| {
-        let cells = row.iter().map(|Cell { text, tone }| Span::styled(text.clone(), color(*tone)));
+        let cells = columns.iter().filter_map(|(at, _)| row.get(*at));
+        let cells = cells.map(|Cell { text, tone }| Span::styled(text.clone(), color(*tone)));
         Row::new(cells.collect::<Vec<_>>())
     };
-    let rows = list.rows.iter().skip(first).map(row);
-    let widget = Table::new(rows, (0..list.columns.len()).map(width))
-        .header(Row::new(list.columns.iter().copied()).dim())
-        .column_spacing(2);
+    let widths = columns.iter().map(|(_, width)| Constraint::Length(*width as u16));
+    let widget = Table::new(list.rows.iter().skip(first).map(row), widths)
+        .header(Row::new(columns.iter().map(|(at, _)| list.columns[*at])).dim())
+        .column_spacing(SPACING as u16);
     frame.render_widget(widget, table);
 }
 
 /// The content as text, for output that is not a terminal.
 pub(super) fn as_text(content: &Content) -> String {
+    let of_terminal = || Some(terminal::size().ok().filter(|_| std::io::stdout().is_terminal())?.0);
+    let given = std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok());
+    let width = given.or_else(of_terminal).filter(|width| (20..=1000).contains(width));
+    text_of_width(content, width.unwrap_or(PRINTED_COLUMNS))
+}
+
+fn text_of_width(content: &Content, width: u16) -> String {
     let lines = |list: &List| list.rows.len().min(PRINTED_ROWS_MAX) + usize::from(HEAD_LINES) + 1;
     let lists = content.lists.iter().filter(|list| !list.rows.is_empty());
-    let height = head(content, PRINTED_COLUMNS).len() + lists.map(lines).sum::<usize>() + 1;
-    let backend = TestBackend::new(PRINTED_COLUMNS, u16::try_from(height).unwrap_or(u16::MAX));
+    let height = head(content, width).len() + lists.map(lines).sum::<usize>() + 1;
+    let backend = TestBackend::new(width, u16::try_from(height).unwrap_or(u16::MAX));
     // Drawing to memory cannot fail.
     let Ok(mut terminal) = Terminal::new(backend);
     let _ = terminal.draw(|frame| screen(frame, content, &mut View::default()));
     let buffer = terminal.backend().buffer();
-    let rows = buffer.content().chunks(usize::from(PRINTED_COLUMNS));
+    let rows = buffer.content().chunks(usize::from(width));
     let line = |row: &[ratatui::buffer::Cell]| {
-        row.iter().map(ratatui::buffer::Cell::symbol).collect::<String>().trim_end().to_owned()
+        let mut line = String::new();
+        // A wide character also covers the next cell.
+        let mut covered = 0;
+        for symbol in row.iter().map(ratatui::buffer::Cell::symbol) {
+            if covered == 0 {
+                line.push_str(symbol);
+                covered = Span::from(symbol).width().max(1);
+            }
+            covered -= 1;
+        }
+        line.trim_end().to_owned()
     };
     let mut lines: Vec<String> = rows.map(line).collect();
     // The last line explains the keys.
@@ -228,6 +304,48 @@ mod tests {
         assert_eq!(lines[..4], start);
         assert_eq!(lines[4..7], ["Hot keys   10 more", "key     requests/s", "key:0   7"]);
         assert_eq!(lines.len(), 4 + 2 + PRINTED_ROWS_MAX);
+    }
+
+    #[test]
+    fn eighty_columns_have_the_address_the_rates_and_the_state_whole() {
+        let cell = |text: &str| Cell { text: text.to_owned(), tone: Tone::Plain };
+        let columns = &[
+            "proxy",
+            "requests/s",
+            "errors/s",
+            "median",
+            "p99",
+            "clients",
+            "busiest core",
+            "memory",
+            "version",
+            "state",
+        ];
+        let row = [
+            "192.168.100.200:19000",
+            "120k",
+            "0",
+            "0.3 ms",
+            "12.0 ms",
+            "2000",
+            "80 %",
+            "120.00 MiB",
+            "0.1.0",
+            "not connected",
+        ];
+        let problem = "342 个槽位（33% 的键）自 02:03:39 UTC 起不可用：组 2 的两台服务器都已宕机。请启动其中一台。";
+        let content = Content {
+            product: "shop".into(),
+            load: ["120k requests/s"; 7].join("   "),
+            warnings: vec![cell(problem)],
+            lists: vec![List { title: "Proxies", columns, rows: vec![row.map(cell).to_vec()] }],
+            outdated: None,
+        };
+        let text = text_of_width(&content, 80);
+        assert_eq!(text.matches("120k requests/s").count(), 7, "{text}");
+        assert!(text.replace(['\n', ' '], "").contains(&problem.replace(' ', "")), "{text}");
+        let last = "192.168.100.200:19000  120k        0         12.0 ms  2000     not connected";
+        assert_eq!(text.lines().last(), Some(last), "{text}");
     }
 
     #[test]

@@ -129,13 +129,15 @@ pub(super) struct Comparison<'a> {
     /// The number of keys in the batches, and their size.
     size: (usize, usize),
     differences: Differences,
+    /// Keys that the target lacks are no difference.
+    pub(super) allows_missing: bool,
 }
 
 impl<'a> Comparison<'a> {
     pub(super) fn new(shared: &'a Shared, depth: Depth) -> Self {
         let lane = Lane::new(shared.proxies.clone(), 0);
         let (open, batches, size, differences) = Default::default();
-        Self { shared, lane, depth, open, batches, size, differences }
+        Self { shared, lane, depth, open, batches, size, differences, allows_missing: false }
     }
 
     /// A part of a snapshot. A key is compared if it has a `database` of the target.
@@ -180,10 +182,10 @@ impl<'a> Comparison<'a> {
         self.size = (0, 0);
         for (database, mut keys) in std::mem::take(&mut self.batches) {
             self.shared.progress.compared.keys.fetch_add(keys.len() as u64, Relaxed);
-            if self.depth == Depth::Keys {
+            if self.depth == Depth::Keys || self.allows_missing {
                 let names: Vec<&[u8]> = keys.iter().map(|key| &key.name[..]).collect();
                 let mut is_there = exist(&mut self.lane, database, &names).await?.into_iter();
-                keys.retain(|_| is_there.next() == Some(false));
+                keys.retain(|_| is_there.next() == Some(self.allows_missing));
             }
             for (key, how) in
                 compare(&mut self.lane, database, keys, self.depth == Depth::Values).await?

@@ -58,6 +58,28 @@ pub async fn import_file(path: &Path, settings: &Settings, progress: Arc<Progres
             "{path} ends {cut}. That end was never completely written, and is left out"
         ));
     }
+    import_parts(parts, outline, settings, progress).await
+}
+
+/// The same for an RDB file that the caller has just written. It is not searched for damage first.
+///
+/// # Errors
+/// As for [`import_file`].
+pub async fn import_own_file(
+    path: &Path,
+    settings: &Settings,
+    progress: Arc<Progress>,
+) -> Result<()> {
+    progress.add_source("the backup");
+    import_parts(vec![Part::open(path)?], Outline::default(), settings, progress).await
+}
+
+async fn import_parts(
+    parts: Vec<Part>,
+    outline: Outline,
+    settings: &Settings,
+    progress: Arc<Progress>,
+) -> Result<()> {
     let state = State { census: settings.prepare_target().await?, ..State::default() };
     let shared = Shared::new(settings, progress, (state, Default::default(), Default::default()));
     let files = Files { shared, parts, outline };
@@ -70,6 +92,45 @@ pub async fn import_file(path: &Path, settings: &Settings, progress: Arc<Progres
     written.and(replay.release().await)?;
     files.shared.progress.source(0, |source| source.phase = Phase::Ended);
     if files.shared.progress.has_troubles() { Ok(()) } else { files.judge(sample).await }
+}
+
+/// The keys and the function libraries of an RDB file that the target has with other values. `None`
+/// if there are none, and the target has no keys. Nothing is written.
+///
+/// # Errors
+/// The file or the target cannot be read.
+pub async fn conflicts(path: &Path, settings: &Settings) -> Result<Option<Differences>> {
+    let state = State { census: settings.prepare_target().await?, ..State::default() };
+    let shared =
+        Shared::new(settings, Arc::default(), (state, Default::default(), Default::default()));
+    let (mut lane, is_empty) = (Lane::new(shared.proxies.clone(), 0), shared.was_empty());
+    if is_empty && lane.call(0, &[b"FUNCTION", b"LIST"]).await?.into_list().is_empty() {
+        return Ok(None);
+    }
+    shared.progress.add_source("");
+    let files = Files { shared, parts: vec![Part::open(path)?], outline: Outline::default() };
+    let (mut comparison, mut libraries) =
+        (Comparison::new(&files.shared, Depth::Values), Vec::new());
+    comparison.allows_missing = true;
+    let take = async |record: Record<'_>| {
+        let Record::Snapshot(event) = record else { return Ok(()) };
+        let database = match &event {
+            Event::Key(key) if !is_empty => files.database_of(key),
+            Event::Function(code)
+                if functions::is_loaded(&mut lane, code).await? == Some(false) =>
+            {
+                libraries.push(format!("the library '{}' has other code", functions::shown(code)));
+                None
+            }
+            _ => None,
+        };
+        comparison.event(event, database).await
+    };
+    files.records().for_each(take).await?;
+    let mut found = comparison.finish().await?;
+    found.count += libraries.len() as u64;
+    found.named.splice(..0, libraries);
+    Ok((!is_empty || found.count > 0).then_some(found))
 }
 
 struct Files {

@@ -39,7 +39,13 @@ struct Running {
 impl Running {
     /// Waits until `count` more commands have been copied, or the import has failed.
     fn copy_commands(&self, count: u64) {
+        self.copy_commands_of(count, || ());
+    }
+
+    /// The same for the commands that `write` sends. They may be copied before it returns.
+    fn copy_commands_of(&self, count: u64, write: impl FnOnce()) {
         let seen = self.progress.seen().commands;
+        write();
         // In steps, because a busy machine may need longer than `eventually` waits.
         for count in (0..count).step_by(500).chain([count]) {
             eventually("commands are copied", || {
@@ -119,11 +125,9 @@ fn an_import_is_not_complete_if_the_source_restarted_before_its_end() {
     let mut bench = Bench::new();
     let running = bench.start_live();
     // The offset of the new history stays below the old one.
-    bench.source.client().run("SET large 1");
-    running.copy_commands(0);
+    running.copy_commands_of(0, || drop(bench.source.client().run("SET large 1")));
     let filled = "EVAL \"for i = 1, 2000 do redis.call('SET', 'k' .. i, i) end\" 0";
-    bench.source.client().run(filled);
-    running.copy_commands(100);
+    running.copy_commands_of(100, || drop(bench.source.client().run(filled)));
     bench.source.restart();
     bench.source.client().run("SET after new");
     let ended = bench.end(running);

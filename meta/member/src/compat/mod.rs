@@ -3,6 +3,7 @@
 //! - `topom`: its HTTP routes. `shapes`, `mapped` and `sentinels` build their replies from the
 //!   status that `settled` provides. `changes` handles the routes that change something.
 //! - `access`: who may use those routes, according to the `setting` `http_compat`.
+//! - [`coordinator`]: ZooKeeper, etcd or a folder, in which `publish` names the leader.
 //! - `flags`: its flags that have no effect here.
 //!
 //! Its keys of `dashboard.toml` are rows of the one table in [`crate::config`]. There are no rules
@@ -10,13 +11,17 @@
 
 mod access;
 mod changes;
+pub mod coordinator;
 pub(crate) mod flags;
 mod mapped;
+mod publish;
 mod sentinels;
 mod setting;
 mod settled;
 mod shapes;
 mod topom;
 
+pub(crate) use changes::add_proxy;
+pub(crate) use publish::publish;
 pub use setting::HttpCompat;
 pub(crate) use topom::routes;

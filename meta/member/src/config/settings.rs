@@ -16,26 +16,25 @@ const ELECTION: RangeInclusive<Period> = Period::from_millis(100)..=Period::from
 /// `check` also compares the interval with the election timeout.
 const HEARTBEAT: RangeInclusive<Period> = Period::from_millis(10)..=Period::from_secs(20);
 
-/// Why the coordinator's keys are ignored.
-const COORDINATOR: &str = "ZooKeeper, etcd and the file system are no longer needed: the group's \
-                           members keep the topology themselves, in data_dir";
-
 settings! {
     /// Every setting of a member.
     #[derive(Debug, Clone, PartialEq)]
     pub struct MetaConfig / KEYS {
-        /// Formerly the kind of the coordinator.
-        (Ignored(COORDINATOR)) coordinator_name: String = String::new();
-        /// Formerly the address of the coordinator.
-        (Ignored(COORDINATOR)) coordinator_addr: String = String::new();
-        /// Formerly the password of the coordinator.
-        (Ignored(COORDINATOR)) coordinator_auth: Secret = Secret::default();
+        /// Where the leader publishes its address for codis-fe and codis-proxy --zookeeper:
+        /// "zookeeper", "etcd" or "filesystem". Empty for nowhere. The topology is in data_dir.
+        (Restart) coordinator_name: String = String::new();
+        /// The servers of that coordinator, separated by commas, or its folder.
+        (Restart) coordinator_addr: String = String::new();
+        /// The login for that coordinator: "user:password". Empty for none.
+        (Restart) coordinator_auth: Secret = Secret::default();
 
         /// The product whose topology the group holds.
         (Restart) product_name: String = "codis-demo".into();
         /// The password of the product. Its Redis servers require it, and the group requires it
         /// from its own members, from proxies and from operators. Empty for none.
         (Restart) product_auth: Secret = Secret::default();
+        /// A second password for the web page, with which nothing can be changed. Empty for none.
+        (Restart) viewer_auth: Secret = Secret::default();
         /// Whether to accept connections to admin_addr from this machine only while product_auth is
         /// empty, like Redis's protected-mode. With neither of the two, anyone who can reach the
         /// port may change everything.

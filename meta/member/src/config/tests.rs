@@ -29,13 +29,12 @@ const THREE: &str =
     "members = [\"1@10.0.0.1:18080\", \"2@10.0.0.2:18080\", \"3@10.0.0.3:18080\"]\n";
 
 #[test]
-fn a_dashboards_own_file_loads_with_one_warning_for_each_key_of_the_coordinator() {
+fn a_dashboards_own_file_loads_without_a_warning() {
     let loaded: Loaded = parse(DASHBOARD, "dashboard.toml").expect("Codis's file");
-    let why = "ZooKeeper, etcd and the file system are no longer needed: the group's members keep \
-               the topology themselves, in data_dir";
-    let warnings = [(4, "coordinator_name"), (5, "coordinator_addr"), (6, "coordinator_auth")]
-        .map(|(line, key)| format!("dashboard.toml:{line}: {key} is ignored: {why}"));
-    assert_eq!(loaded.warnings, warnings);
+    assert_eq!(loaded.warnings, Vec::<String>::new());
+    assert!(
+        DASHBOARD.contains(&format!("coordinator_addr = {:?}", loaded.config.coordinator_addr))
+    );
     assert_eq!(loaded.config.admin_addr, "0.0.0.0:18080");
     assert_eq!(loaded.config.members, Vec::<String>::new());
 }
@@ -101,7 +100,7 @@ fn no_password_is_shown() {
     assert!(!format!("{config:?}").contains("hunter2"));
     let shown = to_json(&config);
     assert!(!shown.to_string().contains("hunter2"));
-    assert_eq!(shown["coordinator_auth"], "");
+    assert_eq!(shown.get("coordinator_auth"), None);
     assert_eq!(shown.get("product_auth"), None);
     assert_eq!(shown["migration_parallel_slots"], 1024);
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::{Plan, run_plan};
 use crate::config::{HttpCompat, MetaConfig};
+use crate::coordinator::{Coordinator, Kind};
 use crate::server::Tls;
 use codis_reconcile::{ServerDialer, TlsSettings};
 
@@ -34,7 +35,19 @@ impl Plan {
                         set it, or another http_compat"
                 .to_owned());
         }
+        let viewer_auth = config.viewer_auth.clone();
+        if !viewer_auth.is_empty()
+            && (config.product_auth.is_empty() || config.product_auth == viewer_auth)
+        {
+            return Err(
+                "viewer_auth needs a product_auth that differs from it: otherwise a viewer \
+                        can change everything"
+                    .to_owned(),
+            );
+        }
         Ok(Self {
+            viewer_auth,
+            coordinator: coordinator(config),
             product: config.product_name.clone(),
             product_auth: config.product_auth.clone(),
             listen: config.listen_addr(),
@@ -51,6 +64,21 @@ impl Plan {
                 .then(|| (config.dns_addr.clone(), config.dns_domain.clone())),
         })
     }
+}
+
+/// The coordinator that the configuration names. Nothing depends on it, so a wrong name is no
+/// error.
+fn coordinator(config: &MetaConfig) -> Option<Coordinator> {
+    let (name, addr) = (&config.coordinator_name, config.coordinator_addr.clone());
+    let kind = Kind::named(name).filter(|_| !addr.is_empty());
+    if kind.is_none() && !name.is_empty() {
+        tracing::warn!(
+            "the leader is published nowhere: coordinator_name must be \"zookeeper\", \"etcd\" or \
+             \"filesystem\", and needs coordinator_addr"
+        );
+    }
+    let auth = config.coordinator_auth.clone();
+    Some(Coordinator { kind: kind?, addr, auth, auth_name: "coordinator_auth" })
 }
 
 /// The certificate of the port, if the configuration names one.

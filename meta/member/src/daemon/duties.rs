@@ -5,6 +5,7 @@ use std::time::Duration;
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
 use codis_state::placement;
+use codis_state::settings;
 use pb::RefusalCode as Code;
 use pb::command::Change;
 use tokio::time::{Instant, sleep, timeout};
@@ -59,10 +60,14 @@ async fn begin(plan: &Plan, node: &Node) -> Result<(), String> {
 /// Creates the product, with its first settings and the placement rules of well-known programs. The
 /// caller checks the state for the result.
 async fn create_product(plan: &Plan, node: &Node) -> Result<(), String> {
+    let mut settings = plan.settings.clone();
+    for (name, value) in settings::OF_NEW_PRODUCTS {
+        settings.entry(name.into()).or_insert_with(|| value.into());
+    }
     let change = Change::ProductCreate(pb::ProductCreate {
         name: plan.product.clone(),
         cluster: fastrand::u64(1..),
-        settings: plan.settings.clone(),
+        settings,
         placement: placement::programs()
             .iter()
             .flat_map(|program| &program.rules)

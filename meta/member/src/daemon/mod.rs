@@ -81,7 +81,11 @@ pub async fn run_plan(
     codis_service::data_dir::announce("member", &plan.data_dir, whose.is_some());
     let hall = Hall { id: founders.me, product: plan.product.clone(), group: founders.group };
     let token = Token::new(plan.product_auth.expose()).map_err(|error| error.to_string())?;
-    let services = Services::new(hall, token.clone()).with_http_compat(plan.http_compat);
+    let viewer = Token::new(plan.viewer_auth.expose()).map_err(|error| error.to_string())?;
+    let services = Services::new(hall, token.clone())
+        .with_http_compat(plan.http_compat)
+        .with_viewer(&viewer)
+        .with_protection(plan.protected_mode && plan.product_auth.is_empty());
     let mut port = Port::open(listener, services.clone(), plan.tls.clone());
     // Dropping the set ends its tasks.
     let mut beside = JoinSet::new();
@@ -107,7 +111,13 @@ pub async fn run_plan(
         plan.servers.clone(),
     );
     let (servers, others) = (Arc::new(driver), peers.clone());
-    services.begin(Parts { node: node.clone(), peers: others, servers, about });
+    let password = plan.product_auth.expose().to_owned();
+    let access = crate::server::ServerAccess { dialer: plan.servers.clone(), password };
+    services.begin(Parts { node: node.clone(), peers: others, servers, access, about });
+    beside.spawn(crate::server::shape::drive(services.clone()));
+    if let Some(coordinator) = plan.coordinator.clone() {
+        beside.spawn(crate::compat::publish(services.clone(), coordinator));
+    }
     ready(Ready { address, node: node.clone() });
     let result = tokio::select! {
         reason = duties::attend(&plan, &node) => Err(reason),
@@ -115,7 +125,7 @@ pub async fn run_plan(
         () = services.shutdown_requested() => Ok(()),
         () = shutdown => Ok(()),
     };
-    drop(beside);
+    beside.shutdown().await;
     hand_over(&node).await;
     port.close().await;
     peers.close();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use codis_service::config::Secret;
 
 use crate::config::HttpCompat;
+use crate::coordinator::Coordinator;
 use crate::server::Tls;
 use codis_raft::node::NodeConfig;
 use codis_raft::{Config, Identity};
@@ -22,6 +23,10 @@ pub struct Plan {
     pub product: String,
     /// The product's password: the token of every call, and the password of the Redis servers.
     pub product_auth: Secret,
+    /// The password of the page's read-only login; empty for none.
+    pub viewer_auth: Secret,
+    /// Where the leader publishes its address.
+    pub coordinator: Option<Coordinator>,
     /// Where to listen.
     pub listen: String,
     /// Whether to listen on this machine only if there is no password.

@@ -9,12 +9,34 @@ use codis_proto::link::v1::Silence;
 
 use crate::server::Servers;
 use codis_reconcile::moves::{Memory, Verdicts};
-use codis_reconcile::{DriveHandle, Fit, KeySample, Lost, SentinelSeen, SlotWeight, Unfit};
+use codis_reconcile::{
+    DriveHandle, Fit, KeySample, Lost, Outsider, Reset, SentinelSeen, SlotWeight, Unfit,
+};
 
 #[tonic::async_trait]
 impl Servers for DriveHandle {
     async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit, Unfit> {
         DriveHandle::check_new_server(self, gid, addr).await
+    }
+
+    async fn look_at(&self, addr: &str) -> Result<Outsider, String> {
+        DriveHandle::look_at(self, addr).await
+    }
+
+    async fn databases(&self, addr: &str) -> Option<u32> {
+        DriveHandle::databases(self, addr).await
+    }
+
+    async fn examine(&self, addr: &str) -> Result<Result<Outsider, Unfit>, String> {
+        DriveHandle::examine(self, addr).await
+    }
+
+    async fn reset(&self, addr: &str, run_id: &str, how: Reset) -> Result<(), String> {
+        DriveHandle::reset(self, addr, run_id, how).await
+    }
+
+    async fn cut_off(&self, gid: u32, addr: &str) -> Result<(), String> {
+        DriveHandle::cut_off(self, gid, addr).await
     }
 
     async fn ask_all(&self) -> Result<(), Lost> {
@@ -31,6 +53,14 @@ impl Servers for DriveHandle {
 
     async fn prepare_master(&self, addr: &str) -> Result<(), String> {
         DriveHandle::prepare_master(self, addr).await
+    }
+
+    async fn try_settings(&self, values: &BTreeMap<String, String>) -> Result<(), String> {
+        DriveHandle::try_settings(self, values).await
+    }
+
+    async fn enforce_settings(&self) -> Result<(), String> {
+        DriveHandle::enforce_settings(self).await
     }
 
     fn facts(&self) -> Arc<BTreeMap<String, ServerFacts>> {

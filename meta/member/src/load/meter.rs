@@ -18,6 +18,7 @@ struct Reading {
     errors: u64,
     latencies: Vec<u64>,
     shards: Vec<Shard>,
+    commands: BTreeMap<String, [u64; 3]>,
     rates: Rates,
 }
 
@@ -32,6 +33,8 @@ pub struct Rates {
     pub latencies: Vec<u64>,
     /// For each shard: requests per second, and the share of a core that it uses.
     pub shards: Vec<(f64, f64)>,
+    /// For each command that was called: calls, errors and microseconds of latency, per second.
+    pub commands: BTreeMap<String, [f64; 3]>,
 }
 
 impl Meter {
@@ -77,6 +80,10 @@ impl Meter {
         for Reading { rates, .. } in self.proxies.values() {
             all.ops += rates.ops;
             all.errors += rates.errors;
+            for (name, rates) in &rates.commands {
+                let sums = all.commands.entry(name.clone()).or_default();
+                sums.iter_mut().zip(rates).for_each(|(sum, one)| *sum += one);
+            }
             let places = all.latencies.len().max(rates.latencies.len());
             all.latencies.resize(places, 0);
             all.latencies.iter_mut().zip(&rates.latencies).for_each(|(sum, one)| *sum += one);
@@ -93,6 +100,9 @@ impl Reading {
             errors: stats.ops_fails + stats.redis_errors,
             latencies: stats.latencies.clone(),
             shards: stats.shards.clone(),
+            commands: (stats.commands.iter())
+                .map(|it| (it.name.clone(), [it.calls, it.errors, it.duration_us]))
+                .collect(),
             rates: Rates::default(),
         };
         let seconds = unix_ms.saturating_sub(before.unix_ms) as f64 / 1000.0;
@@ -106,7 +116,13 @@ impl Reading {
         let shard = |(now, before): (&Shard, &Shard)| {
             (rate(now.ops_total, before.ops_total), rate(now.cpu_us, before.cpu_us) / 1e6)
         };
+        let command = |(name, now): (&String, &[u64; 3])| {
+            let before = before.commands.get(name).copied().unwrap_or_default();
+            (now[0] > before[0])
+                .then(|| (name.clone(), [0, 1, 2].map(|at| rate(now[at], before[at]))))
+        };
         let rates = Rates {
+            commands: now.commands.iter().filter_map(command).collect(),
             ops: rate(now.ops, before.ops),
             errors: rate(now.errors, before.errors),
             latencies: latencies.map(|(now, before)| now.saturating_sub(*before)).collect(),

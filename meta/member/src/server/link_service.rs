@@ -3,11 +3,13 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::link_server::Link;
-use codis_proto::link::v1::{MemberMessage, ProxyMessage};
+use codis_proto::link::v1::{ConfigSetReply, ConfigSetRequest, MemberMessage, ProxyMessage};
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::admin::server_settings;
 use super::serving::Services;
 
 #[tonic::async_trait]
@@ -21,5 +23,21 @@ impl Link for Services {
         let links = Arc::clone(&self.begun()?.links);
         let outbox = links.admit(request.into_inner()).await?;
         Ok(Response::new(Box::pin(outbox)))
+    }
+
+    async fn config_set(
+        &self,
+        request: Request<ConfigSetRequest>,
+    ) -> Result<Response<ConfigSetReply>, Status> {
+        let serving = self.begun()?;
+        if !serving.node.standing().borrow().leads {
+            return Err(Status::unavailable("this member is not the leader"));
+        }
+        let request = request.map(|ConfigSetRequest { values, operator }| {
+            let call = Some(api::Call { operator, ..api::Call::default() });
+            api::SetServerSettingsRequest { call, values, remove: Vec::new() }
+        });
+        server_settings::set(&serving, request).await?;
+        Ok(Response::new(ConfigSetReply {}))
     }
 }

@@ -10,13 +10,15 @@
 //!   transport implements.
 //! - `discovery`: lists the proxies that clients should connect to, also through DNS.
 //! - `health`: the standard gRPC health service.
+//! - `shape`: takes the product to a declared shape, and heals groups with spares.
 //! - `forward`: passes calls that only the leader can answer on to it.
 //!
 //! **`serving`** holds the state behind the port, from process start to shutdown.
 //!
 //! **Its parts** know nothing of it.
 //!
-//! - `link`: the proxies' streams. `live`: the content of open web pages.
+//! - `link`: the proxies' streams. `live`: the content of open web pages. `backups`: makes backups
+//!   of the data while this member leads.
 //! - `counters`: events, for the metrics. `finder`: the latest list of proxies. `tries`: wrong
 //!   passwords. `votes`: gives new members their vote.
 //! - `accept`: accepts connections and limits unauthenticated ones. [`Tls`]: the certificate of the
@@ -29,6 +31,7 @@
 
 pub(crate) mod accept;
 pub(crate) mod admin;
+mod backups;
 mod counters;
 mod deadline;
 mod discovery;
@@ -42,6 +45,7 @@ mod live;
 mod member_service;
 mod servers;
 pub(crate) mod serving;
+pub(crate) mod shape;
 mod tls;
 mod tries;
 mod upgrade;
@@ -63,7 +67,9 @@ use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::HealthReporter;
 
+pub use backups::ServerAccess;
 pub use discovery::dns;
+pub use http::access::REMOTE_HEADER;
 pub use servers::Servers;
 pub use serving::{About, Parts, Services};
 pub use tls::{Tls, TlsError};

@@ -8,7 +8,7 @@ use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
 
 use codis_reconcile::moves::{Memory, Verdicts};
-use codis_reconcile::{Fit, KeySample, Lost, SentinelSeen, SlotWeight, Unfit};
+use codis_reconcile::{Fit, KeySample, Lost, Outsider, Reset, SentinelSeen, SlotWeight, Unfit};
 
 /// The Redis servers, as the leader talks to them.
 #[tonic::async_trait]
@@ -18,6 +18,43 @@ pub trait Servers: Send + Sync + 'static {
     /// # Errors
     /// Why it may not.
     async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit, Unfit>;
+
+    /// Reads a server that need not be in a group.
+    ///
+    /// # Errors
+    /// Why it did not answer.
+    async fn look_at(&self, addr: &str) -> Result<Outsider, String> {
+        Err(format!("{addr} cannot be asked"))
+    }
+
+    /// The number of databases on a server; `None` if it does not say.
+    async fn databases(&self, _addr: &str) -> Option<u32> {
+        None
+    }
+
+    /// Checks a server before it enters the pool. The inner error says why it cannot.
+    ///
+    /// # Errors
+    /// Why it did not answer.
+    async fn examine(&self, addr: &str) -> Result<Result<Outsider, Unfit>, String> {
+        self.look_at(addr).await.map(Ok)
+    }
+
+    /// Resets one run of a server in the pool.
+    ///
+    /// # Errors
+    /// Why that is not complete.
+    async fn reset(&self, addr: &str, _run_id: &str, _how: Reset) -> Result<(), String> {
+        Err(format!("{addr} cannot be asked"))
+    }
+
+    /// Ends the link of a group's replica to its master.
+    ///
+    /// # Errors
+    /// Why it did not answer.
+    async fn cut_off(&self, _gid: u32, addr: &str) -> Result<(), String> {
+        Err(format!("{addr} cannot be asked"))
+    }
 
     /// Queries every server now, and records in the state what has to be recorded there.
     ///
@@ -45,6 +82,22 @@ pub trait Servers: Send + Sync + 'static {
     /// # Errors
     /// Why the master does not hold the fence.
     async fn prepare_master(&self, addr: &str) -> Result<(), String>;
+
+    /// Finds out whether the servers accept these settings, without changing them.
+    ///
+    /// # Errors
+    /// A server's error, or why that is unknown.
+    async fn try_settings(&self, _values: &BTreeMap<String, String>) -> Result<(), String> {
+        Err("the servers cannot be asked".to_owned())
+    }
+
+    /// Gives every server the stored settings now.
+    ///
+    /// # Errors
+    /// Why a server does not have them.
+    async fn enforce_settings(&self) -> Result<(), String> {
+        Err("the servers cannot be asked".to_owned())
+    }
 
     /// What each server last reported about itself, by address. Empty on a member that is not the
     /// leader.

@@ -11,12 +11,14 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
 
+use super::backups::{Backups, ServerAccess};
 use super::counters::Counters;
 use super::finder::Finder;
 use super::link::Links;
 use super::live::Live;
 use super::refused::stopping;
 use super::servers::Servers;
+use super::shape::Findings;
 use super::tries::Tries;
 use super::upgrade::Upgrade;
 use super::votes;
@@ -47,6 +49,8 @@ pub struct Parts {
     pub peers: Peers,
     /// The driver of the product's Redis servers.
     pub servers: Arc<dyn Servers>,
+    /// How backups reach those servers.
+    pub access: ServerAccess,
     /// What the pages show about this member.
     pub about: About,
 }
@@ -64,6 +68,8 @@ pub(crate) struct Serving {
     /// Finds the proxies that clients should connect to.
     pub(super) finder: Finder,
     pub(super) upgrade: Arc<Upgrade>,
+    pub(super) backups: Arc<Backups>,
+    pub(super) shape: parking_lot::Mutex<Findings>,
     /// Background tasks; dropping the set ends them.
     _tasks: JoinSet<()>,
 }
@@ -83,6 +89,10 @@ pub struct Services {
     stage: Arc<watch::Sender<Stage>>,
     pub(super) member: MemberService,
     token: Token,
+    /// The password of the page's read-only login, if there is one.
+    viewer: Option<Guard>,
+    /// Whether only this machine can reach the port, because there is no password.
+    is_protected: bool,
     http_compat: HttpCompat,
     ending: Arc<Notify>,
     tries: Arc<Tries>,
@@ -99,6 +109,8 @@ impl Services {
             stage: Arc::new(stage),
             member: MemberService::new(hall),
             token,
+            viewer: None,
+            is_protected: false,
             http_compat: HttpCompat::default(),
             ending: Arc::default(),
             tries: Arc::default(),
@@ -109,6 +121,26 @@ impl Services {
     #[must_use]
     pub fn with_http_compat(self, http_compat: HttpCompat) -> Self {
         Self { http_compat, ..self }
+    }
+
+    /// Allows a read-only login to the web page with this password, unless it is empty.
+    #[must_use]
+    pub fn with_viewer(self, viewer: &Token) -> Self {
+        Self { viewer: Some(viewer.guard()).filter(|guard| !guard.is_open()), ..self }
+    }
+
+    /// Sets whether the port is in protected mode.
+    #[must_use]
+    pub fn with_protection(self, is_protected: bool) -> Self {
+        Self { is_protected, ..self }
+    }
+
+    pub(super) fn viewer(&self) -> Option<&Guard> {
+        self.viewer.as_ref()
+    }
+
+    pub(super) fn is_protected(&self) -> bool {
+        self.is_protected
     }
 
     /// Waits until an operator tells this member to shut down.
@@ -140,10 +172,11 @@ impl Services {
         let counters = Counters::start(&parts.node, &mut tasks);
         let links = Links::start(&parts.node, &parts.servers, &mut tasks);
         tasks.spawn(votes::give(parts.node.clone()));
-        let Parts { node, peers, servers, about } = parts;
+        let Parts { node, peers, servers, access, about } = parts;
         self.member.begin(node.clone(), peers.clone());
         let live = Live::start(&node, &peers, &servers, &links, &mut tasks);
         let upgrade = Upgrade::start(&node, &peers, &links, &mut tasks);
+        let backups = Backups::start(&node, &links, access, &mut tasks);
         let finder = Finder::default();
         let serving = Serving {
             node,
@@ -155,6 +188,8 @@ impl Services {
             live,
             finder,
             upgrade,
+            backups,
+            shape: parking_lot::Mutex::default(),
             _tasks: tasks,
         };
         self.stage.send_replace(Stage::Begun(Arc::new(serving)));

@@ -35,13 +35,18 @@ pub(super) enum PasswordCheck {
 impl Tries {
     /// Checks a password that came from `from`.
     pub(super) fn judge(&self, guard: &Guard, password: &[u8], from: IpAddr) -> PasswordCheck {
+        self.count(guard.knows(password), from)
+    }
+
+    /// The same for a password that has been compared already.
+    pub(super) fn count(&self, is_right: bool, from: IpAddr) -> PasswordCheck {
         let now = Instant::now();
         let mut wrong = self.0.lock();
         wrong.retain(|_, (_, since)| now - *since < TRIES_PERIOD);
         if wrong.get(&from).is_some_and(|(count, _)| *count >= TRIES_MAX) {
             return PasswordCheck::TooMany;
         }
-        if guard.knows(password) {
+        if is_right {
             return PasswordCheck::Right;
         }
         if wrong.len() >= ADDRESSES_MAX && !wrong.contains_key(&from) {

@@ -66,6 +66,8 @@ impl Group {
             product_auth: Secret::new("secret"),
             listen: self.listens.get(&id).unwrap_or(&address).clone(),
             protected_mode: true,
+            viewer_auth: Secret::default(),
+            coordinator: None,
             http_compat: HttpCompat::Auto,
             data_dir: self.data_dir(id),
             own: Ok((id, address)),

@@ -2,88 +2,24 @@
 //
 // Each step presses the buttons that an operator would press, and checks what the page shows. With
 // CODIS_PAGE_PICTURES it takes the screenshots for docs/operating/web-page.md instead. With
-// CODIS_PAGE_ALL it presses every button.
+// CODIS_PAGE_ALL it presses every button. life.mjs has the steps that need a product of their own.
 
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
-import { connect, createServer } from 'node:net';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
+import { connect } from 'node:net';
 import { dirname, join } from 'node:path';
 
-const {
-  CODIS_LOADTEST_BINARY: loadtest,
-  CODIS_CHROMIUM: browserPath,
-  CODIS_PAGE_MODULES: modules,
-} = process.env;
+import {
+  callMember, endAll, eventually, firstLine, folder, freePort, go, keepsNobodyOut, launchBrowser,
+  listens, loadtest, open, press, request, running, slotsOn, start, step, told,
+} from './harness.mjs';
+import { lifeOfProduct } from './life.mjs';
+
 const pictures = process.env.CODIS_PAGE_PICTURES;
 const all = Boolean(process.env.CODIS_PAGE_ALL);
-const load = createRequire(join(modules, 'none.js'));
-const { chromium } = load('playwright-core');
-const { source: axe } = load('axe-core');
-
-/** How long to wait for anything to appear on the page. */
-const PATIENCE_MS = 20_000;
 const PASSWORD = 'a long password';
 const VIEWS = ['overview', 'slots', 'groups', 'proxies', 'members', 'settings', 'history'];
-
-const folder = mkdtempSync(join(tmpdir(), 'codis-page-'));
-const running = new Set();
-
-/** Starts a program that is stopped together with this one. */
-function start(program, args, options = {}) {
-  const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'inherit'], ...options });
-  running.add(child);
-  child.once('exit', () => running.delete(child));
-  return child;
-}
-
-async function endAll() {
-  const ends = [...running].map((child) => new Promise((resolve) => child.once('exit', resolve)));
-  running.forEach((child) => child.kill('SIGTERM'));
-  await Promise.all(ends);
-  rmSync(folder, { recursive: true, force: true });
-}
-
-// However the test ends, it stops what it has started.
-const giveUp = async (error) => {
-  console.error(error);
-  await endAll();
-  process.exit(1);
-};
-process.once('uncaughtException', giveUp).once('SIGTERM', () => giveUp('this takes too long'));
-
-const firstLine = (child) => new Promise((resolve, reject) => {
-  let text = '';
-  child.once('exit', (code) => reject(new Error(`it ended with ${code}: ${text}`)));
-  child.stdout.on('data', (part) => {
-    text += part;
-    if (text.includes('\n')) resolve(text.slice(0, text.indexOf('\n')));
-  });
-});
-
-const freePort = () => new Promise((resolve) => {
-  const server = createServer().listen(0, '127.0.0.1', () => {
-    const { port } = server.address();
-    server.close(() => resolve(port));
-  });
-});
-
-async function eventually(what, condition) {
-  for (const until = Date.now() + PATIENCE_MS; Date.now() < until;) {
-    if (await condition()) return;
-    await new Promise((resolve) => setTimeout(resolve, 50));
-  }
-  throw new Error(`this did not happen: ${what}`);
-}
-
-async function step(name, run) {
-  const begun = Date.now();
-  await run();
-  console.log(`ok: ${name} (${((Date.now() - begun) / 1000).toFixed(1)} s)`);
-}
 
 /** Starts members with a password: `{ id, address, child }` each. */
 async function startMembers(count) {
@@ -114,36 +50,6 @@ async function startMembers(count) {
     };
   });
 }
-
-const listens = (address) =>
-  fetch(`http://${address}/healthz`).then(
-    (answer) => answer.ok,
-    () => false,
-  );
-
-async function open(browser, address, options = {}) {
-  const context = await browser.newContext({
-    viewport: { width: 1280, height: 800 },
-    locale: 'en-US',
-    ...options,
-  });
-  context.setDefaultTimeout(PATIENCE_MS);
-  const page = await context.newPage();
-  page.on('pageerror', (error) => { throw error; });
-  await page.goto(`http://${address}/`);
-  return page;
-}
-
-const go = (page, view) =>
-  page.getByRole('navigation').getByRole('link', { name: view, exact: true }).click();
-const press = (where, name) => where.getByRole('button', { name, exact: true }).click();
-const told = (page, text) => page.locator('#notes').getByText(text).waitFor();
-
-/** How many slots the page shows on a group. */
-const slotsOn = async (page, gid) =>
-  Number(
-    (await page.locator(`[data-key="legend-${gid}"] .number`).textContent()).replace(/\D/g, ''),
-  );
 
 async function moveSlots(page) {
   await go(page, 'Slots');
@@ -219,18 +125,6 @@ async function findHotKey(page, cluster) {
   client.destroy();
 }
 
-/** Checks the accessibility of what is shown: contrast, keyboard use and screen readers. */
-async function keepsNobodyOut(page, name, runOnly = undefined) {
-  await page.waitForTimeout(150);
-  await page.evaluate(axe);
-  const options = { resultTypes: ['violations'], ...(runOnly && { runOnly }) };
-  const { violations } = await page.evaluate((how) => globalThis.axe.run(document, how), options);
-  const found = violations.map(
-    (one) => `${one.id}: ${one.nodes.map((node) => node.html).join(' ')}`,
-  );
-  assert.deepEqual(found, [], name);
-}
-
 async function checkAccess(page, name, views = VIEWS, runOnly = undefined) {
   for (const view of views) {
     await page.evaluate((hash) => { location.hash = hash; }, `#/${view}`);
@@ -239,24 +133,11 @@ async function checkAccess(page, name, views = VIEWS, runOnly = undefined) {
   }
 }
 
-/** A request to a proxy, as a line. Waits for its reply. */
-const tellProxy = (address, line) => new Promise((resolve, reject) => {
-  const { host, port } = /(?<host>.*):(?<port>\d+)/.exec(address).groups;
-  const client = connect({ host, port }, () => client.write(`${line}\r\n`));
-  client
-    .once('data', (reply) => {
-      client.destroy();
-      resolve(String(reply));
-    })
-    .once('error', reject)
-    .once('close', reject);
-});
-
 /** The buttons of the slots' view that the quick steps leave out. */
 async function pressSlotButtons(page, cluster) {
   const dialog = (name) => page.getByRole('dialog', { name, exact: true });
   for (let key = 0; key < 400; key += 1)
-    await tellProxy(cluster.proxies[0].address, `SET key:${key} value`);
+    await request(cluster.proxies[0].address, `SET key:${key} value`);
   await go(page, 'Slots');
   for (const by of ['By bytes', 'By keys']) {
     await press(page, by);
@@ -364,16 +245,6 @@ async function pressGroupButtons(page, cluster) {
   await told(page, 'Group 3 is removed.');
 }
 
-/** A change that the page itself does not make, or not in this way. */
-async function callMember(page, method, body) {
-  const refusal = await page.evaluate(async ([name, text]) => {
-    const headers = { 'Content-Type': 'application/json' };
-    const answer = await fetch(`api/admin/${name}`, { method: 'POST', headers, body: text });
-    return answer.ok ? '' : answer.text();
-  }, [method, JSON.stringify(body)]);
-  assert.equal(refusal, '', method);
-}
-
 /** Problems and the history are translated by their codes. Other texts stay as they are. */
 async function translate(browser, [member]) {
   const page = await open(browser, member, { locale: 'zh-CN' });
@@ -415,16 +286,29 @@ async function pressRemedies(page, cluster) {
     { stdio: 'ignore' },
   );
   await eventually('the server answers', () =>
-    tellProxy(used, 'PING').then(
+    request(used, 'PING').then(
       () => true,
       () => false,
     ),
   );
   const secret = createHash('sha256').update('marks of codis ').digest('hex');
-  for (const key of ['__codis_fence__', '__codis_order__']) {
-    const seal = createHash('sha1').update(`${key}99999${secret}`).digest('hex');
-    await tellProxy(used, `SET ${key} 99999:${seal}`);
-  }
+  const leaveMarks = async () => {
+    for (const key of ['__codis_fence__', '__codis_order__']) {
+      const seal = createHash('sha1').update(`${key}99999${secret}`).digest('hex');
+      await request(used, `SET ${key} 99999:${seal}`);
+    }
+  };
+  await callMember(page, 'CreateGroup', { gid: 9 });
+  await callMember(page, 'AddServer', { gid: 9, addr: used });
+  await leaveMarks();
+  await go(page, 'Overview');
+  await press(warning('99999'), 'Take over…');
+  await press(dialog(`Take over ${used}`), 'Take over');
+  await warning('99999').waitFor({ state: 'detached' });
+  await callMember(page, 'RemoveServer', { gid: 9, addr: used });
+  await callMember(page, 'RemoveGroup', { gid: 9 });
+  await request(used, 'FLUSHALL');
+  await leaveMarks();
   await go(page, 'Groups');
   await press(page.locator('#group-2'), 'Manage…');
   await press(dialog('Group 2'), 'Add a server…');
@@ -437,7 +321,7 @@ async function pressRemedies(page, cluster) {
   await press(warning(`${used} of group 2 is a master`), 'Show server');
   await press(dialog(used), 'Take over…');
   await press(dialog(`Take over ${used}`), 'Take over');
-  await told(page, `${used} is taken over.`);
+  await dialog(`Take over ${used}`).waitFor({ state: 'detached' });
   await press(dialog(used), 'Take out…');
   await press(dialog(`Take ${used} out of group 2`), 'Take out');
   await told(page, `${used} was removed from group 2.`);
@@ -445,15 +329,15 @@ async function pressRemedies(page, cluster) {
   // Nobody replaces the master of group 1, which an earlier step has promoted.
   await callMember(page, 'SetSettings', { values: { write_acks: '1', failover_after: '0' } });
   const [replica, master] = cluster.groups[0].servers;
-  await tellProxy(master, 'SHUTDOWN NOSAVE').catch(() => {});
+  await request(master, 'SHUTDOWN NOSAVE').catch(() => {});
   await go(page, 'Overview');
-  await press(warning('group 1 accepts no writes'), 'Show group');
+  await press(warning(`the master ${master} of group 1 is down`), 'Show group');
   await press(dialog('Group 1'), 'Close');
   await callMember(page, 'SetSettings', { values: { write_acks: '0' } });
   await callMember(page, 'EditPlacement', { add: [{ keys: 'key:*', tag: 'one' }] });
   await go(page, 'Overview');
-  await press(warning('placement rules are not in force yet'), 'Copy: codis-admin placement list');
-  await told(page, 'Copied: codis-admin placement list');
+  await press(warning('placement rules are not in force yet'), 'Show');
+  await page.locator('#next-rules').getByText('key:*').waitFor();
   await go(page, 'Groups');
   await press(page.locator(`#group-1 [data-key="${replica}"]`), replica);
   await press(dialog(replica), 'Promote…');
@@ -478,7 +362,7 @@ async function pressRemedies(page, cluster) {
   start('redis-server', [config, '--sentinel'], { stdio: 'ignore' });
   const sentinel = `127.0.0.1:${port}`;
   await eventually('the sentinel answers', () =>
-    tellProxy(sentinel, 'PING').then(
+    request(sentinel, 'PING').then(
       () => true,
       () => false,
     ),
@@ -656,19 +540,10 @@ async function takePictures(browser, cluster) {
   await take('slots');
 }
 
-const browser = await chromium.launch({
-  executablePath: browserPath,
-  // Chromium's sandbox does not work for root.
-  chromiumSandbox: process.getuid() !== 0,
-  args: [
-    '--disable-background-networking',
-    '--disable-component-update',
-    '--disable-sync',
-    '--no-first-run',
-  ],
-});
+const browser = await launchBrowser();
 try {
-  await test(browser);
+  // Both mostly wait for their products, so they run side by side.
+  await Promise.all([test(browser), pictures || lifeOfProduct(browser)]);
 } finally {
   await browser.close();
   await endAll();
@@ -713,6 +588,7 @@ async function test(browser) {
         viewport: { width: 390, height: 800 },
       });
       await checkAccess(phone, 'phone', ['overview', 'slots', 'groups']);
+      await Promise.all([dark.close(), phone.close()]);
     });
     if (all) {
       await step('the other buttons for slots', () => pressSlotButtons(page, cluster));

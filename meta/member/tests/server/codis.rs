@@ -314,19 +314,25 @@ async fn proxy(token: &'static str) -> (String, tokio::sync::mpsc::UnboundedRece
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut request = Vec::new();
-            while !request.ends_with(b"\r\n\r\n") {
+            let last = |request: &[u8]| match request.starts_with(b"PUT /api/proxy/follow/") {
+                true => &b"]}"[..],
+                false => b"\r\n\r\n",
+            };
+            while !request.ends_with(last(&request)) {
                 if stream.read_buf(&mut request).await.expect("it is read") == 0 {
                     break;
                 }
             }
             let request = String::from_utf8(request).expect("text");
             let line = request.lines().next().unwrap_or_default().to_owned();
-            let body = match line.starts_with("GET") {
-                true => json!({"token": token, "id": 0, "admin_addr": ""}).to_string(),
-                false => "\"OK\"".to_owned(),
+            let (status, body) = match line.starts_with("GET") {
+                true => (200, json!({"token": token, "product_name": "demo"}).to_string()),
+                // Like a proxy of Codis 3.2, it cannot follow a metadata group.
+                false if line.contains("/follow/") => (404, String::new()),
+                false => (200, "\"OK\"".to_owned()),
             };
             let len = body.len();
-            let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {len}\r\n\r\n{body}");
+            let answer = format!("HTTP/1.1 {status} -\r\nContent-Length: {len}\r\n\r\n{body}");
             stream.write_all(answer.as_bytes()).await.expect("it is answered");
             if asked.send(line).is_err() {
                 return;
@@ -362,8 +368,10 @@ async fn a_proxy_is_found_where_it_has_registered_and_is_ended_before_it_is_remo
     let (address, mut requests) = proxy("p1").await;
     for call in ["create", "online"] {
         let answer = put(&member, &format!("proxy/{call}/X/{address}")).await;
-        assert!(cause(&answer).contains("Start it with --meta="), "{answer:?}");
+        assert!(cause(&answer).contains("start it with --meta="), "{answer:?}");
         assert_eq!(requests.recv().await.expect("asked"), "GET /api/proxy/model HTTP/1.1");
+        let follow = "PUT /api/proxy/follow/d79bc0375f3f997a0912104edf9f4749 HTTP/1.1";
+        assert_eq!(requests.recv().await.expect("asked"), follow);
     }
     register(&member, "p1", &address).await;
     for path in [format!("proxy/create/X/{address}"), format!("proxy/online/X/{address}")] {

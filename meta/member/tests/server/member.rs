@@ -240,6 +240,7 @@ impl Member {
             node: node.clone(),
             peers,
             servers: Arc::clone(&servers) as Arc<dyn Servers>,
+            access: Default::default(),
             about,
         });
         let close = serve(&address, services.clone(), options.tls).await;

@@ -45,7 +45,7 @@ async fn queue(member: &Member) -> Vec<(u32, u32, u32)> {
 }
 
 async fn plan(member: &Member, by: By, drain_gid: u32) -> Result<api::RebalancePlan, Status> {
-    let request = api::RebalanceRequest { by: by.into(), drain_gid };
+    let request = api::RebalanceRequest { by: by.into(), drain_gid, assign_offline: false };
     Ok(member.admin().rebalance(request).await?.into_inner())
 }
 

@@ -101,7 +101,7 @@ async fn a_check_of_moves_names_misplaced_keys_but_not_leftovers() {
     has(&member, "a:1", &[&own, &outside, &left]);
     let found = notes(0, 2).await;
     assert!(found[0].starts_with("a:1 has keys") && found[0].contains(&outside), "{found:?}");
-    assert!(found[0].ends_with("placement add --keys 'dramatiq:*' --tag 'dramatiq'"), "{found:?}");
+    assert!(found[0].ends_with("placement add --program dramatiq"), "{found:?}");
     assert_eq!(notes(11, 1).await, [""; 0], "group 1 gives no slots away");
 }
 

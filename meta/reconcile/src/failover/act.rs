@@ -28,6 +28,7 @@ const STEP_DOWN_EVERY: Duration = Duration::from_secs(60);
 
 /// Something to do in a group. Actions that can destroy data carry the evidence of the gate.
 #[derive(Debug, Clone)]
+#[expect(clippy::large_enum_variant, reason = "a look at a group makes a few, and keeps none")]
 pub(crate) enum Action {
     /// Sets or clears a problem that `status` shows.
     Report(About, Option<Problem>),
@@ -47,6 +48,8 @@ pub(crate) enum Action {
         cut_off: bool,
         reason: String,
     },
+    /// Begins a failover that loses no write, because the master shuts down and still answers.
+    HandOver(Successor),
     /// Lets another member lead.
     StepDown,
     /// Makes proxies check that the master's run is admitted.
@@ -110,7 +113,13 @@ pub(crate) async fn run<M: Member, S: Masters>(
             }
             Action::CutOff => outcome.uncut = Some(cut_off(context, group, HURRY).await),
             Action::FailOver { successor, cut_off, reason } => {
-                fail_over(context, group, successor, cut_off, reason).await?;
+                let how = pb::GroupFailover { reason, cut_off, ..Default::default() };
+                fail_over(context, group, successor, how).await?;
+            }
+            Action::HandOver(successor) => {
+                let reason = "it is shutting down".to_owned();
+                let how = pb::GroupFailover { reason, shutdown: true, ..Default::default() };
+                fail_over(context, group, successor, how).await?;
             }
             Action::StepDown => step_down(context).await,
             Action::Guard => {
@@ -224,17 +233,15 @@ async fn fail_over<M: Member, S: Masters>(
     context: &Context<M, S>,
     group: &Group,
     successor: Successor,
-    cut_off: bool,
-    reason: String,
+    how: pb::GroupFailover,
 ) -> Result<(), Lost> {
     let Some(now) = unchanged(context, group).await? else { return Ok(()) };
     let Successor { address: target, data: (tick, acks), donor } = successor;
-    let (id, master) = (group.id, &group.master.address);
+    let (id, master, reason) = (group.id, &group.master.address, &how.reason);
     let said = format!("group {id}: {target} replaces its master {master}: {reason}");
     let twice = problem!(SuccessorTwice { server: master, group: id, successor: target, reason });
     let (sync_steps, donor) = (group.sync_steps, donor.unwrap_or_default());
-    let change =
-        pb::GroupFailover { group: id, target, reason, tick, cut_off, acks, sync_steps, donor };
+    let change = pb::GroupFailover { group: id, target, tick, acks, sync_steps, donor, ..how };
     match context.member.step(Change::GroupFailover(change), now.epoch).await? {
         Ok(_) => tracing::warn!("{said}"),
         Err(pb::RefusalCode::ServerTwice) => context.troubles.set(About::Master(id), Some(twice)),

@@ -26,6 +26,8 @@ pub(crate) struct Master {
     pub(crate) address: String,
     /// When it last answered. Before its first answer, when this leader began to watch it.
     pub(crate) answered: Instant,
+    /// Since when it has refused every connection.
+    pub(crate) refuses: Option<Instant>,
     /// The run id in which it is admitted; empty until this is known.
     pub(crate) run_id: String,
     /// How far its data had come.
@@ -87,6 +89,7 @@ impl Master {
         Master {
             address: address.to_owned(),
             answered: now,
+            refuses: None,
             run_id: String::new(),
             last: Last::default(),
             tick_min: 0,
@@ -126,7 +129,11 @@ impl Memory {
         if let Some(polled) = facts.polled(&group.master.address).filter(is_admitted) {
             self.master.last.reach(polled);
             let master = self.servers.entry(group.master.address.clone()).or_default();
-            master.saved_tick = master.saved_tick.max(saved_tick(polled, self.master.last.tick));
+            // The rule allows for a poll of two seconds ago. Ticks since an older one do not count.
+            let age_ms = facts.unix_ms.saturating_sub(polled.unix_ms);
+            let tick =
+                self.master.last.tick.saturating_sub(age_ms.div_ceil(1000).saturating_sub(2));
+            master.saved_tick = master.saved_tick.max(saved_tick(polled, tick));
         }
         for replica in &group.replicas {
             let Some(polled) = facts.polled(&replica.address) else { continue };

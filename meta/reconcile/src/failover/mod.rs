@@ -7,10 +7,10 @@
 //!               ▲─────────┘ questions
 //! ```
 //!
-//! One task per group makes a pass twice a second, and ten times a second while its master is not
-//! healthy. [`observe`] gathers facts, the pure rules of [`decide`] turn them into actions, and
-//! [`act`] carries these out. A change that takes several steps becomes a promotion or a sync in
-//! the state, so that any leader can continue it.
+//! One task per group makes a pass twice a second, ten times a second while its master is not
+//! healthy, and at once when a proxy loses that master. [`observe`] gathers facts, the pure rules
+//! of [`decide`] turn them into actions, and [`act`] carries these out. A change that takes several
+//! steps becomes a promotion or a sync in the state, so that any leader can continue it.
 //!
 //! **Ticks.** Once a second the leader raises a number under a reserved key of each master. It is
 //! replicated and saved like any other write, so it shows how recent a server's data is, also after
@@ -61,12 +61,16 @@ use observe::Health;
 const PASS_EVERY: Duration = Duration::from_millis(500);
 const PASS_EVERY_ILL: Duration = Duration::from_millis(100);
 
+/// Pauses of healthy groups end on a common grid, so that one wake-up of a thread serves many.
+const GRID_MS: u64 = 10;
+
 /// The pause after a task has panicked.
 const PANIC_PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps a task running for each group, until it is dropped.
 pub(super) async fn run<M: Member, S: Masters>(context: &Arc<Context<M, S>>) {
-    let task = |id| watch(Arc::clone(context), id);
+    let origin = Instant::now();
+    let task = |id| watch(Arc::clone(context), id, origin);
     work::supervise(&context.member, groups_with_a_master, PANIC_PAUSE, task).await;
 }
 
@@ -76,15 +80,38 @@ fn groups_with_a_master(state: &pb::State) -> Vec<u32> {
     groups.map(|group| group.id).collect()
 }
 
-/// Makes passes over a group for as long as it has a master.
-async fn watch<M: Member, S: Masters>(context: Arc<Context<M, S>>, id: u32) {
+/// When a healthy group is due again: at the first point of the grid after [`PASS_EVERY`].
+fn next_pass(origin: Instant, now: Instant) -> Instant {
+    let due_ms = (now + PASS_EVERY - origin).as_nanos().div_ceil(1_000_000) as u64;
+    origin + Duration::from_millis(due_ms.next_multiple_of(GRID_MS))
+}
+
+/// Makes passes over a group for as long as it has a master. `origin` is where the grid begins.
+async fn watch<M: Member, S: Masters>(context: Arc<Context<M, S>>, id: u32, origin: Instant) {
     let mut memory = Memory::new(Instant::now());
-    while let Ok(Some(group)) = context.member.read_stale(move |state| Group::of(state, id)).await {
+    let mut known: Option<(u64, Group)> = None;
+    loop {
+        // Most passes find the group healthy, and the state unchanged.
+        let applied = context.member.applied();
+        let group = match known.take() {
+            Some((at, group)) if at == applied => group,
+            _ => match context.member.read_stale(move |state| Group::of(state, id)).await {
+                Ok(Some(group)) => group,
+                _ => break,
+            },
+        };
         memory.adapt(&group, Instant::now());
         // A member that is no longer the leader is stopped elsewhere.
         let is_healthy =
             group.promotion.is_none() && pass(&context, &group, &mut memory).await.unwrap_or(false);
-        sleep(if is_healthy { PASS_EVERY } else { PASS_EVERY_ILL }).await;
+        match is_healthy {
+            true => {
+                let due = next_pass(origin, Instant::now());
+                context.reports.await_silence(&group.master.address, due).await;
+            }
+            false => sleep(PASS_EVERY_ILL).await,
+        }
+        known = is_healthy.then_some((applied, group));
     }
     context.troubles.set(About::Master(id), None);
 }
@@ -111,7 +138,13 @@ async fn pass<M: Member, S: Masters>(
             if let Note::Admitted(seen) = &note
                 && let Some(loss) = decide::master::describe_restart(group, &memory.master, seen)
             {
-                context.troubles.announce(group.id, loss);
+                // A group without slots has no data to lose.
+                let id = group.id;
+                let has_slots =
+                    move |state: &pb::State| state.slots.iter().any(|it| it.group == id);
+                if context.member.read_stale(has_slots).await.unwrap_or(true) {
+                    context.troubles.announce(id, loss);
+                }
             }
             memory.note(note, Instant::now());
         }
@@ -119,7 +152,8 @@ async fn pass<M: Member, S: Masters>(
         let Some(uncut) = outcome.uncut else { break };
         facts.add_cut(group, uncut);
     }
-    Ok(!matches!(health, Health::Refused | Health::Silent) && memory.master.changed.is_none())
+    let is_lost = matches!(health, Health::ShutsDown | Health::Refused | Health::Silent);
+    Ok(!is_lost && memory.master.changed.is_none())
 }
 
 /// Makes the group follow a replica that sentinels have made the master.
@@ -149,5 +183,13 @@ mod tests {
         let groups = [group(1, Vec::new()), group(2, vec![pb::Server::default()])].into();
         let state = pb::State { groups, ..Default::default() };
         assert_eq!(groups_with_a_master(&state), [2]);
+    }
+
+    #[test]
+    fn passes_are_due_together_and_never_early() {
+        let origin = Instant::now();
+        let due_ms =
+            |us| (next_pass(origin, origin + Duration::from_micros(us)) - origin).as_millis();
+        assert_eq!([0, 1, 9_999, 10_000, 10_001].map(due_ms), [500, 510, 510, 510, 520]);
     }
 }

@@ -19,6 +19,7 @@ mod begin;
 mod bulk;
 mod eviction;
 mod lane;
+mod notifications;
 mod pace;
 mod pieces;
 mod snapshot;
@@ -29,6 +30,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use codis_replication::Command;
+use codis_state::version::V3;
 use futures_util::future::{OptionFuture, join, join_all, join3};
 
 use super::big::{Mirror, Noted, known};
@@ -52,6 +54,7 @@ use super::{Member, Mover, Servers};
 use crate::redis::{Net, Request, Value, request};
 use eviction::Counters;
 use lane::Lane;
+use notifications::Expiries;
 use snapshot::{Part, Snapshot};
 
 pub(super) use pace::Throttle;
@@ -90,6 +93,10 @@ pub(super) struct Copying<'p, 'm, M, S, N: Net> {
     /// How many keys of the slots the scan or the snapshot has returned.
     found: u64,
     keys: Keys,
+    /// The keys that will expire, if the source announces that.
+    expiries: Option<Expiries>,
+    /// All proxies know the mark of a handover. Older ones would pass it on to their clients.
+    marks_handover: bool,
     /// Large keys, which are copied in pieces.
     large: BTreeMap<Named, Mirror>,
     /// Large keys whose copies start over, and which have not been measured yet.
@@ -144,8 +151,12 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let info = source.info(&["server", "memory"]).await?;
         let ranks = Memory::read(&info).ranks;
         let followed = (follower.offset(), ranks);
-        let snapshot = mover.snapshot((plan, &destinations, &walk), &mut source, followed).await?;
-        if snapshot.is_some() {
+        let expiries = Expiries::of(&mut source).await?;
+        let marks_handover = mover.member.read_stale(|state| state.version >= V3).await?;
+        let mut snapshot =
+            mover.snapshot((plan, &destinations, &walk), &mut source, followed).await?;
+        if let Some(snapshot) = &mut snapshot {
+            snapshot.lists_expiries = expiries.is_some();
             walk.end();
         }
         Ok(Copying {
@@ -163,6 +174,8 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             snapshot,
             found: 0,
             keys: Keys::default(),
+            expiries,
+            marks_handover,
             large: BTreeMap::new(),
             given_up: BTreeSet::new(),
             arrived: BTreeSet::new(),
@@ -368,6 +381,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
     /// Reads what the source has written, reads some keys, and writes those of the previous step.
     async fn step_with_keys(&mut self) -> Result<(), Trouble> {
         let _inside = self.inside()?;
+        self.expire_due().await?;
         let idle = self.is_done();
         self.read_written(if idle { IDLE } else { Duration::ZERO }).await?;
         let began = self.mover.net.now();
@@ -493,6 +507,10 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
                 lane.batches.push(batch);
             }
         }
+        if let Some(expiries) = &mut self.expiries {
+            let now = self.mover.net.now();
+            part.expiring.into_iter().for_each(|(left_ms, key)| expiries.add(now, left_ms, key));
+        }
         self.keys.found.extend(part.skipped);
         self.keys.written.extend(part.written);
         self.found += part.moving;
@@ -583,6 +601,9 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
                 (_, Some(Value::Nil)) => None,
                 (Some(Value::Integer(left)), Some(Value::Bytes(value))) => {
                     bytes += value.len() as u64;
+                    if let (Some(expiries), Ok(left_ms)) = (&mut self.expiries, left.try_into()) {
+                        expiries.add(self.mover.net.now(), left_ms, named.clone());
+                    }
                     let left = time_to_live(left).to_string().into_bytes();
                     Some(vec![b"RESTORE".to_vec(), key.clone(), left, value])
                 }

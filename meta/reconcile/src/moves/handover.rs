@@ -103,11 +103,13 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         }
         self.finish(began).await?;
         self.bring_functions().await?;
+        let receipts = self.conclude().await?;
+        self.mark_handover().await?;
         let done = pb::SlotActionAdvance {
             slots: slots.iter().copied().collect(),
             step: SlotStep::Done.into(),
             phase_epoch: epoch,
-            receipts: self.conclude().await?,
+            receipts,
             ..pb::SlotActionAdvance::default()
         };
         let outcome = mover.member.step(Change::SlotActionAdvance(done), 0).await?;
@@ -117,6 +119,9 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     /// Copies what was written before clients were held up, at `began`, and ensures that the
     /// targets have it. The copies stay valid if the handover fails after this.
     pub(super) async fn finish(&mut self, began: Duration) -> Result<(), Trouble> {
+        // Clients wait, so a mass of keys that expire at once gets only a part of the time.
+        let until = self.mover.net.now() + self.rules.deadline / 16;
+        while self.expire_due().await? && self.mover.net.now() < until {}
         let end = follow::written(&mut self.source).await?;
         while self.offset() < end || !self.is_done() {
             let waited = self.mover.net.now().saturating_sub(began);

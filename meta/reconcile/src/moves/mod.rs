@@ -43,6 +43,7 @@ mod settle;
 mod source;
 mod survey;
 mod sweep;
+mod sweep_pace;
 #[cfg(test)]
 mod tests;
 mod touched;

@@ -293,6 +293,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let concluded = join_all(copies.iter_mut().map(|copying| copying.conclude())).await;
         let mut receipts = Vec::new();
         worst(concluded.into_iter().map(|own| own.map(|own| receipts.extend(own))).collect())?;
+        // Only now, because each server may be the target of any copy.
+        worst(join_all(copies.iter_mut().map(|copying| copying.mark_handover())).await)?;
         let done = pb::PlacementAdvance {
             step: Step::Done.into(),
             phase_epoch: epoch,

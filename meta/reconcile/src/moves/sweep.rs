@@ -23,18 +23,12 @@ use super::exclusion::Moment;
 use super::foreign_counts::{ForeignCounts, unmark};
 use super::link::{CALL_MAX, Link};
 use super::plan::{self, GroupMaster, Plan};
+use super::sweep_pace::SweepPace;
 use super::trouble::Trouble;
 use super::walk::{Page, Walk};
 use super::{Member, Mover, Servers};
 use crate::member::Lost;
 use crate::redis::{Connection, Net, Request, Value};
-
-/// How many buckets one SCAN visits. Clients wait for it and for the removal of the keys found
-/// before, so there are fewer than in other scans.
-const SCAN_COUNT: usize = 64;
-
-/// The shortest possible rest. Shorter ones add up.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// How often a sweep checks that the owners of the keys are still running.
 const RECHECK_EVERY: Duration = Duration::from_millis(250);
@@ -260,7 +254,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             Some(sweep) => sweep,
             None => Sweep::begin(aim, moments, &mut link).await?,
         };
-        let (mut rest, mut rules) = (Duration::ZERO, plan.rules.clone());
+        let (mut pace, mut rules) = (SweepPace::new(), plan.rules.clone());
         let mut checked = self.net.now();
         loop {
             if self.net.now().saturating_sub(checked) >= RECHECK_EVERY {
@@ -268,8 +262,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 is_there.inspect_err(|_| self.board.judge(|all| all.forget(group)))?;
                 checked = self.net.now();
             }
-            let began = self.net.now();
-            {
+            let pause = {
                 let (moment, sweeps) = &sweep.moments;
                 let inside = self.exclusion.enter(moment, [group, group]);
                 let _inside = inside.ok_or(Trouble::Stale)?;
@@ -284,9 +277,11 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 }
                 let mut requests = std::mem::take(&mut sweep.removals);
                 let databases: Vec<u32> = requests.iter().map(|(database, _)| *database).collect();
-                requests.extend(sweep.left.tell(began));
-                let count = rules.scan_count(SCAN_COUNT);
+                let sent = self.net.now();
+                requests.extend(sweep.left.tell(sent));
+                let count = rules.scan_count(pace.count);
                 let (answers, page) = sweep.walk.next_of(count, &mut link, requests).await?;
+                let pause = pace.after((sent, self.net.now()), rules.scan_pause());
                 sweep.count(&link, &databases, &answers)?;
                 let Some(Page { database, mut keys }) = page else {
                     // No copy to this group begins before this has ended, so its mark is safe.
@@ -296,10 +291,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 };
                 keys.retain(|key| is_left(database, key));
                 sweep.removals.extend(evidence.removal(Page { database, keys }));
-            }
-            rest += self.net.now().saturating_sub(began).max(rules.scan_pause());
-            if rest >= PAUSE_MIN {
-                self.net.sleep(std::mem::take(&mut rest)).await;
+                pause
+            };
+            if let Some(pause) = pause {
+                self.net.sleep(pause).await;
             }
             // The plan of the sweep may be old: moves may have been paused then.
             let Some(newest) = self.known_plan(group).await? else { continue };

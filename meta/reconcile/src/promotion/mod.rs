@@ -32,7 +32,7 @@
 //! lost, because the clients are back on the previous master.
 //!
 //! **A failover** uses the same steps, without the previous master: see [`previous`] and
-//! [`donor`].
+//! [`donor`]. A master that is about to exit has [`shutdown`].
 //!
 //! **The fence.** The new master must hold every fence that the state mentions. It gets the state's
 //! own epoch S, which is at least as high as all of them, and Finished is proposed only for a
@@ -43,6 +43,7 @@
 mod donor;
 mod follow;
 mod previous;
+mod shutdown;
 mod view;
 
 use std::time::Duration;
@@ -166,8 +167,12 @@ async fn preparing<M: Member, S: Masters>(
     applied: u64,
 ) -> Result<Option<String>, Lost> {
     if !attempt.checked {
-        if view.is_failover {
-            previous::acknowledged(&context.member, view.epoch).await;
+        if view.shutdown {
+            if let Some(reason) = shutdown::prepare(context, view).await? {
+                return Ok(Some(reason));
+            }
+        } else if view.is_failover {
+            previous::acknowledged(&context.member, view.epoch, previous::ACKS_MAX).await;
             let is_fenced = previous::fence_previous(context, view).await;
             if !is_fenced && !view.cut_off && view.servers.acks > 0 {
                 previous::cut_off_replicas(context, view).await;

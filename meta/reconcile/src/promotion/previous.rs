@@ -27,7 +27,7 @@ use crate::{Context, fence, identity};
 
 /// How long proxies may take to acknowledge that the group's slots are locked. Clients wait
 /// meanwhile.
-const ACKS_MAX: Duration = Duration::from_millis(500);
+pub(super) const ACKS_MAX: Duration = Duration::from_millis(500);
 
 /// The time limit for fencing the previous master.
 const FENCE_MAX: Duration = Duration::from_millis(300);
@@ -35,9 +35,9 @@ const FENCE_MAX: Duration = Duration::from_millis(300);
 /// How long the target may take to receive the last write of a master that still answers.
 pub(super) const LAST_WRITE_MAX: Duration = Duration::from_secs(1);
 
-/// Waits briefly for connected proxies to acknowledge the epoch.
-pub(super) async fn acknowledged<M: Member>(member: &M, epoch: u64) {
-    let until = Instant::now() + ACKS_MAX;
+/// Waits for connected proxies to acknowledge the epoch, for at most `limit`.
+pub(super) async fn acknowledged<M: Member>(member: &M, epoch: u64, limit: Duration) {
+    let until = Instant::now() + limit;
     loop {
         let applied = member.applied();
         let late = member.read_stale(move |state| barrier::online_without(state, epoch));

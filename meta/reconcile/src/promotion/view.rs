@@ -31,6 +31,8 @@ pub(super) struct View {
     pub(super) data: (u64, u64),
     /// The replicas were cut off from the previous master beforehand.
     pub(super) cut_off: bool,
+    /// The previous master of a failover is shutting down, and still answers.
+    pub(super) shutdown: bool,
     /// The epoch of the whole state.
     pub(super) state_epoch: u64,
 }
@@ -56,6 +58,7 @@ impl View {
             is_failover: promotion.failover.is_some(),
             data: promotion.failover.as_ref().map_or((0, 0), |chosen| (chosen.tick, chosen.acks)),
             cut_off: promotion.failover.as_ref().is_some_and(|failover| failover.cut_off),
+            shutdown: promotion.failover.as_ref().is_some_and(|failover| failover.shutdown),
             state_epoch: state.epoch,
         })
     }

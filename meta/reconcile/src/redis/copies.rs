@@ -1,10 +1,10 @@
 //! Reads and writes the copies of marks on a server, see [`codis_conventions::copies`].
 
 use codis_conventions::copies::{FenceCopy, MarkCopy};
+use codis_conventions::info;
 use codis_conventions::reserved::PREFIX;
 
 use super::{CallError, CallResult, Client, Request, Value, request};
-use crate::info;
 
 /// The copies on a server, as they were read, and the process that has them.
 #[derive(Debug)]
@@ -32,8 +32,7 @@ impl Copies {
     /// From the reply to [`Copies::question`], and a server's INFO. `secret` is `None` if marks
     /// have no seal.
     pub(crate) fn of(users: Value, info: &str, secret: Option<&str>) -> Self {
-        let info = info::parse(info).info;
-        let field = |name: &str| info.get(name).map_or("", String::as_str);
+        let field = |name: &str| info::field(info, name).unwrap_or_default();
         Self {
             is_master: field("role") == "master",
             has_file: !field("config_file").is_empty(),
@@ -92,7 +91,8 @@ impl Copies {
 
     /// The number of a mark, if it has a copy.
     pub(crate) fn get(&self, name: &str) -> Option<u64> {
-        let copies = self.users().filter_map(|user| self.parse(user));
+        let named = self.users().filter(|user| user.starts_with(name));
+        let copies = named.filter_map(|user| self.parse(user));
         copies.filter(|copy| copy.name == name).map(|copy| copy.number).max()
     }
 

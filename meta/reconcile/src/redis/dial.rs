@@ -77,7 +77,10 @@ impl ServerDialer {
     }
 
     /// Connects to `host:port`, or to the unix socket at a path.
-    pub(crate) async fn dial(&self, address: &str) -> io::Result<Box<dyn Stream>> {
+    ///
+    /// # Errors
+    /// The connection or the handshake has failed.
+    pub async fn dial(&self, address: &str) -> io::Result<Box<dyn Stream>> {
         codis_client::dial(address, self.tls.as_ref().map(|tls| tls.newest()).as_ref()).await
     }
 }

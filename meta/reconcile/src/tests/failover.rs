@@ -256,6 +256,39 @@ fn a_master_that_answers_every_other_second_is_not_replaced() {
 }
 
 #[test]
+fn a_master_that_is_restarted_at_once_or_rejected_by_a_firewall_for_a_moment_is_not_replaced() {
+    let plan = Plan { storm: 4 * STORM_SHORT, ..Plan::new(3, Trouble::ShortOutage) };
+    assert_eq!(keeps_all(plan)[0], 0);
+    let hasty = Plan { failover_after: "500ms", ..plan };
+    assert!(keeps_all(hasty)[0] > 0, "the simulation is blind to it");
+}
+
+#[test]
+fn no_confirmed_write_is_lost_however_the_shutdown_of_a_master_ends() {
+    let plan = Plan { storm: 3 * STORM_SHORT, ..Plan::new(3, Trouble::Shutdown) };
+    assert!(keeps_all(plan)[0] > 0, "no master was replaced");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_killed_master_is_replaced_long_before_half_of_failover_after() {
+    for seed in 0..4 {
+        let world: Shared = Arc::new(Mutex::new(World::new(seed, &SERVERS)));
+        world.lock().calm = true;
+        found(&world, &SERVERS, "2s");
+        let values = [("write_acks".to_owned(), (seed % 2).to_string())].into();
+        world.lock().apply(Change::SettingsSet(pb::SettingsSet { values }), 0);
+        let (tasks, mut leaders) = (start_world(&world), Vec::new());
+        change_leader(&world, &mut leaders);
+        rest(&world, seed, Plan::new(3, Trouble::Fault)).await;
+        sleep(Duration::from_millis(130 * (seed + 1))).await;
+        world.lock().kill(SERVERS[0]);
+        sleep(Duration::from_millis(700)).await;
+        assert_ne!(world.lock().group().servers[0].address, SERVERS[0], "seed {seed}");
+        tasks.into_iter().chain(leaders).for_each(|task| task.abort());
+    }
+}
+
+#[test]
 fn a_master_that_only_the_leader_cannot_reach_is_not_replaced_but_the_leader_is() {
     let plan = Plan::new(3, Trouble::LeaderCutOff);
     let [replaced, resigned] = keeps_all(plan);

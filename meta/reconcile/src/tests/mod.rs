@@ -22,6 +22,7 @@ mod moves_durable;
 mod moves_evicting;
 mod moves_exact;
 mod promotion;
+mod shutdown;
 mod simulation;
 mod sync;
 mod wire;

@@ -189,8 +189,22 @@ impl World {
     pub(super) fn kill(&mut self, address: &str) {
         say(|| format!("kill {address}"));
         let server = self.servers.get_mut(address).expect("servers stay");
-        (server.dead, server.has_user) = (true, false);
+        (server.dead, server.has_user, server.shuts_down) = (true, false, false);
         server.down_since.get_or_insert_with(Instant::now);
+        let is_its = |it: &&mut Server| it.follows.as_deref() == Some(address);
+        self.servers.values_mut().filter(is_its).for_each(|replica| replica.linked = false);
+    }
+
+    /// Begins the shutdown of a server, or aborts it.
+    pub(super) fn shut_down(&mut self, address: &str, shuts_down: bool) {
+        say(|| format!("shut down {address} {shuts_down}"));
+        self.servers.get_mut(address).expect("servers stay").shuts_down = shuts_down;
+    }
+
+    /// Puts a server behind a firewall that refuses connections, or removes that.
+    pub(super) fn reject(&mut self, address: &str, rejects: bool) {
+        let server = self.servers.get_mut(address).expect("servers stay");
+        (server.rejects, server.down_since) = (rejects, rejects.then(Instant::now));
     }
 
     /// Restarts a server, which may be dead already.
@@ -224,7 +238,10 @@ impl World {
     fn evict(&mut self) {
         let is_active = |it: &&mut Server| it.follows.is_none() && !it.dead && !it.frozen;
         for server in self.servers.values_mut().filter(|it| it.evicts).filter(is_active) {
-            if server.is_let_in() && self.random.u128(0..1000) < self.pace.as_millis() + 3 {
+            if server.is_let_in()
+                && !server.shuts_down
+                && self.random.u128(0..1000) < self.pace.as_millis() + 3
+            {
                 let key = if self.random.bool() { Write::Tick(0) } else { Write::Acks(0) };
                 say(|| format!("evict {key:?}"));
                 server.history.push(key);
@@ -341,7 +358,8 @@ impl ModelServers {
                 let mut world = world.lock();
                 let mut number = world.number();
                 let server = world.servers.get_mut(&to).expect("servers stay");
-                match server.dead || server.hidden || is_cut_off || server.run != process {
+                let is_away = server.dead || server.hidden || server.rejects || is_cut_off;
+                match is_away || server.run != process {
                     true => Err(ServerError::Silent { address: to, why: "it is gone".into() }),
                     false => run(server, &mut number),
                 }
@@ -361,10 +379,17 @@ fn read_only(address: &str) -> ServerError {
     ServerError::Refused { address: address.to_owned(), what: "EVAL", why: "READONLY".into() }
 }
 
+fn paused(address: &str) -> ServerError {
+    ServerError::Silent { address: address.to_owned(), why: "it is shutting down".into() }
+}
+
 impl Servers for ModelServers {
     async fn look(&self, address: &str) -> Result<Seen, ServerError> {
-        let broken = self.world.lock().broken;
+        let (broken, paused) = (self.world.lock().broken, paused(address));
         let seen = self.send(address, move |server, _| {
+            if server.shuts_down {
+                return Err(paused);
+            }
             let mut seen = server.seen();
             if broken == Broken::Comparison {
                 (seen.tick, seen.acks) = (1, 0);
@@ -387,8 +412,11 @@ impl Servers for ModelServers {
     }
 
     async fn raise(&self, address: &str, marks: Marks) -> Result<Marks, ServerError> {
-        let error = read_only(address);
+        let (error, paused) = (read_only(address), paused(address));
         self.send(address, move |server, _| {
+            if server.shuts_down {
+                return Err(paused);
+            }
             let held = server.history.reserved().marks;
             let raised =
                 Marks { fence: held.fence.max(marks.fence), order: held.order.max(marks.order) };
@@ -496,11 +524,14 @@ impl Servers for ModelServers {
 
 impl Masters for ModelServers {
     async fn pulse(&self, address: &str, raise: Option<(&str, u64)>) -> Pulse {
-        if self.world.lock().servers[address].dead {
+        if !self.accepts(address).await {
             return Pulse::Refused("a model".into());
         }
         let raise = raise.map(|(run, tick)| (run.to_owned(), tick));
         let pulse = self.send(address, move |server, _| {
+            if server.shuts_down {
+                return Ok(Pulse::ShutsDown);
+            }
             let run_id = server.run.to_string();
             let raise = raise.filter(|(run, _)| *run == run_id && server.follows.is_none());
             let Some((_, tick)) = raise else { return Ok(Pulse::Beats { run_id, tick: None }) };
@@ -514,8 +545,22 @@ impl Masters for ModelServers {
         }
     }
 
+    async fn info(&self, address: &str) -> Result<Seen, ServerError> {
+        self.send(address, |server, _| Ok(Seen { facts: server.seen().facts, ..Seen::default() }))
+            .await
+    }
+
+    async fn raise_fence_copy(&self, address: &str, fence: u64) -> Result<(), ServerError> {
+        self.send(address, move |server, _| {
+            server.fence_copy = server.fence_copy.max(fence);
+            Ok(())
+        })
+        .await
+    }
+
     async fn accepts(&self, address: &str) -> bool {
-        !self.world.lock().servers[address].dead
+        let server = &self.world.lock().servers[address];
+        !server.dead && !server.rejects
     }
 
     /// These models have no slots, so no key has moved away.

@@ -47,6 +47,10 @@ pub(super) enum Trouble {
     SuccessorRestarts,
     /// All machines lose power. The master is back at once, without its data.
     PowerCut,
+    /// The master begins to shut down. At any step it exits, restarts, freezes or goes on.
+    Shutdown,
+    /// The master is restarted at once with its data, or a firewall rejects connections briefly.
+    ShortOutage,
     /// The master answers every other second.
     Flapping,
     /// The leader cannot reach the master. Everybody else can.
@@ -60,7 +64,7 @@ pub(super) const TROUBLES: [Trouble; 4] =
 impl Trouble {
     /// Whether all servers are well otherwise. Slow answers would be another trouble.
     pub(super) fn is_calm(self) -> bool {
-        matches!(self, Trouble::Flapping | Trouble::LeaderCutOff)
+        matches!(self, Trouble::ShortOutage | Trouble::Flapping | Trouble::LeaderCutOff)
     }
 }
 
@@ -219,6 +223,27 @@ async fn strike(world: &Shared, trouble: Trouble, leaders: &mut Vec<JoinHandle<(
                 sleep(random_ms(20_000)).await;
                 world.lock().restart(&address, Kept::All);
             }
+        }
+        Trouble::Shutdown => {
+            world.lock().shut_down(&master, true);
+            sleep(random_ms(1000)).await;
+            let mut world = world.lock();
+            world.shut_down(&master, false);
+            match world.random.u32(0..4) {
+                0 => world.kill(&master),
+                1 => world.restart(&master, Kept::Snapshot(100)),
+                2 => world.freeze(&master, true),
+                _ => {}
+            }
+        }
+        Trouble::ShortOutage => {
+            world.lock().reject(&master, true);
+            sleep(Duration::from_millis(950)).await;
+            world.lock().reject(&master, false);
+            sleep(Duration::from_secs(2)).await;
+            world.lock().kill(&master);
+            sleep(Duration::from_millis(200)).await;
+            world.lock().restart(&master, Kept::All);
         }
         Trouble::Flapping => {
             for _ in 0..5 {

@@ -32,6 +32,12 @@ pub(super) struct Server {
     pub(super) hidden: bool,
     /// It is cut off from its master.
     pub(super) cut_off: bool,
+    /// It is about to exit, and has paused writes.
+    pub(super) shuts_down: bool,
+    /// The copy of its fence, if that is ahead of the key.
+    pub(super) fence_copy: u64,
+    /// A firewall refuses the connections of the group and of proxies, but not those of replicas.
+    pub(super) rejects: bool,
     /// Its process is gone.
     pub(super) dead: bool,
     /// Since when it has been unreachable.
@@ -82,6 +88,7 @@ impl Server {
         self.left = matches!(kept, Kept::Snapshot(_)).then_some((self.replication_id, len));
         (self.run, self.replication_id) = (number, number);
         (self.has_user, self.linked, self.link_run) = (false, false, 0);
+        (self.shuts_down, self.fence_copy) = (false, 0);
         self.connections.clear();
         self.movers.clear();
         (self.dead, self.frozen, self.hidden, self.down_since) = (false, false, false, None);
@@ -132,7 +139,9 @@ impl Server {
                 self.started.map_or(9999, |at| at.elapsed().as_secs()).to_string(),
             ),
         ];
-        let info = info.map(|(name, value)| (name.to_owned(), value)).into();
+        let shutdown = self.shuts_down.then(|| ("shutdown_in_milliseconds", "9000".to_owned()));
+        let info = info.into_iter().chain(shutdown);
+        let info = info.map(|(name, value)| (name.to_owned(), value)).collect();
         let Reserved { marks, tick, acks, keys, .. } = self.history.reserved();
         let reserved_keys = u64::from(marks.fence > 0) + u64::from(marks.order > 0);
         let facts = ServerFacts {

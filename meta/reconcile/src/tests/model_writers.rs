@@ -70,17 +70,24 @@ async fn write(world: &Shared, process: u64, epoch: u64, group: &pb::TopologyGro
         let mut world = world.lock();
         let number = world.number();
         let server = world.servers.get_mut(master).expect("servers stay");
-        if server.dead || group.guarded && !server.is_let_in() {
+        if server.dead || server.rejects || group.guarded && !server.is_let_in() {
             return;
         }
         server.connections.push((process, epoch, number));
-        let (fence, run) = (server.history.reserved().marks.fence, server.run);
+        let (fence, run) =
+            (server.history.reserved().marks.fence.max(server.fence_copy), server.run);
         let is_let_in = world.broken == Broken::Copies && process > COPIES_FROM;
         (number, if is_let_in { 0 } else { fence }, run, world.waits_for_replica)
     };
     pause(world).await;
     let mut confirmed = None;
     if epoch >= fence {
+        let hangs = |server: &Server| {
+            server.shuts_down && server.connections.iter().any(|(_, _, number)| *number == write)
+        };
+        while hangs(&world.lock().servers[master]) {
+            sleep(Duration::from_millis(10)).await;
+        }
         thawed(world, master).await;
         let mut world = world.lock();
         let server = world.servers.get_mut(master).expect("servers stay");

@@ -28,11 +28,12 @@ async fn usage_after_a_move(policy: &str, snapshot: &str, (what, number): (&str,
         run_all(server, &[&policy, "CONFIG SET lfu-decay-time 0"]);
     }
     let keys = ["string", "set", "long", "hash"];
+    // A snapshot that has to wait for another fork is compressed. The hash must be large even then.
     let script = format!(
         "redis.replicate_commands()
         redis.call('SET', 'string', 'value') redis.call('SADD', 'set', 'member')
         redis.call('SETRANGE', 'long', 100000, 'x')
-        for i = 1, 3000 do redis.call('HSET', 'hash', i, string.rep('v', 70)) end
+        for i = 1, 3000 do redis.call('HSET', 'hash', i, redis.sha1hex(i) .. redis.sha1hex(-i)) end
         redis.set_repl(redis.REPL_NONE)
         for _, key in ipairs(redis.call('KEYS', '*')) do
           redis.call('RESTORE', key, 0, redis.call('DUMP', key), 'REPLACE', '{what}', {number})

@@ -53,6 +53,9 @@ pub(super) fn change_as_v2(mut change: Change) -> Option<Change> {
 /// Removes the fields that came after version 1.
 pub(super) fn state_as_v1(data: &mut pb::State) {
     (data.terms_before, data.placement, data.hours, data.has_served) = (0, None, 0, false);
+    data.server_settings.clear();
+    (data.backups, data.goal) = (None, None);
+    data.spares.clear();
     for slot in &mut data.slots {
         slot.swept_at.clear();
         slot.given_up.clear();
@@ -79,6 +82,9 @@ fn server_as_v1(server: pb::Server) -> pb::Server {
 /// Removes the fields of version 1 that version 2 does not have.
 pub(super) fn state_as_v2(data: &mut pb::State) {
     forget_times(data);
+    data.server_settings.clear();
+    (data.backups, data.goal) = (None, None);
+    data.spares.clear();
     data.slots.iter_mut().for_each(|slot| slot.receipt = None);
     data.placement.iter_mut().for_each(|placement| placement.receipts.clear());
     for action in data.slots.iter_mut().filter_map(|slot| slot.action.as_mut()) {

@@ -17,7 +17,7 @@ const STEM_BYTES_MAX: usize = crate::placement_rules::TEXT_BYTES_MAX - 8;
 pub enum Advice {
     /// The rules of a known program.
     Program(&'static Program),
-    /// A rule for the common prefix of their names.
+    /// A rule for their namespace.
     Rule(pb::PlacementRule),
     /// Their names have nothing in common, so all keys of this database go to one slot.
     Database(pb::PlacementRule),
@@ -91,6 +91,32 @@ pub fn stem<K: AsRef<[u8]>>(keys: &[K]) -> &[u8] {
     end.filter(|end| *end > 0).map_or(&[], |end| &first[..=end])
 }
 
+/// The prefix of all keys of the program that has these keys: their common prefix up to its first
+/// colon, or else up to its first separator. A rule for a longer prefix would let the request run,
+/// but leave out other keys that the program uses with these.
+fn namespace<K: AsRef<[u8]>>(keys: &[K]) -> &[u8] {
+    let all = || keys.iter().map(K::as_ref);
+    let Some(longest) = all().max_by_key(|key| key.len()) else { return &[] };
+    // A key may be the name of the namespace itself, and is then in the slot of its tag.
+    let is_common = |end: &usize| {
+        all().all(|key| key.starts_with(&longest[..=*end]) || key == &longest[..*end])
+    };
+    let first =
+        |fits: fn(u8) -> bool| (1..longest.len()).find(|end| fits(longest[*end])).filter(is_common);
+    first(|byte| byte == b':').or_else(|| first(is_separator)).map_or(&[], |end| &longest[..=end])
+}
+
+/// Adds requests to the known ones of their kind.
+pub fn merge(known: &mut CrossSlot, more: &CrossSlot) {
+    let counts = (known.refused + more.refused, known.strayed + more.strayed);
+    // A request that went wrong is more informative than one that worked.
+    let rank = |kind: &CrossSlot| (kind.refused + kind.strayed > 0, kind.unix_ms);
+    if rank(more) >= rank(known) {
+        known.clone_from(more);
+    }
+    (known.refused, known.strayed) = counts;
+}
+
 /// Merges several lists of request kinds. Each kind is listed once, with its latest keys and the
 /// sum of its refusals.
 #[must_use]
@@ -98,12 +124,7 @@ pub fn merged<'a>(kinds: impl IntoIterator<Item = &'a CrossSlot>) -> Vec<CrossSl
     let mut found: BTreeMap<(&str, u32, &[u8]), CrossSlot> = BTreeMap::new();
     for kind in kinds {
         let known = found.entry((&kind.command, kind.database, stem(&kind.keys))).or_default();
-        let refused = known.refused + kind.refused;
-        // A refused request is more informative than one that worked.
-        if (kind.refused > 0, kind.unix_ms) >= (known.refused > 0, known.unix_ms) {
-            known.clone_from(kind);
-        }
-        known.refused = refused;
+        merge(known, kind);
     }
     found.into_values().collect()
 }
@@ -145,7 +166,7 @@ pub fn advise<K: AsRef<[u8]>>(database: u32, keys: &[K]) -> Advice {
     if let Some(program) = programs().iter().find(|one| joins(&one.placement, database, keys)) {
         return Advice::Program(program);
     }
-    match pattern_of(stem(keys)) {
+    match pattern_of(namespace(keys)) {
         Some(stem) => {
             Advice::Rule(only_in(database, rule(&format!("{stem}*"), &stem[..stem.len() - 1])))
         }
@@ -175,14 +196,6 @@ fn only_in(database: u32, rule: pb::PlacementRule) -> pb::PlacementRule {
 
 fn rule(keys: &str, tag: &str) -> pb::PlacementRule {
     pb::PlacementRule { database: None, keys: keys.into(), tag: tag.into() }
-}
-
-/// The prefix without its last part, if it still ends with the same separator: `jobs:` for
-/// `jobs:mail:`.
-fn parent(stem: &str) -> Option<&str> {
-    let (inner, separator) = stem.split_at_checked(stem.len().checked_sub(1)?)?;
-    let end = inner.rfind(separator)?;
-    (end > 0).then(|| &stem[..=end])
 }
 
 /// Suggests rules that would allow these requests, in addition to the existing `rules`. Requests
@@ -261,8 +274,7 @@ pub fn suggest(
     Ok(all)
 }
 
-/// One rule per prefix, or one for several prefixes that differ in one part: `jobs:mail:` and
-/// `jobs:video:` become `jobs:<id>:*`.
+/// One rule per prefix that does not start with another one.
 fn joined(stems: BTreeMap<String, Vec<usize>>) -> Vec<(pb::PlacementRule, Vec<usize>)> {
     // In sorted order, a prefix comes before all longer ones that start with it.
     let mut shortest: Vec<(String, Vec<usize>)> = Vec::new();
@@ -272,23 +284,8 @@ fn joined(stems: BTreeMap<String, Vec<usize>>) -> Vec<(pb::PlacementRule, Vec<us
             None => shortest.push((stem, requests)),
         }
     }
-    let mut families: BTreeMap<String, Vec<(String, Vec<usize>)>> = BTreeMap::new();
-    for (stem, requests) in shortest {
-        let family = parent(&stem).unwrap_or(&stem).to_owned();
-        families.entry(family).or_default().push((stem, requests));
-    }
-    let rules = families.into_iter().map(|(family, mut stems)| match stems.len() {
-        1 => {
-            let (stem, requests) = stems.remove(0);
-            (rule(&format!("{stem}*"), &stem[..stem.len() - 1]), requests)
-        }
-        _ => {
-            let separator = &family[family.len() - 1..];
-            let requests = stems.into_iter().flat_map(|(_, requests)| requests).collect();
-            (rule(&format!("{family}<id>{separator}*"), &format!("{family}<id>")), requests)
-        }
-    });
-    rules.collect()
+    let rule_for = |stem: String| rule(&format!("{stem}*"), &stem[..stem.len() - 1]);
+    shortest.into_iter().map(|(stem, requests)| (rule_for(stem), requests)).collect()
 }
 
 #[cfg(test)]
@@ -360,6 +357,23 @@ mod tests {
     }
 
     #[test]
+    fn a_rule_is_for_the_whole_namespace_of_a_program() {
+        for (keys, expected) in [
+            (["plan:jobs:by_time", "plan:jobs:by_name:a"], "--keys 'plan:*' --tag 'plan'"),
+            (["my-app:jobs:1", "my-app:jobs:2"], "--keys 'my-app:*' --tag 'my-app'"),
+            (["app_jobs_a:1", "app_jobs_b:1"], "--keys 'app_*' --tag 'app'"),
+            (["tasks", "tasks:default"], "--keys 'tasks:*' --tag 'tasks'"),
+            (["", "tasks:default"], "--db 1 --tag one"),
+            (["agenda:jobs:by_next_run_at", "agenda:job:"], "--program agenda"),
+            (["b_mail_api_settings", "b_mail_api_job_weights"], "--program bottleneck"),
+            (["docket:stream", "docket:runs:a"], "--program pydocket"),
+            (["dramatiq", "dramatiq:default.msgs"], "--program dramatiq"),
+        ] {
+            assert_eq!(suggested(&[], &[request(0, &keys)]), [(expected.to_owned(), vec![0])]);
+        }
+    }
+
+    #[test]
     fn one_rule_is_made_of_many_requests_that_are_alike() {
         let requests = [
             request(0, &["jobs:mail:wait", "jobs:mail:active"]),
@@ -372,8 +386,8 @@ mod tests {
         let known = [rule("done:*", "done")];
         let more = [&requests[..], &[request(0, &["done:1", "done:2"])]].concat();
         let expected = [
-            ("--keys 'jobs:<id>:*' --tag 'jobs:<id>'", vec![0, 1]),
-            ("--keys 'my:*' --tag 'my'", vec![3, 2]),
+            ("--keys 'jobs:*' --tag 'jobs'", vec![0, 1]),
+            ("--keys 'my:*' --tag 'my'", vec![2, 3]),
             ("--db 1 --tag one", vec![4]),
             ("", vec![5]),
         ];

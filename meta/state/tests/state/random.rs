@@ -83,7 +83,7 @@ impl Draw<'_> {
     }
 
     fn change(&mut self) -> Change {
-        match self.rng.u8(0..100) {
+        match self.rng.u8(0..106) {
             0..3 => group(self.group()),
             3..5 => group_remove(self.group()),
             5..13 => server(self.group(), &self.address()),
@@ -122,7 +122,41 @@ impl Draw<'_> {
                 1 => member(self.rng.u64(0..4)),
                 _ => product(if self.rng.bool() { "demo" } else { "other" }),
             },
-            _ => shut_out(self.epoch(), &TOKENS),
+            99 => shut_out(self.epoch(), &TOKENS),
+            _ => self.pool(),
+        }
+    }
+
+    /// A change of the spares, of the goal, or of an address.
+    fn pool(&mut self) -> Change {
+        let (group, other, run_id) = (self.group(), self.address(), String::new());
+        let address = self.rng.choice(self.data.spares.keys()).unwrap_or(&other).clone();
+        let (server, yes) = (self.server_of(group), self.rng.bool());
+        let added = pb::SpareAdd { address: other.clone(), ..Default::default() };
+        match self.rng.u8(0..12) {
+            0 | 1 => Change::SpareAdd(added),
+            2 => Change::SpareRemove(pb::SpareRemove { address, at_once: yes }),
+            3..6 => {
+                let replaces = if yes { server } else { String::new() };
+                let syncs = self.rng.bool();
+                Change::SpareUse(pb::SpareUse { address, group, run_id, syncs, replaces })
+            }
+            6 => Change::SpareReturn(pb::SpareReturn { address, run_id, tick: 1 }),
+            7 | 8 => {
+                Change::ServerRetire(pb::ServerRetire { address: server, fate: self.rng.i32(0..4) })
+            }
+            9 => Change::ServerSetAddress(pb::ServerSetAddress {
+                address: server,
+                new_address: other,
+                run_id,
+            }),
+            10 => {
+                let joins = vec![pb::goal::Join { address: other, group }];
+                let goal = Some(pb::Goal { joins, ..Default::default() });
+                Change::GoalSet(pb::GoalSet { goal, added: vec![added], ..Default::default() })
+            }
+            _ if yes => Change::GoalCancel(pb::GoalCancel {}),
+            _ => Change::GoalReached(pb::GoalReached { number: self.rng.u64(0..4) }),
         }
     }
 
@@ -433,7 +467,7 @@ fn the_end_of_any_run_can_be_restored_into_a_new_group() {
         let _guard = Seed(seed);
         let backup = pb::State::decode(run(seed).end.as_slice()).expect("it was just taken");
         let mut cluster = Cluster::bare();
-        cluster.ok(product("demo"));
+        cluster.ok(product(&backup.product));
         cluster.ok(restore(&backup));
         let data = cluster.state.data();
         assert!(data.slots.iter().map(|slot| slot.group).eq(backup.slots.iter().map(|s| s.group)));

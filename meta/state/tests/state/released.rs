@@ -61,7 +61,7 @@ fn the_log_of_each_release_gives_the_bytes_that_the_release_gave() {
 }
 
 #[test]
-fn raising_the_version_changes_no_route_no_epoch_and_no_setting() {
+fn raising_the_version_changes_no_route_and_no_setting() {
     let change = Some(Change::VersionRaise(pb::VersionRaise {}));
     let raise = pb::Command { version: VERSION, change, ..Default::default() };
     let settings = |state: &State| {
@@ -86,9 +86,15 @@ fn raising_the_version_changes_no_route_no_epoch_and_no_setting() {
             assert_eq!(after.version(), VERSION);
             assert_eq!(invariants::check(after.data()), Ok(()));
             assert_eq!(*after.topology(), topology::of(after.data()));
+            // The only news for proxies are the rules, for which one epoch begins.
+            let report = pb::ScriptKeys::Report.into();
+            let rules = (!before.topology().groups.is_empty())
+                .then(|| after.topology().rules.unwrap_or_default())
+                .map(|rules| pb::ProxyRules { script_keys: report, ..rules });
+            let epoch = before.epoch() + u64::from(rules.is_some());
             assert_eq!(
                 *after.topology(),
-                pb::Topology { moves: None, ..before.topology().clone() }
+                pb::Topology { epoch, moves: None, rules, ..before.topology().clone() }
             );
             assert_eq!(settings(&after), settings(before));
         });

@@ -31,6 +31,18 @@ impl Shadow {
                 *held = fence.epoch.max(*held);
             }
         }
+        if let Change::ServerSetAddress(pb::ServerSetAddress { address, new_address, .. }) = change
+        {
+            // It is the same server, with the same fence.
+            let fence = self.fences.remove(address).unwrap_or(0);
+            self.fences.insert(new_address.clone(), fence);
+            let uses = std::mem::take(&mut self.commands).into_iter();
+            let name =
+                |server: String| if server == *address { new_address.clone() } else { server };
+            let others = uses.filter(|((_, server), _)| server != new_address || server == address);
+            self.commands =
+                others.map(|((slot, server), epoch)| ((slot, name(server)), epoch)).collect();
+        }
         if let Change::GroupFailover(failover) = change {
             // The old master has failed. When it is back, it refuses writes, and its data is
             // replaced.

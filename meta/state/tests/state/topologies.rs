@@ -95,3 +95,22 @@ fn no_replica_serves_reads_while_a_master_changes() {
     cluster.ok(promote_finish(1, begun, &[]));
     assert_eq!(replicas(&cluster), [address(1, 1), address(1, 2)]);
 }
+
+#[test]
+fn proxies_are_told_how_to_treat_scripts_and_whether_a_dead_master_is_replaced() {
+    let mut cluster = Cluster::with_groups(1);
+    let mut rules_after = |change| {
+        let mut followed = cluster.state.topology().clone();
+        cluster.ok(change);
+        let change = codis_state::delta::diff(&followed, cluster.state.topology());
+        codis_state::delta::apply(&mut followed, &change).expect("the change fits");
+        followed.rules.map(|rules| (rules.script_keys(), rules.manual_failover))
+    };
+    let refuse = pb::ScriptKeys::Refuse;
+    assert_eq!(rules_after(group(2)), Some((pb::ScriptKeys::Report, false)));
+    assert_eq!(rules_after(set(&[("script_keys", "off")])), Some((pb::ScriptKeys::Off, false)));
+    assert_eq!(rules_after(set(&[("script_keys", "refuse")])), Some((refuse, false)));
+    assert_eq!(rules_after(set(&[("failover_after", "0")])), Some((refuse, true)));
+    let sentinel = pb::SentinelAdd { address: "10.0.9.1:26379".into() };
+    assert_eq!(rules_after(pb::command::Change::SentinelAdd(sentinel)), Some((refuse, false)));
+}

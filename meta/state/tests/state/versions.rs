@@ -130,7 +130,7 @@ fn the_version_does_not_rise_at_a_barrier_of_the_old_rules() {
 #[test]
 fn a_migrating_slot_can_only_be_completed_after_the_version_has_risen() {
     let (mut old, since) = Group::migrating();
-    assert_eq!(old.raise(), Ok(since));
+    assert_eq!(old.raise(), Ok(since + 1), "proxies get their rules");
     assert_eq!(old.newest(cancel(0, 5)), Err(Code::ActionPhase));
     for wrong in [Step::Copy, Step::GiveUp, Step::Prepare, Step::RollBack] {
         assert_eq!(old.newest(step(&[0], wrong, since, "no")), Err(Code::ActionPhase));

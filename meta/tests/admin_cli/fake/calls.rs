@@ -387,6 +387,7 @@ impl Admin for Fake {
         };
         self.read("get_settings", &request, |_| pb::Settings {
             settings: vec![setting("barrier_deadline", "2s"), setting("migration_timeout", "30s")],
+            ..pb::Settings::default()
         })
     }
 
@@ -404,6 +405,34 @@ impl Admin for Fake {
             },
         )
         .await
+    }
+
+    async fn set_server_settings(
+        &self,
+        _: Request<pb::SetServerSettingsRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn create_backup(
+        &self,
+        _: Request<pb::CreateBackupRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn schedule_backups(
+        &self,
+        _: Request<pb::ScheduleBackupsRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn get_backups(
+        &self,
+        _: Request<pb::GetBackupsRequest>,
+    ) -> Result<Response<pb::BackupStatus>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
     }
 
     async fn create_group(
@@ -446,5 +475,61 @@ impl Admin for Fake {
         _: Request<pb::CancelSlotsRequest>,
     ) -> Result<Response<pb::Changed>, Status> {
         Err(Status::unimplemented("codis-admin calls Change"))
+    }
+
+    async fn get_shape(
+        &self,
+        _: Request<pb::GetShapeRequest>,
+    ) -> Result<Response<pb::Shape>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn plan_shape(
+        &self,
+        _: Request<pb::PlanShapeRequest>,
+    ) -> Result<Response<pb::ShapePlan>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn add_spare(
+        &self,
+        _: Request<pb::AddSpareRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn set_server_address(
+        &self,
+        _: Request<pb::SetServerAddressRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn get_server(
+        &self,
+        _: Request<pb::GetServerRequest>,
+    ) -> Result<Response<pb::ServerFacts>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn locate_key(
+        &self,
+        _: Request<pb::LocateKeyRequest>,
+    ) -> Result<Response<pb::KeyLocation>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn add_proxy(
+        &self,
+        _: Request<pb::AddProxyRequest>,
+    ) -> Result<Response<pb::ProxyDone>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn check_settings(
+        &self,
+        _: Request<pb::SetSettingsRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
     }
 }

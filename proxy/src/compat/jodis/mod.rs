@@ -8,16 +8,14 @@
 //! Paths and JSON are those of Codis 3.2: `/jodis/PRODUCT/proxy-TOKEN`. With `jodis_compatible`,
 //! the path is that of Codis 2: `/zk/codis/db_PRODUCT/proxy/TOKEN`.
 
-mod etcd;
 mod name;
-#[cfg_attr(not(feature = "zookeeper"), path = "no_zookeeper.rs")]
-mod zookeeper;
 
 pub use name::JodisName;
 
 use crate::config::ProxyConfig;
 use crate::control::http;
 use crate::control::state::State;
+use codis_member::coordinator::{Coordinator, Entry, Kind};
 use codis_service::backoff::Backoff;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -35,26 +33,18 @@ const PAUSE_MAX: Duration = Duration::from_secs(20);
 const LEAVE_MAX: Duration = Duration::from_secs(1);
 
 /// The entry that clients find.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Entry {
-    path: String,
-    json: String,
-}
-
-impl Entry {
-    fn of(state: &State) -> Self {
-        let (config, facts) = (state.config(), &state.facts);
-        let model = facts.model(&config);
-        let json = serde_json::json!({
-            "addr": facts.proxy_addr,
-            "admin": facts.admin_addr,
-            "start": model.start_time(),
-            "state": "online",
-            "token": facts.token.get(),
-        });
-        let path = path(&config, &facts.token.get());
-        Self { path, json: format!("{json:#}") }
-    }
+fn entry_of(state: &State) -> Entry {
+    let (config, facts) = (state.config(), &state.facts);
+    let model = facts.model(&config);
+    let json = serde_json::json!({
+        "addr": facts.proxy_addr,
+        "admin": facts.admin_addr,
+        "start": model.start_time(),
+        "state": "online",
+        "token": facts.token.get(),
+    });
+    let path = path(&config, &facts.token.get());
+    Entry { path, json: format!("{json:#}") }
 }
 
 fn path(config: &ProxyConfig, token: &str) -> String {
@@ -65,35 +55,13 @@ fn path(config: &ProxyConfig, token: &str) -> String {
     }
 }
 
-/// An entry that has been created.
-enum Held {
-    Zookeeper(zookeeper::Held),
-    Etcd(etcd::Held),
-}
-
-impl Held {
-    async fn make(config: &ProxyConfig, entry: &Entry) -> Result<Self, String> {
-        match config.jodis_name {
-            JodisName::Zookeeper => zookeeper::Held::make(config, entry).await.map(Self::Zookeeper),
-            JodisName::Etcd => etcd::Held::make(config, entry).await.map(Self::Etcd),
-        }
-    }
-
-    /// Waits until the entry is lost, and returns the reason.
-    async fn lost(&mut self) -> String {
-        match self {
-            Self::Zookeeper(held) => held.lost().await,
-            Self::Etcd(held) => held.lost().await,
-        }
-    }
-
-    /// Removes the entry.
-    async fn remove(self) {
-        match self {
-            Self::Zookeeper(held) => held.remove().await,
-            Self::Etcd(held) => held.remove().await,
-        }
-    }
+fn coordinator(config: &ProxyConfig) -> Coordinator {
+    let kind = match config.jodis_name {
+        JodisName::Zookeeper => Kind::Zookeeper,
+        JodisName::Etcd => Kind::Etcd,
+    };
+    let (addr, auth) = (config.jodis_addr.clone(), config.jodis_auth.clone());
+    Coordinator { kind, addr, auth, auth_name: "jodis_auth" }
 }
 
 /// Whether the proxy is registered. The channel is closed when it never will be again.
@@ -137,9 +105,9 @@ async fn keep(
 ) {
     let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     while wanted.wait_for(|wanted| *wanted).await.is_ok() {
-        let (config, entry) = (state.config(), Entry::of(&state));
+        let (config, entry) = (state.config(), entry_of(&state));
         let name = config.jodis_name;
-        match Held::make(&config, &entry).await {
+        match coordinator(&config).hold(&entry, config.jodis_timeout.0).await {
             Ok(mut held) => {
                 info!("registered in {name} as {}", entry.path);
                 let since = Instant::now();
@@ -189,7 +157,7 @@ mod tests {
     #[tokio::test]
     async fn the_entry_has_the_format_of_codis() {
         let (state, _) = fixture(&[Manner::Answers]).state();
-        let entry = Entry::of(&state);
+        let entry = entry_of(&state);
         let token = state.facts.token.get();
         assert_eq!(entry.path, format!("/jodis/codis-demo/proxy-{token}"));
         let json: serde_json::Value = serde_json::from_str(&entry.json).expect("JSON");

@@ -2,6 +2,7 @@
 
 use super::super::replaced;
 use super::super::state::{Snapshot, State};
+use super::super::totals::ServerTotals;
 use super::json;
 use crate::stats::BackendState;
 use crate::topology::SlotState;
@@ -9,13 +10,22 @@ use axum::extract;
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A master counts as unreached after this long without a reply.
+const SILENT_MIN: Duration = Duration::from_secs(2);
+
+/// How long all masters may be unreached, as in simultaneous failovers.
+const UNREACHED_MAX: Duration = Duration::from_secs(5);
 
 /// The `/healthz` page.
 ///
 /// Offline slots and servers that are down are shown, but do not make the proxy unhealthy: another
-/// proxy could not serve them better. A proxy with every slot offline is unhealthy. It may not have
-/// received its topology yet, and other proxies may have.
+/// proxy could not serve them better. A proxy that fails every request is unhealthy, unless that is
+/// because the product's only master is down.
 #[derive(Debug, Serialize)]
 struct Health {
     status: &'static str,
@@ -50,7 +60,12 @@ pub(super) async fn healthz(extract::State(state): extract::State<Arc<State>>) -
 
 /// Whether clients should connect to this proxy.
 pub(crate) async fn is_healthy(state: &Arc<State>) -> bool {
-    health(state, &state.sample().await).await.reasons.is_empty()
+    is_healthy_in(state, &state.sample().await).await
+}
+
+/// [`is_healthy`] at the time of a snapshot.
+pub(crate) async fn is_healthy_in(state: &State, snapshot: &Snapshot) -> bool {
+    health(state, snapshot).await.reasons.is_empty()
 }
 
 async fn health(state: &State, snapshot: &Snapshot) -> Health {
@@ -62,6 +77,12 @@ async fn health(state: &State, snapshot: &Snapshot) -> Health {
     let slots_offline = slots.iter().filter(|slot| slot.state == SlotState::Offline).count();
     if slots_offline == slots.len() {
         reasons.push("every slot is offline: each request gets an error".into());
+    }
+    if is_cut_off(state, snapshot) {
+        reasons.push(
+            "this proxy reaches none of the masters: check backend_tls, product_auth and the network"
+                .into(),
+        );
     }
     if is_shut_out(snapshot) {
         reasons.push(
@@ -96,6 +117,36 @@ async fn health(state: &State, snapshot: &Snapshot) -> Health {
             })
             .collect(),
     }
+}
+
+/// The masters with slots, if none of them answers this proxy; otherwise none.
+pub(crate) fn unreached_masters(snapshot: &Snapshot) -> usize {
+    let topology = &snapshot.topology;
+    let groups = topology.slots.iter().filter_map(|slot| slot.state.group());
+    let masters: BTreeSet<&str> = groups.map(|group| &*topology.group(group).master).collect();
+    let fails = |server: &ServerTotals| {
+        let tries = server.in_state(BackendState::Down) + server.in_state(BackendState::Connecting);
+        server.in_state(BackendState::Ready) == 0 && tries > 0 && !server.last_error.is_empty()
+    };
+    let servers = snapshot.totals.servers.iter().filter(|(key, it)| !key.replica && fails(it));
+    let mut unreached: BTreeSet<&str> = servers.map(|(key, _)| key.address.as_str()).collect();
+    // Connections to a master behind a broken network stay open for a while.
+    let silences = || snapshot.shards.iter().flat_map(|shard| &shard.silences);
+    let is_long = |us: u64| Duration::from_micros(us) >= SILENT_MIN;
+    let is_heard = |master: &str| {
+        silences().any(|it| it.address == master && (it.is_busy || !is_long(it.unheard_us)))
+    };
+    let waited = silences().filter(|it| is_long(it.waited_us)).map(|it| it.address.as_str());
+    unreached.extend(waited.filter(|master| !is_heard(master)));
+    if masters.is_subset(&unreached) { masters.len() } else { 0 }
+}
+
+/// Whether the proxy fails every request, for another reason than one master that is down.
+fn is_cut_off(state: &State, snapshot: &Snapshot) -> bool {
+    let (masters, mut since) = (unreached_masters(snapshot), state.unreached.lock());
+    *since = (masters > 0).then(|| since.unwrap_or_else(Instant::now));
+    let is_at_fault = snapshot.link.as_ref().is_some_and(|link| link.connected && link.failing);
+    since.is_some_and(|since| is_at_fault || (masters > 1 && since.elapsed() >= UNREACHED_MAX))
 }
 
 /// Whether the group has fenced this proxy: it has no connection to the group nor to any master,

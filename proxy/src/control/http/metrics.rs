@@ -6,9 +6,9 @@
 //! Most metrics are rows of [`crate::stats`]. Those here are not plain sums over connections.
 
 use super::super::deprecated;
-use super::super::facts::{CODIS_VERSION, REDIS_COMPATIBLE_VERSION};
 use super::super::state::{Snapshot, State};
 use super::super::totals::{STATES, shard_ops};
+use super::super::{CODIS_VERSION, REDIS_COMPATIBLE_VERSION};
 use crate::stats::{
     BackendMetrics, CommandStats, HISTOGRAM_BUCKETS, Histogram, Kind, Metric, PubsubStats,
     ShardMetrics, ShardStats,

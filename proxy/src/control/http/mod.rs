@@ -14,7 +14,7 @@ mod metrics;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use health::is_healthy;
+pub(crate) use health::{is_healthy, is_healthy_in, unreached_masters};
 
 use super::state::State;
 use crate::compat::api;

@@ -82,7 +82,9 @@ impl Follower {
                 return;
             }
             let address = self.addresses.take();
-            let failure = match self.attempt(&address).await {
+            let ended = self.attempt(&address).await;
+            self.shared.peers.send_if_modified(|listed| std::mem::take(&mut listed.is_current));
+            let failure = match ended {
                 Ok(()) => return,
                 Err(Failure::Outdated) => {
                     self.addresses.failed(Some(address));

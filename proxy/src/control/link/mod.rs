@@ -8,6 +8,8 @@
 //! received ──> save     the newest goes to the disk        ──┐
 //! received ──> install  the newest goes to every shard       ├──> acks ──> session
 //! session  ──> orders   carries out operators' orders
+//! session  <─> scripts  those of all proxies reach every shard
+//! session  ──> peers    the list of proxies, for clients
 //! shards   ──> Settled                                     ──┘
 //! ```
 //!
@@ -31,7 +33,9 @@ mod open;
 mod orders;
 mod register;
 mod save;
+mod scripts;
 mod session;
+mod setter;
 mod start;
 mod stats;
 #[cfg(test)]
@@ -39,8 +43,11 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
+pub(super) use scripts::share_scripts;
+pub(crate) use setter::Setter;
 pub use start::{Begin, FIRST_WAIT};
 
+use super::peers::{self, Listed};
 use super::state::State;
 use super::{Facts, Signals};
 use crate::config::ProxyConfig;
@@ -98,6 +105,9 @@ pub(crate) struct Status {
     pub(super) acked_epoch: u64,
     /// Why the last attempt to reach the group failed; empty while connected.
     pub(super) last_refusal: String,
+    /// The leader's last verdict: masters answer it, but not this proxy.
+    #[serde(skip)]
+    pub(super) failing: bool,
 }
 
 /// A topology from the group.
@@ -128,6 +138,8 @@ struct Shared {
     /// The counters to send next.
     stats: watch::Sender<Option<wire::Stats>>,
     acks: Acks,
+    scripts: scripts::Sharing,
+    peers: watch::Sender<Listed>,
     /// Why the group will never accept this proxy.
     refused: watch::Sender<Option<String>>,
     /// An operator has removed the proxy, so it has to stop.
@@ -152,6 +164,7 @@ struct Shared {
 pub struct Link {
     shared: Arc<Shared>,
     follower: JoinHandle<()>,
+    setter: Setter,
     /// The persisted topology, until it is used.
     persisted: Option<PersistedTopology>,
     datacenter: String,
@@ -221,6 +234,8 @@ impl Link {
             received: watch::Sender::new(None),
             stats: watch::Sender::new(None),
             acks: Acks::new(facts.shards, epoch),
+            scripts: scripts::Sharing::default(),
+            peers: watch::Sender::default(),
             refused: watch::Sender::new(None),
             removed: watch::Sender::new(false),
             stopping: watch::Sender::new(None),
@@ -237,6 +252,7 @@ impl Link {
         let saving = save::keep(Arc::clone(&dir), config.product_name.clone(), Arc::clone(&shared));
         tokio::spawn(saving);
         let dialer = open::Dialer::new(link.tls_ca.clone(), password);
+        let setter = Setter { dialer: dialer.clone(), status: shared.status.subscribe() };
         let registration = register::registration(config, facts);
         let datacenter = config.proxy_datacenter.clone();
         let me = session::Me {
@@ -249,7 +265,7 @@ impl Link {
         };
         let follower = Follower::new(Arc::clone(&shared), link.addresses, (dialer, me), outcomes);
         let follower = tokio::spawn(follower.run());
-        Ok(Self { shared, follower, persisted, datacenter, orders: Some(orders) })
+        Ok(Self { shared, follower, setter, persisted, datacenter, orders: Some(orders) })
     }
 
     /// Starts the tasks that need the shards: installing topologies, collecting counters for the
@@ -260,7 +276,15 @@ impl Link {
         }
         let received = self.shared.received.subscribe();
         tokio::spawn(install::install(Arc::clone(state), received, self.status()));
+        tokio::spawn(scripts::install(Arc::clone(state), Arc::clone(&self.shared)));
         tokio::spawn(stats::report(Arc::clone(state), Arc::clone(&self.shared)));
+        tokio::spawn(peers::follow(Arc::clone(state), self.shared.peers.subscribe()));
+    }
+
+    /// The proxies that serve clients, as the leader has listed them last.
+    #[must_use]
+    pub fn peers(&self) -> wire::Peers {
+        self.shared.peers.borrow().list.clone()
     }
 
     /// Records that `shard` has applied `epoch`, with no request by an older one in flight.
@@ -271,6 +295,11 @@ impl Link {
     /// The state of the link, and its changes.
     pub(super) fn status(&self) -> watch::Receiver<Status> {
         self.shared.status.subscribe()
+    }
+
+    /// Returns a handle that passes settings for all servers to the group.
+    pub(super) fn setter(&self) -> Setter {
+        self.setter.clone()
     }
 
     /// Waits until the group refuses the proxy for good. Waits forever if it does not.

@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 use wire::link_client::LinkClient;
 use wire::member_message::Body as MemberBody;
@@ -76,6 +77,16 @@ impl Dialer {
         endpoint.connect().await.map_err(failed)
     }
 
+    /// Connects to the member at `address`.
+    pub(super) async fn client(
+        &self,
+        address: &str,
+    ) -> Result<LinkClient<InterceptedService<Channel, Token>>, Failure> {
+        let channel = self.connect(address).await?;
+        Ok(LinkClient::with_interceptor(channel, self.token.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
     /// Registers with the member at `address`. `former` is the previous token of this process, if
     /// the token has changed.
     pub(super) async fn open(
@@ -84,15 +95,13 @@ impl Dialer {
         registration: pb::ProxyRegister,
         former: Vec<wire::Former>,
     ) -> Result<Opened, Failure> {
-        let channel = self.connect(address).await?;
+        let mut client = self.client(address).await?;
         let (out, outbound) = mpsc::channel(OUT_MAX);
         let body = Some(ProxyBody::Register(registration));
         let register = wire::ProxyMessage { former, body };
         if out.try_send(register).is_err() {
             return Err(Failure::unreachable("the stream ended before the registration was sent"));
         }
-        let mut client = LinkClient::with_interceptor(channel, self.token.clone())
-            .max_decoding_message_size(MESSAGE_BYTES_MAX);
         let failed = |status: tonic::Status| Failure::of_status(&status).at_first();
         let response = client.follow(ReceiverStream::new(outbound)).await.map_err(failed)?;
         let mut inbound = response.into_inner();

@@ -1,7 +1,8 @@
-//! Carries out operators' orders, which arrive through the metadata group.
+//! Carries out the orders of operators and of backups, which arrive through the metadata group.
 
 use crate::control::reload;
 use crate::control::state::State;
+use crate::messages::ShardMessage;
 use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::link::v1 as wire;
 use std::sync::Arc;
@@ -41,6 +42,19 @@ async fn carry_out(state: &State, what: Option<What>) -> Result<Vec<Problem>, St
             info!("replacing this process for an operator");
             let successor = state.restart().await?;
             Ok(vec![problem!(ProxyReplaced { pid: successor.pid, proxy: successor.token })])
+        }
+        Some(What::HoldWrites(wire::HoldWrites { cut, limit_us })) => {
+            let asked =
+                state.shards.ask_all(|held| ShardMessage::HoldWrites { cut, limit_us, held });
+            asked.await.complete().map_err(|_| "its writes in flight took too long")?;
+            Ok(Vec::new())
+        }
+        Some(What::ReleaseWrites(wire::ReleaseWrites { cut })) => {
+            let asked =
+                state.shards.ask_all(|was_held| ShardMessage::ReleaseWrites { cut, was_held });
+            let were_held = asked.await.complete().map_err(|_| "a shard does not answer")?;
+            let is_good = cut == 0 || !were_held.contains(&false);
+            is_good.then(Vec::new).ok_or_else(|| "it could not hold writes any longer".into())
         }
         None => Err("this release of the proxy does not support this: upgrade it by hand".into()),
     }

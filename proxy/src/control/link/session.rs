@@ -2,8 +2,10 @@
 //! stops.
 
 use super::super::SharedToken;
+use super::super::peers::Listed;
 use super::failure::Failure;
 use super::open::{Opened, decode, message, next};
+use super::scripts::Exchange;
 use super::{Received, Registration, Shared};
 use crate::persisted::DataDir;
 use crate::topology::from_group;
@@ -98,6 +100,7 @@ pub(super) struct Session<'a> {
     acked: u64,
     /// The outcomes of orders. The order may have arrived on an earlier stream.
     outcomes: &'a mut Outcomes,
+    scripts: Exchange<'a>,
 }
 
 /// What a session can wait for.
@@ -110,6 +113,8 @@ enum Event {
     Room,
     /// The leader has sent something.
     Message(MemberBody),
+    /// There is something to say about scripts.
+    Scripts,
     /// There is something to send.
     Due,
 }
@@ -139,7 +144,13 @@ impl<'a> Session<'a> {
         }
         let datacenter = me.datacenter.as_str();
         let newest = topology;
-        let session = Self { shared, datacenter, inbound, out, cluster, newest, acked, outcomes };
+        let scripts = Exchange::new(&shared.scripts);
+        let session =
+            Self { shared, datacenter, inbound, out, cluster, newest, acked, outcomes, scripts };
+        // Before the topology, with which the shards start.
+        if let Some(list) = welcome.peers {
+            shared.peers.send_replace(Listed { list, is_current: true });
+        }
         session.hand_on()?;
         shared.status.send_modify(|status| status.acked_epoch = acked);
         Ok(session)
@@ -154,11 +165,14 @@ impl<'a> Session<'a> {
         let registered = self.shared.registered.borrow().clone();
         // Older counters were meant for an earlier stream.
         stats.mark_unchanged();
+        let mut scripts_due = false;
         loop {
             let ack = *acks.borrow_and_update();
             let ack_due = ack > self.acked;
             let stats_due = stats.has_changed().unwrap_or(false);
-            let any_due = ack_due || stats_due || !self.outcomes.waiting.is_empty();
+            let any_due = ack_due || stats_due || scripts_due || !self.outcomes.waiting.is_empty();
+            // Members share scripts from cluster version 3 on, as they send rules.
+            let shares_scripts = self.newest.rules.is_some();
             let event = tokio::select! {
                 biased;
                 Ok(last) = stopping.wait_for(Option::is_some) => {
@@ -171,6 +185,7 @@ impl<'a> Session<'a> {
                     Err(_closed) => return Err(Failure::unreachable("the stream was cut")),
                 },
                 body = next(&mut self.inbound) => Event::Message(body?),
+                () = self.scripts.due(), if shares_scripts && !scripts_due => Event::Scripts,
                 _ = acks.changed(), if !ack_due => Event::Due,
                 _ = stats.changed(), if !stats_due => {
                     stats.mark_changed();
@@ -188,6 +203,12 @@ impl<'a> Session<'a> {
                 Event::Room if !self.outcomes.waiting.is_empty() => {
                     let done = self.outcomes.waiting.pop_front();
                     done.into_iter().for_each(|done| self.say(ProxyBody::Done(done)));
+                }
+                Event::Scripts => scripts_due = true,
+                Event::Room if !stats_due => {
+                    scripts_due = false;
+                    let message = self.scripts.next();
+                    self.say(ProxyBody::Scripts(message));
                 }
                 Event::Room => {
                     let stats = stats.borrow_and_update().clone();
@@ -252,6 +273,18 @@ impl<'a> Session<'a> {
             MemberBody::Order(order) => {
                 // The task that carries out orders ends only with the proxy.
                 let _ = self.shared.orders.send(*order);
+                Ok(())
+            }
+            MemberBody::Scripts(message) => {
+                self.scripts.take(message.clone());
+                Ok(())
+            }
+            MemberBody::Peers(list) => {
+                self.shared.peers.send_replace(Listed { list: list.clone(), is_current: true });
+                Ok(())
+            }
+            MemberBody::Verdict(verdict) => {
+                self.shared.status.send_modify(|status| status.failing = verdict.failing);
                 Ok(())
             }
             MemberBody::Welcome(_) => Err(Failure::Nonsense("a second welcome".into())),

@@ -3,9 +3,10 @@
 use super::Shared;
 use crate::clients::SlowEntry;
 use crate::compat::api::Stats;
+use crate::control::http;
 use crate::control::state::State;
 use crate::control::totals::{Totals, shard_ops};
-use crate::stats::{Histogram, MasterSilence, ShardStats};
+use crate::stats::{CommandStats, Histogram, MasterSilence, ShardStats};
 use codis_member::load;
 use codis_proto::link::v1 as wire;
 use codis_state::placement;
@@ -20,7 +21,7 @@ use wire::CrossSlot;
 const PERIOD: Duration = Duration::from_secs(1);
 const PERIOD_SILENT: Duration = Duration::from_millis(200);
 
-/// A master is reported only if nothing was heard from it for this long.
+/// A master is reported if nothing was heard from it for this long, or all connections are lost.
 const UNHEARD_MIN: Duration = Duration::from_millis(500);
 
 /// How many kinds of cross-slot requests are reported.
@@ -40,11 +41,16 @@ pub(super) async fn report(state: Arc<State>, shared: Arc<Shared>) {
     while status.wait_for(|status| status.connected).await.is_ok() {
         let stats = count(&state).await;
         let is_silent = stats.silences.iter().any(|silence| silence.ms > 0);
+        if !stats.reaches_no_master {
+            shared.status.send_if_modified(|status| std::mem::take(&mut status.failing));
+        }
         shared.stats.send_replace(Some(stats));
         let mut draining = state.draining();
         draining.mark_unchanged();
         tokio::select! {
             () = tokio::time::sleep(if is_silent { PERIOD_SILENT } else { PERIOD }) => {}
+            // While a master is silent, the next report comes soon enough.
+            () = state.master_lost.notified(), if !is_silent => {}
             // Report a drain at once, so that clients are soon sent to other proxies.
             Ok(()) = draining.changed() => {}
         }
@@ -53,6 +59,7 @@ pub(super) async fn report(state: Arc<State>, shared: Arc<Shared>) {
 
 async fn count(state: &State) -> wire::Stats {
     let snapshot = state.sample().await;
+    let is_healthy = http::is_healthy_in(state, &snapshot).await;
     let stats = Stats::of(state, &snapshot, true);
     wire::Stats {
         ops_total: stats.ops.total,
@@ -80,7 +87,33 @@ async fn count(state: &State) -> wire::Stats {
         busy_clients: busy_clients(&snapshot.shards),
         draining: state.is_draining(),
         proxy_tls_addr: state.facts.proxy_tls_addr.clone(),
+        peer: Some(state.facts.peer.clone()),
+        // A successor serves the same addresses, and may not have reported yet.
+        serves: (is_healthy && !state.is_draining()) || state.successor().is_some(),
+        place: state.place(),
+        reaches_no_master: http::unreached_masters(&snapshot) > 0,
+        failing: false,
+        slot_loads: slot_loads(&snapshot.shards),
+        commands: snapshot.totals.commands.iter().map(command).collect(),
     }
+}
+
+fn command((name, stats): (&&str, &CommandStats)) -> wire::CommandCount {
+    wire::CommandCount {
+        name: (*name).to_owned(),
+        calls: stats.calls,
+        errors: stats.fails + stats.errors,
+        duration_us: stats.latency.sum_us,
+    }
+}
+
+fn slot_loads(shards: &[ShardStats]) -> Vec<u64> {
+    let mut all = Vec::new();
+    for loads in shards.iter().map(|shard| &shard.slot_loads) {
+        all.resize(all.len().max(loads.len()), 0);
+        all.iter_mut().zip(loads).for_each(|(sum, load)| *sum += load);
+    }
+    all
 }
 
 /// The number of requests by duration, for all commands together.
@@ -146,9 +179,13 @@ fn silences<'a>(of_shards: impl Iterator<Item = &'a MasterSilence>) -> Vec<wire:
         all.waited_us = all.waited_us.max(silence.waited_us);
         all.unheard_us = all.unheard_us.min(silence.unheard_us);
         all.is_busy |= silence.is_busy;
+        all.is_connected |= silence.is_connected;
     }
     let mut silent: Vec<MasterSilence> = masters.into_values().collect();
-    silent.retain(|silence| Duration::from_micros(silence.unheard_us) >= UNHEARD_MIN);
+    silent.retain(|silence| {
+        let is_lost = !silence.is_connected && silence.waited_us.min(silence.unheard_us) >= 1000;
+        is_lost || Duration::from_micros(silence.unheard_us) >= UNHEARD_MIN
+    });
     let silence = |silence: MasterSilence| wire::Silence {
         ms: silence.waited_us.min(silence.unheard_us) / 1000,
         busy: silence.is_busy,
@@ -187,6 +224,7 @@ mod tests {
             waited_us: waited_ms * 1000,
             unheard_us: unheard_ms * 1000,
             is_busy: address == "busy:1" && waited_ms > 0,
+            is_connected: !address.starts_with("lost") && waited_ms != 30,
         };
         let shards = [
             of("dead:1", 1500, 2000),
@@ -196,10 +234,21 @@ mod tests {
             of("busy:1", 1600, 1700),
             of("well:1", 900, 900),
             of("well:1", 0, 10),
+            of("well:1", 30, 30),
+            of("lost:1", 20, 20),
+            of("lost:1", 25, 25),
         ];
         let found = silences(shards.iter());
         let found: Vec<(&str, u64, bool)> =
             found.iter().map(|one| (&*one.address, one.ms, one.busy)).collect();
-        assert_eq!(found, [("busy:1", 1600, true), ("dead:1", 1500, false), ("idle:1", 0, false)]);
+        assert_eq!(
+            found,
+            [
+                ("busy:1", 1600, true),
+                ("dead:1", 1500, false),
+                ("idle:1", 0, false),
+                ("lost:1", 20, false)
+            ]
+        );
     }
 }

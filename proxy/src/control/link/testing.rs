@@ -52,6 +52,13 @@ impl wire::link_server::Link for Service {
         let answer = answered.await.map_err(|_| tonic::Status::unavailable("no answer"))?;
         answer.map(|out| Response::new(ReceiverStream::new(out)))
     }
+
+    async fn config_set(
+        &self,
+        _: Request<wire::ConfigSetRequest>,
+    ) -> Result<Response<wire::ConfigSetReply>, tonic::Status> {
+        Err(tonic::Status::unimplemented("as in release 91a07b94"))
+    }
 }
 
 /// A member that listens.
@@ -147,7 +154,7 @@ impl Stream {
 
     pub(super) async fn welcome(&self, cluster: u64, members: &[&str]) {
         let members = members.iter().map(|&member| member.to_owned()).collect();
-        let welcome = wire::Welcome { proxy_id: 1, cluster, members };
+        let welcome = wire::Welcome { proxy_id: 1, cluster, members, peers: None };
         self.say(MemberBody::Welcome(welcome)).await;
     }
 

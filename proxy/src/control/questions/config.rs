@@ -1,8 +1,10 @@
 //! `CONFIG GET`, `CONFIG SET` and `CONFIG REWRITE`: the proxy's settings under their own names, and
-//! the Redis settings that clients ask for, with the names and units of Redis.
+//! those that Redis has too, with the names and units of Redis. Other names are passed to
+//! [`server_settings`].
 
 use super::super::state::State;
-use super::{Refusal, reply, text};
+use super::server_settings::{self, Shown};
+use super::{Refusal, is, reply, text};
 use crate::command::glob_matches;
 use crate::config::{ByteSize, FILE_ONLY, MemoryLimit, Period, ProxyConfig, SetError};
 use crate::descriptors;
@@ -36,10 +38,8 @@ const fn fixed(name: &'static str, get: fn(&ProxyConfig) -> String) -> Alias {
     Alias { name, get, set: None }
 }
 
-/// The Redis settings. Fixed ones describe what the proxy itself does: it persists no data and
-/// evicts no keys.
+/// The Redis settings that concern the connections of clients. They hide those of the servers.
 static ALIASES: &[Alias] = &[
-    fixed("appendonly", |_| "no".into()),
     fixed("bind", |config| host(&config.proxy_addr).to_owned()),
     alias(
         "client-query-buffer-limit",
@@ -50,7 +50,6 @@ static ALIASES: &[Alias] = &[
     fixed("cluster-enabled", |_| "no".into()),
     fixed("databases", |config| config.backend_number_databases.to_string()),
     alias("maxclients", |c| c.proxy_max_clients.to_string(), "proxy_max_clients", as_it_is),
-    fixed("maxmemory", |_| "0".into()),
     alias(
         "maxmemory-clients",
         |c| match c.maxmemory_clients {
@@ -63,7 +62,6 @@ static ALIASES: &[Alias] = &[
     fixed("port", |config| port(&config.proxy_addr).to_owned()),
     fixed("protected-mode", |c| if c.protected_mode { "yes" } else { "no" }.into()),
     alias("proto-max-bulk-len", |c| bytes(c.proto_max_bulk), "proto_max_bulk", as_it_is),
-    fixed("save", |_| String::new()),
     alias("shutdown-timeout", |c| seconds(c.shutdown_timeout), "shutdown_timeout", as_seconds),
     alias(
         "slowlog-log-slower-than",
@@ -115,46 +113,109 @@ fn port(addr: &str) -> &str {
     addr.rsplit_once(':').map_or("0", |(_, port)| port)
 }
 
+/// Whether a name in lower case is that of a setting of the proxy.
+fn is_own(config: &ProxyConfig, name: &str) -> bool {
+    ALIASES.iter().any(|alias| alias.name == name) || config.find(name).is_some()
+}
+
 /// `CONFIG GET pattern ...`
-pub(super) fn get(state: &State, patterns: &[Vec<u8>], protocol: Protocol) -> Vec<u8> {
+pub(super) async fn get(
+    state: &State,
+    patterns: &[Vec<u8>],
+    protocol: Protocol,
+) -> Result<Vec<u8>, Refusal> {
     let config = state.config();
     let aliases = ALIASES.iter().map(|alias| (alias.name.to_owned(), (alias.get)(&config)));
-    let all = aliases.chain(config.entries());
-    let wanted = all
-        .filter(|(name, _)| patterns.iter().any(|pattern| glob_matches(pattern, name.as_bytes())));
-    let wanted: Vec<(String, String)> = wanted.collect();
+    let own: Vec<(String, String)> = aliases.chain(config.entries()).collect();
+    let matches = |pattern: &[u8], name: &str| glob_matches(pattern, name.as_bytes());
+    // Redis writes names with hyphens, so a pattern such as `backend_*` needs no server.
+    let needs_servers = |pattern: &&Vec<u8>| {
+        let is_of_proxy =
+            pattern.contains(&b'_') && own.iter().any(|(name, _)| matches(pattern, name));
+        !is_of_proxy && !is_own(&config, &text(pattern).to_ascii_lowercase())
+    };
+    let of_servers: Vec<&Vec<u8>> = patterns.iter().filter(needs_servers).collect();
+    let theirs = of_servers_matching(state, &of_servers).await?;
+    let is_wanted = |name: &str| patterns.iter().any(|pattern| matches(pattern, name));
+    let wanted = own.iter().filter(|(name, _)| is_wanted(name));
+    let wanted: Vec<&(String, String)> = wanted.chain(&theirs).collect();
     let mut reply = Vec::new();
     write::map(&mut reply, protocol, wanted.len());
     for (name, value) in wanted {
         write::bulk(&mut reply, name.as_bytes());
         write::bulk(&mut reply, value.as_bytes());
     }
-    reply
+    Ok(reply)
+}
+
+/// The settings of the servers that match. A pattern leaves out those without a common value, and
+/// `*` also works while the servers cannot be asked.
+async fn of_servers_matching(
+    state: &State,
+    patterns: &[&Vec<u8>],
+) -> Result<Vec<(String, String)>, Refusal> {
+    if patterns.is_empty() {
+        return Ok(Vec::new());
+    }
+    let no_value = |name: &str, why| Refusal::err(format_args!("CONFIG GET {name} failed - {why}"));
+    let shown = match (Shown::ask(state).await, patterns.iter().find(|it| ***it != b"*")) {
+        (Ok(shown), _) => shown,
+        (Err(why), Some(pattern)) => return Err(no_value(&text(pattern), why)),
+        (Err(_), None) => return Ok(Vec::new()),
+    };
+    let (config, mut found) = (state.config(), Vec::new());
+    for name in shown.names().into_iter().filter(|name| !is_own(&config, name)) {
+        if !patterns.iter().any(|pattern| glob_matches(pattern, name.as_bytes())) {
+            continue;
+        }
+        match shown.value(name) {
+            Ok(value) => found.push((name.to_owned(), value)),
+            Err(why) if patterns.iter().any(|it| is(it, name)) => return Err(no_value(name, why)),
+            Err(_) => {}
+        }
+    }
+    Ok(found)
 }
 
 /// `CONFIG SET name value ...`: changes either all settings or none.
-pub(super) fn set(state: &State, options: &[Vec<u8>]) -> Result<Vec<u8>, Refusal> {
-    let mut changes: Vec<Change> = Vec::with_capacity(options.len() / 2);
+pub(super) async fn set(state: &State, options: &[Vec<u8>]) -> Result<Vec<u8>, Refusal> {
+    let (mut changes, mut of_servers) = (Vec::new(), Vec::new());
     let mut keys = HashSet::new();
     let config = state.config();
     for pair in options.chunks(2) {
         let [name, value] = pair else {
             return Err(Refusal::syntax());
         };
-        let change = Change::read(&config, &text(name), value)?;
-        if !keys.insert(change.key.clone()) {
-            return Err(failed(&change.name, "duplicate parameter"));
+        let name = text(name);
+        let value = str::from_utf8(value).map_err(|_| failed(&name, "argument must be UTF-8"))?;
+        let mut key = name.to_ascii_lowercase();
+        if is_own(&config, &key) {
+            let change = Change::read(&config, &name, value)?;
+            key.clone_from(&change.key);
+            changes.push(change);
+        } else {
+            let (name, key, value) = (name.clone(), key.clone(), value.to_owned());
+            of_servers.push(server_settings::Change { name, key, value });
         }
-        changes.push(change);
+        if !keys.insert(key) {
+            return Err(failed(&name, "duplicate parameter"));
+        }
     }
-    // Fixed settings were compared when they were parsed, and have nothing to set.
-    let pairs =
-        changes.iter().filter_map(|change| Some((change.key.as_str(), change.value.as_deref()?)));
-    state.change_config(|changed| {
+    let apply = |changed: &mut ProxyConfig| {
+        // Fixed settings were compared when they were parsed, and have nothing to set.
+        let pairs = changes.iter().filter_map(|it| Some((it.key.as_str(), it.value.as_deref()?)));
         let set = changed.set_all(pairs);
         let fits = set.and_then(|()| descriptors::check(&config, changed, state.shards.len()));
         fits.map_err(|error| refused(&changes, &error))
-    })?;
+    };
+    if !of_servers.is_empty() {
+        // A wrong setting of the proxy must be found before the servers are changed.
+        apply(&mut ProxyConfig::clone(&config))?;
+        server_settings::set(state, &of_servers).await?;
+    }
+    if !changes.is_empty() {
+        state.change_config(apply)?;
+    }
     for change in &changes {
         tracing::info!("CONFIG SET changed {}", change.key);
     }
@@ -196,14 +257,10 @@ struct Change {
 }
 
 impl Change {
-    fn read(config: &ProxyConfig, name: &str, value: &[u8]) -> Result<Self, Refusal> {
-        let Ok(value) = std::str::from_utf8(value) else {
-            return Err(failed(name, "argument must be UTF-8"));
-        };
+    fn read(config: &ProxyConfig, name: &str, value: &str) -> Result<Self, Refusal> {
         let lower = name.to_ascii_lowercase();
         let (name, owned) = (name.to_owned(), value.to_owned());
         let Some(alias) = ALIASES.iter().find(|alias| alias.name == lower) else {
-            config.find(&lower).ok_or_else(|| unknown(&name))?;
             return Ok(Self { name, key: lower, value: Some(owned) });
         };
         match alias.set {
@@ -235,11 +292,11 @@ impl From<TlsError> for Refusal {
     }
 }
 
-fn unknown(name: &str) -> Refusal {
+pub(super) fn unknown(name: &str) -> Refusal {
     Refusal::err(format_args!("Unknown option or number of arguments for CONFIG SET - '{name}'"))
 }
 
-fn failed(name: &str, why: &str) -> Refusal {
+pub(super) fn failed(name: &str, why: &str) -> Refusal {
     Refusal::err(format_args!("CONFIG SET failed (possibly related to argument '{name}') - {why}"))
 }
 

@@ -6,7 +6,7 @@ use super::super::state::{Snapshot, State};
 use super::super::totals::{STATES, percentile_us};
 use super::{Refusal, is, reply};
 use crate::clients::CutReason;
-use crate::figures::{Figures, SUMS};
+use crate::figures::{human, reported_version};
 use crate::slots::SLOT_COUNT;
 use crate::stats::{CommandStats, Metric, PubsubStats, ShardMetrics};
 use crate::topology::SlotState;
@@ -29,7 +29,8 @@ enum Shown {
 type Section = (&'static str, Shown, fn(&mut Fields, &State, &Snapshot));
 
 /// The sections that include figures from the servers.
-const OF_SERVERS: [&str; 3] = ["Memory", "Stats", "Keyspace"];
+const OF_SERVERS: [&str; 7] =
+    ["Server", "Clients", "Memory", "Persistence", "Stats", "Replication", "Keyspace"];
 
 /// All sections, in the order in which they are shown.
 static SECTIONS: &[Section] = &[
@@ -63,8 +64,9 @@ pub(super) async fn info(
     let asks_servers =
         |(name, shown, _): &Section| OF_SERVERS.contains(name) && is_wanted(name, shown, names);
     if SECTIONS.iter().any(asks_servers) {
-        state.look_at_servers().await;
+        state.masters.look(&state.shards, &snapshot.topology).await;
     }
+    let figures = state.masters.figures();
     let mut fields = Fields(String::with_capacity(4096));
     for (name, shown, write) in SECTIONS {
         if !is_wanted(name, shown, names) {
@@ -75,6 +77,9 @@ pub(super) async fn info(
         }
         let _ = write!(fields.0, "# {name}\r\n");
         write(&mut fields, state, &snapshot);
+        for (_, field, value) in figures.fields.iter().filter(|(section, ..)| section == name) {
+            fields.put(field, value);
+        }
     }
     Ok(reply::verbatim(&fields.0, protocol))
 }
@@ -115,19 +120,11 @@ impl Fields {
     }
 }
 
-/// Formats a number of bytes as Redis does for people: `1.02M`.
-fn human(bytes: u64) -> String {
-    let units = [(1_u64 << 40, "T"), (1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
-    match units.iter().find(|(unit, _)| bytes >= *unit) {
-        Some((unit, letter)) => format!("{:.2}{letter}", bytes as f64 / *unit as f64),
-        None => format!("{bytes}B"),
-    }
-}
-
 fn server(fields: &mut Fields, state: &State, _: &Snapshot) {
     let facts = &state.facts;
     let uptime = facts.uptime_s();
-    fields.put("redis_version", &state.config().session_redis_version);
+    let figures = state.masters.figures();
+    fields.put("redis_version", reported_version(&state.config(), figures.oldest));
     fields.put("codis_version", CODIS_VERSION);
     fields.put("codis_commit", codis_service::release::COMMIT);
     fields.put("redis_mode", "standalone");
@@ -142,6 +139,7 @@ fn server(fields: &mut Fields, state: &State, _: &Snapshot) {
     fields.put("uptime_in_days", uptime / (24 * 3600));
     fields.put("executable", &facts.executable);
     fields.put("config_file", &facts.config_file);
+    fields.put("masters_silent", figures.silent);
 }
 
 fn clients(fields: &mut Fields, _: &State, snapshot: &Snapshot) {
@@ -152,18 +150,13 @@ fn clients(fields: &mut Fields, _: &State, snapshot: &Snapshot) {
     fields.put("client_output_bytes", snapshot.totals.metrics.client_output_bytes);
 }
 
-fn memory(fields: &mut Fields, state: &State, snapshot: &Snapshot) {
+/// `used_memory` and its relatives describe the data, so they are among the masters' figures.
+fn memory(fields: &mut Fields, _: &State, snapshot: &Snapshot) {
     let Process { resident_bytes, resident_peak_bytes, .. } = snapshot.process;
     let system = rustix::system::sysinfo();
-    fields.put_bytes("used_memory", resident_bytes);
-    fields.put_bytes("used_memory_rss", resident_bytes);
-    fields.put_bytes("used_memory_peak", resident_peak_bytes.max(resident_bytes));
+    fields.put_bytes("proxy_memory_rss", resident_bytes);
+    fields.put_bytes("proxy_memory_peak", resident_peak_bytes.max(resident_bytes));
     fields.put_bytes("total_system_memory", system.totalram as u64 * u64::from(system.mem_unit));
-    fields.put_bytes("maxmemory", 0);
-    let Figures { maxmemory_policy, .. } = state.figures();
-    if !maxmemory_policy.is_empty() {
-        fields.put("maxmemory_policy", maxmemory_policy);
-    }
 }
 
 /// The proxy stores no data, but client libraries wait for `loading:0` before they send anything.
@@ -172,7 +165,7 @@ fn persistence(fields: &mut Fields, _: &State, _: &Snapshot) {
     fields.put("async_loading", 0);
 }
 
-fn stats(fields: &mut Fields, state: &State, snapshot: &Snapshot) {
+fn stats(fields: &mut Fields, _: &State, snapshot: &Snapshot) {
     let (totals, rates) = (&snapshot.totals, &snapshot.rates);
     let rejected: u64 = totals.sum(|stats| stats.rejected);
     let errors = rejected + totals.sum(|stats| stats.errors + stats.fails);
@@ -190,9 +183,6 @@ fn stats(fields: &mut Fields, state: &State, snapshot: &Snapshot) {
     fields.put("pubsub_channels", totals.pubsub.channels);
     fields.put("pubsub_patterns", totals.pubsub.patterns);
     fields.put("pubsubshard_channels", totals.pubsub.shard_channels);
-    for (name, sum) in SUMS.iter().zip(state.figures().sums) {
-        fields.put(name, sum);
-    }
 }
 
 /// Clients see the proxy as a master without replicas: it accepts reads and writes.
@@ -341,7 +331,7 @@ fn backends(fields: &mut Fields, _: &State, snapshot: &Snapshot) {
 }
 
 fn keyspace(fields: &mut Fields, state: &State, _: &Snapshot) {
-    for (number, all) in state.figures().databases {
+    for (number, all) in &state.masters.figures().databases {
         let text =
             format_args!("keys={},expires={},avg_ttl={}", all.keys, all.expires, all.avg_ttl_ms());
         fields.put(format_args!("db{number}"), text);
@@ -351,15 +341,6 @@ fn keyspace(fields: &mut Fields, state: &State, _: &Snapshot) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn bytes_are_written_for_people_as_redis_does() {
-        assert_eq!(human(0), "0B");
-        assert_eq!(human(1023), "1023B");
-        assert_eq!(human(33_792), "33.00K");
-        assert_eq!(human(1_065_576), "1.02M");
-        assert_eq!(human(25_276_063_744), "23.54G");
-    }
 
     #[test]
     fn a_section_is_shown_by_default_by_its_name_or_by_all() {

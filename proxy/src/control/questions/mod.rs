@@ -8,6 +8,7 @@ mod config;
 mod info;
 mod latency;
 mod reply;
+mod server_settings;
 mod slowlog;
 #[cfg(test)]
 mod tests;
@@ -54,14 +55,17 @@ pub(super) async fn answer(
     let options = args.get(2..).unwrap_or_default();
     let reply = match question {
         Question::Info => info::info(state, rest, protocol).await,
+        Question::InfoOfNode => {
+            info::info(state, rest, protocol).await.map(|info| in_cluster_mode(&info, protocol))
+        }
         Question::ClientList => clients::list(state, options, protocol).await,
         Question::ClientExists => clients::exists(state, args).await,
         Question::ClientKill => clients::kill(state, options, client).await,
         Question::ClientPause => clients::pause(state, options).await,
         Question::ClientUnpause => clients::unpause(state).await,
         Question::ClientUnblock => clients::unblock(state, options).await,
-        Question::ConfigGet => Ok(config::get(state, options, protocol)),
-        Question::ConfigSet => config::set(state, options),
+        Question::ConfigGet => config::get(state, options, protocol).await,
+        Question::ConfigSet => config::set(state, options).await,
         Question::ConfigRewrite => config::rewrite(state),
         Question::ConfigResetStat => {
             state.reset_stats();
@@ -75,6 +79,14 @@ pub(super) async fn answer(
         Question::Monitor => Err(Refusal::err("MONITOR is not handled here")),
     };
     reply.unwrap_or_else(|Refusal(line)| reply::error(&line))
+}
+
+/// The reply to INFO as a node of a Redis Cluster gives it.
+fn in_cluster_mode(info: &[u8], protocol: Protocol) -> Vec<u8> {
+    let info = text(crate::resp::read::text(info).unwrap_or_default())
+        .replace("\nredis_mode:standalone\r", "\nredis_mode:cluster\r")
+        .replace("\ncluster_enabled:0\r", "\ncluster_enabled:1\r");
+    reply::verbatim(&info, protocol)
 }
 
 /// Makes an error reply; `line` includes its code.

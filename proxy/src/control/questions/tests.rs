@@ -56,7 +56,7 @@ async fn info_has_the_sections_of_redis_and_our_own() {
     }
     assert!(!names.contains(&"Commandstats"), "only when asked for");
     let server = &sections["Server"];
-    assert_eq!(server["redis_version"], "7.0.15");
+    assert_eq!(server["redis_version"], "7.2.4");
     assert_eq!(server["redis_mode"], "standalone");
     assert_eq!(server["tcp_port"], "19000");
     assert_eq!(server["process_id"], std::process::id().to_string());
@@ -70,7 +70,8 @@ async fn info_has_the_sections_of_redis_and_our_own() {
     assert_eq!(stats["total_net_input_bytes"], "10000");
     assert_eq!(stats["rejected_connections"], "14");
     assert_eq!(stats["total_error_replies"], "12");
-    assert_ne!(sections["Memory"]["used_memory"], "0");
+    assert_eq!(sections["Memory"]["used_memory"], "9");
+    assert_ne!(sections["Memory"]["proxy_memory_rss"], "0");
     assert_eq!((&*stats["expired_keys"], &*stats["number_of_cached_scripts"]), ("1", "5"));
     assert_eq!(sections["Errorstats"]["errorstat_LOADING"], "count=4");
     assert_eq!(sections["Proxy"]["topology_epoch"], "1");
@@ -176,7 +177,7 @@ async fn config_get_matches_patterns_over_our_names_and_those_of_redis() {
     };
     let (head, both) = get("CONFIG GET save appendonly SAVE").await;
     assert_eq!(head.as_deref(), Some("*4"));
-    assert_eq!(both, ["appendonly=no", "save="]);
+    assert_eq!(both, ["appendonly=yes", "save="]);
     assert_eq!(get("CONFIG GET MaxClients").await.1, ["maxclients=10000"]);
     assert_eq!(
         get("CONFIG GET slowlog*").await.1,

@@ -4,7 +4,7 @@
 
 use super::local::{NO_PASSWORD, NOT_AN_INTEGER, SYNTAX, WRONG_PASSWORD, ok};
 use super::logins::Failures;
-use crate::clients::CutReason;
+use crate::clients::{CutReason, Port};
 use crate::command::{self, CATEGORIES, Local, LookupError};
 use crate::engine::core::connections::answers::Answer;
 use crate::engine::core::{Backend, Core, Flags, Role};
@@ -101,7 +101,7 @@ fn become_user(core: &mut Core, session: SessionId, user: u16) {
     let needs_checks = core.settings.users.get(user).needs_checks();
     let target = &mut core.sessions[session];
     target.user = user;
-    target.flags.insert(Flags::AUTHENTICATED);
+    target.flags.set(Flags::AUTHENTICATED, target.entrance.port != Port::Sentinel);
     target.flags.set(Flags::CHECKED_USER, needs_checks);
 }
 
@@ -131,7 +131,7 @@ pub(crate) fn take_settings(core: &mut Core, settings: Settings) -> bool {
         }
         let target = &mut core.sessions[session];
         target.flags.set(Flags::CHECKED_USER, needs_checks);
-        if target.user == 0 && needs_no_password {
+        if target.user == 0 && needs_no_password && target.entrance.port != Port::Sentinel {
             target.flags.insert(Flags::AUTHENTICATED);
         }
     }

@@ -4,7 +4,8 @@
 //! overtake those that the session sent on other connections: MOVE and COPY write to databases
 //! other than the connection's. So a change waits until all earlier requests have been answered.
 
-use super::local::{NOT_AN_INTEGER, ok};
+use super::local::{NOT_AN_INTEGER, WRONG_PASSWORD, ok};
+use crate::clients::Port;
 use crate::command::CommandId;
 use crate::engine::Engine;
 use crate::engine::commands::acl::become_default;
@@ -69,8 +70,12 @@ impl Engine {
         let resp2_only =
             |_: &str| "ERR unknown command `HELLO`, with args beginning with: `3`, ".to_owned();
         if hello.protocol == Some(Protocol::Resp3)
+            && self.core.sessions[session].entrance.port != Port::Sentinel
             && let Some(flow) = self.core.need_resp3(session, id, resp2_only)
         {
+            return flow;
+        }
+        if let Some(flow) = self.versions.need(&mut self.core, session) {
             return flow;
         }
         let present = self.core.sessions[session].protocol;
@@ -90,12 +95,33 @@ impl Engine {
         self.core.answer(session, id, answer)
     }
 
-    fn greet(&mut self, session: SessionId, hello: &Hello<'_>) -> Answer {
-        if let Some((user, password)) = hello.credentials {
+    /// Checks a client's password, for the port that it uses.
+    pub(in crate::engine) fn log_in(
+        &mut self,
+        session: SessionId,
+        user: &[u8],
+        password: &[u8],
+    ) -> Result<(), String> {
+        if self.core.sessions[session].entrance.port != Port::Sentinel {
             self.access.authenticate(&mut self.core, session, user, password)?;
             self.handle_events();
+        } else if !self.modes.log_in(&self.core, session, (user, password)) {
+            self.access.note_failed_login(&mut self.core, session);
+            return Err(WRONG_PASSWORD.into());
         }
-        if !self.core.sessions[session].flags.contains(Flags::AUTHENTICATED) {
+        Ok(())
+    }
+
+    fn greet(&mut self, session: SessionId, hello: &Hello<'_>) -> Answer {
+        if let Some((user, password)) = hello.credentials {
+            self.log_in(session, user, password)?;
+        }
+        let target = &self.core.sessions[session];
+        let is_logged_in = match target.entrance.port {
+            Port::Sentinel => self.modes.is_logged_in(&self.core, session),
+            Port::Ordinary | Port::Cluster => target.flags.contains(Flags::AUTHENTICATED),
+        };
+        if !is_logged_in {
             return Err(HELLO_UNAUTHENTICATED.into());
         }
         if let Some(name) = hello.name {
@@ -106,7 +132,7 @@ impl Engine {
             self.core.sessions[session].speak(protocol);
             self.trackers.on_protocol(&mut self.core, session, present);
         }
-        Ok(greeting(&self.core, session))
+        Ok(greeting(&self.core, session, &self.versions.reported(&self.core)))
     }
 
     /// Runs RESET, which restores the initial state of the session.
@@ -124,14 +150,17 @@ impl Engine {
 }
 
 /// The reply to HELLO.
-fn greeting(core: &Core, session: SessionId) -> Vec<u8> {
+fn greeting(core: &Core, session: SessionId, version: &str) -> Vec<u8> {
     let target = &core.sessions[session];
     let (protocol, client) = (target.protocol, target.client);
     let mut out = Vec::new();
-    write::map(&mut out, protocol, 7);
-    for (key, value) in
-        [("server", "redis"), ("version", &core.settings.config.session_redis_version)]
-    {
+    let kind: &[(&str, &str)] = match target.entrance.port {
+        Port::Ordinary => &[("mode", "standalone"), ("role", "master")],
+        Port::Cluster => &[("mode", "cluster"), ("role", "master")],
+        Port::Sentinel => &[("mode", "sentinel")],
+    };
+    write::map(&mut out, protocol, 5 + kind.len());
+    for (key, value) in [("server", "redis"), ("version", version)] {
         write::bulk(&mut out, key.as_bytes());
         write::bulk(&mut out, value.as_bytes());
     }
@@ -139,7 +168,7 @@ fn greeting(core: &Core, session: SessionId) -> Vec<u8> {
         write::bulk(&mut out, key.as_bytes());
         write::integer(&mut out, value);
     }
-    for (key, value) in [("mode", "standalone"), ("role", "master")] {
+    for (key, value) in kind {
         write::bulk(&mut out, key.as_bytes());
         write::bulk(&mut out, value.as_bytes());
     }

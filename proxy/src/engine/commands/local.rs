@@ -1,7 +1,7 @@
 //! The commands that the proxy answers itself. Those that need every shard are passed to the
 //! control thread as a question.
 
-use crate::clients::CutReason;
+use crate::clients::{CutReason, Port};
 use crate::command::{self, CommandId, Local};
 use crate::engine::commands::acl::acl;
 use crate::engine::commands::hello::select;
@@ -88,6 +88,10 @@ fn printable(bytes: &[u8]) -> Option<String> {
 /// Runs a command that needs no feature.
 pub(crate) fn run(core: &mut Core, call: Call<'_>, local: Local) -> Flow {
     let Call { session, id, request } = call;
+    let is_node = core.sessions[session].entrance.port == Port::Cluster;
+    if is_node && local == Local::Info {
+        return ask(core, call, Question::InfoOfNode);
+    }
     if let Some(question) = question(local) {
         return ask(core, call, question);
     }
@@ -118,6 +122,8 @@ pub(crate) fn run(core: &mut Core, call: Call<'_>, local: Local) -> Flow {
         | Local::AclCat
         | Local::AclDryRun
         | Local::AclGenPass => acl(core, session, local, request),
+        // They change nothing at a master, so some cluster clients send READONLY to every node.
+        Local::ReadOnly | Local::ReadWrite if is_node => ok(),
         Local::ReadOnly | Local::ReadWrite => {
             let target = &mut core.sessions[session];
             target.read_from_replicas(Some(local == Local::ReadOnly));

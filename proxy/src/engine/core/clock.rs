@@ -29,6 +29,7 @@ impl Core {
     #[inline]
     pub(crate) fn due_us(&self) -> u64 {
         let timer = self.timers.peek().map_or(u64::MAX, |Reverse((at, _))| *at);
+        let timer = timer.min(self.pool.due_us(self.now_us));
         timer.min(self.sweep_us).min(self.settling.due_us()).min(self.failover.due_us)
     }
 
@@ -40,6 +41,9 @@ impl Core {
         if self.failover.due_us <= self.now_us {
             self.failover.due_us = u64::MAX;
             self.wake_parked();
+        }
+        if self.pool.due_us(self.now_us) <= self.now_us {
+            self.pool.trim(self.now_us);
         }
         if self.sweep_us <= self.now_us {
             self.sweep();

@@ -39,7 +39,7 @@ use crate::engine::core::servers::table::Routes;
 use crate::engine::{Effect, Settings};
 use crate::ids::{Arena, BackendId, OfBackend, OfSession, SessionId};
 use crate::stats::{CommandStats, ShardMetrics};
-use connections::output::Pool;
+use connections::pool::Pool;
 use routing::split::Plan;
 use slab::Slab;
 use std::cmp::Reverse;
@@ -67,6 +67,8 @@ pub(crate) struct Core {
     pub(crate) busy_us: Option<u64>,
     /// The proxy has been without its metadata group for longer than an election takes.
     is_cut_off: bool,
+    /// The proxy stops, and sends the clients of its cluster port to other proxies.
+    pub(crate) redirects: bool,
 
     pub(crate) routes: Routes,
     pub(crate) settling: Settling,
@@ -141,6 +143,7 @@ impl Core {
             scripts: Scripts::default(),
             busy_us: None,
             is_cut_off: false,
+            redirects: false,
             routes: Routes::new(),
             settling: Settling::new(),
             failover: Failover::default(),

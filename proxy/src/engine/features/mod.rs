@@ -10,6 +10,7 @@
 pub(super) mod blocking;
 pub(super) mod cache;
 pub(super) mod fanout;
+pub(super) mod modes;
 pub(super) mod pubsub;
 pub(super) mod tracking;
 pub(super) mod transaction;

@@ -1,6 +1,7 @@
 //! Requests of sessions that need checks first: some are refused, some are queued, and some are
 //! shown to MONITOR clients.
 
+use crate::clients::Port;
 use crate::command::{self, CommandId, ids};
 use crate::engine::Engine;
 use crate::engine::core::{Call, Flags, Flow, runs_script};
@@ -31,6 +32,10 @@ impl Engine {
     fn check(&mut self, call: Call<'_>) -> Option<Flow> {
         let Call { session, id, .. } = call;
         let flags = self.core.sessions[session].flags;
+        let port = self.core.sessions[session].entrance.port;
+        if port == Port::Sentinel {
+            return Some(self.dispatch_as_sentinel(call));
+        }
         // Subscriptions do not wait for each other.
         let goes_on = subscribes(id) && self.pubsub.is_subscribing(session);
         if flags.contains(Flags::BEHIND) && !goes_on {
@@ -38,6 +43,13 @@ impl Engine {
                 return Some(flow);
             }
             self.core.sessions[session].flags.remove(Flags::BEHIND);
+        }
+        if flags.contains(Flags::HEAVY)
+            && !self.has_begun(session)
+            && !self.core.sessions[session].has_state()
+            && let Some(flow) = self.core.choose_twins(session)
+        {
+            return Some(flow);
         }
         if !flags.contains(Flags::AUTHENTICATED)
             && !id.command().flags.intersects(command::Flags::NO_AUTH)
@@ -57,8 +69,7 @@ impl Engine {
         }
         if flags.contains(Flags::HELD)
             && !self.blocking.is_answered(session)
-            && let commands = self.commands_of(session, id)
-            && let Some(flow) = self.pause.hold(&mut self.core, session, id, &commands)
+            && let Some(flow) = self.pause.hold(&mut self.core, call, &self.transactions)
         {
             return Some(flow);
         }
@@ -76,6 +87,12 @@ impl Engine {
         };
         if refused.is_some() {
             return refused;
+        }
+        if port == Port::Cluster
+            && !self.has_begun(session)
+            && let Some(flow) = self.modes.redirect(&mut self.core, call)
+        {
+            return Some(flow);
         }
         if flags.contains(Flags::MULTI)
             && let Some(flow) = self.transactions.queue(&mut self.core, call)

@@ -5,6 +5,7 @@ use crate::command::{self, Local, LookupError, Route, ids};
 use crate::engine::Engine;
 use crate::engine::commands::local;
 use crate::engine::core::{Call, Flags, Flow, Location, is_reserved};
+use crate::engine::features::modes::{cluster, sentinel};
 use crate::engine::features::pubsub::{self, Form};
 use crate::engine::flow::keys::note_together;
 use crate::ids::SessionId;
@@ -62,13 +63,14 @@ impl Engine {
             Route::Keys => self.forward_keys(call),
             Route::Split(split) => self.core.split(call, split),
             Route::Publish => pubsub::publish(&mut self.core, call),
-            Route::FanOut(what) => self.fans.fan_out(&mut self.core, call, what),
+            Route::FanOut(what) => self.fan_out(call, what),
             Route::Blocking => match self.blocking.block(&mut self.core, call) {
                 Some(flow) => flow,
                 None => self.forward_keys(call),
             },
             Route::Unsupported => {
-                let text = self.core.refusal(id).unwrap_or_else(|| {
+                let text = cluster::refusal(&self.core, session, id);
+                let text = text.or_else(|| self.core.refusal(id)).unwrap_or_else(|| {
                     format!("ERR '{}' is not supported by this proxy", command.name)
                 });
                 self.core.reject(session, id, &text)
@@ -96,6 +98,8 @@ impl Engine {
                 self.core.answer(session, id, answer)
             }),
             Local::Hello => self.hello(call),
+            Local::Cluster => cluster::run(&mut self.core, call, self.modes.view()),
+            Local::ClientMaintNotifications => self.modes.maint_notifications(&mut self.core, call),
             Local::Reset => self.reset(session, id),
             Local::Subscribe => self.pubsub.subscribe(&mut self.core, call, Form::Channel),
             Local::Psubscribe => self.pubsub.subscribe(&mut self.core, call, Form::Pattern),
@@ -212,6 +216,9 @@ impl Engine {
             self.core.cut(session, CutReason::Http);
             return Flow::Next;
         }
+        if sentinel::is_sentinel(request) {
+            return self.sentinel(session, request);
+        }
         let flags = self.core.sessions[session].flags;
         if error != LookupError::UnknownCommand || !flags.contains(Flags::AUTHENTICATED) {
             return self.refuse_unresolved(session, request, error);
@@ -232,7 +239,7 @@ impl Engine {
         }
     }
 
-    fn refuse_unresolved(
+    pub(super) fn refuse_unresolved(
         &mut self,
         session: SessionId,
         request: &Request<'_>,
@@ -253,6 +260,9 @@ impl Engine {
         }
         let mut reply = b"-".to_vec();
         reply.extend_from_slice(&error.text(request));
+        if sentinel::is_sentinel(request) {
+            reply.extend_from_slice(sentinel::HINT.as_bytes());
+        }
         reply.extend_from_slice(b"\r\n");
         self.core.count_error(&reply);
         self.core.reply(session, &reply);

@@ -6,6 +6,8 @@
 //! connection before the next request notices. Connections that have been idle for some time are
 //! closed one after another, so that their clients do not all reconnect at once.
 //!
+//! Clients that were told to move to another proxy get time to do that first.
+//!
 //! Some clients are never quiet. After half of the time, their new requests are no longer read.
 
 use crate::engine::Engine;
@@ -36,10 +38,13 @@ pub(crate) struct Drain {
 }
 
 impl Drain {
-    fn begin(&mut self, core: &Core, patience_us: u64) {
+    /// `earliest_us` gives the time before which a session is not closed.
+    fn begin(&mut self, core: &Core, patience_us: u64, earliest_us: impl Fn(SessionId) -> u64) {
         let pause_us = (SPREAD_US / core.sessions.len().max(1) as u64).min(PAUSE_US_MAX);
         let times = (0..).map(|place| core.now_us + place * pause_us);
-        self.waiting = times.zip(core.sessions.iter().map(|(session, _)| session)).collect();
+        let due = |(at, (session, _)): (u64, _)| (at.max(earliest_us(session)), session);
+        self.waiting = times.zip(core.sessions.iter()).map(due).collect();
+        self.waiting.make_contiguous().sort_by_key(|(at, _)| *at);
         self.hurry_us = Some(core.now_us.saturating_add(patience_us / 2));
     }
 
@@ -131,7 +136,7 @@ impl Engine {
     /// Closes every session at its next quiet moment. `patience_us` is the time until the driver
     /// closes the sessions that are left.
     pub fn drain(&mut self, patience_us: u64) {
-        self.drain.begin(&self.core, patience_us);
+        self.drain.begin(&self.core, patience_us, |session| self.modes.spared_until_us(session));
         self.continue_draining();
         self.handle_events();
     }

@@ -4,7 +4,7 @@
 use crate::clients::CutReason;
 use crate::engine::Engine;
 use crate::engine::core::servers::apart::APART_BYTES_MIN;
-use crate::engine::core::{Core, Flags, Flow, Stall};
+use crate::engine::core::{Core, Flags, Flow, Session, Stall};
 use crate::engine::effect::Effect;
 use crate::ids::SessionId;
 use crate::resp::request::{self, Limits, Parsed, Progress, ProtocolError};
@@ -13,6 +13,10 @@ use std::rc::Rc;
 
 /// A request of at least this many bytes is moved to its backend instead of copied.
 const LARGE_BYTES: usize = 64 * 1024;
+
+/// After a request of this size, the next one is expected to be too large to copy. Smaller ones
+/// are cheaper if they are read at once, and sent together.
+const HUGE_BYTES: usize = 128 * 1024;
 
 /// From this size on, the parse progress of an incomplete request is kept. Smaller ones are parsed
 /// again.
@@ -30,26 +34,59 @@ impl Engine {
         if target.flags.intersects(Flags::DEAD | Flags::CLOSING | Flags::EOF | Flags::LEAVING) {
             return self.on_late_bytes(session, bytes);
         }
-        target.active_s = now_s;
-        target.bytes_in += bytes.len() as u64;
-        target.flags.set(Flags::ONE_READ, target.in_flight() == 0);
-        let large = bytes.len() >= LARGE_BYTES;
-        if target.input.is_empty() && target.stall == Stall::None && !large {
-            let used = self.consume(session, bytes, None);
-            if used < bytes.len() {
-                keep_input(&mut self.core, session, &bytes[used..]);
-            }
-        } else {
-            // The end of a large argument is consumed separately. If it completes the request, the
-            // buffer holds only that request and can move to the backend unchanged.
-            let (end, rest) = bytes.split_at(end_of_large(&self.core, session).min(bytes.len()));
-            for piece in [end, rest] {
-                keep_input(&mut self.core, session, piece);
-                if self.core.sessions[session].stall == Stall::None {
-                    self.consume_input(session);
-                }
+        target.count_received(bytes.len(), now_s);
+        let rest = match runs_in_place(target, bytes) {
+            true => bytes,
+            false => self.continue_input(session, bytes),
+        };
+        if !rest.is_empty() {
+            let used = self.consume(session, rest, None);
+            if used < rest.len() {
+                keep_input(&mut self.core, session, &rest[used..]);
             }
         }
+        pause_if_stalled(&mut self.core, session);
+    }
+
+    /// Adds bytes to the session's input, and runs it. Returns those that can be run in place.
+    ///
+    /// The end of a long argument is added separately. If it completes the request, the buffer
+    /// holds only that request and can move to the backend unchanged.
+    #[inline(never)]
+    fn continue_input<'a>(&mut self, session: SessionId, bytes: &'a [u8]) -> &'a [u8] {
+        let (end, rest) = bytes.split_at(end_of_large(&self.core, session).min(bytes.len()));
+        self.add_input(session, end);
+        if runs_in_place(&self.core.sessions[session], rest) {
+            return rest;
+        }
+        self.add_input(session, rest);
+        &[]
+    }
+
+    /// Adds bytes in portions that fit under the limit on input. So the limit applies to what has
+    /// to wait, however many bytes arrive at once.
+    fn add_input(&mut self, session: SessionId, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            let target = &self.core.sessions[session];
+            if target.stall != Stall::None || target.flags.intersects(Flags::DEAD | Flags::CLOSING)
+            {
+                return keep_input(&mut self.core, session, bytes);
+            }
+            let max = self.core.settings.input_bytes_max;
+            let room = max.saturating_sub(target.waiting_input().len());
+            if room == 0 {
+                return protocol_error(&mut self.core, session, ProtocolError::RequestBytes);
+            }
+            let portion;
+            (portion, bytes) = bytes.split_at(room.min(bytes.len()));
+            keep_input(&mut self.core, session, portion);
+            self.consume_input(session);
+        }
+    }
+
+    /// Runs the input of a session that is not stalled.
+    pub(super) fn run_input(&mut self, session: SessionId) {
+        self.consume_input(session);
         pause_if_stalled(&mut self.core, session);
     }
 
@@ -128,6 +165,8 @@ impl Engine {
                 // A partly used buffer has no other owner: only whole buffers are shared.
                 let input = Rc::try_unwrap(shared).unwrap_or_else(|shared| shared.to_vec());
                 put_back(&mut self.core, session, input, used);
+            } else {
+                self.core.pool.put_shared(shared);
             }
         }
     }
@@ -246,6 +285,8 @@ impl Engine {
         request: &Request<'_>,
         whole: &Rc<Vec<u8>>,
     ) -> Flow {
+        let is_huge = request.bytes.len() >= HUGE_BYTES;
+        self.core.sessions[session].flags.set(Flags::SENT_LARGE, is_huge);
         let buffer = match whole.len() == request.bytes.len() {
             true => whole,
             false => &Rc::new(request.bytes.to_vec()),
@@ -254,16 +295,22 @@ impl Engine {
     }
 }
 
-/// How many bytes of the large argument being read are still missing; 0 if there is none.
-fn end_of_large(core: &Core, session: SessionId) -> usize {
+/// Whether these bytes can be run without a copy in the session's input.
+#[inline(always)]
+fn runs_in_place(target: &Session, bytes: &[u8]) -> bool {
+    target.input.is_empty() && target.stall == Stall::None && bytes.len() < APART_BYTES_MIN
+}
+
+/// How many bytes of the long argument being read are still missing; 0 if there is none.
+pub(super) fn end_of_large(core: &Core, session: SessionId) -> usize {
     let target = &core.sessions[session];
     let waiting = target.waiting_input();
     match &target.partial {
-        Some(progress) if waiting.len() >= LARGE_BYTES => {
+        Some(progress) => {
             let expected = progress.bytes_expected(waiting, &limits(core, session));
             expected.saturating_sub(waiting.len())
         }
-        _ => 0,
+        None => 0,
     }
 }
 
@@ -296,12 +343,11 @@ fn keep_input(core: &mut Core, session: SessionId, bytes: &[u8]) {
         let progress = target.partial.as_ref();
         let expected = progress.map_or(0, |progress| progress.bytes_expected(input, &limits));
         let missing = expected.saturating_sub(input.len());
-        // Reserve exactly what one large argument needs, but enough that a request with many
-        // arguments is not moved again and again.
-        if missing >= input.len().max(bytes.len()) {
-            input.reserve_exact(missing);
-        } else {
-            input.reserve(missing.max(bytes.len()));
+        let more = missing.max(bytes.len());
+        // A buffer of the pool would be too large for the start of a small request.
+        match input.len() + more >= LARGE_BYTES {
+            true => core.pool.reserve(input, more),
+            false => input.reserve(more),
         }
     }
     input.extend_from_slice(bytes);
@@ -310,7 +356,7 @@ fn keep_input(core: &mut Core, session: SessionId, bytes: &[u8]) {
 fn put_back(core: &mut Core, session: SessionId, mut input: Vec<u8>, used: usize) {
     let target = &mut core.sessions[session];
     if used == input.len() || target.flags.intersects(Flags::DEAD | Flags::CLOSING) {
-        return;
+        return core.pool.put_buffer(input);
     }
     // To move a long rest for each request would take longer than to run the requests.
     let left = input.len() - used;
@@ -318,10 +364,11 @@ fn put_back(core: &mut Core, session: SessionId, mut input: Vec<u8>, used: usize
         (target.input, target.run) = (input, used);
         return;
     }
-    input.drain(..used);
-    if used > 0 && input.capacity() / 4 > input.len() {
-        input.shrink_to(input.len() + 1024);
+    if used > 0 && input.capacity() / 4 > left {
+        target.input = input[used..].to_vec();
+        return core.pool.put_buffer(input);
     }
+    input.drain(..used);
     target.input = input;
 }
 
@@ -371,7 +418,7 @@ fn protocol_error(core: &mut Core, session: SessionId, error: ProtocolError) {
 }
 
 /// A request with these arguments, and where they are in it.
-fn encoded(words: &[&[u8]]) -> (Vec<u8>, Vec<Span>) {
+pub(super) fn encoded(words: &[&[u8]]) -> (Vec<u8>, Vec<Span>) {
     let mut bytes = Vec::new();
     write::array(&mut bytes, words.len());
     let mut args = Vec::with_capacity(words.len());

@@ -6,6 +6,7 @@
 //!   requests with several keys.
 //! - [`replies`] finds the end of each reply and passes it to the session. [`owners`] passes other
 //!   replies to the feature that asked.
+//! - [`large`] moves large values without copying them.
 //! - [`drain`] ends all sessions when the proxy stops.
 //!
 //! Each branch off the path of a plain GET calls a function that is marked `#[cold]`, even if some
@@ -17,5 +18,7 @@ mod dispatch;
 pub(super) mod drain;
 mod input;
 mod keys;
+pub(super) mod large;
 mod owners;
+mod ports;
 mod replies;

@@ -3,6 +3,7 @@
 use crate::clients::CutReason;
 use crate::command::ids;
 use crate::engine::Engine;
+use crate::engine::commands::survey;
 use crate::engine::core::servers::lookout;
 use crate::engine::core::{InFlight, Kind, Role};
 use crate::engine::features::blocking;
@@ -30,7 +31,11 @@ impl Engine {
                 // It may be a client's request in a transaction.
                 self.traffic.sample(&mut self.core, backend, entry);
                 self.core.on_swallowed(backend, entry, reply);
+                if entry.command == ids::CLIENT_TRACKING {
+                    self.trackers.on_options_changed(&mut self.core, backend);
+                }
             }
+            Kind::Functions => self.pause.on_functions(&mut self.core, reply),
             Kind::Weight => self.traffic.on_weight(&self.core, reply),
             Kind::Cache => self.cache.on_fetched(&mut self.core, backend, reply),
             Kind::Exec { session, sequence } => {
@@ -70,7 +75,8 @@ impl Engine {
                 self.blocking.on_unblock_reply(&mut self.core, backend, waiting, reply)
             }
             Kind::Learn { place } => self.learned.on_command_info(&mut self.core, place, reply),
-            Kind::Figures => self.info_totals.on_figures(&mut self.core, reply),
+            Kind::Survey { survey } => survey::on_reply(&mut self.core, backend, survey, reply),
+            Kind::Version => self.versions.on_reply(&mut self.core, backend, reply),
             Kind::Topic { .. } | Kind::Flush { .. } => {
                 debug_assert!(false, "only a subscriber has these");
             }
@@ -168,7 +174,9 @@ impl Engine {
                 let text = format!("-{}\r\n", self.core.down_text(backend));
                 self.learned.on_command_info(&mut self.core, place, text.as_bytes());
             }
-            Kind::Figures => self.info_totals.on_figures(&mut self.core, error),
+            Kind::Survey { survey } => survey::on_reply(&mut self.core, backend, survey, error),
+            Kind::Version => self.versions.on_reply(&mut self.core, backend, error),
+            Kind::Functions => self.pause.on_functions(&mut self.core, error),
             Kind::Part { gather, part } => self.core.on_part(gather, part, error),
             Kind::Reply { session, sequence } | Kind::Whole { session, sequence } => {
                 if streamed {

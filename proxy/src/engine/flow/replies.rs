@@ -9,6 +9,7 @@ use crate::engine::core::servers::health::is_read_only_error;
 use crate::engine::core::{Core, Flags, InFlight, Kind, Role, Stall, State};
 use crate::engine::features::{cache, fanout};
 use crate::ids::{BackendId, SessionId};
+use crate::lua::stray;
 use crate::resp::read;
 use crate::resp::reply::Scan;
 
@@ -26,6 +27,7 @@ impl Engine {
         let Some(source) = self.core.backends.get_mut(backend) else { return };
         source.counters.bytes_in += bytes.len() as u64;
         source.times.heard_us = self.core.now_us;
+        source.reply.follows_large = false;
         let mut position = 0;
         while position < bytes.len() {
             let source = &mut self.core.backends[backend];
@@ -52,7 +54,18 @@ impl Engine {
     /// used, or `None` if the connection has failed.
     #[inline(never)]
     fn on_long_reply(&mut self, backend: BackendId, bytes: &[u8]) -> Option<usize> {
-        match self.core.backends[backend].reply.scanner.scan(bytes) {
+        let reply = &mut self.core.backends[backend].reply;
+        let scan = reply.scanner.scan(bytes);
+        match scan {
+            Ok(Scan::End(len)) => self.weigh_reply(backend, len),
+            Ok(Scan::More) => reply.bytes += bytes.len(),
+            _ => reply.bytes = 0,
+        }
+        match scan {
+            Ok(Scan::End(len)) if stray::is_wrapped(bytes) => {
+                self.on_other_reply(backend, &bytes[..len]);
+                Some(len)
+            }
             Ok(Scan::End(len)) => {
                 self.on_reply(backend, &bytes[..len]);
                 Some(len)
@@ -96,7 +109,7 @@ impl Engine {
 
     #[cold]
     #[inline(never)]
-    fn on_other_reply(&mut self, backend: BackendId, bytes: &[u8]) {
+    pub(super) fn on_other_reply(&mut self, backend: BackendId, bytes: &[u8]) {
         let source = &mut self.core.backends[backend];
         if let State::Handshake(missing) = source.state {
             return self.core.on_handshake_reply(backend, missing, bytes);
@@ -119,13 +132,14 @@ impl Engine {
     fn complete_pieces(&mut self, backend: BackendId, entry: &InFlight, end: &[u8]) {
         let source = &mut self.core.backends[backend];
         let mut whole = std::mem::take(&mut source.reply.partial);
-        whole.extend_from_slice(end);
         let streamed = std::mem::take(&mut source.reply.streaming);
         self.traffic.on_large_reply(&mut self.core, backend, entry);
         // When pieces were passed on, the first byte, which marks an error, is gone. No error is
         // that long.
         if !streamed {
-            return self.complete(backend, entry, &whole);
+            self.core.pool.append(&mut whole, end);
+            self.complete(backend, entry, &whole);
+            return self.core.pool.put_buffer(whole);
         }
         // It is no error. So MULTI was accepted, or the transaction has ended.
         let source = &mut self.core.backends[backend];
@@ -151,7 +165,7 @@ impl Engine {
                 if let Some(target) = self.core.sessions.get_mut(session) {
                     target.flags.remove(Flags::HALF_OUT);
                 }
-                self.core.deliver(session, sequence, &whole);
+                self.core.deliver(session, sequence, end);
             }
             // Only the results of commands that have run can be this large.
             Kind::ExecPart { session, sequence, part } => {
@@ -208,10 +222,13 @@ impl Engine {
             }
             Kind::Fan { fan, .. } => self.fans.holder(fan),
             Kind::Cache => return cache::on_piece(&mut self.core, backend, piece),
+            // The server has all of this in its memory too, and it has no limit there.
+            Kind::Functions => return source.reply.partial.extend_from_slice(piece),
             Kind::Ping
             | Kind::Role
             | Kind::Learn { .. }
-            | Kind::Figures
+            | Kind::Survey { .. }
+            | Kind::Version
             | Kind::Weight
             | Kind::Silent { .. }
             | Kind::Swallow
@@ -242,7 +259,11 @@ impl Engine {
             entry.kind,
             Kind::Reply { sequence, .. } | Kind::Whole { sequence, .. } if sequence == target.head
         ) && !(source.write_acks.replicas > 0 && command::may_write(entry.command));
-        if is_error || !at_head {
+        if is_error || !at_head || source.may_be_of_checks(&entry, piece) {
+            let expected = piece.len() + source.reply.scanner.missing();
+            let is_allowed = expected <= self.core.settings.output_bytes_hard;
+            let room = if is_allowed { expected } else { piece.len() };
+            self.core.pool.reserve(&mut source.reply.partial, room);
             source.reply.partial.extend_from_slice(piece);
             let held = held + source.reply.partial.len() + target.reply_bytes();
             if held > self.core.settings.output_bytes_hard {
@@ -254,6 +275,7 @@ impl Engine {
         let held = std::mem::take(&mut source.reply.partial);
         target.reply_piece(&mut self.core.pool, &held);
         target.reply_piece(&mut self.core.pool, piece);
+        self.core.pool.put_buffer(held);
         self.core.after_output(session);
     }
 
@@ -290,7 +312,8 @@ impl Engine {
         reply: &[u8],
     ) {
         let explained;
-        let mut reply = reply;
+        let restored = self.core.reply_without_checks(backend, entry, reply);
+        let mut reply = restored.as_deref().unwrap_or(reply);
         if reply[0] == b'-' {
             on_error_reply(&mut self.core, backend, entry, reply);
             if self.core.retry_at_master(backend, entry, reply) {

@@ -137,7 +137,9 @@ impl Engine {
                 Kind::Ping
                 | Kind::Role
                 | Kind::Learn { .. }
-                | Kind::Figures
+                | Kind::Survey { .. }
+                | Kind::Version
+                | Kind::Functions
                 | Kind::Weight
                 | Kind::Cache
                 | Kind::Swallow
@@ -240,7 +242,7 @@ impl Engine {
                 self.core.backends.iter().any(|(_, backend)| backend.waiters.contains(&id))
             }
             Stall::Parked => self.core.parked.contains(&id),
-            Stall::Learning => self.learned.is_waiting(id),
+            Stall::Learning => self.learned.is_waiting(id) || self.versions.is_waiting(id),
             Stall::Answer => session.flags.contains(Flags::ASKS) || self.trackers.seeks(id),
             Stall::Quiet | Stall::Acks | Stall::Exec => session.in_flight() > 0,
             Stall::Queuing => self.transactions.is_queuing(id) || self.core.is_borrowing(id),

@@ -22,7 +22,7 @@ impl Engine {
                     .core
                     .sessions
                     .iter()
-                    .filter(|(_, it)| it.stall == Stall::Blocked)
+                    .filter(|(_, it)| is_blocked(it.stall))
                     .count() as u64,
                 dedicated_connections: self.core.leases.connections as u64,
                 client_output_bytes: self
@@ -62,6 +62,7 @@ impl Engine {
             slow: self.slowlog.newest(),
             hot_keys: self.traffic.hot_keys(&self.core, &self.cache),
             big_keys: self.traffic.big_keys(),
+            slot_loads: self.traffic.slot_loads(&self.core),
             busy_clients: self.traffic.busy_clients(&self.core),
             ..ShardStats::default()
         }
@@ -114,7 +115,10 @@ impl Engine {
             in_flight: target.in_flight() as usize,
             command: target.last_command.command().name,
             user: self.core.settings.users.get(target.user).name().to_owned(),
-            subscriptions: self.pubsub.subscriptions(session).map_or([0; 3], |held| held.counts()),
+            subscriptions: self
+                .pubsub
+                .subscriptions(session)
+                .map_or_else(|| self.modes.subscriptions(session), |held| held.counts()),
             no_evict: target.flags.contains(Flags::NO_EVICT),
             no_touch: target.flags.contains(Flags::NO_TOUCH),
             monitors: target.flags.contains(Flags::MONITOR),
@@ -124,13 +128,18 @@ impl Engine {
                 .trackers
                 .tracking(session)
                 .is_some_and(|tracking| tracking.is_bcast()),
-            blocked: target.stall == Stall::Blocked,
+            blocked: is_blocked(target.stall),
             queued: target
                 .flags
                 .contains(Flags::MULTI)
                 .then(|| self.transactions.queue_len(session)),
         }
     }
+}
+
+/// Whether Redis would count a client that waits for this reason as blocked.
+fn is_blocked(stall: Stall) -> bool {
+    matches!(stall, Stall::Blocked | Stall::Held | Stall::Acks)
 }
 
 fn backend_stats(

@@ -90,7 +90,9 @@ impl Slowlog {
         }
         let source = &core.backends[backend];
         let args = match source.sent_bytes(entry.offset()) {
-            Some(bytes) => logged_args(bytes),
+            Some(bytes) => {
+                logged_args(core.without_checks(entry.command, bytes).as_deref().unwrap_or(bytes))
+            }
             None => vec![entry.command.command().name.as_bytes().to_vec()],
         };
         let session = match entry.kind {

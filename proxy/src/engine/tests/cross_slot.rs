@@ -77,7 +77,7 @@ fn whatever_works_with_one_group_but_not_with_two_is_remembered() {
     for (transactions, requests, expected) in [
         (Transactions::Split, &["BLMOVE x y LEFT LEFT 0"][..], "blmove x y 0"),
         (Transactions::Split, &[&many[..]], "sunion s0 s1 0"),
-        (Transactions::Split, &["MEMORY STATS"], "memory|stats  0"),
+        (Transactions::Split, &["MEMORY STATS"], ""),
         (Transactions::Split, &tracks, "sunion x y 0"),
         (Transactions::Split, &["SORT x BY w_* STORE y"], ""),
         (Transactions::Split, &["MULTI", "SORT x STORE y", "EXEC"], "sort x y 0"),

@@ -157,7 +157,13 @@ fn requests_fail_after_failover_wait_and_then_at_once() {
 
 #[test]
 fn requests_fail_at_once_if_no_failover_can_follow() {
-    let changes: [fn(&mut Rig); 3] = [
+    let changes: [fn(&mut Rig); 4] = [
+        |rig| {
+            rig.epoch += 1;
+            let mut topology = Topology::clone(&replicated(rig.epoch, "a:1"));
+            topology.rules.manual_failover = true;
+            rig.engine.on_topology(&Arc::new(topology));
+        },
         |rig| rig.install("a:1", &[]),
         |rig| rig.engine.on_settings(Settings { failover_wait_us: 0, ..settings() }),
         |rig| rig.engine.on_cut_off(true),

@@ -24,6 +24,7 @@ impl Pair {
             slots: slots.collect(),
             placement: Arc::default(),
             is_v1: false,
+            rules: Default::default(),
         }));
         self.serve();
     }
@@ -62,23 +63,40 @@ impl Pair {
         self.serve();
     }
 
-    /// A whole page of SCAN: the server and its cursor, and the cursor returned to the client.
-    fn page(&mut self, cursor: u64, next: u64, keys: &[&str]) -> (String, String, u64) {
-        self.ask(&format!("SCAN {cursor}"));
+    /// Answers the one SCAN in flight. Returns the server and the request.
+    fn step(&mut self, next: u64, keys: &[&str]) -> (String, Sent) {
         let address =
             match self.rig.engine.core.backends.iter().find(|(_, b)| !b.in_flight.is_empty()) {
                 Some((_, backend)) => backend.address.to_string(),
                 None => panic!("nobody was asked: {}", self.rig.replies()),
             };
-        let (backend, sent) = self.one_at(&address);
+        let (backend, mut sent) = self.one_at(&address);
         let keys: String = keys.iter().map(|key| bulk(key)).collect();
         let count = keys.matches('$').count();
         self.says(backend, &format!("*2\r\n{}*{count}\r\n{keys}", bulk(&next.to_string())));
+        (address, sent.remove(0))
+    }
+
+    /// The cursor and the keys of the reply to SCAN.
+    fn scanned(&mut self) -> (u64, Vec<String>) {
         let reply = self.rig.replies();
         let given = reply.lines().nth(2).and_then(|line| line.parse().ok());
-        (address, sent[0][1].clone(), given.unwrap_or_else(|| panic!("no cursor: {reply:?}")))
+        let keys = reply.lines().skip(5).step_by(2).map(str::to_owned).collect();
+        (given.unwrap_or_else(|| panic!("no cursor: {reply:?}")), keys)
+    }
+
+    /// A page of SCAN in one step: the server and its cursor, and the cursor returned to the
+    /// client. The server returns a key of each half of the slots, which uses COUNT up.
+    fn page(&mut self, cursor: u64, next: u64) -> (String, String, u64) {
+        self.ask(&format!("SCAN {cursor} COUNT 1"));
+        let (address, sent) = self.step(next, &[LOW, HIGH]);
+        (address, sent[1].clone(), self.scanned().0)
     }
 }
+
+/// A key of the first half of the slots, and one of the second half.
+const LOW: &str = "k0";
+const HIGH: &str = "k10";
 
 #[test]
 fn a_request_to_all_servers_waits_for_earlier_requests_and_later_ones_wait_for_it() {
@@ -147,11 +165,11 @@ fn flushing_waits_while_a_slot_moves() {
 #[test]
 fn a_scan_visits_each_group_once_while_nothing_changes() {
     let mut pair = Pair::new();
-    let (server, from, next) = pair.page(0, 5, &[]);
+    let (server, from, next) = pair.page(0, 5);
     assert_eq!((server.as_str(), from.as_str()), ("a:1", "0"));
-    let (server, from, next) = pair.page(next, 0, &[]);
+    let (server, from, next) = pair.page(next, 0);
     assert_eq!((server.as_str(), from.as_str()), ("a:1", "5"));
-    let (server, from, next) = pair.page(next, 0, &[]);
+    let (server, from, next) = pair.page(next, 0);
     assert_eq!((server.as_str(), from.as_str()), ("b:1", "0"));
     assert_eq!(next, 0);
 }
@@ -159,13 +177,13 @@ fn a_scan_visits_each_group_once_while_nothing_changes() {
 #[test]
 fn a_scan_revisits_groups_that_received_slots_while_it_ran() {
     let mut pair = Pair::new();
-    let (_, _, next) = pair.page(0, 0, &[]);
-    let (_, _, next) = pair.page(next, 9, &[]);
+    let (_, _, next) = pair.page(0, 0);
+    let (_, _, next) = pair.page(next, 9);
     // The slots of group 2 move to group 1, which was already visited.
     pair.install(3, |_| SlotState::Stable(GroupIndex(0)));
-    let (server, from, next) = pair.page(next, 0, &[]);
+    let (server, from, next) = pair.page(next, 0);
     assert_eq!((server.as_str(), from.as_str()), ("b:1", "9"));
-    let (server, from, next) = pair.page(next, 0, &[]);
+    let (server, from, next) = pair.page(next, 0);
     assert_eq!((server.as_str(), from.as_str()), ("a:1", "0"), "once more");
     assert_eq!(next, 0);
 }
@@ -179,9 +197,9 @@ fn a_scan_that_looks_again_returns_only_keys_of_slots_that_moved() {
         found.expect("there is one")
     };
     let (stayed, moved) = (key(true), key(false));
-    let (_, _, next) = pair.page(0, 0, &[]);
+    let (_, _, next) = pair.page(0, 0);
     pair.install(3, |_| SlotState::Stable(GroupIndex(0)));
-    let (_, _, next) = pair.page(next, 0, &[]);
+    let (_, _, next) = pair.page(next, 0);
     pair.ask(&format!("SCAN {next}"));
     let (a, _) = pair.one_at("a:1");
     pair.says(a, &format!("*2\r\n{}*2\r\n{}{}", bulk("0"), bulk(&stayed), bulk(&moved)));
@@ -192,15 +210,53 @@ fn a_scan_that_looks_again_returns_only_keys_of_slots_that_moved() {
 fn a_proxy_with_an_older_topology_restarts_a_scan() {
     let (mut newer, mut older) = (Pair::new(), Pair::new());
     newer.install(3, |_| SlotState::Stable(GroupIndex(1)));
-    let (_, _, next) = newer.page(0, 0, &[]);
+    let (_, _, next) = newer.page(0, 5);
     // The proxy's groups and slots are not those with which the SCAN began.
-    let (server, from, next) = older.page(next, 0, &[]);
+    let (server, from, next) = older.page(next, 0);
     assert_eq!((server.as_str(), from.as_str()), ("a:1", "0"));
-    let (server, _, next) = newer.page(next, 0, &[]);
+    let (server, _, next) = newer.page(next, 0);
     assert_eq!(server, "b:1");
     // Slots have changed since the older topology, so another pass searches for missed keys.
-    let (server, from, next) = newer.page(next, 0, &[]);
+    let (server, from, next) = newer.page(next, 0);
     assert_eq!((server.as_str(), from.as_str(), next), ("b:1", "0", 0));
+}
+
+#[test]
+fn one_call_of_scan_continues_in_the_next_group_with_the_rest_of_its_count() {
+    let mut pair = Pair::new();
+    pair.ask("SCAN 0 count 5 MATCH * COUNT 30");
+    pair.step(0, &[LOW; 20]);
+    let (server, sent) = pair.step(0, &[HIGH]);
+    assert_eq!((server.as_str(), sent.join(" ").as_str()), ("b:1", "SCAN 0 COUNT 18 MATCH *"));
+    let (next, keys) = pair.scanned();
+    assert_eq!((next, keys.len(), keys[20].as_str()), (0, 21, HIGH));
+}
+
+#[test]
+fn a_scan_that_cannot_continue_in_the_next_group_returns_what_it_has() {
+    let mut pair = Pair::new();
+    pair.ask("SCAN 0");
+    pair.step(0, &[LOW]);
+    let (b, _) = pair.one_at("b:1");
+    pair.says(b, "-ERR not now\r\n");
+    let (next, keys) = pair.scanned();
+    assert_eq!(keys, [LOW]);
+    let (server, from, next) = pair.page(next, 0);
+    assert_eq!((server.as_str(), from.as_str(), next), ("b:1", "0", 0));
+}
+
+#[test]
+fn a_scan_of_a_huge_table_advances_with_cursors_that_are_exact_as_floating_point_numbers() {
+    let mut pair = Pair::new();
+    let (_, _, next) = pair.page(0, (1 << 27) + 5);
+    assert!(next < 1 << 53);
+    pair.ask(&format!("SCAN {next} COUNT 1"));
+    // These cursors differ from the client's only in bits that do not fit.
+    assert_eq!(pair.step((1 << 30) + (1 << 27) + 5, &[LOW]).1[1], "134217733");
+    assert_eq!(pair.step((1 << 30) + (1 << 26) + 5, &[LOW]).1[1], "1207959557");
+    let (next, keys) = pair.scanned();
+    assert!(next < 1 << 53 && keys.len() == 2);
+    assert_eq!(pair.page(next, 0).1, "67108869");
 }
 
 #[test]
@@ -531,16 +587,16 @@ fn a_command_that_only_a_lost_master_may_know_is_not_called_unknown() {
 fn a_proxy_that_was_shut_out_visits_all_groups_in_a_later_pass() {
     let (mut one, mut other) = (Pair::new(), Pair::new());
     let back = |slot| SlotState::Stable(GroupIndex(u16::from(slot > 512)));
-    let (_, _, next) = one.page(0, 0, &[]);
+    let (_, _, next) = one.page(0, 0);
     one.install(3, |_| SlotState::Stable(GroupIndex(0)));
-    let (_, _, next) = one.page(next, 9, &[]);
+    let (_, _, next) = one.page(next, 9);
     one.install(4, back);
-    let (_, _, next) = one.page(next, 0, &[]);
+    let (_, _, next) = one.page(next, 0);
     other.rig.engine.fans.on_fenced_out(&"b:1".into());
     other.install(4, back);
-    let (server, _, next) = other.page(next, 0, &[]);
+    let (server, _, next) = other.page(next, 0);
     assert_eq!(server, "a:1");
     assert_ne!(next, 0, "slots may have moved away and back");
-    let (server, _, next) = other.page(next, 0, &[]);
+    let (server, _, next) = other.page(next, 0);
     assert_eq!((server.as_str(), next), ("b:1", 0));
 }

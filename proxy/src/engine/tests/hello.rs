@@ -50,3 +50,30 @@ fn a_resp3_client_that_needs_a_master_without_resp3_gets_an_error_and_is_closed(
     // The client connects again, and its library selects the protocol that all servers support.
     assert_eq!(rig.serve(), [Effect::CloseClient { session: rig.session }]);
 }
+
+#[test]
+fn hello_waits_for_the_versions_of_the_masters_but_not_for_one_that_hangs() {
+    let mut settings = settings_with(|config| config.session_redis_version = "auto".into());
+    // Only the wait of HELLO may run out.
+    (settings.recv_timeout_us, settings.send_timeout_us) = (0, 0);
+    let mut rig = Rig::new(settings);
+    rig.change(2, &[("l", ON_B)]);
+    let tell = |rig: &mut Rig, master: &str, version: &str| {
+        let backend = rig.backend(master, 0);
+        rig.engine.on_backend_bytes(backend, bulk(&format!("redis_version:{version}")).as_bytes());
+        rig.serve();
+    };
+    rig.run("HELLO");
+    for master in ["a:1", "b:1"] {
+        assert_eq!(requests(&rig.sent(rig.backend(master, 0))), [["INFO", "server"]], "{master}");
+    }
+    tell(&mut rig, "a:1", "8.10.0");
+    assert_eq!(rig.replies(), "");
+    rig.to(1_000_000);
+    rig.serve();
+    assert!(rig.replies().contains("\r\n8.10.0\r\n"));
+    tell(&mut rig, "b:1", "8.8.1");
+    rig.run("HELLO");
+    assert!(rig.replies().contains("\r\n8.8.1\r\n"));
+    rig.engine.audit().expect("healthy");
+}

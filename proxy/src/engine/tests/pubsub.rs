@@ -1,6 +1,7 @@
 //! Single situations of publish and subscribe. [`model`] has random histories.
 
 mod model;
+mod notifications;
 
 use super::*;
 use backend::Role;

@@ -229,11 +229,11 @@ fn a_long_pipeline_is_not_moved_for_each_of_its_requests() {
     const COUNT: usize = 10_000;
     let mut rig = Rig::new(settings());
     rig.ask(&"*1 $6 DBSIZE ".repeat(COUNT));
-    let target = &rig.engine.core.sessions[rig.session];
-    assert_eq!(target.input.len(), COUNT * 16, "it stays where it is");
-    assert_eq!(target.waiting_input().len(), (COUNT - 1) * 16);
     let mut replies = 0;
-    for _ in 0..COUNT {
+    for run in 1..=COUNT {
+        let target = &rig.engine.core.sessions[rig.session];
+        assert_eq!(target.waiting_input().len(), (COUNT - run) * 16);
+        assert!(run > 1000 || target.input.len() == (COUNT - 1) * 16, "it stays where it is");
         rig.answer();
         rig.serve();
         replies += rig.replies().matches("\r\n").count();

@@ -20,6 +20,7 @@ pub(super) fn groups(epoch: u64, masters: &[&str], slots: &[(&str, SlotState)]) 
         slots: vec![first; SLOT_COUNT],
         placement: Arc::default(),
         is_v1: false,
+        rules: Default::default(),
     };
     for (key, state) in slots {
         topology.slots[usize::from(crate::slots::slot(key.as_bytes()))].state = *state;

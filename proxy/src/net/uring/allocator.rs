@@ -9,7 +9,7 @@ const RETURNED_BYTES_MIN: libc::c_int = 128 * 1024;
 ///
 /// By default glibc raises this threshold each time a larger buffer is freed, up to 32 MB. Buffers
 /// of many replies are then allocated between small, long-lived allocations, and their memory is
-/// never returned. docs/performance.md has the figures.
+/// never returned.
 pub fn return_large_buffers() {
     #[cfg(target_env = "gnu")]
     // SAFETY: it only sets a parameter of the allocator, and has no other precondition.

@@ -3,9 +3,12 @@
 
 use io_uring::Submitter;
 use io_uring::types::BufRingEntry;
+use rustix::io::Errno;
+use rustix::net::RecvFlags;
 use rustix::param::page_size;
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU16, Ordering};
 
@@ -78,6 +81,12 @@ impl Buffers {
         unsafe { std::slice::from_raw_parts(start, len) }
     }
 
+    /// Whether a receive with this result has filled its buffer.
+    #[inline]
+    pub(super) fn is_full(&self, result: i32) -> bool {
+        usize::try_from(result) == Ok(self.bytes_each)
+    }
+
     /// Returns a buffer to the pool. The kernel can use it after `publish`.
     #[inline]
     pub(super) fn give_back(&mut self, buffer: u16) {
@@ -111,6 +120,24 @@ impl Buffers {
         let tail = unsafe { AtomicU16::from_ptr(tail.cast_mut()) };
         tail.store(self.tail, Ordering::Release);
     }
+}
+
+/// Appends at most `max` bytes from a socket to a buffer that has room for them, without waiting.
+/// Returns their number.
+///
+/// # Errors
+/// The kernel's error.
+pub(in crate::net) fn receive_into(
+    socket: &OwnedFd,
+    buffer: &mut Vec<u8>,
+    max: usize,
+) -> Result<usize, Errno> {
+    let room = &mut buffer.spare_capacity_mut()[..max];
+    let ((filled, _), _) = rustix::net::recv(socket, room, RecvFlags::DONTWAIT)?;
+    let count = filled.len();
+    // SAFETY: `filled` is the initialised start of the spare capacity.
+    unsafe { buffer.set_len(buffer.len() + count) };
+    Ok(count)
 }
 
 fn allocate(layout: Layout) -> NonNull<u8> {

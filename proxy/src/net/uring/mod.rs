@@ -17,6 +17,7 @@ mod probe;
 mod ring;
 
 pub use allocator::return_large_buffers;
+pub(super) use buffers::receive_into;
 pub use probe::probe;
 pub use ring::{Ring, RingConfig};
 

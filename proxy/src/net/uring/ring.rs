@@ -2,12 +2,15 @@
 
 use super::StableBytes;
 use super::buffers::{Buffers, GROUP};
+use crate::net::direct::{End, Mode, PIECE_BYTES_MAX};
 use crate::net::{ACCEPTS_MAX, Event, Token};
 use io_uring::types::{CancelBuilder, Fd, SubmitArgs, Timespec};
 use io_uring::{IoUring, cqueue, opcode, squeue};
+use rustix::event::PollFlags;
 use rustix::net::SendFlags;
 use slab::Slab;
 use socket2::SockAddr;
+use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::ptr::null_mut;
@@ -36,6 +39,7 @@ impl Default for RingConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u64)]
 enum Op {
+    /// Also the wait until a socket can be read directly.
     Receive = 1,
     Send = 2,
     Connect = 3,
@@ -71,6 +75,9 @@ struct Socket<B> {
     operations: u8,
     /// One of these operations is a receive.
     receiving: bool,
+    /// That receive only waits for bytes.
+    polling: bool,
+    mode: Mode,
     /// The owner has asked to receive.
     wanted: bool,
     /// The peer has sent its last byte.
@@ -102,6 +109,8 @@ pub struct Ring<B: StableBytes> {
     /// Sockets whose receive found no buffer or was ended by the kernel. They receive again after
     /// the turn.
     rearm: Vec<Token>,
+    /// Sockets that wait for a direct read.
+    readable: VecDeque<Token>,
     /// Sockets to be freed at the end of the turn.
     closed: Vec<Token>,
     batch: Vec<(u64, i32, u32)>,
@@ -151,6 +160,7 @@ impl<B: StableBytes> Ring<B> {
             listeners: Vec::new(),
             wake: None,
             rearm: Vec::new(),
+            readable: VecDeque::new(),
             closed: Vec::new(),
             batch: Vec::with_capacity(config.completions as usize),
         })
@@ -243,6 +253,8 @@ impl<B: StableBytes> Ring<B> {
             address: None,
             operations: 0,
             receiving: false,
+            polling: false,
+            mode: Mode::default(),
             wanted: false,
             ended: false,
             lingering: None,
@@ -285,9 +297,9 @@ impl<B: StableBytes> Ring<B> {
         let socket = &mut self.sockets[token as usize];
         let Some((bytes, sent)) = &socket.sending else { return };
         let rest = &bytes[*sent..];
-        let len = rest.len().min(i32::MAX as usize) as u32;
-        let more =
-            if std::mem::take(&mut socket.last) { SendFlags::MORE } else { SendFlags::empty() };
+        let len = rest.len().min(PIECE_BYTES_MAX) as u32;
+        let is_last = len as usize == rest.len() && std::mem::take(&mut socket.last);
+        let more = if is_last { SendFlags::MORE } else { SendFlags::empty() };
         let flags = SendFlags::NOSIGNAL | more;
         let entry = opcode::Send::new(Fd(socket.fd.as_raw_fd()), rest.as_ptr(), len)
             .flags(flags.bits() as i32)
@@ -315,15 +327,46 @@ impl<B: StableBytes> Ring<B> {
     #[inline]
     fn receive(&mut self, token: Token) {
         let socket = &mut self.sockets[token as usize];
-        if socket.receiving || !socket.wanted || socket.ended || socket.closing {
+        let is_busy = socket.receiving || socket.mode.is_held;
+        if is_busy || !socket.wanted || socket.ended || socket.closing {
             return;
         }
-        let entry = opcode::RecvMulti::new(Fd(socket.fd.as_raw_fd()), GROUP)
-            .build()
-            .user_data(Op::Receive.data(token));
+        let fd = Fd(socket.fd.as_raw_fd());
+        socket.polling = socket.mode.is_direct();
+        let entry = match socket.polling {
+            true => opcode::PollAdd::new(fd, PollFlags::IN.bits().into()).build(),
+            false => opcode::RecvMulti::new(fd, GROUP).build(),
+        };
         socket.receiving = true;
         socket.operations += 1;
-        self.push(entry);
+        self.push(entry.user_data(Op::Receive.data(token)));
+    }
+
+    /// The next socket to read directly, and its user number. [`Self::after_read`] must follow.
+    #[inline]
+    pub(in crate::net) fn next_readable(&mut self) -> Option<(Token, u64)> {
+        while let Some(token) = self.readable.pop_front() {
+            match self.sockets.get(token as usize).filter(|socket| socket.mode.is_held) {
+                Some(socket) if socket.wanted && socket.lingering.is_none() && !socket.closing => {
+                    return Some((token, socket.user));
+                }
+                Some(_) => self.after_read(token, End::Over, 0),
+                None => {}
+            }
+        }
+        None
+    }
+
+    /// Takes a socket back from which `bytes` were read directly.
+    pub(in crate::net) fn after_read(&mut self, token: Token, end: End, bytes: usize) {
+        self.sockets[token as usize].mode.after(end, bytes);
+        self.receive(token);
+    }
+
+    /// See [`Mode::allow_splice`].
+    pub(in crate::net) fn allow_splice(&mut self, token: Token) -> bool {
+        let socket = &mut self.sockets[token as usize];
+        socket.mode.allow_splice(&socket.fd)
     }
 
     /// Closes a socket so that the peer can still read everything that was sent to it.
@@ -417,7 +460,7 @@ impl<B: StableBytes> Ring<B> {
     /// The kernel's error, except for a timeout or a signal.
     pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.buffers.publish();
-        if !self.closed.is_empty() {
+        if !self.closed.is_empty() || !self.readable.is_empty() {
             return self.submit_and_wait(Some(Duration::ZERO));
         }
         self.submit_and_wait(timeout)
@@ -509,6 +552,9 @@ impl<B: StableBytes> Ring<B> {
                 on_event(Event::Received { user, bytes });
             }
             self.buffers.give_back(buffer);
+            if self.buffers.is_full(result) {
+                self.begin_direct(token);
+            }
         }
         let socket = &mut self.sockets[token as usize];
         if socket.closing {
@@ -516,6 +562,10 @@ impl<B: StableBytes> Ring<B> {
                 self.free(token);
             }
             return;
+        }
+        if socket.polling && result >= 0 {
+            socket.mode.is_held = true;
+            return self.readable.push_back(token);
         }
         let over = result == 0 || result < 0 && !is_passing(result);
         if over && socket.lingering.is_some() {
@@ -527,6 +577,18 @@ impl<B: StableBytes> Ring<B> {
             on_event(Event::Failed { user, error: os_error(result) });
         } else if !socket.receiving {
             self.rearm.push(token);
+        }
+    }
+
+    /// Ends the receive of a socket on which much arrives. Its next one only waits for bytes.
+    #[cold]
+    fn begin_direct(&mut self, token: Token) {
+        let socket = &mut self.sockets[token as usize];
+        if !socket.mode.is_direct() && socket.lingering.is_none() {
+            socket.mode.begin_direct();
+            if socket.receiving {
+                self.cancel(Op::Receive.data(token));
+            }
         }
     }
 

@@ -253,6 +253,7 @@ impl World {
                 Reply::Map(vec![Reply::bulk("server"), Reply::bulk("redis")])
             }
             b"CLIENT" => self.client_command(server, wire, args),
+            b"PUBLISH" => Reply::Int(0),
             b"BLPOP" | b"BLMOVE" => self.try_at_once(server, wire, args),
             b"INFO" => Reply::bulk(self.info(server, args)),
             b"TIME" => {

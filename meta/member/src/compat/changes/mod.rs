@@ -11,6 +11,9 @@ mod proxies;
 mod sentinels;
 mod slots;
 
+pub(crate) use proxies::add_proxy;
+pub(super) use proxies::members;
+
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,12 @@
 //! Proxies. Codis's dashboard added them and sent them their slots. Here they register on their
-//! own.
+//! own, and one that was started without a metadata group is told which to follow.
 
 use std::time::Duration;
 
 use api::admin_server::Admin as _;
 use axum::body::to_bytes;
 use axum::http::{Method, Request as HttpRequest, StatusCode};
+use codis_problems::{Notes as _, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_service::compat::xauth;
@@ -15,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Status};
 
 use super::{Calls, Reply, done, note, ok, switch, unknown};
+use crate::server::serving::Serving;
 
 /// How long a proxy may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,20 +27,94 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// How long a proxy may take to shut down, including the running requests of its clients.
 const END_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// How often to check whether it has shut down.
+/// How long a proxy may take to start again and register.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How often to check whether it has registered or shut down.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The part of a proxy's description that is needed here.
 #[derive(Deserialize)]
 struct Model {
     token: String,
+    product_name: String,
+}
+
+/// The addresses of all members, this one first.
+pub(in crate::compat) fn members(serving: &Serving) -> Vec<String> {
+    let mut others = serving.node.members().borrow().addresses.clone();
+    others.remove(&serving.node.id());
+    [serving.about.admin_addr.clone()].into_iter().chain(others.into_values()).collect()
+}
+
+async fn model(addr: &str) -> Result<Model, String> {
+    let body = ask(Method::GET, addr, "/api/proxy/model", Vec::new()).await?;
+    serde_json::from_slice(&body).map_err(|error| error.to_string())
+}
+
+async fn is_online(serving: &Serving, token: &str) -> Result<bool, Status> {
+    let token = token.to_owned();
+    let known = serving.node.read(move |state| Some(state.data().proxies.get(&token)?.presence()));
+    Ok(known.await? == Some(Presence::Online))
+}
+
+/// Makes the proxy at an admin address follow this group, unless it does, and waits until it has
+/// registered.
+pub(crate) async fn add_proxy(
+    serving: &Serving,
+    password: &[u8],
+    api::AddProxyRequest { addr }: api::AddProxyRequest,
+) -> Result<api::ProxyDone, Status> {
+    let refuse = |why: String| {
+        Status::failed_precondition(format!("the proxy at {addr} was not added: {why}"))
+    };
+    let silent = |why| Status::failed_precondition(format!("no proxy answers at {addr:?}: {why}"));
+    let Model { mut token, product_name } = model(&addr).await.map_err(silent)?;
+    let product = &serving.about.product;
+    if !is_online(serving, &token).await? {
+        if product_name != *product {
+            return Err(refuse(format!("its product_name is {product_name:?}, not {product:?}")));
+        }
+        let xauth = xauth(&[product.as_bytes(), password, token.as_bytes()]);
+        let body = serde_json::json!({ "members": members(serving) }).to_string().into_bytes();
+        ask(Method::PUT, &addr, &format!("/api/proxy/follow/{xauth}"), body).await.map_err(
+            |why| {
+                let own = &serving.about.admin_addr;
+                refuse(format!(
+                    "{why}. It needs the same product_auth; or start it with --meta={own}"
+                ))
+            },
+        )?;
+    }
+    let until = Instant::now() + JOIN_TIMEOUT;
+    while !is_online(serving, &token).await? {
+        if Instant::now() > until {
+            return Err(refuse(format!(
+                "it has not registered within {JOIN_TIMEOUT:?}: see its log"
+            )));
+        }
+        sleep(LOOK_EVERY).await;
+        // It starts again, with another token.
+        token = model(&addr).await.map_or(token, |model| model.token);
+    }
+    Ok(api::ProxyDone::default().with_notes([problem!(ProxyAdded { proxy: token, address: addr })]))
 }
 
 impl Calls {
     /// `proxy/...`
     pub(super) async fn proxy(&self, path: &[&str]) -> Reply {
         match *path {
-            ["create" | "online", addr] => self.find_proxy(addr).await,
+            ["create" | "online", addr] => {
+                let request = Request::new(api::AddProxyRequest { addr: addr.to_owned() });
+                self.services
+                    .add_proxy(request)
+                    .await?
+                    .into_inner()
+                    .notes
+                    .iter()
+                    .for_each(|it| note(it));
+                ok()
+            }
             ["reinit", token] => {
                 if self.known_proxy(token).await?.presence() != Presence::Online {
                     return Err(Status::failed_precondition(format!(
@@ -64,26 +140,6 @@ impl Calls {
             let token = token.escape_debug();
             Status::not_found(format!("there is no proxy \"{token}\": see the list of proxies"))
         })
-    }
-
-    /// Checks whether the proxy at an address has registered. Only the proxy itself can do that.
-    async fn find_proxy(&self, addr: &str) -> Reply {
-        let answer = ask(Method::GET, addr, "/api/proxy/model").await;
-        let Model { token } = answer
-            .and_then(|body| serde_json::from_slice(&body).map_err(|error| error.to_string()))
-            .map_err(|why| Status::unavailable(format!("no proxy answers at {addr:?}: {why}")))?;
-        match self.known_proxy(&token).await {
-            Ok(proxy) if proxy.presence() == Presence::Online => {
-                note(&format!("proxy {token} at {addr} has registered, and has its slots"));
-                ok()
-            }
-            _ => Err(Status::failed_precondition(format!(
-                "the proxy at {addr} does not follow this metadata group, and cannot be added from \
-                 here: proxies register themselves. Start it with --meta={}, or set meta_addr in \
-                 its proxy.toml",
-                self.serving.about.admin_addr
-            ))),
-        }
     }
 
     /// Shuts down a proxy and removes it. With `force`, also removes a proxy that does not respond.
@@ -118,7 +174,8 @@ impl Calls {
         }
         let product = self.serving.about.product.as_bytes();
         let xauth = xauth(&[product, self.services.password(), proxy.token.as_bytes()]);
-        ask(Method::PUT, &proxy.admin_addr, &format!("/api/proxy/shutdown/{xauth}")).await?;
+        ask(Method::PUT, &proxy.admin_addr, &format!("/api/proxy/shutdown/{xauth}"), Vec::new())
+            .await?;
         let until = Instant::now() + END_TIMEOUT;
         while Instant::now() < until {
             let token = proxy.token.clone();
@@ -136,10 +193,10 @@ impl Calls {
 }
 
 /// Calls the admin interface of a proxy. Returns the body, or why there is none.
-async fn ask(method: Method, addr: &str, path: &str) -> Result<Vec<u8>, String> {
+async fn ask(method: Method, addr: &str, path: &str, body: Vec<u8>) -> Result<Vec<u8>, String> {
     let answer = async {
         let request = HttpRequest::builder().method(method).uri(path);
-        let answer = codis_service::http::send(addr, request, Vec::new()).await;
+        let answer = codis_service::http::send(addr, request, body).await;
         let (head, body) = answer.map_err(|error| error.to_string())?.into_parts();
         let body = to_bytes(body, ANSWER_BYTES_MAX).await.map_err(|error| error.to_string())?;
         match head.status {

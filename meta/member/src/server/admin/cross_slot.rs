@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use codis_problems::{Notes as _, english, phrase, problem};
+use codis_problems::{Notes as _, Problem, english, phrase, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::CrossSlot;
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
 use codis_state::placement::{self, Advice, Placement, Suggestion};
+use codis_state::settings::{self, Setting};
 use futures_util::future::{join, join_all};
 use tonic::{Request, Status};
 
@@ -20,6 +21,28 @@ use crate::server::refused;
 use crate::server::serving::Serving;
 use codis_reconcile::KeySample;
 
+/// How long a script that used a key of another server is a problem, in milliseconds.
+const STRAY_MS: u64 = 3_600_000;
+
+/// How many such problems `status` has at most.
+const STRAYS_MAX: usize = 5;
+
+/// The problems of scripts that have used keys of other servers, and would do so again.
+pub(super) fn strays(data: &pb::State, mut kinds: Vec<CrossSlot>, unix_ms: u64) -> Vec<Problem> {
+    kinds.retain(|kind| kind.strayed > 0 && kind.unix_ms + STRAY_MS > unix_ms);
+    if kinds.is_empty() || settings::text(data, Setting::ScriptKeys) != "report" {
+        return Vec::new();
+    }
+    let suggestions = placement::suggest(&KeyOwners::of(data).rules, &kinds).unwrap_or_default();
+    let problems = suggestions.iter().filter_map(|one| {
+        let kind = &kinds[*one.requests.first()?];
+        let (key, database) = (kind.keys.last()?.escape_ascii(), kind.database);
+        let (client, advice) = (&kind.client, show(one, &kinds).remedy);
+        Some(problem!(ScriptUsesKeyElsewhere { client, key, database, advice }))
+    });
+    problems.take(STRAYS_MAX).collect()
+}
+
 /// Suggests rules for recently refused requests, and estimates which keys they would move.
 pub(super) async fn suggest(
     serving: &Serving,
@@ -27,8 +50,8 @@ pub(super) async fn suggest(
 ) -> Result<api::PlacementSuggestions, Status> {
     let owners = serving.node.read(|state| KeyOwners::of(state.data())).await?;
     let mut refused = serving.links.cross_slots();
-    refused.retain(|kind| kind.refused > 0);
-    refused.sort_by_key(|kind| std::cmp::Reverse(kind.refused));
+    refused.retain(|kind| kind.refused + kind.strayed > 0);
+    refused.sort_by_key(|kind| std::cmp::Reverse(kind.refused + kind.strayed));
     let suggestions = placement::suggest(&owners.rules, &refused).map_err(Status::internal)?;
     if suggestions.is_empty() {
         return Ok(api::PlacementSuggestions::default());
@@ -135,12 +158,7 @@ pub(super) async fn check_moves(
         Ok::<_, Refusal>((KeyOwners::of(data), groups, Moves::between(data, &after)))
     });
     let (owners, (before, after), moves) = read.await?.map_err(refused::by_rule)?;
-    let mut parted =
-        parted(&owners, &after, serving.links.cross_slots()).map_err(Status::internal)?;
-    // The counters are about refusals under the current placement, not after the moves.
-    parted.iter_mut().for_each(|kind| kind.refused = 0);
-    let suggestions = placement::suggest(&owners.rules, &parted).map_err(Status::internal)?;
-    let refused = suggestions.iter().map(|one| show(one, &parted)).collect();
+    let refused = broken(serving, &owners, &after)?;
     let givers = givers(&owners, &before, &after);
     let (notes, verdicts) =
         join(misplaced::notes(serving, &owners.rules, &givers), moves.judge(serving)).await;
@@ -159,6 +177,28 @@ pub(super) async fn check_moves(
         }
     }
     Ok(checked)
+}
+
+/// The requests that work in the state `before`, but not once the moves of `after` have ended.
+pub(super) fn broken_by(
+    serving: &Serving,
+    before: &pb::State,
+    after: &pb::State,
+) -> Result<Vec<api::PlacementSuggestion>, Status> {
+    broken(serving, &KeyOwners::of(before), &groups_after_moves(after))
+}
+
+fn broken(
+    serving: &Serving,
+    owners: &KeyOwners,
+    after: &[u32],
+) -> Result<Vec<api::PlacementSuggestion>, Status> {
+    let mut parted =
+        parted(owners, after, serving.links.cross_slots()).map_err(Status::internal)?;
+    // The counters are about refusals under the current placement, not after the moves.
+    parted.iter_mut().for_each(|kind| (kind.refused, kind.strayed) = (0, 0));
+    let suggestions = placement::suggest(&owners.rules, &parted).map_err(Status::internal)?;
+    Ok(suggestions.iter().map(|one| show(one, &parted)).collect())
 }
 
 /// The requests of `kinds` that work now, but would not if each slot was on its group in `after`.

@@ -24,6 +24,16 @@ pub(super) async fn list(
     Ok(api::Groups { groups })
 }
 
+pub(super) async fn server(
+    serving: &Serving,
+    request: Request<api::GetServerRequest>,
+) -> Result<api::ServerFacts, Status> {
+    let address = server_address(&request.get_ref().addr).map_err(refused::by_rule)?;
+    facts(serving).await?.get(&address).cloned().ok_or_else(|| {
+        Status::not_found(format!("no group has a server {address}: see the list of groups"))
+    })
+}
+
 /// What the servers last reported. A new leader asks them first: healthy servers that it has not
 /// asked yet would look like failed ones.
 pub(super) async fn facts(serving: &Serving) -> Result<Arc<view::Facts>, Status> {

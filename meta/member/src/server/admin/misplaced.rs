@@ -151,7 +151,9 @@ mod tests {
         };
         let shown = of(&[], "dramatiq:default.msgs");
         assert!(shown.contains("for example \"dramatiq:default.msgs\" (database 0): "), "{shown}");
-        let command = "codis-admin placement add --keys 'dramatiq:*' --tag 'dramatiq'";
+        assert!(shown.ends_with("codis-admin placement add --program dramatiq"), "{shown}");
+        let shown = of(&[], "jobs:default.msgs");
+        let command = "codis-admin placement add --keys 'jobs:*' --tag 'jobs'";
         assert!(
             shown.ends_with(&format!(
                 "If scripts use them, keep them together with a placement rule: {command}"

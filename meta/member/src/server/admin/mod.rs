@@ -9,9 +9,11 @@
 //! as the state of servers, proxies and members, are passed on to it. `deprecated` has the
 //! calls that `Change` has superseded.
 
+mod address;
 mod backup;
 mod change;
 mod cross_slot;
+mod data_backups;
 mod deprecated;
 mod groups;
 mod history;
@@ -22,14 +24,16 @@ mod old_copies;
 mod owners;
 mod placement;
 mod plain;
-mod plan;
+pub(super) mod plan;
 mod problems;
 mod promote;
 mod proxies;
 pub(crate) mod rebalance;
 mod room;
 mod sentinels;
-mod settings;
+pub(crate) mod server_settings;
+pub(super) mod settings;
+mod shape;
 mod slots;
 pub(crate) mod status;
 pub(crate) mod sync;
@@ -55,6 +59,14 @@ macro_rules! here {
     ($self:ident, $request:ident, $method:ident, $answer:path) => {{
         let serving = $self.begun()?;
         Ok(Response::new($answer(&serving, $request).await?))
+    }};
+}
+
+/// The same for a call that also needs the product's password.
+macro_rules! with_password {
+    ($self:ident, $request:ident, $method:ident, $answer:path) => {{
+        let serving = $self.begun()?;
+        Ok(Response::new($answer(&serving, $self.password(), $request.into_inner()).await?))
     }};
 }
 
@@ -119,6 +131,12 @@ calls! {
     watch(api::WatchRequest) -> BoxStream<api::WatchEvent> = here(watch::watch);
     get_history(api::GetHistoryRequest) -> api::History = here(history::list);
     change(api::ChangeRequest) -> api::Changed = here(change::requested);
+    get_shape(api::GetShapeRequest) -> api::Shape = on_leader(shape::get);
+    plan_shape(api::PlanShapeRequest) -> api::ShapePlan = on_leader(shape::plan);
+    add_spare(api::AddSpareRequest) -> api::Changed = on_leader(shape::add_spare);
+    set_server_address(api::SetServerAddressRequest) -> api::Changed = on_leader(address::set);
+    get_server(api::GetServerRequest) -> api::ServerFacts = on_leader(groups::server);
+    locate_key(api::LocateKeyRequest) -> api::KeyLocation = here(slots::locate);
     list_groups(api::ListGroupsRequest) -> api::Groups = on_leader(groups::list);
     add_server(api::AddServerRequest) -> api::Changed = on_leader(groups::add_server);
     promote_server(api::PromoteServerRequest) -> api::Changed = here(promote::promote);
@@ -141,6 +159,7 @@ calls! {
     remove_sentinel(api::RemoveSentinelRequest) -> api::Changed = on_leader(sentinels::remove);
     resync_sentinels(api::ResyncSentinelsRequest) -> api::Sentinels = on_leader(sentinels::resync);
     list_proxies(api::ListProxiesRequest) -> api::Proxies = on_leader(proxies::list);
+    add_proxy(api::AddProxyRequest) -> api::ProxyDone = with_password(crate::compat::add_proxy);
     remove_proxy(api::RemoveProxyRequest) -> api::Changed = here(proxies::remove);
     reload_proxy(api::ReloadProxyRequest) -> api::ProxyDone = on_leader(proxies::reload);
     restart_proxy(api::RestartProxyRequest) -> api::ProxyDone = on_leader(proxies::restart);
@@ -151,8 +170,15 @@ calls! {
     transfer_leadership(api::TransferLeadershipRequest) -> api::Members = here(members::transfer);
     backup(api::BackupRequest) -> BoxStream<api::BackupChunk> = streamed_by_leader(backup::backup);
     restore(Streaming<api::BackupChunk>) -> api::Changed = here(backup::restore);
+    create_backup(api::CreateBackupRequest) -> api::Changed = on_leader(data_backups::create);
+    schedule_backups(api::ScheduleBackupsRequest) -> api::Changed =
+        on_leader(data_backups::schedule);
+    get_backups(api::GetBackupsRequest) -> api::BackupStatus = on_leader(data_backups::get);
     get_settings(api::GetSettingsRequest) -> api::Settings = here(settings::list);
     set_settings(api::SetSettingsRequest) -> api::Changed = here(settings::set);
+    check_settings(api::SetSettingsRequest) -> api::Changed = here(settings::check);
+    set_server_settings(api::SetServerSettingsRequest) -> api::Changed =
+        on_leader(server_settings::set);
     create_group(api::CreateGroupRequest) -> api::Changed = here(deprecated::change);
     remove_group(api::RemoveGroupRequest) -> api::Changed = here(deprecated::change);
     remove_server(api::RemoveServerRequest) -> api::Changed = here(deprecated::change);

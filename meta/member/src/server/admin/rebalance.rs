@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::rebalance_request::By;
-use codis_problems::{Problem, problem, texts};
+use codis_problems::{Code as ProblemCode, Problem, problem, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
@@ -24,6 +24,7 @@ struct Look {
     masters: BTreeMap<u32, String>,
     slots: Vec<pb::Slot>,
     notes: Vec<Problem>,
+    has_served: bool,
 }
 
 /// The weights of the slots, by group.
@@ -36,7 +37,7 @@ pub(super) async fn plan(
 ) -> Result<api::RebalancePlan, Status> {
     let request = request.into_inner();
     let drained = request.drain_gid;
-    let look = serving
+    let mut look = serving
         .node
         .read(move |state| look(state.data(), drained))
         .await?
@@ -44,18 +45,28 @@ pub(super) async fn plan(
     let weights = match request.by() {
         By::Slots => Weights::new(),
         By::Bytes | By::Keys => weigh(serving, &look).await?,
+        By::Load => loads(serving, &look)?,
     };
     let mut slots = weighed(&look.slots, request.by(), &weights);
-    slots.retain(|slot| slot.group != 0);
     let groups: BTreeSet<u32> = look.masters.keys().copied().collect();
+    let before = slots.clone();
+    let assigns = request.assign_offline && drained == 0;
+    let offline = if assigns { plan::rehome(&groups, &mut slots) } else { Vec::new() };
+    slots.retain(|slot| slot.group != 0);
+    if assigns {
+        look.notes.retain(|note| !ProblemCode::PlanOmitsOffline.is_of(note));
+        let is_used = look.has_served && !offline.is_empty();
+        look.notes.extend(is_used.then(|| problem!(PlanAssignsUsed { count: offline.len() })));
+    }
     let moves = match request.by() {
         _ if drained != 0 => plan::drain(&groups, &slots, drained),
         By::Slots => plan::even_slots(&groups, &slots),
-        By::Bytes | By::Keys => plan::even_weights(&groups, &slots),
+        By::Bytes | By::Keys | By::Load => plan::even_weights(&groups, &slots),
     };
     Ok(api::RebalancePlan {
         epoch: look.epoch,
-        shares: shares(&groups, &slots, &moves),
+        shares: shares(&groups, &before, &[&offline[..], &moves].concat()),
+        assignments: plan::assignments(&offline),
         moves,
         notes: texts(&look.notes),
         problems: look.notes,
@@ -72,18 +83,7 @@ pub(crate) async fn plan_all(serving: &Serving) -> Result<Vec<api::PlannedMove>,
 
 fn even_all(groups: &BTreeSet<u32>, slots: &[pb::Slot]) -> Vec<api::PlannedMove> {
     let mut slots = weighed(slots, By::Slots, &Weights::new());
-    let mut shares = BTreeMap::<u32, usize>::new();
-    for one in plan::drain(groups, &slots, 0) {
-        *shares.entry(one.to).or_default() += 1;
-    }
-    // Each group gets its share of the offline slots as one contiguous range, if they are
-    // contiguous.
-    let targets = shares.into_iter().flat_map(|(group, share)| std::iter::repeat_n(group, share));
-    let mut moves = Vec::new();
-    for (slot, to) in slots.iter_mut().filter(|slot| slot.group == 0).zip(targets) {
-        moves.push(api::PlannedMove { slot: slot.number, from: 0, to });
-        (slot.group, slot.moves) = (to, true);
-    }
+    let mut moves = plan::rehome(groups, &mut slots);
     moves.extend(plan::even_slots(groups, &slots));
     moves
 }
@@ -105,7 +105,13 @@ fn look(data: &pb::State, drained: u32) -> Result<Look, Refusal> {
         return refused(Code::GroupEmpty, message);
     }
     let notes = notes(data, drained).chain(moves::promotions(data)).collect();
-    Ok(Look { epoch: data.epoch, masters, slots: data.slots.clone(), notes })
+    Ok(Look {
+        epoch: data.epoch,
+        masters,
+        slots: data.slots.clone(),
+        notes,
+        has_served: data.has_served,
+    })
 }
 
 /// What the plan does not cover.
@@ -140,6 +146,18 @@ async fn weigh(serving: &Serving, look: &Look) -> Result<Weights, Status> {
     Ok(try_join_all(walks).await?.into_iter().collect())
 }
 
+/// The requests for each slot, in the place of its keys.
+fn loads(serving: &Serving, look: &Look) -> Result<Weights, Status> {
+    let loads = serving.links.slot_loads();
+    if loads.iter().all(|load| *load == 0) {
+        let why = "no proxy reports requests for slots: plan while clients are active and all \
+                   proxies run this release, or plan by slots";
+        return Err(groups::not_fit(serving, why.to_owned()));
+    }
+    let weights: Vec<_> = loads.into_iter().map(|keys| SlotWeight { keys, bytes: 0 }).collect();
+    Ok(look.masters.keys().map(|group| (*group, weights.clone())).collect())
+}
+
 /// The groups that may have keys of a slot.
 fn groups_of(slot: &pb::Slot) -> impl Iterator<Item = u32> + use<> {
     let target = slot.action.as_ref().map(|action| action.target);
@@ -159,6 +177,7 @@ fn weighed(slots: &[pb::Slot], by: By, weights: &Weights) -> Vec<Slot> {
             By::Slots => 1,
             By::Bytes => all.map(|weight| weight.bytes).sum(),
             By::Keys => all.map(|weight| weight.keys).sum(),
+            By::Load => weight(number, slot.group).keys,
         };
         let group = slot.action.as_ref().map_or(slot.group, |action| action.target);
         Slot { number, group, weight, moves: slot.action.is_some() }

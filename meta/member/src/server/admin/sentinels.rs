@@ -1,10 +1,13 @@
 //! Redis Sentinel, if it monitors the masters instead of the metadata group.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use codis_problems::{Notes as _, problem};
+use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
+use codis_proto::meta::v1 as pb;
 use codis_state::canonical_address;
+use codis_state::settings::{self, Setting};
 use tokio::time::sleep;
 use tonic::{Request, Status};
 
@@ -45,7 +48,19 @@ pub(super) async fn add(
     found.map_err(|why| {
         not_fit(serving, format!("{address} cannot be added as a sentinel: {why}"))
     })?;
-    change::one(serving, request).await
+    let changed = change::one(serving, request).await?;
+    let lacking = serving.node.read_stale(|state| too_few(state.data(), &BTreeMap::new())).await?;
+    Ok(changed.with_notes(lacking))
+}
+
+/// Sentinels replace a master only if their quorum finds it down, and most of them elect a leader.
+/// `seen` has those that were asked.
+pub(super) fn too_few(data: &pb::State, seen: &BTreeMap<String, api::Sentinel>) -> Option<Problem> {
+    let works = |address: &&String| seen.get(*address).is_none_or(|it| it.trouble.is_empty());
+    let (count, all) =
+        (data.sentinels.keys().filter(works).count() as u64, data.sentinels.len() as u64);
+    let needed = settings::number(data, Setting::SentinelQuorum).max(all / 2 + 1);
+    (all > 0 && count < needed).then(|| problem!(SentinelsTooFew { count, needed }))
 }
 
 /// Removes a sentinel and makes it forget the masters. An unreachable sentinel is removed as well.

@@ -1,11 +1,13 @@
 //! The product's settings.
 
+use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_state::settings::{SPECS, Spec, text, write_acks};
+use codis_state::settings::{SPECS, Setting, Spec, number, text, write_acks};
 use pb::command::Change;
 use tonic::{Request, Status};
 
+use crate::server::refused;
 use crate::server::serving::Serving;
 
 use super::change;
@@ -20,6 +22,44 @@ pub(super) async fn set(
     let (call, change) = request.take_apart();
     refuse_without_replicas(serving, &change).await?;
     change::with(serving, &metadata, call, change).await
+}
+
+/// Reports the protections that these settings would turn off.
+pub(super) async fn check(
+    serving: &Serving,
+    request: Request<api::SetSettingsRequest>,
+) -> Result<api::Changed, Status> {
+    let mut request = request.into_inner();
+    crate::config::respell(&mut request.values);
+    let (_, change) = request.take_apart();
+    let lost = serving.node.read(move |state| {
+        state.after(&change).map(|after| protections_lost(state.data(), &after))
+    });
+    Ok(api::Changed::default().with_notes(lost.await?.map_err(refused::by_rule)?))
+}
+
+/// What the settings of `after` no longer protect against.
+pub(in crate::server) fn protections_lost(before: &pb::State, after: &pb::State) -> Vec<Problem> {
+    let ends = |setting| number(before, setting) > 0 && number(after, setting) == 0;
+    let becomes = |setting, value| text(before, setting) != value && text(after, setting) == value;
+    let (checks, quorum) =
+        (text(after, Setting::ScriptKeys), number(after, Setting::SentinelQuorum));
+    let sentinels = after.sentinels.len() as u64;
+    let is_unchecked = becomes(Setting::ScriptKeys, "off")
+        || (text(before, Setting::ScriptKeys) == "refuse" && checks != "refuse");
+    let lacks_quorum = (number(before, Setting::SentinelQuorum)..quorum).contains(&sentinels);
+    [
+        (ends(Setting::FailoverAfter), problem!(FailoverOff {})),
+        (ends(Setting::WriteAcks), problem!(WriteAcksOff {})),
+        (ends(Setting::ReplaceAfter), problem!(SparesOff {})),
+        (becomes(Setting::MigrationDurability, "none"), problem!(DurabilityOff {})),
+        (becomes(Setting::FailoverKeepDiverged, "false"), problem!(DivergedDiscarded {})),
+        (is_unchecked, problem!(ScriptChecksOff { value: checks })),
+        (lacks_quorum, problem!(SentinelsTooFew { count: sentinels, needed: quorum })),
+    ]
+    .into_iter()
+    .filter_map(|(is_lost, note)| is_lost.then_some(note))
+    .collect()
 }
 
 /// Refuses a `write_acks` that a group has too few replicas for, because its clients could no
@@ -60,9 +100,11 @@ pub(super) async fn list(
     serving: &Serving,
     _: Request<api::GetSettingsRequest>,
 ) -> Result<api::Settings, Status> {
-    let settings = |data: &pb::State| SPECS.iter().map(|spec| setting(data, spec)).collect();
-    let settings = serving.node.read(move |state| settings(state.data())).await?;
-    Ok(api::Settings { settings })
+    let settings = |data: &pb::State| api::Settings {
+        settings: SPECS.iter().map(|spec| setting(data, spec)).collect(),
+        servers: data.server_settings.clone(),
+    };
+    Ok(serving.node.read(move |state| settings(state.data())).await?)
 }
 
 fn setting(data: &pb::State, spec: &Spec) -> api::Setting {

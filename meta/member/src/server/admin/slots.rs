@@ -3,8 +3,12 @@
 use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_state::State;
+use codis_state::placement::Placement;
+use codis_state::settings::OF_NEW_PRODUCTS;
 use futures_util::future::join_all;
 use pb::command::Change;
+use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
 use super::owners::KeyOwners;
@@ -18,6 +22,27 @@ pub(super) async fn list(
     _: Request<api::ListSlotsRequest>,
 ) -> Result<api::Slots, Status> {
     Ok(serving.node.read(|state| view::slots(state.data())).await?)
+}
+
+pub(super) async fn locate(
+    serving: &Serving,
+    request: Request<api::LocateKeyRequest>,
+) -> Result<api::KeyLocation, Status> {
+    let api::LocateKeyRequest { database, key } = request.into_inner();
+    let locate = move |state: &State| {
+        let owners = KeyOwners::of(state.data());
+        let placement = Placement::of(&owners.rules)?;
+        let number = placement.place(database, &key);
+        let slot = &state.data().slots[usize::from(number)];
+        Ok::<_, String>(api::KeyLocation {
+            slot: number.into(),
+            gid: slot.group,
+            master: owners.masters.get(&slot.group).cloned().unwrap_or_default(),
+            target_gid: slot.action.as_ref().map_or(0, |action| action.target),
+            by_rule: placement.slot(database, &key).is_some(),
+        })
+    };
+    serving.node.read(locate).await?.map_err(Status::internal)
 }
 
 /// Assigns slots once the group's master holds the fence. Without the fence, a proxy that was shut
@@ -51,7 +76,12 @@ pub(super) async fn assign(
     let deadline = deadline::of_change(request.metadata());
     let (note, removed) = keep_in_place(serving, &request).await?;
     match change::one(serving, request).await {
-        Ok(changed) => Ok(changed.with_notes(note)),
+        Ok(changed) => {
+            if !removed.is_empty() {
+                spare_working_programs(serving, deadline).await?;
+            }
+            Ok(changed.with_notes(note))
+        }
         Err(refused) if !removed.is_empty() && !may_have_run(&refused) => {
             // A refused call changes nothing.
             let again = pb::PlacementEdit { add: removed, ..Default::default() };
@@ -61,6 +91,23 @@ pub(super) async fn assign(
         }
         failed => failed,
     }
+}
+
+/// Servers that come with keys belong to programs that work already. So the settings of new
+/// products return to their defaults.
+async fn spare_working_programs(serving: &Serving, deadline: Instant) -> Result<(), Status> {
+    let resets = |state: &State| {
+        let is_set = |(name, value): &(&str, &str)| {
+            state.data().settings.get(*name).is_some_and(|set| set == value)
+        };
+        let set = OF_NEW_PRODUCTS.into_iter().filter(is_set);
+        pb::SettingsSet { values: set.map(|(name, _)| (name.into(), String::new())).collect() }
+    };
+    let set = serving.node.read(resets).await?;
+    if !set.values.is_empty() {
+        change::make(serving, &api::Call::default(), Change::SettingsSet(set), deadline).await?;
+    }
+    Ok(())
 }
 
 fn may_have_run(status: &Status) -> bool {

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use codis_problems::{Severity, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_state::settings::{self, Setting};
 use tonic::{Request, Status};
 
 use super::{groups, members, problems, view};
 use crate::server::live::INFO_FIELDS;
 use crate::server::serving::Serving;
+use codis_raft::node::unix_ms;
 
 pub(crate) async fn get(
     serving: &Serving,
@@ -38,6 +40,9 @@ async fn of(
 ) -> Result<api::Status, Status> {
     let (verdicts, moves) = (serving.servers.verdicts(), serving.servers.moves());
     let upgrade = Arc::clone(&serving.upgrade);
+    let backups = Arc::clone(&serving.backups);
+    let cross_slots = serving.links.cross_slots();
+    let (shape, sentinels) = (serving.shape.lock().clone(), serving.servers.sentinels());
     let (mut status, data, found) = serving
         .node
         .read(move |state| {
@@ -53,6 +58,9 @@ async fn of(
                 fence_epoch: data.fence_epoch,
                 moves: Some(view::moves(data, moves, &verdicts)),
                 upgrade: Some(upgrade.progress(data)),
+                backups: data.backups.clone().map(|stored| backups.status(stored)),
+                spares: super::shape::spares(data, &shape.spares),
+                manual_failover: settings::number(data, Setting::FailoverAfter) == 0,
                 ..api::Status::default()
             };
             // The slots include them already.
@@ -60,12 +68,17 @@ async fn of(
             // What the list of members needs in addition.
             let rest =
                 pb::State { members_seen: data.members_seen.clone(), ..pb::State::default() };
-            (status, rest, problems::of_state(state))
+            let strays = super::cross_slot::strays(data, cross_slots, unix_ms());
+            let mut found = [problems::of_state(state), strays, shape.problems].concat();
+            found.extend(super::shape::unfinished(data, shape.waits));
+            found.extend(super::sentinels::too_few(data, &sentinels));
+            (status, rest, found)
         })
         .await?;
     let member = serving.node.status().await?;
     status.members = Some(members::members(&member, &members::versions(&data)));
-    let found = [serving.counters.news(), serving.servers.news(), found].concat();
+    let of_backups = super::data_backups::problems(&status);
+    let found = [serving.counters.news(), serving.servers.news(), found, of_backups].concat();
     status.problems = problems::of(&status, found, serving.servers.troubles());
     status.warnings = texts(&status.problems);
     let severe = status.problems.iter().filter(|problem| problem.severity() < Severity::Note);

@@ -53,6 +53,7 @@ fn server(server: &pb::Server, facts: &Facts) -> api::Server {
         facts: facts.get(&server.address).cloned(),
         deposed: server.deposed.clone(),
         problem: None,
+        replaced: server.replaced_by > 0,
     }
 }
 
@@ -81,7 +82,11 @@ pub(super) type Seen = (bool, u64, Option<Stats>);
 /// Every proxy, with its stream and its counters. `seen` looks them up by token.
 pub(super) fn proxies(data: &pb::State, seen: impl Fn(&str) -> Seen) -> api::Proxies {
     let one = |proxy: &pb::Proxy| {
-        let (connected, stats_unix_ms, stats) = seen(&proxy.token);
+        let (connected, stats_unix_ms, mut stats) = seen(&proxy.token);
+        // Its totals stay true, but nobody knows its present load.
+        if let Some(stats) = stats.as_mut().filter(|_| !connected) {
+            (stats.ops_per_second, stats.sessions_alive, stats.failing) = (0, 0, false);
+        }
         api::Proxy { model: Some(proxy.clone()), connected, stats_unix_ms, stats }
     };
     api::Proxies {

@@ -1,7 +1,8 @@
 //! Which proxies clients should connect to. The list is available through gRPC (`FindProxies`),
 //! HTTP (`GET /discovery`) and DNS ([`dns`]).
 //!
-//! The list contains the proxies that are online and not draining, and only the leader knows both.
+//! The list contains the proxies that are online, reach the masters and are not draining. Only the
+//! leader knows all that.
 //! Other members ask the leader, at most once per second for all of their clients. Without a
 //! leader, a member returns the last list that it received, or else the proxies in its replicated
 //! state. A slightly outdated list is better than none.
@@ -95,7 +96,7 @@ fn listed(proxy: &Proxy, stats: Option<Stats>) -> Option<FoundProxy> {
         return None;
     }
     let stats = stats.unwrap_or_default();
-    (!stats.draining).then(|| FoundProxy {
+    (!stats.draining && !stats.failing).then(|| FoundProxy {
         token: proxy.token.clone(),
         addr: proxy.proxy_addr.clone(),
         tls_addr: stats.proxy_tls_addr,

@@ -25,6 +25,49 @@ use crate::server::tries::PasswordCheck;
 /// How many hours a session is valid.
 const SESSION_HOURS: u64 = 12;
 
+/// The calls of `admin.proto` that a read-only login may make. They change nothing, and cost
+/// little.
+const READS: [&str; 17] = [
+    "FindProxies",
+    "GetBackups",
+    "GetHistory",
+    "GetMembers",
+    "GetMoves",
+    "GetPlacement",
+    "GetServer",
+    "GetSettings",
+    "GetShape",
+    "GetStatus",
+    "ListGroups",
+    "ListProxies",
+    "ListSentinels",
+    "ListSlots",
+    "LocateKey",
+    "SuggestPlacement",
+    "Watch",
+];
+
+/// The header with which `codis-fe` marks the request of a client on another machine.
+pub const REMOTE_HEADER: &str = "codis-remote-client";
+
+/// Whether a request has a session of the read-only login.
+pub(super) fn is_viewer(services: &Services, headers: &HeaderMap) -> bool {
+    services.viewer().is_some_and(|viewer| has_session(viewer, headers, hour(services)))
+}
+
+/// Keeps protected mode in force behind `codis-fe`, whose connections come from this machine.
+pub(super) async fn protect(
+    State(services): State<Services>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if services.is_protected() && request.headers().contains_key(REMOTE_HEADER) {
+        return Denial(StatusCode::FORBIDDEN, problem!(OnlyFromItsMachine {}).into())
+            .into_response();
+    }
+    next.run(request).await
+}
+
 /// Whether a request carries the product's password, or a session that was opened with it. Without
 /// a password, every request is allowed.
 pub(super) fn is_allowed(services: &Services, request: &Request) -> bool {
@@ -133,15 +176,21 @@ pub(super) async fn from_own_page(
     }
 }
 
-/// Accepts requests that [`is_allowed`] allows.
+/// Accepts requests that [`is_allowed`] allows, and reads of the read-only login.
 pub(super) async fn with_password(
     State(services): State<Services>,
     request: Request,
     next: Next,
 ) -> Response {
     if !is_allowed(&services, &request) {
-        return Denial(StatusCode::UNAUTHORIZED, problem!(PasswordMissing {}).into())
-            .into_response();
+        if !is_viewer(&services, request.headers()) {
+            return Denial(StatusCode::UNAUTHORIZED, problem!(PasswordMissing {}).into())
+                .into_response();
+        }
+        let method = request.uri().path().strip_prefix("/api/admin/");
+        if request.method() != Method::GET && !method.is_some_and(|name| READS.contains(&name)) {
+            return Denial(StatusCode::FORBIDDEN, problem!(ReadOnly {}).into()).into_response();
+        }
     }
     // An open page sends nothing while it only shows data. It must not be disconnected like a
     // silent unauthenticated client.

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use codis_proto::admin::v1::ServerFacts;
+use codis_proto::admin::v1::{BackupStatus, ServerFacts};
 use codis_proto::meta::v1 as pb;
 use codis_service::exposition::Kind::{Counter, Gauge};
 use codis_service::exposition::Page;
@@ -18,9 +18,10 @@ use pb::slot_action::Phase;
 use pb::{Presence, Slot};
 
 use super::move_metrics;
+use crate::server::backups::overdue_since;
 use crate::server::serving::{Services, Serving};
 use codis_raft as raft;
-use codis_raft::node::Gone;
+use codis_raft::node::{Gone, unix_ms};
 
 const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -89,8 +90,27 @@ async fn write_member(page: &mut Page, serving: &Serving) -> Result<(), Gone> {
     write_servers(page, &counts, &serving.servers.facts());
     if status.role == raft::Role::Leader {
         move_metrics::write(page, &serving.servers.moves());
+        let stored = serving.node.read_stale(|state| state.data().backups.clone()).await?;
+        write_backups(page, &serving.backups.status(stored.unwrap_or_default()));
     }
     Ok(())
+}
+
+fn write_backups(page: &mut Page, status: &BackupStatus) {
+    let overdue_ms = overdue_since(status).map(|since| unix_ms().saturating_sub(since));
+    for (name, help, ms) in [
+        ("age", "The age of the last good backup, if there is one", status.age_ms),
+        ("lag", "The age of the newest moment that a continuous backup can restore", status.lag_ms),
+        (
+            "overdue",
+            "For how long a scheduled backup has been missing",
+            Some(overdue_ms.unwrap_or(0)),
+        ),
+    ] {
+        let name = format!("codis_meta_backup_{name}_seconds");
+        let sample = ms.map(|ms| (Vec::new(), ms as f64 / 1e3));
+        page.family(Gauge, &name, &format!("{help}; only on the leader."), sample);
+    }
 }
 
 fn write_raft(page: &mut Page, status: &raft::Status) {

@@ -58,6 +58,7 @@ pub(super) fn router(services: Services) -> Router {
         // Added after the layer above: open web pages are long-lived requests, and must not use up
         // its limit.
         .merge(page)
+        .layer(from_fn_with_state(services.clone(), access::protect))
         .with_state(services)
 }
 

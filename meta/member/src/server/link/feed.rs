@@ -121,7 +121,7 @@ mod tests {
                     delta::apply(held.as_mut().expect("changes follow a topology"), &change)
                         .expect("the change fits what was sent before");
                 }
-                Body::Welcome(_) | Body::Order(_) => panic!("a feed sends topologies"),
+                _ => panic!("a feed sends topologies"),
             }
             assert_eq!(held.as_ref().map(|held| held.epoch), Some(epoch));
         }

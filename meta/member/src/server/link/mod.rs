@@ -5,12 +5,15 @@
 //! Each topology change is encoded once (`feed`) and wakes each stream (`stream`) once.
 //! Acknowledgements are written to the log together, in one proposal at a time (`acks`). `registry`
 //! knows which streams are open. `presence` keeps the replicated state consistent with them, also
-//! after a change of leader.
+//! after a change of leader. `scripts` passes the scripts of each proxy on to the others.
+//! `peers` tells proxies of each other.
 
 mod acks;
 mod feed;
+mod peers;
 mod presence;
 mod registry;
+mod scripts;
 mod stream;
 
 use std::collections::BTreeMap;
@@ -36,8 +39,10 @@ use tonic::{Status, Streaming};
 use super::refused::stopping;
 use super::servers::Servers;
 use acks::Acks;
+use codis_proto::admin::v1::ServerFacts;
 use codis_raft::node::{Membership, Node};
 use feed::Feed;
+use peers::Roster;
 use registry::{Order, Registry};
 
 /// The metadata key with the leader's address, for proxies that connect to another member.
@@ -73,6 +78,8 @@ pub(super) struct Links {
     feed: Feed,
     registry: Registry,
     acks: Acks,
+    scripts: Arc<scripts::Hub>,
+    roster: Arc<Roster>,
     stand: watch::Sender<Stand>,
 }
 
@@ -89,6 +96,8 @@ impl Links {
             feed: Feed::new(),
             registry: Registry::default(),
             acks: Acks::default(),
+            scripts: Arc::default(),
+            roster: Arc::default(),
             stand: watch::Sender::new(Stand::Follows),
         });
         links.feed.install(&node.topology().borrow());
@@ -96,6 +105,7 @@ impl Links {
         tasks.spawn(Arc::clone(&links).feed_topologies());
         tasks.spawn(Arc::clone(&links).propose_acks());
         tasks.spawn(Arc::clone(&links).keep_presence());
+        tasks.spawn(Arc::clone(&links).list_peers());
         links
     }
 
@@ -121,6 +131,11 @@ impl Links {
     /// See [`Registry::protocols`].
     pub(super) fn protocols(&self) -> BTreeMap<String, u32> {
         self.registry.protocols()
+    }
+
+    /// See [`Registry::processes`].
+    pub(super) fn processes(&self) -> BTreeMap<String, u64> {
+        self.registry.processes()
     }
 
     /// Whether the proxy's stream to this member is open, and the time and content of its last
@@ -192,6 +207,23 @@ impl Links {
     /// See [`Registry::cross_slots`].
     pub(super) fn cross_slots(&self) -> Vec<CrossSlot> {
         self.registry.cross_slots()
+    }
+
+    /// The requests for each slot in 1,000 seconds, of all connected proxies together.
+    pub(super) fn slot_loads(&self) -> Vec<u64> {
+        self.registry.slot_loads()
+    }
+
+    /// Whether the master of a group with slots serves the leader.
+    fn has_serving_master(&self) -> bool {
+        let (topology, facts) = (Arc::clone(&self.node.topology().borrow()), self.servers.facts());
+        let serves = |master: &str| {
+            let is_well =
+                |it: &ServerFacts| codis_reconcile::is_serving(it) && it.problem.is_none();
+            facts.get(master).is_some_and(is_well)
+        };
+        let mut serving = topology.groups.iter().filter(|group| serves(&group.master));
+        serving.any(|group| topology.slots.iter().any(|slot| slot.to == group.id))
     }
 
     /// Updates whether this member is the leader. Streams wait for this value instead of the node's
@@ -277,6 +309,7 @@ impl Links {
         }
         let (mut register, former) = first_message(&mut inbox).await?;
         let arriving = self.registry.arrive(&register.token);
+        let attendance = self.roster.attend(register.process);
         let change = Change::ProxyRegister(register.clone());
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         let outcome = tokio::select! {
@@ -298,11 +331,13 @@ impl Links {
         let known = Arc::clone(&self.node.members().borrow());
         let (proxy_id, cluster, members) = self.introduce(&outcome).await?;
         let (out, outbox) = mpsc::channel(OUT_MESSAGES_MAX);
-        let welcome = codis_proto::link::v1::Welcome { proxy_id, cluster, members };
+        let peers = self.roster.list().borrow().clone();
+        let welcome = codis_proto::link::v1::Welcome { proxy_id, cluster, members, peers };
         let welcome = MemberMessage { body: Some(member_message::Body::Welcome(welcome)) };
         // This cannot fail: nothing has been sent before, so there is room.
         let _ = out.try_send(Ok(welcome));
-        let stream = stream::Stream::new(Arc::clone(&self), &register, inbox, out, stand);
+        let stream =
+            stream::Stream::new(Arc::clone(&self), &register, attendance, inbox, out, stand);
         drop(arriving);
         tokio::spawn(stream.run(known));
         Ok(ReceiverStream::new(outbox))

@@ -13,6 +13,9 @@ use tonic::{Code, Status};
 
 use codis_raft::node::unix_ms;
 
+/// How many orders may wait for a proxy's stream: those of an operator, and those of backups.
+const ORDERS_MAX: usize = 4;
+
 /// The streams, by the token of the proxy.
 #[derive(Default)]
 pub(super) struct Registry {
@@ -100,7 +103,7 @@ impl Registry {
     /// Adds a stream. An earlier stream with the same token ends.
     pub(super) fn enter(&self, token: &str, process: u64, protocol: u32) -> RegistryEntry {
         let (end, ended) = oneshot::channel();
-        let (sender, orders) = mpsc::channel(1);
+        let (sender, orders) = mpsc::channel(ORDERS_MAX);
         let mut inner = self.inner.lock();
         inner.serial_last += 1;
         let serial = inner.serial_last;
@@ -200,6 +203,9 @@ impl Registry {
                 big_keys: stats.big_keys.clone(),
                 busy_clients: stats.busy_clients.clone(),
                 proxy_tls_addr: stats.proxy_tls_addr.clone(),
+                peer: None,
+                slot_loads: Vec::new(),
+                commands: stats.commands.clone(),
                 ..*stats
             };
             (*unix_ms, stats)
@@ -212,6 +218,16 @@ impl Registry {
     /// kind.
     pub(super) fn cross_slots(&self) -> Vec<CrossSlot> {
         merged(self.inner.lock().stats.values().flat_map(|(_, stats)| &stats.cross_slots))
+    }
+
+    /// See [`Links::slot_loads`](super::Links::slot_loads).
+    pub(super) fn slot_loads(&self) -> Vec<u64> {
+        let (inner, mut loads) = (self.inner.lock(), vec![0u64; codis_state::limits::SLOT_COUNT]);
+        for (_, stats) in inner.streams.keys().filter_map(|token| inner.stats.get(token)) {
+            let both = loads.iter_mut().zip(&stats.slot_loads);
+            both.for_each(|(sum, load)| *sum += (*load).min(u64::from(u32::MAX)));
+        }
+        loads
     }
 
     /// The number of open streams.

@@ -4,20 +4,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::link::v1::proxy_message::Body;
-use codis_proto::link::v1::{Done, MemberMessage, ProxyMessage, member_message};
+use codis_proto::link::v1::{Done, MemberMessage, ProxyMessage, Verdict, member_message};
 use codis_proto::meta::v1::ProxyRegister;
 use codis_state::limits::PROTOCOL_OF_ORDERS;
 use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::{Status, Streaming};
 
+use super::peers::Attendance;
 use super::registry::{Order, RegistryEntry};
+use super::scripts::Exchange;
 use super::{Links, Stand};
 use codis_raft::node::Membership;
 
 /// How long to wait for a proxy that reads no messages to take the last one, which says why its
 /// stream ends.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a proxy may fail to reach masters that answer. It needs a moment to reconnect to one
+/// that has just returned.
+const UNREACHED_MAX: Duration = Duration::from_secs(5);
 
 /// The stream of a registered proxy.
 pub(super) struct Stream {
@@ -35,6 +41,13 @@ pub(super) struct Stream {
     stopped: bool,
     /// Whether the proxy understands orders.
     takes_orders: bool,
+    scripts: Exchange,
+    /// Its part in the list of peers, until the stream ends.
+    attendance: Option<Attendance>,
+    /// Whether the proxy understands that list.
+    takes_peers: bool,
+    /// Since when the proxy has reached no master although masters answer.
+    unreached: Option<Instant>,
 }
 
 /// How a stream ends.
@@ -52,6 +65,7 @@ impl Stream {
     pub(super) fn new(
         links: Arc<Links>,
         register: &ProxyRegister,
+        attendance: Attendance,
         inbox: Streaming<ProxyMessage>,
         out: mpsc::Sender<Result<MemberMessage, Status>>,
         stand: watch::Receiver<Stand>,
@@ -59,6 +73,7 @@ impl Stream {
         let (token, process) = (register.token.clone(), register.process);
         let place = links.registry.enter(&token, process, register.protocol);
         Self {
+            scripts: Exchange::new(&links.scripts),
             links,
             token,
             process,
@@ -69,12 +84,16 @@ impl Stream {
             at: None,
             stopped: false,
             takes_orders: register.protocol >= PROTOCOL_OF_ORDERS,
+            attendance: Some(attendance),
+            takes_peers: false,
+            unreached: None,
         }
     }
 
     /// Runs the stream until it ends. The proxy was told of the `known` members.
     pub(super) async fn run(mut self, known: Arc<Membership>) {
         let end = self.serve(&known).await;
+        self.attendance = None;
         let led = matches!(*self.stand.borrow(), Stand::Leads(_));
         let own = self.links.registry.leave(&self.token, self.place.serial);
         let goodbye = match end {
@@ -95,10 +114,21 @@ impl Stream {
         let links = Arc::clone(&self.links);
         let mut new_member = std::pin::pin!(links.new_member(known));
         let mut feed = self.links.feed.epoch();
+        let mut peers = self.links.roster.list();
+        peers.mark_changed();
         let out = self.out.clone();
         loop {
             let behind = *feed.borrow_and_update() != self.at;
+            let peers_due = self.takes_peers && peers.has_changed().unwrap_or(false);
             tokio::select! {
+                room = out.reserve(), if peers_due && !behind => match room {
+                    Ok(room) => if let Some(peers) = peers.borrow_and_update().clone() {
+                        let body = Some(member_message::Body::Peers(peers));
+                        room.send(Ok(MemberMessage { body }));
+                    },
+                    Err(_) => return End::Gone,
+                },
+                Ok(()) = peers.changed(), if self.takes_peers && !peers_due => peers.mark_changed(),
                 room = out.reserve(), if behind => match room {
                     // Slow proxies get no queue. When there is room, the newest change or topology
                     // is sent.
@@ -110,6 +140,16 @@ impl Stream {
                 },
                 changed = feed.changed(), if !behind => if changed.is_err() {
                     return End::Gone;
+                },
+                room = async {
+                    self.scripts.due().await;
+                    out.reserve().await
+                }, if !behind => match room {
+                    Ok(room) => {
+                        let body = Some(member_message::Body::Scripts(self.scripts.next()));
+                        room.send(Ok(MemberMessage { body }));
+                    }
+                    Err(_) => return End::Gone,
                 },
                 message = self.inbox.message() => match message {
                     Ok(Some(message)) => if let Err(status) = self.take(message).await {
@@ -140,6 +180,19 @@ impl Stream {
         self.links.registry.done(Done { number, error: error.to_owned(), ..Done::default() });
     }
 
+    /// Decides whether it is the proxy's fault that it reaches no master, and tells the proxy.
+    fn judge(&mut self, reaches_no_master: bool) -> bool {
+        let is_at_fault = reaches_no_master && self.links.has_serving_master();
+        self.unreached = is_at_fault.then(|| self.unreached.unwrap_or_else(Instant::now));
+        let failing = self.unreached.is_some_and(|since| since.elapsed() >= UNREACHED_MAX);
+        if reaches_no_master {
+            // If the proxy reads nothing now, the verdict on its next report will do.
+            let body = Some(member_message::Body::Verdict(Verdict { failing }));
+            let _ = self.out.try_send(Ok(MemberMessage { body }));
+        }
+        failing
+    }
+
     /// Handles a message from the proxy.
     async fn take(&mut self, message: ProxyMessage) -> Result<(), Status> {
         match message.body {
@@ -158,6 +211,11 @@ impl Stream {
             }
             Some(Body::Stats(mut stats)) => {
                 self.links.servers.heard(&self.token, std::mem::take(&mut stats.silences));
+                stats.failing = self.judge(stats.reaches_no_master);
+                self.takes_peers = stats.peer.is_some();
+                if let Some(attendance) = &self.attendance {
+                    attendance.report(stats.peer.take().filter(|_| stats.serves), stats.place);
+                }
                 self.links.registry.count_up(&self.token, stats);
             }
             Some(Body::Stopping(stopping)) => {
@@ -168,6 +226,7 @@ impl Stream {
                 }
             }
             Some(Body::Done(done)) => self.links.registry.done(done),
+            Some(Body::Scripts(message)) => self.scripts.take(message),
             Some(Body::Register(_)) => {
                 return Err(Status::invalid_argument("a stream registers one proxy, once"));
             }

@@ -59,6 +59,9 @@ pub(super) fn of(status: &api::Status, meter: &Meter) -> Value {
         ("leaving", json!(leaving)),
         ("sentinels", json!(status.sentinels)),
         ("members", status.members.as_ref().map_or(Value::Null, members)),
+        ("backups", status.backups.as_ref().map_or(Value::Null, backups)),
+        ("spares", status.spares.iter().map(spare).collect()),
+        ("commands", commands(&meter.all())),
         ("slow", slow(proxies)),
         ("hot_keys", hot_keys(proxies)),
         ("big_keys", big_keys(proxies)),
@@ -110,6 +113,40 @@ fn runs(slots: &[pb::Slot]) -> Value {
         _ => json!([first, last, group, target, phase]),
     };
     runs.into_iter().map(run).collect()
+}
+
+fn backups(status: &api::BackupStatus) -> Value {
+    let last = status.stored.as_ref().and_then(|stored| stored.last_good.as_ref());
+    object([
+        ("last_ms", json!(last.map(|last| last.unix_ms))),
+        ("url", json!(last.map(|last| &last.url))),
+        ("lag_s", json!(status.lag_ms.map(|ms| ms.div_ceil(1000).max(1)))),
+    ])
+}
+
+fn spare(spare: &api::Spare) -> Value {
+    let state = spare.state.clone().unwrap_or_default();
+    let text = codis_problems::english(&state);
+    object([
+        ("addr", json!(spare.addr)),
+        ("datacenter", json!(spare.datacenter)),
+        ("ready", json!(spare.ready)),
+        ("state", json!({ "code": state.code, "arguments": state.arguments, "text": text })),
+        ("version", json!(spare.version)),
+        ("memory", json!(spare.memory_bytes)),
+    ])
+}
+
+/// The busiest commands: name, requests and errors per second, and the mean latency in
+/// microseconds.
+fn commands(rates: &Rates) -> Value {
+    let mut all: Vec<_> = rates.commands.iter().collect();
+    all.sort_by(|(_, one), (_, other)| other[0].total_cmp(&one[0]));
+    let whole = |number: f64| rounded(number.ceil() as u64);
+    let one = |(name, [calls, errors, us]): (&String, &[f64; 3])| {
+        json!([name.to_uppercase(), whole(*calls), whole(*errors), whole(us / calls)])
+    };
+    all.into_iter().take(BUSIEST_MAX).map(one).collect()
 }
 
 fn moves(moves: &api::Moves) -> Value {
@@ -223,6 +260,7 @@ fn proxy(proxy: &api::Proxy, rates: Option<&Rates>) -> Value {
         ("started", json!(model.start_unix_ms / 1000)),
         ("presence", json!(["online", "lost", "stopped"][model.presence as usize % 3])),
         ("connected", json!(proxy.connected)),
+        ("failing", json!(stats.failing)),
         ("acked", json!(model.acked_epoch)),
         ("load", json!(sample[..5])),
         ("memory", json!(rounded(stats.resident_bytes))),

@@ -24,6 +24,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::Topology;
+use codis_proto::meta::v1::command::Change;
 use flate2::{Compress, Compression, FlushCompress};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -359,6 +360,18 @@ impl Latest {
         let hour = serde_json::to_value(hour);
         document["hour"] = hour.map_err(|error| Status::internal(error.to_string()))?;
         let history = self.node.history(0);
+        // The charts mark them: the time in seconds, and the group.
+        let failovers = history.iter().filter_map(|accepted| match &accepted.command.change {
+            Some(Change::GroupFailover(it)) => {
+                Some([accepted.command.time_unix_ms / 1000, it.group.into()])
+            }
+            _ => None,
+        });
+        let recent: Vec<[u64; 2]> =
+            failovers.filter(|[at, _]| at + 3600 > unix_ms() / 1000).collect();
+        if !recent.is_empty() {
+            document["failovers"] = serde_json::json!(recent);
+        }
         document["at"] = (unix_ms() / 1000).into();
         document["changes"] = history.last().map_or(0, |change| change.index).into();
         (self.of_leader, self.took) = (0, started.elapsed());

@@ -14,7 +14,7 @@ use codis_proto::admin::v1::ServerFacts;
 use codis_state::version::V3;
 
 use super::candidate::{Candidate, Link, Past, Syncing, priority};
-use super::lineage::{Last, can_resume, compare};
+use super::lineage::{Age, Last, can_resume, compare};
 use crate::failover::group::Group;
 use crate::kind::can_follow;
 use crate::server::Seen;
@@ -59,11 +59,35 @@ impl<'a> Election<'a> {
         if self.group.after.is_zero() {
             return Err("automatic failovers are off (failover_after is 0)".to_owned());
         }
-        let eligible = |one: &'a Candidate| Some((one, one.eligible(self.last).ok()?));
-        let eligible: Vec<Entry<'_>> = self.candidates.iter().filter_map(eligible).collect();
+        let eligible = self.eligible();
         let best = self.best(eligible.iter().copied()).ok_or_else(|| self.why_none())?;
         self.has_confirmed(best.1)?;
         Ok(self.successor(best, &eligible))
+    }
+
+    fn eligible(&self) -> Vec<Entry<'a>> {
+        let eligible = |one: &'a Candidate| Some((one, one.eligible(self.last).ok()?));
+        self.candidates.iter().filter_map(eligible).collect()
+    }
+
+    /// The successor of a master whose process seems to be gone, if waiting would gain nothing. A
+    /// replica with a link shows that the process runs, behind a firewall or a relay. And if the
+    /// best replica lacks the last tick, the master may still return with more data.
+    pub(crate) fn choose_early(&self) -> Option<Successor> {
+        let mut answers = self.candidates.iter().filter_map(Candidate::seen);
+        let (_, best) = self.best(self.eligible().into_iter())?;
+        let is_clear = answers.all(|seen| !seen.facts.master_link_up)
+            && self.last.age_of(best) == Age::Current;
+        self.choose().ok().filter(|_| is_clear)
+    }
+
+    /// The successor of a master that shuts down, once it has all writes of that master. Step 4 is
+    /// not needed, because no other replica can have more.
+    pub(crate) fn choose_complete(&self, master: &Seen) -> Option<Successor> {
+        let eligible = self.eligible();
+        let best = self.best(eligible.iter().copied()).filter(|it| it.1.has_all_of(master))?;
+        // A replica that would need a donor is still catching up with the master.
+        Some(self.successor(best, &eligible)).filter(|successor| successor.donor.is_none())
     }
 
     /// The replica that someone else has made the master, if there is exactly one. A restarted

@@ -12,14 +12,18 @@ const REPORT_MAX: Duration = Duration::from_millis(1500);
 /// as long by default (`backend_recv_timeout`).
 const BUSY_MAX: Duration = Duration::from_secs(30);
 
+/// A process is probably gone after `failover_after` divided by this: 250 ms by default. Service
+/// managers restart a process after 100 ms.
+const GONE_DIVISOR: u32 = 8;
+
 /// The facts about a master that does not answer the leader.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SilentMaster {
     /// The time since it last answered the leader.
     pub(crate) silent: Duration,
-    /// Nothing listens at its address. A slow server would still listen, so half the timeout is
-    /// enough.
-    pub(crate) refused: bool,
+    /// For how long nothing has listened at its address. A slow server would still listen, so half
+    /// the timeout is enough.
+    pub(crate) refused: Option<Duration>,
     /// Its machine accepts connections, and a proxy has sent it a request that can take as long.
     pub(crate) busy: bool,
     /// The reports of the connected proxies.
@@ -35,6 +39,9 @@ pub(crate) struct SilentMaster {
 pub(crate) enum Liveness {
     /// It may still answer.
     Wait,
+    /// The leader and most proxies have just lost it. It is down if its replicas have lost it too.
+    /// With the reason.
+    Gone(String),
     /// It probably runs a long command, and will answer afterwards. With the reason.
     Busy(String),
     /// It is down, and another server should replace it. With the reason.
@@ -48,11 +55,11 @@ pub(crate) enum Liveness {
 
 /// Judges a master that does not answer the leader.
 pub(crate) fn judge(looks: &SilentMaster) -> Liveness {
-    let patience = if looks.refused { looks.after / 2 } else { looks.after };
-    if looks.silent < patience {
-        return Liveness::Wait;
+    let patience = if looks.refused.is_some() { looks.after / 2 } else { looks.after };
+    if looks.silent < looks.after && looks.refused.is_none_or(|refused| refused < patience) {
+        return judge_early(looks);
     }
-    let how = if looks.refused { "refuses connections" } else { "does not answer" };
+    let how = if looks.refused.is_some() { "refuses connections" } else { "does not answer" };
     let since = format!("it has not answered for {:.1} s and {how}", looks.silent.as_secs_f64());
     if looks.busy && looks.silent < BUSY_MAX.max(patience) {
         return Liveness::Busy(format!(
@@ -81,6 +88,20 @@ pub(crate) fn judge(looks: &SilentMaster) -> Liveness {
     }
 }
 
+/// Judges a master whose time is not up yet.
+fn judge_early(looks: &SilentMaster) -> Liveness {
+    let patience = looks.after / GONE_DIVISOR;
+    let (against, asking) = (looks.votes.against(patience / 2), looks.votes.silent.len());
+    match looks.refused {
+        Some(refused) if refused >= patience && 2 * against > asking => Liveness::Gone(format!(
+            "it has refused connections for {:.1} s, {against} of {asking} proxies that use it \
+             report the same, and its replicas have lost their links",
+            refused.as_secs_f64()
+        )),
+        _ => Liveness::Wait,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -90,12 +111,14 @@ mod tests {
     fn looks(silent: u32, refused: bool, votes: &[u32], users: usize) -> SilentMaster {
         let silent_to = votes.iter().map(|silent| *silent * MS).collect();
         let votes = Votes { silent: silent_to, idle: 1, busy: false };
+        let refused = refused.then_some(silent * MS);
         SilentMaster { silent: silent * MS, refused, busy: false, votes, users, after: 2000 * MS }
     }
 
     fn word(verdict: &Liveness) -> &'static str {
         match verdict {
             Liveness::Wait => "wait",
+            Liveness::Gone(_) => "gone",
             Liveness::Busy(_) => "busy",
             Liveness::Down(_) => "down",
             Liveness::LeaderAlone(_) => "alone",
@@ -114,7 +137,15 @@ mod tests {
             (looks(3500, false, &[999, 999, 2000], 3), "alone"),
             (looks(60_000, false, &[0, 0], 2), "alone"),
             // A dead process is detected in half the time.
-            (looks(999, true, &[999], 1), "wait"),
+            (looks(999, true, &[999], 1), "gone"),
+            (looks(250, true, &[125, 200, 0], 3), "gone"),
+            (looks(249, true, &[249], 1), "wait"),
+            (looks(999, true, &[124], 1), "wait"),
+            (looks(999, true, &[999, 0], 2), "wait"),
+            (looks(999, true, &[], 0), "wait"),
+            // It may have been well for most of the time since it was last asked.
+            (SilentMaster { refused: Some(100 * MS), ..looks(1999, true, &[1999], 1) }, "wait"),
+            (SilentMaster { refused: Some(100 * MS), ..looks(2000, true, &[1999], 1) }, "down"),
             (looks(1000, true, &[500], 1), "down"),
             (looks(2499, true, &[499], 1), "wait"),
             (looks(2500, true, &[499], 1), "alone"),

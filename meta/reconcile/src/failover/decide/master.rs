@@ -5,6 +5,7 @@ use std::time::Duration;
 use codis_conventions::shell::word;
 use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::ServerFacts;
+use codis_state::version::V3;
 
 use super::candidate::{Candidate, Data, candidates};
 use super::choice::{Election, Successor};
@@ -35,6 +36,7 @@ pub(crate) fn decide(inputs: Inputs<'_>, health: Health) -> Decided<Vec<Action>>
             Ok([answers(inputs)?].into_iter().chain(replicas::decide(inputs)?).collect())
         }
         Health::Changed => changed(inputs),
+        Health::ShutsDown => shuts_down(inputs),
         Health::Refused => unreachable(inputs, true),
         Health::Silent => unreachable(inputs, false),
     }
@@ -92,13 +94,17 @@ fn unreachable(inputs: Inputs<'_>, refused: bool) -> Decided<Vec<Action>> {
     };
     match judge(&SilentMaster {
         silent,
-        refused,
+        refused: refused.then(|| elapsed(memory.master.refuses, facts.now)),
         busy: reach.busy,
         votes,
         users,
         after: group.after,
     }) {
         Liveness::Wait => Ok(Vec::new()),
+        Liveness::Gone(reason) => {
+            let successor = elect(inputs, &electable(inputs)?, |election| election.choose_early());
+            Ok(Vec::from_iter(successor.map(|successor| replace(inputs, successor, reason))))
+        }
         Liveness::Down(reason) => fail_over(inputs, reason),
         Liveness::Busy(reason) | Liveness::NoWord(reason) => {
             Ok(vec![report!(inputs, MasterSuspected { reason })])
@@ -118,15 +124,32 @@ fn follow_outside(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     fail_over(inputs, format!("it does not answer, and someone has made {address} the master"))
 }
 
-/// Replaces a master that serves no clients with the best replica.
-fn fail_over(inputs: Inputs<'_>, reason: String) -> Decided<Vec<Action>> {
+/// The master has paused writes, and will exit. Proxies are not asked, because it says so itself.
+fn shuts_down(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
+    let Inputs { group, facts, .. } = inputs;
+    if group.authority() != Authority::Leader || group.version < V3 {
+        return Ok(Vec::new());
+    }
+    let master = facts.info(&group.master.address)?.as_ref().ok();
+    let Some(master) = master.filter(|seen| seen.shuts_down()) else { return Ok(Vec::new()) };
+    let successor = elect(inputs, &candidates(group, facts)?, |it| it.choose_complete(master));
+    Ok(Vec::from_iter(successor.map(Action::HandOver)))
+}
+
+/// The candidates of a failover. The data of one that could not be cut off may still grow.
+fn electable(inputs: Inputs<'_>) -> Decided<Vec<Candidate>> {
     let mut candidates = candidates(inputs.group, inputs.facts)?;
     for one in &mut candidates {
         if let Some(why) = inputs.facts.uncut().and_then(|uncut| uncut.get(&one.address)) {
             one.data = Data::Unknown(format!("it may still confirm writes to the master: {why}"));
         }
     }
-    Ok(vec![match elect(inputs, &candidates, |election| election.choose()) {
+    Ok(candidates)
+}
+
+/// Replaces a master that serves no clients with the best replica.
+fn fail_over(inputs: Inputs<'_>, reason: String) -> Decided<Vec<Action>> {
+    Ok(vec![match elect(inputs, &electable(inputs)?, |election| election.choose()) {
         Ok(successor) => replace(inputs, successor, reason),
         Err(obstacle) => report!(inputs, MasterDown { reason, obstacle }),
     }])

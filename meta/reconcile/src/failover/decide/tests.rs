@@ -353,3 +353,34 @@ fn the_log_says_what_an_admitted_master_has_lost() {
     }
     assert_eq!(said(master(0, "run_id:before")), "", "it was only flushed");
 }
+
+#[test]
+fn a_master_is_replaced_early_only_if_no_replica_has_a_link_and_one_has_the_last_tick() {
+    let early = |candidates: &[Candidate], acks| {
+        elect(candidates, (acks, 7), |it| it.choose_early()).map(|successor| successor.address)
+    };
+    let (current, linked) = (at("a", 7, 50, ""), at("b", 6, 40, "master_link_status:up"));
+    let silent = away(at("c", 7, 50, ""));
+    assert_eq!(early(&[at("b", 6, 40, ""), current.clone()], 0).as_deref(), Some("a"));
+    assert_eq!(early(&[current.clone(), silent.clone()], 0).as_deref(), Some("a"));
+    assert_eq!(early(&[current.clone(), silent], 1), None, "it may have a confirmed write");
+    assert_eq!(early(&[current, linked], 0), None);
+    assert_eq!(early(&[at("a", 6, 40, "")], 0), None);
+}
+
+#[test]
+fn a_master_that_shuts_down_is_replaced_only_by_a_replica_with_all_its_writes() {
+    let master = seen(0, "role:master master_replid:x master_repl_offset:50");
+    let complete = |candidates: &[Candidate]| {
+        elect(candidates, (1, 7), |it| it.choose_complete(&master)).map(|it| it.address)
+    };
+    let silent = away(at("c", 7, 50, ""));
+    assert_eq!(complete(&[at("a", 7, 49, ""), at("b", 7, 50, ""), silent]).as_deref(), Some("b"));
+    assert_eq!(complete(&[at("a", 7, 49, "")]), None);
+    assert_eq!(complete(&[at("a", 7, 50, "slave_priority:0")]), None);
+    assert_eq!(complete(&[replica("a", 7, "master_replid:y slave_repl_offset:99")]), None);
+    let old = |offset| at("old", 7, offset, "redis_version:7.0.15");
+    let new = at("new", 7, 50, "redis_version:8.8.0 repl_backlog_first_byte_offset:21");
+    assert_eq!(complete(&[new.clone(), old(49)]), None);
+    assert_eq!(complete(&[new, old(50)]).as_deref(), Some("old"));
+}

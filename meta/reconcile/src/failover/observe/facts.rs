@@ -17,6 +17,8 @@ use crate::server::{Seen, ServerError};
 pub(crate) enum Question {
     /// The state of one server.
     Server(String),
+    /// Only the INFO of the master at this address.
+    Info(String),
     /// The states of several servers, in a hurry, because clients are waiting.
     Servers(Vec<String>),
     /// What proxies report about the master at this address.
@@ -57,9 +59,10 @@ pub(crate) struct Facts {
     pub(crate) now: Instant,
     /// The same by the wall clock, only for messages.
     pub(crate) unix_ms: u64,
-    /// The last poll of all servers, which may be a second old.
+    /// The last poll of all servers, which may be a few seconds old.
     pub(super) poll: Arc<BTreeMap<String, ServerFacts>>,
     pub(super) servers: BTreeMap<String, Answer>,
+    pub(super) info: Option<Answer>,
     pub(super) votes: Option<Votes>,
     pub(super) reach: Option<Reach>,
     pub(super) identities: BTreeMap<String, Result<Option<pb::Server>, Doubt>>,
@@ -82,6 +85,7 @@ impl Facts {
             unix_ms,
             poll,
             servers: BTreeMap::new(),
+            info: None,
             votes: None,
             reach: None,
             identities: BTreeMap::new(),
@@ -123,6 +127,10 @@ impl Facts {
         let addresses = || group.replicas.iter().map(|server| &server.address);
         let answers: Option<Vec<_>> = addresses().map(|it| self.servers.get(it)).collect();
         answers.ok_or_else(|| Question::Servers(addresses().cloned().collect()))
+    }
+
+    pub(crate) fn info(&self, master: &str) -> Decided<&Answer> {
+        self.info.as_ref().ok_or_else(|| Question::Info(master.to_owned()))
     }
 
     pub(crate) fn votes(&self, master: &str) -> Decided<&Votes> {

@@ -1,6 +1,6 @@
 //! The observer: gathers facts about servers. It decides nothing.
 //!
-//! [`poll`] asks every server once a second, and [`pulse`] checks a master more often. Every other
+//! [`poll`] asks every server in rounds, and [`pulse`] checks a master more often. Every other
 //! fact is gathered only when a rule asks for it, so a healthy group costs nothing more.
 
 mod facts;
@@ -43,6 +43,8 @@ pub(crate) enum Health {
     Ticked,
     /// It answers, but in another run, without its marks, or not as a master that accepts writes.
     Changed,
+    /// It answers, but is about to exit, and has paused writes.
+    ShutsDown,
     /// Nothing listens at its address.
     Refused,
     Silent,
@@ -68,8 +70,14 @@ pub(crate) async fn pulse<M, S: Masters>(
         true => timeout_at(deadline, pulse).await.ok(),
         false => Some(pulse.await),
     };
+    let is_refused = matches!(pulse, Some(Pulse::Refused(_)));
+    master.refuses = is_refused.then(|| master.refuses.unwrap_or_else(Instant::now));
     let (run_id, tick) = match pulse {
         Some(Pulse::Beats { run_id, tick }) => (run_id, tick.filter(|tick| *tick > 0)),
+        Some(Pulse::ShutsDown) => {
+            master.answered = Instant::now();
+            return Health::ShutsDown;
+        }
         Some(Pulse::Refused(_)) => return Health::Refused,
         Some(Pulse::Silent(_)) | None => return Health::Silent,
     };
@@ -107,6 +115,7 @@ async fn answer<M: Member, S: Masters>(
     let Context { member, servers, .. } = context;
     match question {
         Question::Server(address) => facts.add(&address, servers.look(&address).await),
+        Question::Info(address) => facts.info = Some(servers.info(&address).await),
         Question::Servers(addresses) => {
             let asked = addresses.iter().map(|address| look_within(context, address, HURRY));
             let answers = join_all(asked).await;

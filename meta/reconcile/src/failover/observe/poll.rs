@@ -1,4 +1,4 @@
-//! Polls every server once a second, and records in the state what a later leader cannot find out.
+//! Polls every server in rounds, and records in the state what a later leader cannot find out.
 //!
 //! These are the run ids of the server processes, by which any leader can tell servers apart
 //! (`codis_state::identity`), and which replicas are in step ([`super::steps`]).
@@ -9,6 +9,7 @@ use std::time::Duration;
 use codis_problems::{predicate, role};
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
+use codis_raft::node::unix_ms;
 use futures_util::StreamExt;
 use futures_util::stream;
 use pb::command::Change;
@@ -28,6 +29,12 @@ use crate::{Context, condition};
 /// How often every server is polled. A round never begins before the previous one has ended.
 const EVERY: Duration = Duration::from_secs(1);
 
+/// While all servers are well and the state stays the same, a large product is polled less often:
+/// this many servers per second, and each at least every [`CALM_EVERY_MAX`]. The health checks of
+/// masters do not depend on the rounds.
+const CALM_SERVERS_PER_S: u32 = 250;
+const CALM_EVERY_MAX: Duration = Duration::from_secs(4);
+
 /// How long a round waits for a server that is probably gone. Others wait for the round: after a
 /// failover, no replica follows the new master before it ends.
 const GONE_MAX: Duration = Duration::from_millis(200);
@@ -46,6 +53,8 @@ pub(crate) struct Rounds {
     count: u64,
     /// When the latest round began that [`now`] has made.
     shared: Option<Instant>,
+    /// How many servers the latest round has polled, if all of them were well. Otherwise 0.
+    calm: usize,
 }
 
 /// Polls until it is dropped.
@@ -56,10 +65,22 @@ pub(crate) async fn run<M: Member, S: Masters>(context: &Context<M, S>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+        let (began, applied) = (Instant::now(), context.member.applied());
         let mut rounds = context.rounds.lock().await;
         // A former leader stops by itself.
         let _ = round(context, &mut rounds, context.member.read_stale(all_groups)).await;
+        let period = period_if_calm(rounds.calm);
+        drop(rounds);
+        if period > EVERY {
+            context.member.applied_beyond(applied, period.saturating_sub(began.elapsed())).await;
+        }
     }
+}
+
+/// The time from one round to the next, if this many servers are all well.
+fn period_if_calm(servers: usize) -> Duration {
+    let servers = u32::try_from(servers).unwrap_or(u32::MAX);
+    (Duration::from_secs(1) / CALM_SERVERS_PER_S * servers).clamp(EVERY, CALM_EVERY_MAX)
 }
 
 /// Polls every server now. Callers that wait for each other share a round.
@@ -97,7 +118,7 @@ async fn round<M: Member, S: Masters>(
     rounds: &mut Rounds,
     groups: impl Future<Output = Result<Vec<Group>, Lost>>,
 ) -> Result<(), Lost> {
-    rounds.count += 1;
+    (rounds.count, rounds.calm) = (rounds.count + 1, 0);
     let is_patient = rounds.count.is_multiple_of(PATIENT_EVERY);
     let (groups, began) = (groups.await?, Instant::now());
     let (mut known, mut places, mut calls) = (BTreeMap::new(), Vec::new(), Vec::new());
@@ -112,12 +133,17 @@ async fn round<M: Member, S: Masters>(
     let answers = stream::iter(calls).buffer_unordered(SERVERS_AT_A_TIME);
     let (mut facts, steps): (BTreeMap<String, ServerFacts>, Vec<Step>) = answers.unzip().await;
     rounds.lags.measure(began, &places, &mut facts);
+    let before = context.facts();
     for (group, address, is_master) in places {
         let Some(facts) = facts.get_mut(&address) else { continue };
         let problem = condition::trouble(role(is_master), &address, group, facts);
         facts.trouble = problem.as_ref().map(predicate).unwrap_or_default();
         let problem = problem.filter(|_| facts.error.is_empty());
         facts.problem = facts.problem.take().or_else(|| problem.clone());
+        if let Some(problem) = &mut facts.problem {
+            let known = before.get(&address).and_then(|before| before.problem.as_ref());
+            problem.since_unix_ms = known.map_or_else(unix_ms, |known| known.since_unix_ms);
+        }
         context.troubles.set(About::Condition(address), problem);
     }
     let run_ids = new_runs(&known, &facts);
@@ -128,6 +154,10 @@ async fn round<M: Member, S: Masters>(
         Some((address.clone(), facts.info.get("run_id")?.clone()))
     };
     let in_step_runs = in_step.keys().filter_map(run).collect();
+    let is_well = |it: &ServerFacts| it.problem.is_none() && it.error.is_empty();
+    if facts.values().all(is_well) && steps.iter().all(Step::is_settled) {
+        rounds.calm = facts.len();
+    }
     context.publish(facts);
     if !run_ids.is_empty() || !in_step.is_empty() {
         let change =
@@ -165,14 +195,6 @@ async fn poll<M: Member, S: Masters>(
         true => look_within(context, address, GONE_MAX).await,
         false => context.servers.look(address).await,
     };
-    let polled = match &answer {
-        Ok(seen) => ServerFacts { keys: seen.keys_of_clients(), ..seen.facts.clone() },
-        Err(error) => {
-            let role = role(*address == group.master.address);
-            let problem = Some(condition::failure(role, address, group.id, error));
-            ServerFacts { error: error.to_string(), problem, ..before.cloned().unwrap_or_default() }
-        }
-    };
     let step = step(group, server, &answer);
     facts.add(address, answer);
     // The only other fact that this rule asks for is the epoch.
@@ -183,6 +205,20 @@ async fn poll<M: Member, S: Masters>(
     }
     let actions = actions.unwrap_or_default();
     let _ = act::run(context, group, actions, &mut Outcome::default()).await;
+    let polled = match facts.servers.remove(address) {
+        Some(Ok(seen)) => ServerFacts { keys: seen.keys_of_clients(), ..seen.facts },
+        Some(Err(error)) => {
+            let role = role(*address == group.master.address);
+            let problem = Some(condition::failure(role, address, group.id, &error));
+            let mut last = facts.last_polled(address).cloned().unwrap_or_default();
+            // What it has stored is still of interest, but it has no rates and no clients.
+            last.info.retain(|name, _| {
+                !name.starts_with("instantaneous_") && name != "connected_clients"
+            });
+            ServerFacts { error: error.to_string(), problem, ..last }
+        }
+        None => unreachable!("its answer was added above"),
+    };
     ((address.clone(), polled), step)
 }
 
@@ -210,4 +246,15 @@ fn step(group: &Group, server: &pb::Server, answer: &Answer) -> Step {
         false => usize::from(seen.facts.master_link_up),
     };
     step
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_large_products_are_polled_less_often() {
+        let periods_ms = [0, 250, 500, 1000, 3000].map(|it| period_if_calm(it).as_millis());
+        assert_eq!(periods_ms, [1000, 1000, 2000, 4000, 4000]);
+    }
 }

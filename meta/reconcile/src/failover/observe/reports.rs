@@ -1,11 +1,12 @@
 //! The proxies' reports on masters: which ones do not answer them, and for how long.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use codis_proto::link::v1::Silence;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
 
 /// Proxies send their counters every second. A proxy that has been silent for this long is no
 /// longer connected.
@@ -15,6 +16,8 @@ const CONNECTED_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     proxies: Mutex<BTreeMap<String, Report>>,
+    /// The tasks that wait for news, by the address of their master.
+    waiting: Mutex<BTreeMap<String, oneshot::Sender<()>>>,
 }
 
 #[derive(Debug)]
@@ -44,11 +47,26 @@ impl Votes {
 impl Reports {
     /// Records a report that a proxy has just sent.
     pub(crate) fn note(&self, token: &str, silences: Vec<Silence>) {
-        let report = Report { at: Instant::now(), silences };
         let mut proxies = self.proxies.lock();
+        let is_silent = |silence: &&Silence| silence.ms > 0;
+        let known = proxies.get(token).into_iter().flat_map(|report| &report.silences);
+        let known: BTreeSet<&String> = known.filter(is_silent).map(|it| &it.address).collect();
+        for new in silences.iter().filter(is_silent).filter(|it| !known.contains(&it.address)) {
+            // Dropping the sender wakes the task.
+            self.waiting.lock().remove(&new.address);
+        }
+        let report = Report { at: Instant::now(), silences };
         if proxies.insert(token.to_owned(), report).is_none() {
             proxies.retain(|_, report| report.at.elapsed() < CONNECTED_MAX);
         }
+    }
+
+    /// Waits until a proxy begins to report that a master is silent, or until `deadline`.
+    pub(crate) async fn await_silence(&self, master: &str, deadline: Instant) {
+        let (wake, woken) = oneshot::channel();
+        self.waiting.lock().insert(master.to_owned(), wake);
+        let _ = timeout_at(deadline, woken).await;
+        self.waiting.lock().remove(master);
     }
 
     /// The reports on one master.
@@ -72,6 +90,19 @@ impl Reports {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_new_silence_of_its_master_ends_a_wait() {
+        let (reports, limit) = (Reports::default(), Duration::from_secs(1));
+        for (address, ms, wakes) in
+            [("b:1", 5, false), ("a:1", 0, false), ("a:1", 5, true), ("a:1", 205, false)]
+        {
+            let (began, address) = (Instant::now(), address.to_owned());
+            let report = async { reports.note("one", vec![Silence { address, ms, busy: false }]) };
+            tokio::join!(biased; reports.await_silence("a:1", Instant::now() + limit), report);
+            assert_eq!(began.elapsed() < limit, wakes, "{ms}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn the_last_report_of_each_proxy_counts_while_it_is_connected() {

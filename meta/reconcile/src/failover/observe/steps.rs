@@ -29,6 +29,14 @@ pub(super) struct Step {
     pub(super) links: usize,
 }
 
+impl Step {
+    /// Whether it is a master that is let in, or a replica that follows and is in step.
+    pub(super) fn is_settled(&self) -> bool {
+        let follows = self.in_step && !self.restarted && self.links > 0;
+        self.tick.is_some_and(|tick| tick > 0) && (self.is_master || follows)
+    }
+}
+
 /// What a leader remembers about replicas.
 #[derive(Debug, Default)]
 pub(super) struct Steps {

@@ -38,6 +38,8 @@ const WRITTEN_BITS: usize = 1 << 26;
 /// The result of a step.
 #[derive(Default)]
 pub(super) struct Part {
+    /// Keys that expire or have expired, each after its time to live in ms.
+    pub(super) expiring: Vec<(u64, Named)>,
     /// By group and database.
     pub(super) batches: BTreeMap<(u32, u32), Batch>,
     /// Keys that must be copied from the source: those that are large or incomplete here, and those
@@ -101,6 +103,8 @@ pub(super) struct Snapshot<C> {
     written: Written,
     /// The source's time in ms, and when it was read.
     clock: (i64, Duration),
+    /// Whether parts list the keys that expire.
+    pub(super) lists_expiries: bool,
     open: Option<Open>,
     buffers: Buffers,
     /// How long its server has been waited for since it last sent something.
@@ -138,6 +142,7 @@ impl<C: Connection> Snapshot<C> {
             began: clock.1,
             written: Written::default(),
             clock,
+            lists_expiries: false,
             open: None,
             buffers: Buffers::default(),
             silent: Duration::ZERO,
@@ -208,6 +213,11 @@ impl<C: Connection> Snapshot<C> {
                         }
                         if let Some(open) = self.open.take() {
                             part.moving += 1;
+                            if let Some(at) = open.expires_at_ms.filter(|_| self.lists_expiries) {
+                                let left_ms = at.saturating_sub(now_ms.unsigned_abs());
+                                let key = (open.database, self.buffers.key.clone());
+                                part.expiring.push((left_ms, key));
+                            }
                             let is_written =
                                 self.written.may_have(open.database, &self.buffers.key);
                             open.close(&mut part, &mut self.buffers, is_written, now_ms);

@@ -6,7 +6,8 @@
 
 use super::acting::Acting;
 use super::in_flight::Unconfirmed;
-use super::output::{Output, Pool, Segment};
+use super::output::{Output, Segment};
+use super::pool::Pool;
 use crate::engine::core::{InFlight, Lane};
 use crate::engine::settings::Settings;
 use crate::ids::SessionId;
@@ -17,6 +18,7 @@ use crate::stats::{BackendMetrics, BackendState};
 use crate::topology::{Address, WriteAcks};
 use ahash::AHashSet;
 use codis_service::backoff::Backoff;
+use codis_state::scripts::Digest;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -90,6 +92,8 @@ pub(crate) struct Backend {
     /// Bytes of replies that the server has sent for clients that were gone.
     pub(crate) unwanted: usize,
     pub(crate) role: Role,
+    /// It is shared by [heavy](crate::engine::core::servers::heavy) sessions only.
+    pub(crate) is_twin: bool,
     /// Its commands do not count as accesses to keys, if the server supports CLIENT NO-TOUCH.
     pub(crate) no_touch: bool,
     pub(crate) protocol: Protocol,
@@ -209,6 +213,10 @@ pub(crate) struct Reading {
     pub(crate) partial: Vec<u8>,
     /// A part of the present reply has already been passed on.
     pub(crate) streaming: bool,
+    /// How many bytes of the incomplete reply have arrived.
+    pub(crate) bytes: usize,
+    /// The last bytes were those of a large value.
+    pub(crate) follows_large: bool,
 }
 
 /// Moments in the life of a connection, in microseconds on the engine's clock.
@@ -272,6 +280,7 @@ impl Backend {
             large: (0, 0),
             unwanted: 0,
             role: Role::Shared,
+            is_twin: false,
             protocol: lane.protocol,
             user: lane.user,
             no_touch: lane.no_touch,
@@ -501,7 +510,7 @@ impl Backend {
     /// The lane of the sessions that share it.
     pub(crate) fn lane(&self) -> Lane {
         let Self { database, protocol, no_touch, user, .. } = *self;
-        Lane { database, protocol, no_touch, tracker: None, user }
+        Lane { database, protocol, no_touch, tracker: None, user, heavy_us: 0 }
     }
 
     /// Clears the state of the lost connection, with its requests in flight.
@@ -589,13 +598,13 @@ impl Refusal {
     }
 }
 
-/// The SHA-1 digest of a script.
-pub(crate) type Digest = [u8; 20];
-
 /// The digests of the scripts that were loaded on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Loaded {
     pub(crate) digests: AHashSet<Digest>,
+    /// A script with checks was called on it, and whether one was in a transaction.
+    pub(crate) has_checks: bool,
+    pub(crate) has_queued_checks: bool,
 }
 
 impl Loaded {

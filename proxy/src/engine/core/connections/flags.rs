@@ -3,7 +3,7 @@
 bitflags::bitflags! {
     /// Boolean properties of a session, stored as bits because there are many sessions.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-    pub(crate) struct Flags: u32 {
+    pub(crate) struct Flags: u64 {
         /// May run commands.
         const AUTHENTICATED = 1;
         /// The client has sent its last byte.
@@ -24,10 +24,10 @@ bitflags::bitflags! {
         const REPLY_OFF = 1 << 8;
         /// CLIENT REPLY SKIP was just sent: the next request gets no reply.
         const REPLY_SKIP = 1 << 9;
-        /// It sent CLIENT KILL and has no reply yet.
-        const KILLS = 1 << 10;
-        /// CLIENT NO-EVICT ON.
-        const NO_EVICT = 1 << 11;
+        /// The last bytes from its client have completed a large request.
+        const SENT_LARGE = 1 << 10;
+        /// Large values are frequent in it, so it chooses its connections before each request.
+        const HEAVY = 1 << 11;
         /// Its buffered input is being run.
         const RUNNING = 1 << 12;
         /// MULTI was sent, so requests are queued.
@@ -70,6 +70,11 @@ bitflags::bitflags! {
         const SUBSCRIBED = 1 << 30;
         /// The request being run was queued in a transaction, where nothing blocks.
         const REPLAYING = 1 << 31;
+        // Tests of the upper half cost an instruction more, so the rarest flags are here.
+        /// It sent CLIENT KILL and has no reply yet.
+        const KILLS = 1 << 32;
+        /// CLIENT NO-EVICT ON.
+        const NO_EVICT = 1 << 33;
     }
 }
 
@@ -82,6 +87,7 @@ impl Flags {
         .union(Self::CHECKED_USER)
         .union(Self::HELD)
         .union(Self::BEHIND)
+        .union(Self::HEAVY)
         .union(Self::CACHING)
         .union(Self::NEEDS_CHECKS);
 

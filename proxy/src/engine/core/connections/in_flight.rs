@@ -27,8 +27,12 @@ pub(crate) enum Kind {
     Role,
     /// It describes a command: the one at this index of the list of learned commands.
     Learn { place: u32 },
-    /// A master's reply to INFO, for the proxy's own INFO.
-    Figures,
+    /// A master's reply for the proxy's own INFO or CONFIG GET.
+    Survey { survey: u32 },
+    /// It has a master's version.
+    Version,
+    /// A master's reply to FUNCTION LIST, for CLIENT PAUSE.
+    Functions,
     /// The memory that a key uses; see [`crate::engine::inspect::traffic`].
     Weight,
     /// The reply to a request of the cache for hot keys; see [`crate::engine::features::cache`].

@@ -23,6 +23,9 @@ pub(crate) struct Lane {
     /// The user that the server sees: the user's index plus 1, or 0 for the proxy itself. See
     /// [`crate::engine::core::servers::user`].
     pub(crate) user: u16,
+    /// For a [heavy](crate::engine::core::servers::heavy) session, the time before which the twins
+    /// that it uses were ready. Otherwise 0.
+    pub(crate) heavy_us: u64,
 }
 
 /// A session's row of shortcuts: its start in the table of all shortcuts. A session without
@@ -42,22 +45,33 @@ impl Row {
 impl Lane {
     /// The lane of the proxy's own requests, with replies in RESP2.
     pub(crate) fn own(database: u16) -> Self {
-        Self { database, protocol: Protocol::Resp2, no_touch: false, tracker: None, user: 0 }
+        let protocol = Protocol::Resp2;
+        Self { database, protocol, no_touch: false, tracker: None, user: 0, heavy_us: 0 }
     }
 
     /// The index of the lane's table among a server's tables of shared connections.
     #[inline]
     pub(crate) fn table(self) -> usize {
-        self.protocol as usize + 2 * usize::from(self.no_touch) + 4 * usize::from(self.user)
+        self.protocol as usize + 2 * usize::from(self.no_touch) + 8 * usize::from(self.user)
+    }
+
+    /// The index of the table with the twins of those connections.
+    pub(crate) fn table_of_twins(self) -> usize {
+        self.table() + 4
     }
 
     /// The row of shortcuts for all sessions with this lane.
     #[inline]
     pub(crate) fn row(self) -> Row {
         match self {
-            Self { database: 0, protocol, no_touch: false, tracker: None, user: 0 } => {
-                Row(protocol as u16 * SLOT_COUNT as u16)
-            }
+            Self {
+                database: 0,
+                protocol,
+                no_touch: false,
+                tracker: None,
+                user: 0,
+                heavy_us: 0,
+            } => Row(protocol as u16 * SLOT_COUNT as u16),
             _ => Row::NONE,
         }
     }
@@ -72,6 +86,7 @@ impl Session {
             no_touch: self.flags.contains(Flags::NO_TOUCH),
             tracker: self.tracker(),
             user: if self.flags.contains(Flags::ACTS) { self.user + 1 } else { 0 },
+            heavy_us: self.heavy.chosen_us,
         }
     }
 

@@ -14,6 +14,7 @@ pub(crate) mod in_flight;
 mod io;
 pub(crate) mod lane;
 pub(crate) mod output;
+pub(crate) mod pool;
 mod reorder;
 pub(crate) mod session;
 mod timeouts;

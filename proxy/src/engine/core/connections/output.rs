@@ -1,26 +1,13 @@
-//! Bytes on their way out of the engine: one queue per connection, and the pool that their buffers
-//! come from and return to.
+//! Bytes on their way out of the engine: one queue per connection.
 
-use super::reorder::ReorderBuffer;
+use super::pool::Pool;
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::rc::Rc;
 
 /// The largest buffer of a queue. Further output begins a new buffer, so a growing queue never
 /// copies what it holds.
-const SEGMENT_BYTES_MAX: usize = 256 * 1024;
-
-/// The smallest capacity of a new buffer.
-const SEGMENT_BYTES_MIN: usize = 4 * 1024;
-
-/// How many bytes of idle buffers a shard keeps.
-const POOL_BYTES_MAX: usize = 4 << 20;
-
-/// How many idle reorder buffers a shard keeps...
-const REORDER_BUFFERS_MAX: usize = 64;
-
-/// ...and how large each may be.
-const REORDER_BYTES_MAX: usize = 16 * 1024;
+pub(super) const SEGMENT_BYTES_MAX: usize = 256 * 1024;
 
 /// Bytes to send. The driver owns a segment while it is being sent.
 #[derive(Debug)]
@@ -40,61 +27,6 @@ impl Deref for Segment {
             Self::Owned(bytes) => bytes,
             Self::Shared(bytes) => bytes,
         }
-    }
-}
-
-/// Idle buffers of a shard.
-#[derive(Debug, Default)]
-pub(crate) struct Pool {
-    buffers: Vec<Vec<u8>>,
-    bytes: usize,
-    #[expect(clippy::vec_box, reason = "the box is what sessions hold")]
-    reorder: Vec<Box<ReorderBuffer>>,
-}
-
-impl Pool {
-    #[inline]
-    fn take(&mut self) -> Vec<u8> {
-        match self.buffers.pop() {
-            Some(buffer) => {
-                self.bytes -= buffer.capacity();
-                buffer
-            }
-            None => Vec::with_capacity(SEGMENT_BYTES_MIN),
-        }
-    }
-
-    /// Returns a buffer to the pool.
-    #[inline]
-    pub(crate) fn put(&mut self, segment: Segment) {
-        if let Segment::Owned(mut buffer) = segment
-            && buffer.capacity() <= SEGMENT_BYTES_MAX
-            && self.bytes + buffer.capacity() <= POOL_BYTES_MAX
-        {
-            buffer.clear();
-            self.bytes += buffer.capacity();
-            self.buffers.push(buffer);
-        }
-    }
-
-    /// A reorder buffer, from the pool if there is one.
-    pub(crate) fn take_reorder_buffer(&mut self) -> Box<ReorderBuffer> {
-        self.reorder.pop().unwrap_or_default()
-    }
-
-    /// Returns a reorder buffer to the pool.
-    pub(crate) fn put_reorder_buffer(&mut self, mut reorder: Box<ReorderBuffer>) {
-        if self.reorder.len() < REORDER_BUFFERS_MAX && reorder.capacity() <= REORDER_BYTES_MAX {
-            reorder.clear();
-            self.reorder.push(reorder);
-        }
-    }
-
-    /// Returns idle memory to the allocator.
-    pub(crate) fn shrink(&mut self) {
-        self.reorder = Vec::new();
-        self.buffers = Vec::new();
-        self.bytes = 0;
     }
 }
 
@@ -128,7 +60,7 @@ impl Output {
     /// Appends what `fill` writes, for requests that are built in place.
     pub(crate) fn write_with(&mut self, pool: &mut Pool, fill: impl FnOnce(&mut Vec<u8>)) {
         if self.tail.len() >= SEGMENT_BYTES_MAX / 2 {
-            self.make_room(pool, SEGMENT_BYTES_MAX);
+            self.full.push_back(Segment::Owned(std::mem::take(&mut self.tail)));
         }
         if self.tail.capacity() == 0 {
             self.tail = pool.take();
@@ -149,13 +81,32 @@ impl Output {
 
     #[cold]
     fn make_room(&mut self, pool: &mut Pool, more: usize) {
+        if !self.tail.is_empty() && self.tail.len() + more > SEGMENT_BYTES_MAX {
+            self.full.push_back(Segment::Owned(std::mem::take(&mut self.tail)));
+        }
         if self.tail.capacity() == 0 {
             self.tail = pool.take();
-        } else if !self.tail.is_empty() && self.tail.len() + more > SEGMENT_BYTES_MAX {
-            let full = std::mem::replace(&mut self.tail, pool.take());
-            self.full.push_back(Segment::Owned(full));
         }
-        self.tail.reserve(more);
+        if self.tail.capacity() - self.tail.len() < more {
+            pool.reserve(&mut self.tail, more);
+        }
+    }
+
+    /// All unsent bytes, if they are in one buffer that the driver has not taken.
+    pub(crate) fn as_one_slice(&self) -> Option<&[u8]> {
+        (self.unsent == self.tail.len()).then_some(&self.tail)
+    }
+
+    /// Takes `count` bytes that the driver has sent without a segment: those of
+    /// [`Output::as_one_slice`], and others after them. Returns the number of the others.
+    pub(crate) fn take_sent(&mut self, pool: &mut Pool, count: usize) -> usize {
+        let others = count.saturating_sub(self.tail.len());
+        self.tail.drain(..count - others);
+        if self.tail.is_empty() {
+            pool.put_buffer(std::mem::take(&mut self.tail));
+        }
+        self.unsent += others;
+        others
     }
 
     /// Takes the next segment to send, if there is one.
@@ -193,7 +144,7 @@ impl Output {
 
     /// Drops everything that has not been taken.
     pub(crate) fn clear(&mut self, pool: &mut Pool) {
-        pool.put(Segment::Owned(std::mem::take(&mut self.tail)));
+        pool.put_buffer(std::mem::take(&mut self.tail));
         for segment in std::mem::take(&mut self.full) {
             pool.put(segment);
         }
@@ -228,6 +179,5 @@ mod tests {
         }
         assert!(got == expected);
         assert_eq!(output.unsent(), 0);
-        assert!(pool.bytes <= POOL_BYTES_MAX);
     }
 }

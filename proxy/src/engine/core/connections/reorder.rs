@@ -1,6 +1,7 @@
 //! The reorder buffer of a session: replies that arrived before their turn, and the push messages
 //! that follow them.
 
+use super::pool::Pool;
 use std::collections::VecDeque;
 
 /// From this size on, the space of released replies is reclaimed.
@@ -39,9 +40,9 @@ pub(crate) struct ReorderBuffer {
 impl ReorderBuffer {
     /// Stores the reply to the request at this position, counted from the session's oldest one.
     #[inline(never)]
-    pub(crate) fn hold(&mut self, place: usize, reply: &[u8]) {
+    pub(crate) fn hold(&mut self, pool: &mut Pool, place: usize, reply: &[u8]) {
         if self.store.len() >= COMPACT_BYTES && self.store.len() >= 2 * self.bytes {
-            self.compact();
+            self.compact(pool);
         }
         let held = Held { start: self.store.len(), len: reply.len() };
         if let Some(entry) = self.places.get_mut(place) {
@@ -53,19 +54,25 @@ impl ReorderBuffer {
             }
             self.places.push_back(held);
         }
-        self.store.extend_from_slice(reply);
+        pool.append(&mut self.store, reply);
         self.bytes += reply.len();
     }
 
     #[cold]
-    fn compact(&mut self) {
-        let mut store = Vec::with_capacity(2 * self.bytes);
+    fn compact(&mut self, pool: &mut Pool) {
+        let mut store = Vec::new();
+        pool.reserve(&mut store, 2 * self.bytes);
         for held in self.places.iter_mut().filter(|held| held.start != NOTHING.start) {
             let start = store.len();
             store.extend_from_slice(&self.store[held.start..][..held.len]);
             held.start = start;
         }
-        self.store = store;
+        pool.put_buffer(std::mem::replace(&mut self.store, store));
+    }
+
+    /// Takes the memory of the replies, which have all been sent.
+    pub(crate) fn take_store(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.store)
     }
 
     /// The reply to the oldest request, if it has arrived.
@@ -157,11 +164,11 @@ mod tests {
 
     #[test]
     fn a_pipeline_that_never_pauses_does_not_make_the_store_grow() {
-        let mut reorder = ReorderBuffer::default();
+        let (mut reorder, mut pool) = (ReorderBuffer::default(), Pool::default());
         let reply = |number: u32| number.to_le_bytes().repeat(250);
-        reorder.hold(1, &reply(0));
+        reorder.hold(&mut pool, 1, &reply(0));
         for number in 1..10_000 {
-            reorder.hold(2, &reply(number));
+            reorder.hold(&mut pool, 2, &reply(number));
             reorder.pass();
             assert_eq!(reorder.next(), Some(&reply(number - 1)[..]));
         }

@@ -1,9 +1,12 @@
 //! One client's connection: its input, its requests in order and its output.
 
 use super::lane::Row;
-use super::output::{Output, Pool};
+use super::output::Output;
+use super::pool::Pool;
 use super::reorder::ReorderBuffer;
+use crate::clients::Entrance;
 use crate::command::{CommandId, ids};
+use crate::engine::core::servers::heavy::Heavy;
 use crate::engine::core::servers::tracked::Tracked;
 use crate::engine::core::{Flags, InFlight, Kind};
 use crate::ids::SessionId;
@@ -125,6 +128,7 @@ pub(crate) struct Session {
     /// The sequence of the next request.
     pub(crate) next: u32,
     pub(crate) window: Window,
+    pub(crate) heavy: Heavy,
     pub(crate) database: u16,
     /// The index of its user in the settings.
     pub(crate) user: u16,
@@ -142,6 +146,7 @@ pub(crate) struct Session {
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
     pub(crate) peer: Option<SocketAddr>,
+    pub(crate) entrance: Entrance,
     pub(crate) identity: Option<Box<Identity>>,
     pub(crate) watch: WatchState,
     pub(crate) elements: Elements,
@@ -167,6 +172,7 @@ impl Session {
             head: 0,
             next: 0,
             window: Window::default(),
+            heavy: Heavy::default(),
             database: 0,
             user: 0,
             protocol: Protocol::Resp2,
@@ -180,6 +186,7 @@ impl Session {
             bytes_in: 0,
             bytes_out: 0,
             peer,
+            entrance: Entrance::default(),
             identity: None,
             watch: WatchState::None,
             elements: Elements::default(),
@@ -191,6 +198,15 @@ impl Session {
     #[inline]
     pub(crate) fn in_flight(&self) -> u32 {
         self.next.wrapping_sub(self.head)
+    }
+
+    /// Counts bytes from the client, before they are run.
+    #[inline(always)]
+    pub(crate) fn count_received(&mut self, bytes: usize, now_s: u32) {
+        self.active_s = now_s;
+        self.bytes_in += bytes as u64;
+        self.flags.remove(Flags::SENT_LARGE);
+        self.flags.set(Flags::ONE_READ, self.in_flight() == 0);
     }
 
     /// Adapts the window to the replies since the last change. It grows to `max` at most.
@@ -280,7 +296,8 @@ impl Session {
             }
         } else {
             let place = sequence.wrapping_sub(self.head) as usize;
-            self.reorder.get_or_insert_with(|| pool.take_reorder_buffer()).hold(place, reply);
+            let reorder = self.reorder.get_or_insert_with(|| pool.take_reorder_buffer());
+            reorder.hold(pool, place, reply);
         }
     }
 
@@ -434,6 +451,7 @@ impl Session {
                 | ids::PING
                 | ids::READONLY
                 | ids::CLIENT_ID
+                | ids::CLIENT_MAINT_NOTIFICATIONS
                 | ids::CLIENT_SETINFO
                 | ids::CLIENT_SETNAME
         )

@@ -6,11 +6,12 @@
 //! requests by kind: the command, the database and the prefixes of the keys.
 
 use crate::command::{CommandId, ids};
-use crate::engine::core::Core;
+use crate::engine::core::{Core, InFlight};
 use crate::ids::SessionId;
+use crate::lua::stray::Stray;
 use crate::resp::Request;
 use codis_proto::link::v1::CrossSlot;
-use codis_state::placement::stem;
+use codis_state::placement::{self, stem};
 
 /// How many kinds are remembered...
 const KINDS_MAX: usize = 32;
@@ -44,11 +45,7 @@ impl CrossSlots {
             group(kind) == group(&new) && stem(&kind.keys) == stem(&new.keys)
         };
         if let Some(known) = self.kinds.iter_mut().find(is_same) {
-            // For a kind that was refused, keep the refused request as the example.
-            if new.refused > 0 || known.refused == 0 {
-                let refused = known.refused + new.refused;
-                *known = CrossSlot { refused, ..new };
-            }
+            placement::merge(known, &new);
             return true;
         }
         let start = |kind: &CrossSlot| stem(&kind.keys[..kind.keys.len().min(1)]).to_vec();
@@ -111,22 +108,41 @@ impl Core {
         keys: [Option<&[u8]>; 2],
         is_refused: bool,
     ) {
+        let kind = self.kind_of(Some(session), (id, database), keys);
+        let is_known = self.cross_slots.add(CrossSlot { refused: is_refused.into(), ..kind });
+        if is_known && !is_refused {
+            self.cross_slots.backoff_until_us = self.now_us + BACKOFF_US;
+        }
+    }
+
+    /// Records that a script has used a key of another server, or was refused for it.
+    pub(crate) fn note_stray(&mut self, entry: &InFlight, stray: &Stray, is_refused: bool) {
+        let keys = [Some(&stray.first[..]), Some(&stray.name[..])];
+        let kind = self.kind_of(entry.session(), (entry.counted(), stray.database), keys);
+        let (refused, strayed) = (is_refused.into(), (!is_refused).into());
+        self.cross_slots.add(CrossSlot { refused, strayed, ..kind });
+    }
+
+    fn kind_of(
+        &self,
+        session: Option<SessionId>,
+        (id, database): (CommandId, u16),
+        keys: [Option<&[u8]>; 2],
+    ) -> CrossSlot {
         let cut = |key: &[u8]| key[..key.len().min(KEY_BYTES_MAX)].to_vec();
-        let target = &self.sessions[session];
-        let mut names =
-            target.identity.iter().flat_map(|identity| [&identity.name, &identity.lib_name]);
-        let name = names.find(|name| !name.is_empty()).cloned();
-        let client = name.or_else(|| target.peer.map(|peer| peer.ip().to_string()));
-        let is_known = self.cross_slots.add(CrossSlot {
+        let client = session.and_then(|session| self.sessions.get(session)).and_then(|target| {
+            let mut names =
+                target.identity.iter().flat_map(|identity| [&identity.name, &identity.lib_name]);
+            let name = names.find(|name| !name.is_empty()).cloned();
+            name.or_else(|| target.peer.map(|peer| peer.ip().to_string()))
+        });
+        CrossSlot {
             command: id.command().name.to_owned(),
             database: database.into(),
             keys: keys.into_iter().flatten().map(cut).collect(),
             client: client.unwrap_or_default(),
-            refused: is_refused.into(),
             unix_ms: self.unix_us() / 1000,
-        });
-        if is_known && !is_refused {
-            self.cross_slots.backoff_until_us = self.now_us + BACKOFF_US;
+            ..CrossSlot::default()
         }
     }
 }

@@ -24,6 +24,7 @@ use crate::ids::{BackendId, SessionId};
 use crate::resp::Request;
 use crate::resp::request::{Limits, Parsed, Progress, parse};
 use crate::slots::{self, SlotSet};
+use crate::topology::Address;
 use ahash::AHashMap;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -53,6 +54,9 @@ struct Origin {
     backend: BackendId,
     group: u32,
     is_replica: bool,
+    /// For a twin, its server and the time of the loss. The ordinary connection to that server may
+    /// be just as dead, and not know it yet.
+    twin: Option<(Address, u64)>,
     database: u16,
     /// `None` if it depends on the session's state.
     lane: Option<Lane>,
@@ -219,6 +223,7 @@ impl Core {
             group: source.group,
             // A former master gets reads only after its slots have drained.
             is_replica: source.replica && slots.is_empty(),
+            twin: source.is_twin.then(|| (Address::clone(&source.address), self.now_us)),
             database: source.database,
             lane: is_plain.then(|| source.lane()),
             slots,
@@ -277,6 +282,11 @@ impl Core {
         }
         // A write of the lost connection could still undo this one.
         let must_wait = held.writes && !master.health.abandoned.is_empty();
+        if let Some((_, lost_us)) = origin.twin.as_ref().filter(|twin| twin.0 == master.address)
+            && self.in_doubt_until(server, *lost_us).is_some()
+        {
+            return Fate::Wait;
+        }
         let lane = origin.lane.unwrap_or_else(|| self.sessions[session].lane());
         let backend = match own.iter().next() {
             None => self.lane_to(server, lane),

@@ -128,12 +128,8 @@ impl Parts {
         for &part in &self.order {
             let (reply, used) = &mut self.replies[usize::from(part)];
             let values = &reply[*used..];
-            let end = match short_element(values) {
-                Some(end) => end,
-                None => match Scanner::default().scan(values) {
-                    Ok(Scan::End(end)) => end,
-                    _ => return false,
-                },
+            let Some(end) = short_element(values).or_else(|| long_element(values)) else {
+                return false;
             };
             out.extend_from_slice(&values[..end]);
             *used += end;
@@ -187,6 +183,16 @@ impl Joined {
                 }
             }
         }
+    }
+}
+
+/// The end of the element at the start of `bytes`, if it is complete.
+#[cold]
+#[inline(never)]
+fn long_element(bytes: &[u8]) -> Option<usize> {
+    match Scanner::default().scan(bytes) {
+        Ok(Scan::End(end)) => Some(end),
+        _ => None,
     }
 }
 
@@ -346,9 +352,9 @@ impl Core {
                 self.backends[backend].append(&mut self.pool, &bytes);
             }
         }
-        for (i, &part) in plan.order.iter().enumerate() {
+        for (&part, key) in plan.order.iter().zip(keys.of_keys(request)) {
             let backend = &mut self.backends[plan.backends[usize::from(part)]];
-            backend.append(&mut self.pool, keys.of_key(request, i));
+            backend.append(&mut self.pool, key);
         }
         if let Some(bytes) = keys.after_keys(request) {
             for &backend in &plan.backends {

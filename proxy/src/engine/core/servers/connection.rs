@@ -113,6 +113,9 @@ impl Core {
 
     /// Ends a connection, and leaves the backend in `state`.
     fn lose(&mut self, backend: BackendId, state: State, reason: &str) {
+        if self.backends[backend].is_twin {
+            self.forget_twin(backend, reason);
+        }
         let target = &mut self.backends[backend];
         let was_ready = target.state == State::Ready;
         (target.state, target.runs_on) = (state, false);
@@ -184,7 +187,8 @@ impl Core {
             reason: reason.to_owned(),
             unconfirmed: std::mem::take(&mut target.unconfirmed),
             requests,
-            begun: is_first && !target.is_between_pieces(),
+            // Otherwise the pieces are those of a reply to the handshake.
+            begun: was_ready && is_first && !target.is_between_pieces(),
             streamed: is_first && target.reply.streaming,
             error,
         };

@@ -68,6 +68,7 @@ impl Core {
         let group = topology.groups.iter().find(|group| group.master == target.address);
         self.settings.failover_wait_us > 0
             && !self.is_cut_off
+            && !topology.rules.manual_failover
             && !target.is_refused
             && group.is_none_or(|group| group.has_replicas)
     }
@@ -132,7 +133,7 @@ impl Core {
     }
 
     /// Until when to wait for a master that may have died at `lost_us`. Asks it if necessary.
-    fn in_doubt_until(&mut self, server: u16, lost_us: u64) -> Option<u64> {
+    pub(crate) fn in_doubt_until(&mut self, server: u16, lost_us: u64) -> Option<u64> {
         let backend = self.backend_at(server, Lane::own(0), 0);
         if !self.backends[backend].takes_requests() {
             return self.failover_deadline(backend);

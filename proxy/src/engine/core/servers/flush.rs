@@ -14,7 +14,8 @@ use codis_conventions::reserved::KEPT_KEYS;
 /// FLUSHALL becomes a FLUSHDB of each database. FLUSHALL would also write a snapshot of the empty
 /// server, without the reserved keys. The script writes nothing before the first FLUSHDB, so any
 /// condition that forbids scripts to write stops it before that. Once a script has written, it is
-/// no longer stopped when memory runs out.
+/// no longer stopped when memory runs out. Backups recognise a FLUSHALL by its write to the last
+/// reserved key.
 const SCRIPT: &str = "\
 if redis.replicate_commands then redis.replicate_commands() end
 if ARGV[1] == 'ALL' then redis.call('SELECT', '0') end
@@ -32,6 +33,8 @@ if ARGV[1] == 'ALL' then
     flush()
   end
   redis.call('SELECT', '0')
+  redis.call('SET', KEYS[#KEYS], 'FLUSHALL')
+  redis.call('DEL', KEYS[#KEYS])
 else
   flush()
 end

@@ -7,6 +7,7 @@
 //! - [`requests`] writes requests to connections, and [`scripts`] loads their scripts first.
 //! - [`dedicated`] lends connections to one session at a time. [`apart`] uses them for requests
 //!   that would harm others on a shared one.
+//! - [`heavy`] keeps sessions with large values on other shared connections.
 //! - [`tracked`] has the connections of sessions that use client tracking.
 //! - [`lookout`] has the connections on which servers report changes of keys.
 //! - [`notes`] names the channels that count subscribers.
@@ -22,6 +23,7 @@ pub(crate) mod failover;
 pub(crate) mod flush;
 pub(crate) mod handshake;
 pub(crate) mod health;
+pub(crate) mod heavy;
 pub(crate) mod lookout;
 pub(crate) mod notes;
 pub(crate) mod requests;

@@ -93,7 +93,10 @@ impl Core {
         self.push_caching(session, backend);
         let entry = self.sessions[session].entry(session, command, self.now_us);
         match request.buffer {
-            Some(buffer) => self.push(backend, entry, Body::Shared(buffer)),
+            Some(buffer) => {
+                self.note_large(session, backend);
+                self.push(backend, entry, Body::Shared(buffer));
+            }
             None => self.push(backend, entry, Body::Copy(request.bytes)),
         }
         Flow::Next

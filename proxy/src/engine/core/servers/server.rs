@@ -52,6 +52,12 @@ impl Server {
         self.lacks_replicas() || self.may_be_stale() || !self.health.abandoned.is_empty()
     }
 
+    /// The shared connection at a place of one of its tables.
+    #[inline]
+    pub(super) fn backend(&self, table: usize, place: usize) -> Option<BackendId> {
+        *self.backends.get(table)?.get(place)?
+    }
+
     /// All connections that carry requests.
     pub(crate) fn connections(&self) -> impl Iterator<Item = BackendId> {
         self.shared().chain(self.dedicated.all.iter().copied())
@@ -192,20 +198,29 @@ impl Core {
         };
         let one_of = if parallel == 1 { 0 } else { usize::from(slot) % parallel };
         let place = usize::from(lane.database) * parallel + one_of;
-        match entry.backends.get(lane.table()).and_then(|table| table.get(place)) {
-            Some(&Some(backend)) => backend,
-            _ => self.make_backend(server, lane, place),
+        match entry.backend(lane.table(), place) {
+            Some(backend) if lane.heavy_us == 0 => backend,
+            known => (lane.heavy_us > 0)
+                .then(|| self.twin_at(server, lane, place))
+                .flatten()
+                .or(known)
+                .unwrap_or_else(|| self.make_backend(server, lane, (lane.table(), place))),
         }
     }
 
     #[cold]
-    fn make_backend(&mut self, server: u16, lane: Lane, place: usize) -> BackendId {
+    pub(super) fn make_backend(
+        &mut self,
+        server: u16,
+        lane: Lane,
+        (table, place): (usize, usize),
+    ) -> BackendId {
         let backend = self.insert_backend(server, lane);
         let backends = &mut self.routes.servers[usize::from(server)].backends;
-        if backends.len() <= lane.table() {
-            backends.resize(lane.table() + 1, Vec::new());
+        if backends.len() <= table {
+            backends.resize(table + 1, Vec::new());
         }
-        let backends = &mut backends[lane.table()];
+        let backends = &mut backends[table];
         if backends.len() <= place {
             backends.resize(place + 1, None);
         }

@@ -1,5 +1,9 @@
 //! SCAN's cursor: a number that encodes the position in the iteration over all groups, so that any
-//! proxy can continue.
+//! proxy can continue. It is below 2^53, because some clients keep it in a floating point number.
+//!
+//! README.md in this folder shows its two forms.
+
+use std::ops::RangeInclusive;
 
 /// How many low bits of an epoch a cursor contains.
 const EPOCH_BITS: u32 = 14;
@@ -10,9 +14,30 @@ const REACH_BITS: u32 = 4;
 /// How many bits encode the group's number.
 const GROUP_BITS: u32 = 14;
 
-/// How many bits are left for the server's own cursor. They are enough for a table of two billion
-/// buckets.
-const SERVER_BITS: u32 = 63 - EPOCH_BITS - REACH_BITS - GROUP_BITS;
+/// How many bits the plain form has for the server's own cursor.
+const PLAIN_BITS: u32 = 53 - EPOCH_BITS - REACH_BITS - GROUP_BITS;
+
+/// How many bits of it release 91a07b94 uses. Its cursors are still accepted.
+const RELEASED_BITS: u32 = 31;
+
+/// The wide form has a number from this one on in place of the group's. No group has such a number.
+const WIDE: u64 = 3 << WIDE_LOW_BITS;
+
+/// How many bits of the group's field are free in the wide form.
+const WIDE_LOW_BITS: u32 = GROUP_BITS - 2;
+
+/// The groups of the wide form, and how many bits each has for its server's cursor. Their positions
+/// are numbered in this order. Groups without a number of their own begin at 10,000.
+const WIDE_GROUPS: [(RangeInclusive<u16>, u32); 3] =
+    [(1..=128, 28), (10_000..=10_063, 28), (129..=9_999, 23)];
+
+/// The wide form shows an epoch that is this much later. Release 91a07b94 then takes it for the
+/// cursor of a proxy with a newer topology, and begins again, instead of missing keys.
+const WIDE_AHEAD: u64 = 768;
+
+/// The wide form is used while a pass is fewer epochs old than this, so that its epoch still seems
+/// to be ahead when the client comes back.
+const WIDE_AGE_MAX: u64 = 256;
 
 /// The reach of a pass that visits all groups although it is not the first.
 const EVERYTHING: u8 = 15;
@@ -72,29 +97,64 @@ fn low(value: u64, bits: u32) -> u64 {
     value & ((1 << bits) - 1)
 }
 
+/// The first position of each range of [`WIDE_GROUPS`], its groups, and their bits.
+fn wide_ranges() -> impl Iterator<Item = (u64, RangeInclusive<u16>, u32)> {
+    WIDE_GROUPS.into_iter().scan(0, |next, (groups, bits)| {
+        let first = *next;
+        *next += (groups.len() as u64) << bits;
+        Some((first, groups, bits))
+    })
+}
+
+fn fields(high: u64, epoch: u64, reach: u64, group: u64) -> u64 {
+    ((high << EPOCH_BITS | low(epoch, EPOCH_BITS)) << REACH_BITS | reach) << GROUP_BITS | group
+}
+
 impl Cursor {
-    /// The value for the client. It is below 2^63, and small as long as the server's own cursor is,
-    /// because some clients store it in a floating point number. Returns `None` if the server's
-    /// cursor does not fit.
-    pub(super) fn encode(self) -> Option<u64> {
-        if self.server >> SERVER_BITS != 0 {
+    /// The group's first position in the wide form and its bits, if that form can be used now.
+    fn wide(self, now: u64) -> Option<(u64, u32)> {
+        if self.pass.since().is_some() || now.saturating_sub(self.pass.epoch) >= WIDE_AGE_MAX {
             return None;
         }
-        let mut value = self.server;
-        value = value << EPOCH_BITS | low(self.pass.epoch, EPOCH_BITS);
-        value = value << REACH_BITS | u64::from(self.pass.reach);
-        Some(value << GROUP_BITS | low(u64::from(self.group), GROUP_BITS))
+        let (first, groups, bits) = wide_ranges().find(|range| range.1.contains(&self.group))?;
+        Some((first + (u64::from(self.group - groups.start()) << bits), bits))
+    }
+
+    /// What is left of it in the value for the client. Redis and Valkey count in the high bits of
+    /// their cursors first, so one without these bits is a few buckets earlier.
+    pub(super) fn kept(self, now: u64) -> Self {
+        let bits = self.wide(now).map_or(PLAIN_BITS, |(_, bits)| bits);
+        Self { server: low(self.server, bits), ..self }
+    }
+
+    /// The value for the client, at the present epoch.
+    pub(super) fn encode(self, now: u64) -> u64 {
+        let Self { pass, group, server } = self.kept(now);
+        let Some((first, _)) = self.wide(now).filter(|_| server >> PLAIN_BITS != 0) else {
+            return fields(server, pass.epoch, pass.reach.into(), group.into());
+        };
+        let position = first + server;
+        let high = position >> WIDE_LOW_BITS;
+        let group = WIDE | low(position, WIDE_LOW_BITS);
+        fields(high >> REACH_BITS, pass.epoch + WIDE_AHEAD, low(high, REACH_BITS), group)
     }
 
     /// Parses a cursor at the present epoch. Returns `None` if no proxy can have issued it.
     pub(super) fn decode(value: u64, now: u64) -> Option<Self> {
-        let group = low(value, GROUP_BITS) as u16;
-        let value_of_pass = value >> GROUP_BITS;
-        let reach = low(value_of_pass, REACH_BITS) as u8;
-        let epoch = unwrapped(low(value_of_pass >> REACH_BITS, EPOCH_BITS), now);
-        let server = value_of_pass >> REACH_BITS >> EPOCH_BITS;
-        let valid = group != 0 && server >> SERVER_BITS == 0;
-        valid.then_some(Self { pass: Pass { epoch, reach }, group, server })
+        let group = low(value, GROUP_BITS);
+        let reach = low(value >> GROUP_BITS, REACH_BITS);
+        let epoch = low(value >> GROUP_BITS >> REACH_BITS, EPOCH_BITS);
+        let high = value >> GROUP_BITS >> REACH_BITS >> EPOCH_BITS;
+        if group < WIDE {
+            let pass = Pass { epoch: unwrapped(epoch, now), reach: reach as u8 };
+            let valid = group != 0 && high >> RELEASED_BITS == 0;
+            return valid.then_some(Self { pass, group: group as u16, server: high });
+        }
+        let position = (high << REACH_BITS | reach) << WIDE_LOW_BITS | (group - WIDE);
+        let (first, mut groups, bits) = wide_ranges().filter(|range| range.0 <= position).last()?;
+        let group = groups.nth(usize::try_from((position - first) >> bits).ok()?)?;
+        let pass = Pass::first(unwrapped(low(epoch.wrapping_sub(WIDE_AHEAD), EPOCH_BITS), now));
+        Some(Self { pass, group, server: low(position - first, bits) })
     }
 }
 
@@ -123,26 +183,44 @@ mod tests {
             later in 0_u64..(1 << 14) - AHEAD_MAX - 1,
             ahead in 0_u64..AHEAD_MAX,
             back in proptest::option::of(0_u64..1 << 15),
-            group in 1_u16..1 << 14,
-            server in 0_u64..1 << 31,
+            group in prop_oneof![1_u16..200, 9_900_u16..10_100, 1..WIDE as u16],
+            server in (0_u64..1 << 32, 0..16).prop_map(|(server, less)| server >> less),
+            age in 0..2 * WIDE_AGE_MAX,
         ) {
             let pass = match back {
                 None => Pass::first(epoch),
                 Some(back) => Pass::after(epoch, epoch.checked_sub(back)),
             };
             let cursor = Cursor { pass, group, server };
-            let value = cursor.encode().expect("it fits");
-            prop_assert!(value > 0 && value < 1 << 63);
-            prop_assert_eq!(Cursor::decode(value, epoch + later), Some(cursor));
-            prop_assert_eq!(Cursor::decode(value, epoch.saturating_sub(ahead)), Some(cursor));
+            let (value, kept) = (cursor.encode(epoch + age), cursor.kept(epoch + age));
+            prop_assert!(value > 0 && value < 1 << 53);
+            prop_assert!(kept.server.reverse_bits() <= server.reverse_bits(), "it skips buckets");
+            for now in [epoch + later, epoch.saturating_sub(ahead)] {
+                let read = Cursor::decode(value, now).expect("a cursor");
+                prop_assert_eq!((read.group, read.server), (group, kept.server));
+                prop_assert_eq!((read.pass.epoch, read.pass.since()), (epoch, pass.since()));
+            }
         }
 
         #[test]
-        fn any_number_is_read_without_harm(value: u64, now in 0_u64..1 << 50) {
-            if let Some(cursor) = Cursor::decode(value, now) {
-                prop_assert!(cursor.group > 0);
-                prop_assert_eq!(cursor.encode(), Some(value));
+        fn any_number_is_read_without_harm(value: u64, less in 0..64, now in 0_u64..1 << 50) {
+            if let Some(cursor) = Cursor::decode(value >> less, now) {
+                prop_assert!(cursor.group > 0 && cursor.server >> RELEASED_BITS == 0);
             }
+        }
+
+        #[test]
+        fn the_last_release_continues_at_the_same_place_or_begins_again(
+            epoch in 300_u64..1 << 40,
+            age in 0..2 * WIDE_AGE_MAX,
+            later in -256_i64..512,
+            group in 1_u16..10_100,
+            server in 0_u64..1 << 28,
+        ) {
+            let cursor = Cursor { pass: Pass::first(epoch), group, server };
+            let now = (epoch + age).saturating_add_signed(later);
+            let read = released(cursor.encode(epoch + age), now);
+            prop_assert!(read.pass.epoch > now || read == cursor.kept(epoch + age));
         }
 
         #[test]
@@ -157,18 +235,27 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_server_cursor_that_does_not_fit_is_reported() {
-        let cursor = |server| Cursor { pass: Pass::first(1), group: 1, server };
-        assert!(cursor((1 << 31) - 1).encode().is_some());
-        assert_eq!(cursor(1 << 31).encode(), None);
+    /// How release 91a07b94 reads a cursor.
+    fn released(value: u64, now: u64) -> Cursor {
+        let epoch = unwrapped(low(value >> 18, 14), now);
+        let pass = Pass { epoch, reach: low(value >> 14, 4) as u8 };
+        Cursor { pass, group: low(value, 14) as u16, server: value >> 32 }
     }
 
     #[test]
-    fn the_cursors_of_a_server_of_two_million_keys_are_exact_as_floating_point_numbers() {
-        let pass = Pass::after(u64::MAX >> 20, None);
-        let cursor = Cursor { pass, group: (1 << 14) - 1, server: (1 << 21) - 1 };
-        assert!(cursor.encode().expect("it fits") < 1 << 53);
+    fn a_large_cursor_of_the_last_release_is_continued() {
+        let value = ((1 << 31) - 1) << 32 | 7 << 18 | 9_999;
+        let cursor = Cursor { pass: Pass::first(7), group: 9_999, server: (1 << 31) - 1 };
+        assert_eq!((released(value, 8), Cursor::decode(value, 8)), (cursor, Some(cursor)));
+    }
+
+    #[test]
+    fn the_cursors_of_large_servers_are_kept_whole() {
+        for (group, bits) in [(1, 28), (128, 28), (10_000, 28), (10_063, 28), (9_999, 23)] {
+            let cursor = Cursor { pass: Pass::first(5), group, server: (1 << bits) - 1 };
+            assert!(cursor.encode(5) < 1 << 53);
+            assert_eq!(Cursor::decode(cursor.encode(5), 5), Some(cursor));
+        }
     }
 
     #[test]

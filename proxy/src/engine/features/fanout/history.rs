@@ -183,6 +183,7 @@ mod tests {
             slots: vec![Slot { state, locked: false }; SLOT_COUNT],
             placement: Arc::default(),
             is_v1: false,
+            rules: Default::default(),
         }
     }
 

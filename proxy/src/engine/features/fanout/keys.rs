@@ -6,6 +6,7 @@ use crate::command::CommandId;
 use crate::engine::core::routing::forward::numbered;
 use crate::engine::core::{Core, Flow};
 use crate::engine::features::fanout::{all_lanes, group_of};
+use crate::figures::foreign_key_count;
 use crate::ids::SessionId;
 use crate::resp::{encode, read, write};
 use crate::topology::Topology;
@@ -43,23 +44,6 @@ impl Sizes {
     pub(super) fn total(&self) -> Vec<u8> {
         encode::integer(self.groups.iter().map(|(_, size)| size).sum())
     }
-}
-
-/// How many keys of a database are in slots that another group serves, from the values in
-/// [`COPY_KEY`]. That key itself is included. What a client's script has written there counts as 0.
-pub(crate) fn foreign_key_count(reply: &[u8]) -> Option<i64> {
-    if reply.starts_with(b"-WRONGTYPE ") {
-        return Some(1);
-    }
-    let counts = read::elements(reply)?;
-    let counts: Vec<i64> =
-        counts.map(|count| read::text(count).and_then(number).unwrap_or(0)).collect();
-    let itself = i64::from(!counts.is_empty());
-    Some(counts.iter().map(|count| (*count).max(0)).sum::<i64>() + itself)
-}
-
-fn number(text: &[u8]) -> Option<i64> {
-    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 /// The state of a search for a random key.

@@ -15,6 +15,7 @@
 //! - [`scripts`] keeps the scripts of all masters the same.
 //! - [`acks`] waits for replicas, and [`writes`] holds back the replies to writes until then.
 //! - [`one`] sends a command to one named server.
+//! - [`memory`] adds up MEMORY STATS.
 //! - [`merge`] has the commands that only need to combine replies.
 
 mod acks;
@@ -22,6 +23,7 @@ mod cursor;
 mod flush;
 mod history;
 mod keys;
+mod memory;
 mod merge;
 mod one;
 mod scan;
@@ -35,15 +37,14 @@ use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::routing::forward::Master;
 use crate::engine::core::servers::notes::ask_for_notes;
 use crate::engine::core::{Call, Collect, Core, Flags, Flow, Gather, Kind, Lane, NoRoute, Stall};
-use crate::engine::effect::Effect;
-use crate::engine::features::fanout::scripts::{on_script_loaded, on_scripts_exist};
+use crate::engine::features::fanout::scripts::on_scripts_exist;
 use crate::ids::{BackendId, SessionId};
+use crate::resp::read;
 use crate::topology::{Address, GroupIndex, Slot, SlotState, Topology};
-use cursor::Cursor;
 use history::History;
-pub(crate) use keys::foreign_key_count;
 use keys::{Draw, Sizes};
 use merge::Rule;
+use scan::Scanning;
 use slab::Slab;
 use std::sync::Arc;
 pub(crate) use writes::{must_confirm, unconfirmed_error};
@@ -92,14 +93,18 @@ struct Part {
 enum Work {
     /// They are merged.
     Merge(Rule),
-    Scan(Cursor),
+    Scan(Scanning),
     /// The topology that was in force when the servers were asked.
     Keys(Arc<Topology>),
     Size(Sizes),
     Draw(Draw),
     ScriptLoad(Vec<u8>),
+    ScriptFlush,
+    /// The reply waits until the other shards and proxies know of a change of the scripts.
+    Shared(Vec<u8>),
     ScriptExists(Vec<Vec<u8>>),
     Acks,
+    Memory,
 }
 
 impl Collect<&[u8]> for Vec<Part> {
@@ -123,6 +128,11 @@ impl Fan {
 }
 
 impl FanOuts {
+    /// Whether a command such as FLUSHALL has reached only some of the servers.
+    pub(crate) fn are_writing(&self) -> bool {
+        self.fans.iter().any(|(_, fan)| crate::command::may_write(fan.command))
+    }
+
     /// The session of a fan-out, and the bytes of replies that are held for it.
     pub(crate) fn holder(&self, fan: u32) -> (SessionId, usize) {
         let fan = &self.fans[fan as usize];
@@ -192,14 +202,15 @@ impl FanOuts {
                 self.ask_all(core, session, id, work, &[request.bytes])
             }
             FanOut::ScriptFlush => {
-                core.forget_scripts();
-                core.effects.push(Effect::Scripts { loaded: None });
-                self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[request.bytes])
+                self.ask_all(core, session, id, Work::ScriptFlush, &[request.bytes])
             }
             FanOut::Kill => self.ask_controllers(core, call, Rule::Kill),
             FanOut::Running => self.ask_controllers(core, call, Rule::Running),
             FanOut::Alike => {
                 self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[request.bytes])
+            }
+            FanOut::Repeated => {
+                self.ask_all(core, session, id, Work::Merge(Rule::Repeated), &[request.bytes])
             }
             FanOut::Sum => {
                 self.ask_all(core, session, id, Work::Merge(Rule::Sum), &[request.bytes])
@@ -223,6 +234,7 @@ impl FanOuts {
             FanOut::Most => {
                 self.ask_all(core, session, id, Work::Merge(Rule::Most), &[request.bytes])
             }
+            FanOut::Memory => self.memory_stats(core, call),
             FanOut::First => ask_first(core, call),
             FanOut::Single => ask_single(core, call),
             FanOut::Acks => self.wait_for_acks(core, call),
@@ -349,11 +361,15 @@ impl FanOuts {
         let Lane { protocol, database, .. } = fan.lane;
         let reply = match &mut fan.work {
             Work::Merge(rule) => rule.merge(&parts, protocol),
-            Work::Scan(cursor) => {
-                let cursor = *cursor;
-                self.on_scanned(core, cursor, database, &parts[0].reply)
+            Work::Scan(scan) => {
+                let scan = scan.take();
+                match self.on_scanned(core, index, scan, &parts[0].reply) {
+                    Some(reply) => reply,
+                    None => return,
+                }
             }
             Work::Keys(topology) => keys::listed(topology, database, &parts),
+            Work::Memory => memory::merge(&parts, protocol),
             Work::Acks => acks::merge(&parts),
             Work::Size(sizes) => match sizes.take(&parts) {
                 Ok(()) => sizes.total(),
@@ -368,8 +384,16 @@ impl FanOuts {
             }
             Work::ScriptLoad(body) => {
                 let body = std::mem::take(body);
-                on_script_loaded(core, &body, &parts, protocol)
+                let reply = Rule::Alike.merge(&parts, protocol);
+                let news = read::error(&reply).is_none().then(|| core.remember_script(&body, true));
+                return self.share_scripts(core, index, news, reply);
             }
+            Work::ScriptFlush => {
+                let has_run = parts.iter().any(|part| read::error(&part.reply).is_none());
+                let news = has_run.then(|| core.forget_scripts());
+                return self.share_scripts(core, index, news, Rule::Alike.merge(&parts, protocol));
+            }
+            Work::Shared(reply) => std::mem::take(reply),
             Work::ScriptExists(names) => {
                 let names = std::mem::take(names);
                 on_scripts_exist(core, &names, &parts)

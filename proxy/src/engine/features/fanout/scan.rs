@@ -4,15 +4,89 @@
 //! Keys that move during the SCAN may be missed both at their old and at their new server. After
 //! each pass over the groups, [`super::history`] tells whether there were any. Another pass then
 //! visits the groups that have them now.
+//!
+//! A call takes several steps if a group ends before COUNT is used up, or if the client's cursor
+//! would not advance.
 
 use super::cursor::{Cursor, Pass};
-use super::{FanOuts, Work};
+use super::{FanOuts, Work, held_back};
+use crate::command::{FanOut, ids, is_option};
 use crate::engine::core::routing::forward::Master;
 use crate::engine::core::{Call, Core, Flow, is_reserved};
 use crate::engine::features::fanout::{answer_now, check, group_of};
-use crate::resp::{encode, read, write};
+use crate::resp::{Request, encode, read, write};
 use crate::slots::SLOT_COUNT;
 use crate::topology::{GroupIndex, SlotState, Topology};
+use codis_conventions::reserved::RESERVED_KEYS;
+use std::mem;
+
+/// COUNT if a request has none.
+const COUNT_DEFAULT: u64 = 10;
+
+/// How many requests one call may send. It is more than there are groups, and more than the buckets
+/// between two cursors that a client can get.
+const STEPS_MAX: u32 = 4096;
+
+/// A call of SCAN.
+#[derive(Debug)]
+pub(super) struct Scanning {
+    /// Where the present step begins.
+    cursor: Cursor,
+    /// Where the first step began.
+    start: Cursor,
+    steps: u32,
+    /// The client's options, except COUNT.
+    options: Vec<Vec<u8>>,
+    count: u64,
+    /// The keys for the client so far, as bulk strings, and their number.
+    keys: Vec<u8>,
+    found: usize,
+}
+
+impl Scanning {
+    /// The options are used only after a server has accepted them.
+    fn new(cursor: Cursor, request: &Request<'_>) -> Self {
+        let (mut options, mut count) = (Vec::new(), COUNT_DEFAULT);
+        for at in (2..request.len().saturating_sub(1)).step_by(2) {
+            let pair = [request.arg(at), request.arg(at + 1)];
+            match decimal(pair[1]).filter(|_| is_option(pair[0], b"count")) {
+                Some(number) => count = number,
+                None => options.extend(pair.map(<[u8]>::to_vec)),
+            }
+        }
+        Self { cursor, start: cursor, steps: 0, options, count, keys: Vec::new(), found: 0 }
+    }
+
+    /// Moves it out of its fan-out.
+    pub(super) fn take(&mut self) -> Self {
+        Self { options: mem::take(&mut self.options), keys: mem::take(&mut self.keys), ..*self }
+    }
+
+    /// The request of a later step.
+    fn request(&self) -> Vec<u8> {
+        let count = match self.cursor.server {
+            // The server counts its reserved keys too.
+            0 => self.count.saturating_sub(self.found as u64) + RESERVED_KEYS.len() as u64,
+            _ => self.count,
+        };
+        let (cursor, count) = (self.cursor.server.to_string(), count.min(self.count).to_string());
+        let mut words = vec![b"SCAN", cursor.as_bytes(), b"COUNT", count.as_bytes()];
+        words.extend(self.options.iter().map(Vec::as_slice));
+        encode::request(&words)
+    }
+
+    /// The reply to the client.
+    fn page(&self, next: Option<Cursor>, now: u64) -> Vec<u8> {
+        page(next.map_or(0, |next| next.encode(now)), self.found, &self.keys)
+    }
+}
+
+/// Whether a server may take an argument for the cursor 0. They parse it with C's `strtoul`, and
+/// Redis 7.0 also accepts an empty one.
+fn may_be_zero(text: &[u8]) -> bool {
+    let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
+    text.iter().all(|byte| b"0+-".contains(byte) || byte.is_ascii_whitespace())
+}
 
 /// Parses an argument that consists only of digits.
 fn decimal(text: &[u8]) -> Option<u64> {
@@ -31,13 +105,12 @@ pub(super) fn scanned(reply: &[u8]) -> Option<(u64, read::Elements<'_>)> {
 }
 
 /// The reply to SCAN.
-fn page(next: u64, keys: &[&[u8]]) -> Vec<u8> {
-    let bytes: usize = keys.iter().map(|key| key.len()).sum();
-    let mut out = Vec::with_capacity(bytes + 48);
+fn page(next: u64, count: usize, keys: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(keys.len() + 48);
     write::array(&mut out, 2);
     write::bulk(&mut out, next.to_string().as_bytes());
-    write::array(&mut out, keys.len());
-    keys.iter().for_each(|key| out.extend_from_slice(key));
+    write::array(&mut out, count);
+    out.extend_from_slice(keys);
     out
 }
 
@@ -46,9 +119,10 @@ impl FanOuts {
     pub(super) fn scan(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
         let Call { session, id, request } = call;
         let epoch = core.routes.topology.epoch;
+        let is_first = may_be_zero(request.arg(1));
         let cursor = match decimal(request.arg(1)) {
+            _ if is_first => self.next_group(core, Pass::first(epoch), 0),
             None => return core.reject(session, id, "ERR invalid cursor"),
-            Some(0) => self.next_group(core, Pass::first(epoch), 0),
             Some(value) => match Cursor::decode(value, epoch) {
                 None => return core.reject(session, id, "ERR invalid cursor"),
                 // The cursor is from a proxy with a newer topology. The set of visited groups means
@@ -63,18 +137,19 @@ impl FanOuts {
             if core.routes.topology.groups.is_empty() {
                 return core.refuse_nowhere(session, id);
             }
-            return answer_now(core, session, id, &page(0, &[]));
+            return answer_now(core, session, id, &page(0, 0, &[]));
         };
         let lane = core.sessions[session].own_lane();
         let backend = core.lane_to(master.server, lane);
         if let Err(flow) = check(core, session, id, &[backend]) {
             return flow;
         }
-        let fan = self.begin(core, session, id, Work::Scan(cursor));
+        let fan = self.begin(core, session, id, Work::Scan(Scanning::new(cursor, request)));
         let mut bytes = Vec::with_capacity(request.bytes.len() + 20);
         write::array(&mut bytes, request.len());
         write::bulk(&mut bytes, b"SCAN");
-        write::bulk(&mut bytes, cursor.server.to_string().as_bytes());
+        let position = cursor.server.to_string();
+        write::bulk(&mut bytes, if is_first { request.arg(1) } else { position.as_bytes() });
         bytes.extend_from_slice(request.raw(2, request.len() - 2));
         self.put(core, fan, master.number, backend, &bytes);
         Flow::Next
@@ -145,20 +220,62 @@ impl FanOuts {
         (0..SLOT_COUNT).any(missed).then(|| Pass::after(now, Some(pass.epoch)))
     }
 
-    /// Handles the reply of a group's master.
+    /// Handles the reply of a group's master. Returns the reply to the client, unless another step
+    /// follows.
     pub(super) fn on_scanned(
-        &self,
-        core: &Core,
-        cursor: Cursor,
-        database: u16,
+        &mut self,
+        core: &mut Core,
+        fan: u32,
+        mut scan: Scanning,
         reply: &[u8],
-    ) -> Vec<u8> {
-        if read::error(reply).is_some() {
-            return reply.to_vec();
-        }
-        let Some((next, keys)) = scanned(reply) else {
-            return encode::error("ERR a server sent an invalid reply to SCAN");
+    ) -> Option<Vec<u8>> {
+        let (cursor, now) = (scan.cursor, core.routes.topology.epoch);
+        let (server, keys) = match scanned(reply) {
+            Some((server, keys)) if server >> 32 == 0 => (server, keys),
+            // The client gets what was found, and the error with its next call.
+            _ if scan.steps > 0 => return Some(scan.page(Some(cursor), now)),
+            _ if read::error(reply).is_some() => return Some(reply.to_vec()),
+            None => return Some(encode::error("ERR a server sent an invalid reply to SCAN")),
+            Some(_) => {
+                let text = "ERR the cursor of the server does not fit into the proxy's: it has \
+                            more than 32 bits";
+                return Some(encode::error(text));
+            }
         };
+        let (session, lane) = (self.fans[fan as usize].session, self.fans[fan as usize].lane);
+        self.add_keys(core, &mut scan, lane.database, keys);
+        let (next, goes_on) = match server {
+            0 => match self.group_in(core, cursor.pass, cursor.group) {
+                Some((next, _)) => (Some(next), (scan.found as u64) < scan.count),
+                None => (self.next_group(core, cursor.pass, cursor.group).map(|it| it.0), false),
+            },
+            server => {
+                let next = Cursor { server, ..cursor };
+                (Some(next), next.kept(now) == scan.start.kept(now))
+            }
+        };
+        let may_go_on = goes_on
+            && scan.steps < STEPS_MAX
+            && core.is_open(session)
+            && held_back(core, ids::SCAN, FanOut::Scan).is_none();
+        if let Some((next, master)) =
+            next.filter(|_| may_go_on).and_then(|next| self.group_at(core, next))
+            && let backend = core.lane_to(master.server, lane)
+            && core.backends[backend].takes_requests()
+            && !core.is_full(backend)
+        {
+            (scan.cursor, scan.steps) = (next, scan.steps + 1);
+            let request = scan.request();
+            self.fans[fan as usize].work = Work::Scan(scan);
+            self.put(core, fan, master.number, backend, &request);
+            return None;
+        }
+        Some(scan.page(next, now))
+    }
+
+    /// Takes the keys of a step that the client has to see.
+    fn add_keys(&self, core: &Core, scan: &mut Scanning, database: u16, keys: read::Elements<'_>) {
+        let cursor = scan.cursor;
         let (topology, history) = (&core.routes.topology, &self.history);
         let group = group_of(core, cursor.group);
         // An earlier pass has returned the keys of slots that stayed where they were.
@@ -169,20 +286,9 @@ impl FanOuts {
                 slot.is_some_and(|slot| history.was_busy(usize::from(slot), since))
             })
         };
-        let keys: Vec<&[u8]> = keys
-            .filter(|element| is_shown(topology, group, database, element))
-            .filter(is_new)
-            .collect();
-        let next = match next {
-            0 => self.next_group(core, cursor.pass, cursor.group).map(|(next, _)| next),
-            server => Some(Cursor { server, ..cursor }),
-        };
-        match next.map_or(Some(0), Cursor::encode) {
-            Some(next) => page(next, &keys),
-            None => encode::error(
-                "ERR the cursor of the server does not fit into the proxy's: it has more than 2^31 \
-                 keys",
-            ),
+        for key in keys.filter(|key| is_shown(topology, group, database, key)).filter(is_new) {
+            scan.keys.extend_from_slice(key);
+            scan.found += 1;
         }
     }
 }

@@ -7,7 +7,9 @@ use crate::engine::core::{Call, Core, Flow};
 use crate::engine::effect::Effect;
 use crate::engine::features::fanout::check;
 use crate::ids::BackendId;
-use crate::resp::{Protocol, read, write};
+use crate::resp::{read, write};
+use crate::topology::ScriptKeys;
+use codis_state::scripts::News;
 
 impl FanOuts {
     /// Sends a request to all masters, on connections on which no scripts run.
@@ -35,25 +37,35 @@ impl FanOuts {
         }
         Flow::Next
     }
-}
 
-/// Handles the replies of all masters to SCRIPT LOAD.
-pub(super) fn on_script_loaded(
-    core: &mut Core,
-    body: &[u8],
-    parts: &[Part],
-    protocol: Protocol,
-) -> Vec<u8> {
-    let reply = Rule::Alike.merge(parts, protocol);
-    if read::error(&reply).is_none() {
-        core.scripts.remember(body);
-        core.effects.push(Effect::Scripts { loaded: Some(body.into()) });
+    /// Ends SCRIPT LOAD or SCRIPT FLUSH. If scripts are checked, no shard runs one that it does not
+    /// know, so the reply waits until all have the `news`.
+    pub(super) fn share_scripts(
+        &mut self,
+        core: &mut Core,
+        index: u32,
+        news: Option<News>,
+        reply: Vec<u8>,
+    ) {
+        let waits = news.is_some() && core.routes.topology.rules.script_keys != ScriptKeys::Off;
+        let waiter = waits.then_some(index);
+        core.effects.extend(news.map(|news| Effect::Scripts { news, waiter }));
+        match waits {
+            true => self.fans[index as usize].work = Work::Shared(reply),
+            false => self.end_fan(core, index, &reply),
+        }
     }
-    reply
+
+    /// See [`Engine::on_scripts_shared`](crate::engine::Engine::on_scripts_shared).
+    pub(crate) fn on_scripts_shared(&mut self, core: &mut Core, index: u32) {
+        if self.fans.get(index as usize).is_some_and(|fan| matches!(fan.work, Work::Shared(_))) {
+            self.on_fan_answered(core, index);
+        }
+    }
 }
 
-/// Handles the replies of all masters to SCRIPT EXISTS. A script exists if all masters have it,
-/// or if this shard can load it on those that do not.
+/// Handles the replies of all masters to SCRIPT EXISTS. A script exists if it can be called:
+/// all masters have it, or this shard can load it on those that do not.
 pub(super) fn on_scripts_exist(core: &Core, names: &[Vec<u8>], parts: &[Part]) -> Vec<u8> {
     let mut on_all_masters = vec![true; names.len()];
     for part in parts {
@@ -65,7 +77,8 @@ pub(super) fn on_scripts_exist(core: &Core, names: &[Vec<u8>], parts: &[Part]) -
     let mut out = Vec::new();
     write::array(&mut out, names.len());
     for (name, on_all_masters) in names.iter().zip(on_all_masters) {
-        write::integer(&mut out, i64::from(on_all_masters || core.scripts.has(name)));
+        let exists = on_all_masters && !core.is_unknown_script(name) || core.scripts.has(name);
+        write::integer(&mut out, i64::from(exists));
     }
     out
 }

@@ -28,6 +28,7 @@ impl PubSub {
                 }
                 Some(SubscriptionState::Refused(_) | SubscriptionState::Leaving) => {}
             }
+            self.listen_for_marks(core, backend, topic);
             self.tell(core, topic, backend, SubscriptionState::Asked);
         }
     }
@@ -69,6 +70,7 @@ impl PubSub {
         }
         if !self.topics[topic as usize].is_wanted() {
             self.leave_servers(core, topic, |_| true);
+            self.leave_marks(core, topic);
             self.drop_if_over(topic);
         }
     }
@@ -114,7 +116,10 @@ impl PubSub {
         };
         match entry.kind {
             Kind::Topic { topic } => self.on_subscription_reply(core, backend, topic, bytes),
-            Kind::Flush { hold } => self.end_hold(core, hold),
+            Kind::Flush { hold } => {
+                self.end_hold(core, hold);
+                self.end_handovers(core, |_, number| number == hold);
+            }
             _ => core.on_pong(backend, &entry),
         }
     }
@@ -196,6 +201,7 @@ impl PubSub {
             return core.ask(backend, ids::SUBSCRIBE, Kind::Ping, PING);
         }
         self.end_holds_of(core, backend);
+        self.stop_listening(core, backend);
     }
 }
 

@@ -53,6 +53,7 @@ impl PubSub {
         before: u64,
         leaving: BTreeMap<Address, Vec<u16>>,
     ) {
+        self.follow_handovers(core);
         if self.is_idle() {
             return self.forget_held();
         }

@@ -9,7 +9,7 @@
 use super::PubSub;
 use super::feed::PING;
 use super::message::{self, Message};
-use super::topic::is_of_keyspace;
+use super::notification::is_of_keyspace;
 use crate::command::ids;
 use crate::engine::core::{Core, Kind, Role, State};
 use crate::engine::features::pubsub::feed::group_has_left;
@@ -44,6 +44,13 @@ pub(super) struct Holds {
 }
 
 impl Holds {
+    /// A number for a PING that no other has.
+    pub(super) fn new_number(&mut self) -> u32 {
+        let number = self.next;
+        self.next = number.wrapping_add(1);
+        number
+    }
+
     /// Forgets all messages and holds. Replies for old holds may still come, so numbers go on.
     pub(super) fn forget(&mut self) {
         *self = Self { next: self.next, ..Self::default() };
@@ -59,7 +66,7 @@ impl PubSub {
         message: &Message<'_>,
         bytes: &[u8],
     ) -> bool {
-        // Keyspace notifications have no order between servers.
+        // These channels have no slot, and their messages come from every master.
         if is_of_keyspace(message.channel) {
             return false;
         }
@@ -135,8 +142,7 @@ impl PubSub {
                 self.end_hold(core, before);
             }
         }
-        let number = self.holds.next;
-        self.holds.next = number.wrapping_add(1);
+        let number = self.holds.new_number();
         self.holds.by_slot.extend(slots.iter().map(|slot| (*slot, number)));
         self.holds.holds.insert(number, Hold { backend, slots });
         core.ask(backend, ids::SUBSCRIBE, Kind::Flush { hold: number }, PING);

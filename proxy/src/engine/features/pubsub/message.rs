@@ -1,6 +1,7 @@
 //! Delivers a message from a server's connection to every subscribed session.
 
-use super::topic::{SubscriptionState, is_of_keyspace};
+use super::notification::Subject;
+use super::topic::SubscriptionState;
 use super::{Form, PubSub};
 use crate::clients::CutReason;
 use crate::engine::core::{Core, is_reserved};
@@ -8,7 +9,9 @@ use crate::engine::features::pubsub::feed::group_has_left;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Protocol;
 use crate::resp::reply::take_bulk;
+use codis_conventions::reserved::HANDOVER_CHANNEL;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// From this size on, the sessions that get a message share one buffer. A smaller message is copied
 /// into each session's output.
@@ -39,17 +42,15 @@ pub(super) fn read(bytes: &[u8]) -> Option<Message<'_>> {
     Some(Message { form, name, channel, payload })
 }
 
-impl Message<'_> {
+impl<'a> Message<'a> {
+    /// The key that it is about, if it is a keyspace notification.
+    pub(super) fn subject(&self) -> Option<Subject<'a>> {
+        Subject::of(self.channel, self.payload).filter(|_| self.form != Form::Shard)
+    }
+
     /// Whether it is a notification about a reserved key, which clients do not see.
     fn is_of_reserved_key(&self) -> bool {
-        if !is_of_keyspace(self.channel) {
-            return false;
-        }
-        let key = match self.channel.starts_with(b"__keyevent@") {
-            true => Some(self.payload),
-            false => memchr::memchr(b':', self.channel).map(|colon| &self.channel[colon + 1..]),
-        };
-        key.is_some_and(is_reserved)
+        self.subject().is_some_and(|subject| is_reserved(subject.key))
     }
 }
 
@@ -90,8 +91,18 @@ impl PubSub {
         if is_repeated || message.is_of_reserved_key() {
             return;
         }
+        if message.channel == HANDOVER_CHANNEL.as_bytes() {
+            // A client's pattern may match it too.
+            if message.form == Form::Channel {
+                self.on_mark(core, backend, message.payload);
+            }
+            return;
+        }
         self.counters.received += 1;
-        if !self.hold_back(core, backend, message, bytes) {
+        if message.subject().is_some() {
+            let master = Arc::clone(&core.backends[backend].address);
+            self.on_notification(core, (Some(backend), &master), message, bytes);
+        } else if !self.hold_back(core, backend, message, bytes) {
             self.spread(core, message.form, message.name, bytes);
         }
     }

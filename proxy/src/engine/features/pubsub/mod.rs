@@ -13,6 +13,7 @@
 //! - [`feed`] sends subscriptions to the servers and handles their replies.
 //! - [`refused`] retries subscriptions that a server has refused.
 //! - [`message`] delivers messages, and [`hold`] keeps them in order while a slot moves.
+//! - [`notification`] reads keyspace notifications, and [`owner`] drops those about copies of keys.
 //! - [`counts`] counts subscribers.
 //! - [`follow`] applies a new topology.
 //!
@@ -24,6 +25,8 @@ mod feed;
 mod follow;
 mod hold;
 mod message;
+mod notification;
+mod owner;
 mod publish;
 mod refused;
 mod servers;
@@ -34,13 +37,14 @@ use crate::ids::{BackendId, SessionId};
 use crate::stats::PubsubStats;
 use ahash::AHashMap;
 use hold::Holds;
+use owner::Handovers;
 pub(crate) use publish::publish;
 use refused::Retries;
 use slab::Slab;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 pub(crate) use subscribe::refuse_while_subscribed;
-pub(crate) use subscribe::{pong, subscribes};
+pub(crate) use subscribe::{not_while_subscribed, pong, subscribes};
 use subscriptions::Subscriptions;
 use topic::Topic;
 
@@ -83,6 +87,7 @@ pub(crate) struct PubSub {
     names: [AHashMap<Rc<[u8]>, u32>; 3],
     sessions: BTreeMap<SessionId, Subscriptions>,
     holds: Holds,
+    handovers: Handovers,
     retries: Retries,
     /// The subscriber connections that have been ready at least once.
     known: BTreeSet<BackendId>,

@@ -1,5 +1,7 @@
 //! PUBLISH and SPUBLISH: sent to the master of the channel's slot.
 
+use super::notification::Subject;
+use crate::command::ids;
 use crate::engine::core::servers::table::Route;
 use crate::engine::core::{Call, Core, Flow, NoRoute};
 use crate::slots;
@@ -10,7 +12,11 @@ use crate::slots;
 /// slot.
 pub(crate) fn publish(core: &mut Core, call: Call<'_>) -> Flow {
     let Call { session, id, request } = call;
-    let slot = slots::slot(request.arg(1));
+    // A message in the form of a keyspace notification is delivered only from its key's master.
+    let slot = match Subject::of(request.arg(1), request.arg(2)).filter(|_| id == ids::PUBLISH) {
+        Some(Subject { database, key }) => core.routes.slot(database, key),
+        None => slots::slot(request.arg(1)),
+    };
     let lane = core.sessions[session].lane();
     let reason = match core.routes.slots[usize::from(slot)] {
         Route::Server { master, .. } => {

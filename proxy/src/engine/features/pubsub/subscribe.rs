@@ -319,10 +319,13 @@ pub(crate) fn refuse_while_subscribed(
     if ALLOWED.contains(&id) {
         return None;
     }
-    let text = format!(
-        "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
-         are allowed in this context",
-        id.command().name
-    );
-    Some(core.reject(session, id, &text))
+    Some(core.reject(session, id, &not_while_subscribed(id.command().name)))
+}
+
+/// The error for such a command.
+pub(crate) fn not_while_subscribed(name: &str) -> String {
+    format!(
+        "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
+         are allowed in this context"
+    )
 }

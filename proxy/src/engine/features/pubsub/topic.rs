@@ -1,13 +1,11 @@
 //! A channel or a pattern: its subscribers, and its state at the servers.
 
 use super::Form;
+use super::notification::is_of_keyspace;
 use crate::ids::{BackendId, SessionId};
 use crate::slots;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-
-/// The prefixes of the channels for keyspace notifications.
-const KEYSPACE_START: [&[u8]; 2] = [b"__keyspace@", b"__keyevent@"];
 
 /// The last request to a server about a topic, and the server's reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,9 +100,4 @@ impl Topic {
         let place = self.places.iter().find(|place| place.backend == backend)?;
         Some(&place.word)
     }
-}
-
-/// Whether a channel carries keyspace notifications.
-pub(super) fn is_of_keyspace(channel: &[u8]) -> bool {
-    KEYSPACE_START.iter().any(|start| channel.starts_with(start))
 }

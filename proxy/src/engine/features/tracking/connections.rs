@@ -2,6 +2,7 @@
 //! ([`crate::engine::core::servers::tracked`]), and handles what happens on them.
 
 use super::invalidation::without_reserved;
+use super::options::Options;
 use super::{Trackers, Tracking};
 use crate::command::ids;
 use crate::engine::core::{Backend, Core, Kind, Role, Server, State};
@@ -26,14 +27,46 @@ impl Trackers {
         }
     }
 
-    /// Whether the session waits for connections that are on their first attempt.
+    /// Sends the session's changed options to the servers.
+    pub(super) fn send_options(&self, core: &mut Core, session: SessionId, added: &Options) {
+        let (Some(tracking), Some(tracked)) = (self.tracking(session), core.tracked(session))
+        else {
+            return;
+        };
+        for backend in tracked.connections.clone() {
+            let Some(target) = core.backends.get(backend) else { continue };
+            let is_connected = matches!(target.state, State::Ready | State::Handshake(_));
+            // Without a receiver it is not connected, and gets its options when there is one.
+            let receiver = added.redirect.and_then(|it| self.receiver_id(core, it, backend));
+            core.backends[backend].handshake.tracking = tracking.options.request(receiver);
+            if is_connected {
+                core.ask(backend, ids::CLIENT_TRACKING, Kind::Swallow, &added.request(receiver));
+            }
+        }
+    }
+
+    /// Handles a server's reply to changed options.
+    #[cold]
+    pub(crate) fn on_options_changed(&self, core: &mut Core, backend: BackendId) {
+        let session = core.backends.get(backend).and_then(|backend| backend.lease.lessee);
+        if let Some(session) = session
+            && self.tracking(session).is_some_and(|tracking| tracking.opening)
+        {
+            core.make_resumable(session);
+        }
+    }
+
+    /// Whether the session waits for connections that are on their first attempt, or for servers
+    /// that do not have its changed options yet.
     pub(crate) fn is_opening(&self, core: &Core, session: SessionId) -> bool {
         let is_opening = self.tracking(session).is_some_and(|tracking| tracking.opening);
         let Some(tracked) = core.tracked(session).filter(|_| is_opening) else { return false };
         tracked.connections.iter().any(|backend| {
             core.backends.get(*backend).is_some_and(|backend| {
                 let connects = matches!(backend.state, State::Connecting | State::Handshake(_));
+                let mut sent = backend.in_flight.iter();
                 connects && backend.attempts == 0
+                    || sent.any(|entry| entry.command == ids::CLIENT_TRACKING)
             })
         })
     }
@@ -77,11 +110,13 @@ impl Trackers {
     #[cold]
     pub(crate) fn on_tracker_ready(&mut self, core: &mut Core, backend: BackendId) {
         let Some(session) = core.backends[backend].lease.lessee else { return };
-        match self.tracking(session) {
-            Some(tracking) if tracking.opening => core.make_resumable(session),
-            // Changes may have been missed before.
-            Some(tracking) if tracking.is_bcast() => self.invalidate_all(core, session),
-            _ => {}
+        let Some(tracking) = self.tracking(session) else { return };
+        if tracking.opening {
+            core.make_resumable(session);
+        }
+        // Changes may have been missed before.
+        if tracking.is_bcast() && (!tracking.opening || tracking.is_changed) {
+            self.invalidate_all(core, session);
         }
     }
 
@@ -121,19 +156,6 @@ pub(super) fn may_open_connections(core: &Core, session: SessionId) -> Result<()
     let masters = core.routes.servers.iter().filter(|server| !server.replica).count();
     let source = core.sessions[session].source();
     core.leases.admit(source, masters, core.settings.config.backend_dedicated_max)
-}
-
-/// Sends the session's changed options to the servers.
-pub(super) fn send_options(core: &mut Core, session: SessionId, request: &[u8]) {
-    let Some(tracked) = core.tracked(session) else { return };
-    let (greeting, connections) = (tracked.greeting.clone(), tracked.connections.clone());
-    for backend in connections {
-        let Some(target) = core.backends.get_mut(backend) else { continue };
-        target.handshake.tracking.clone_from(&greeting);
-        if matches!(target.state, State::Ready | State::Handshake(_)) {
-            core.ask(backend, ids::CLIENT_TRACKING, Kind::Swallow, request);
-        }
-    }
 }
 
 /// Connections that track for no session.

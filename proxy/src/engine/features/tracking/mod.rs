@@ -19,7 +19,7 @@ mod redirect;
 use crate::command::{CommandId, Local};
 use crate::engine::core::servers::tracked::Tracked;
 use crate::engine::core::{Call, Core, Flags, Flow, Stall};
-use crate::engine::features::tracking::connections::{may_open_connections, send_options};
+use crate::engine::features::tracking::connections::may_open_connections;
 use crate::ids::SessionId;
 use crate::resp::{Protocol, Request, encode, write};
 use crate::slots::SlotSet;
@@ -38,6 +38,8 @@ pub(crate) struct Tracking {
     options: Options,
     /// CLIENT TRACKING has not been answered. With BCAST it is answered when every server tracks.
     opening: bool,
+    /// It changed the options of a session that keeps its connections.
+    is_changed: bool,
     /// The client that invalidations are redirected to is gone.
     broken: bool,
 }
@@ -145,7 +147,7 @@ impl Trackers {
         session: SessionId,
         asked: Asked,
     ) -> Result<(), String> {
-        let Asked { options, request } = asked;
+        let Asked { options, added } = asked;
         let before = self.tracking(session).map(Tracking::redirect);
         if before.is_none() {
             may_open_connections(core, session)?;
@@ -159,10 +161,12 @@ impl Trackers {
         tracked.greeting = options.request(None);
         (tracked.is_redirected, tracked.is_optin) = (is_redirected, options.optin);
         target.choose_row();
-        self.sessions.insert(session, Tracking { opening: options.bcast, options, broken: false });
+        let is_changed = before == Some(options.redirect);
+        let tracking = Tracking { opening: options.bcast, is_changed, options, broken: false };
+        self.sessions.insert(session, tracking);
         match before {
             None => {}
-            Some(None) if !is_redirected => send_options(core, session, &request),
+            Some(_) if is_changed => self.send_options(core, session, &added),
             Some(_) => self.renew_trackers(core, session),
         }
         self.open_for_bcast(core, session);

@@ -25,8 +25,8 @@ pub(super) struct Options {
 pub(super) struct Asked {
     /// All options that are now in force.
     pub(super) options: Options,
-    /// The request for a server that already has the previous options.
-    pub(super) request: Vec<u8>,
+    /// The options for a server that already has the previous ones.
+    pub(super) added: Options,
 }
 
 impl Options {
@@ -41,8 +41,8 @@ impl Options {
         let asked = Self::parse(request)?;
         match &request.arg(2).to_ascii_lowercase()[..] {
             b"on" => {
-                let request = asked.request(None);
-                asked.joined(present).map(|options| Some(Asked { options, request }))
+                let added = asked.clone();
+                asked.joined(present).map(|options| Some(Asked { options, added }))
             }
             b"off" => Ok(None),
             _ => Err(SYNTAX.into()),
@@ -219,7 +219,7 @@ mod tests {
         let both = read("client tracking on bcast prefix b", Some(&first)).expect("fine");
         let both = both.expect("ON");
         assert_eq!(both.options.prefixes, [b"a".to_vec(), b"b".to_vec()]);
-        let told = String::from_utf8(both.request).expect("text");
+        let told = String::from_utf8(both.added.request(None)).expect("text");
         assert!(told.ends_with("$6\r\nPREFIX\r\n$1\r\nb\r\n"), "the new one alone: {told}");
         assert!(read("client tracking on bcast prefix ab", Some(&first)).is_err());
         assert!(read("client tracking on bcast prefix x prefix xy", None).is_err());

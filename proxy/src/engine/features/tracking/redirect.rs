@@ -136,6 +136,17 @@ impl Trackers {
         backend
     }
 
+    /// The client id at its server of the receiver that a tracking connection redirects to, if the
+    /// receiver is ready.
+    pub(super) fn receiver_id(&self, core: &Core, client: u64, tracker: BackendId) -> Option<i64> {
+        let address = &core.backends[tracker].address;
+        let own = self.receivers.iter().filter(|known| known.client == client);
+        let mut own = own.filter_map(|known| core.backends.get(known.backend));
+        let found =
+            own.find(|it| !it.retired && it.state == State::Ready && it.address == *address);
+        found.map(|receiver| receiver.client_id)
+    }
+
     /// Makes a tracking connection, unless it has to wait for a receiver.
     pub(crate) fn connect_tracker(&mut self, core: &mut Core, backend: BackendId) {
         let target = &core.backends[backend];

@@ -1,13 +1,12 @@
 //! EXEC: the queue is sent as one piece, and the replies come back as one.
 
-use super::{Item, Queued, Replay, Step, Transaction, Transactions};
+use super::scripts::{QueuedScripts, must_wait_for_script};
+use super::{Queued, Replay, Step, Transaction, Transactions};
 use crate::command::{CommandId, ids};
 use crate::config;
 use crate::engine::core::servers::health::command_of_exec;
 use crate::engine::core::servers::requests::{EXEC, MULTI};
-use crate::engine::core::{
-    Body, Core, Destination, Flags, Flow, Kind, Location, Stall, runs_script,
-};
+use crate::engine::core::{Body, Core, Destination, Flags, Flow, Kind, Location, Stall};
 use crate::engine::features::transaction::division::{refuse_queue, restricts_scripts};
 use crate::engine::features::transaction::queue::{refusal_of_queue, refuse_queued_sort};
 use crate::engine::features::transaction::{deny, slots_of};
@@ -116,6 +115,10 @@ impl Transactions {
             }
             None => None,
         };
+        if transaction.runs_script() && must_wait_for_script(core, &transaction) {
+            core.wait_for_script(session, id);
+            return self.offer_exec_again(core, session, transaction);
+        }
         if slots.is_empty() {
             if transaction.has_keyless {
                 return core.refuse_nowhere(session, id);
@@ -219,7 +222,7 @@ impl Transactions {
         transaction: Transaction,
     ) {
         let database = core.sessions[session].database;
-        load_queued_scripts(core, backend, &transaction);
+        let mut scripts = QueuedScripts::prepare(core, backend, &transaction, |_| true);
         core.push_caching(session, backend);
         core.ask(backend, ids::MULTI, Kind::Swallow, MULTI);
         let mut start = 0;
@@ -227,7 +230,8 @@ impl Transactions {
         for queued in &transaction.queue {
             match *queued {
                 Queued::Server { command, end } => {
-                    let bytes = &transaction.bytes[start..end];
+                    let replaced = scripts.replaced(command);
+                    let bytes = replaced.as_deref().unwrap_or(&transaction.bytes[start..end]);
                     core.ask(backend, command, Kind::Swallow, bytes);
                     core.command_stats(command).calls += 1;
                     start = end;
@@ -466,16 +470,6 @@ pub(super) fn exec_nothing(core: &mut Core, session: SessionId, id: CommandId) -
     write::null_array(&mut reply, core.sessions[session].protocol);
     core.reply(session, &reply);
     Flow::Next
-}
-
-/// Loads the queued scripts on the server, before MULTI.
-pub(super) fn load_queued_scripts(core: &mut Core, backend: BackendId, transaction: &Transaction) {
-    transaction.each(|item| match item {
-        Item::Request(command, request, _) if runs_script(command) => {
-            core.before_script(backend, command, request);
-        }
-        _ => {}
-    });
 }
 
 #[cfg(test)]

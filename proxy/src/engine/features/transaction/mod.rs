@@ -25,6 +25,7 @@ mod division;
 mod exec;
 mod parts;
 mod queue;
+mod scripts;
 mod watch;
 use crate::command::{self, CommandId, Local, Route, ids};
 use crate::engine::core::connections::session::Elements;

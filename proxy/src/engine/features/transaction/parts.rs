@@ -27,7 +27,8 @@ use crate::engine::core::servers::health::command_of_exec;
 use crate::engine::core::servers::requests::{EXEC, MULTI};
 use crate::engine::core::{Body, Core, Flow, InFlight, Kind, Location, Replies, Stall};
 use crate::engine::features::transaction::division::{divide, refuse_queue, server_at, shares};
-use crate::engine::features::transaction::exec::{exec_nothing, load_queued_scripts};
+use crate::engine::features::transaction::exec::exec_nothing;
+use crate::engine::features::transaction::scripts::QueuedScripts;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{encode, read};
 use crate::slots::SlotSet;
@@ -157,9 +158,10 @@ impl Transactions {
             Ok(parts) => parts,
             Err(text) => return core.fail(session, id, &text),
         };
-        for (part, share) in parts.iter().zip(&shares) {
-            load_queued_scripts(core, part.lease, &transaction);
-            queue_share(core, session, part.lease, share);
+        for (place, (part, share)) in parts.iter().zip(&shares).enumerate() {
+            let is_own = |request| matches!(runners[request], Runner::One(part) if part == place);
+            let scripts = QueuedScripts::prepare(core, part.lease, &transaction, is_own);
+            queue_share(core, session, part.lease, share, scripts);
         }
         if core.notes_cross_slots() {
             self.note_queue(core, session, &transaction);
@@ -430,7 +432,13 @@ fn connect_parts(
 }
 
 /// Sends a part to its server, which queues it.
-fn queue_share(core: &mut Core, session: SessionId, lease: BackendId, share: &Share) {
+fn queue_share(
+    core: &mut Core,
+    session: SessionId,
+    lease: BackendId,
+    share: &Share,
+    mut scripts: QueuedScripts,
+) {
     let database = core.sessions[session].database;
     core.select_on(lease, database);
     core.push_caching(session, lease);
@@ -438,12 +446,9 @@ fn queue_share(core: &mut Core, session: SessionId, lease: BackendId, share: &Sh
     core.ask(lease, ids::MULTI, kind(share.requests.is_empty()), MULTI);
     let mut start = 0;
     for (place, (command, end)) in share.requests.iter().enumerate() {
-        core.ask(
-            lease,
-            *command,
-            kind(place + 1 == share.requests.len()),
-            &share.bytes[start..*end],
-        );
+        let replaced = scripts.replaced(*command);
+        let bytes = replaced.as_deref().unwrap_or(&share.bytes[start..*end]);
+        core.ask(lease, *command, kind(place + 1 == share.requests.len()), bytes);
         start = *end;
     }
     let target = &mut core.backends[lease];

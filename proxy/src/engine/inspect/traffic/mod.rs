@@ -1,4 +1,4 @@
-//! Samples of a shard's traffic: hot keys, big keys and busy clients.
+//! Samples of a shard's traffic: hot keys, big keys, busy clients and the load of each slot.
 //!
 //! Every few milliseconds, one reply is inspected together with its request. `Traffic::notice_us`
 //! is 0 until then, so that the reply takes the path of slow requests. All replies are compared
@@ -10,6 +10,7 @@
 
 mod clients;
 mod keys;
+mod slots;
 mod writers;
 
 use crate::command::{self, CommandId, ids};
@@ -24,6 +25,7 @@ use ahash::AHashMap;
 use clients::BusyClients;
 use codis_proto::link::v1::{BigKey, BusyClient, HotKey};
 use keys::HotKeys;
+use slots::SlotLoads;
 use std::cmp::Reverse;
 use writers::Writer;
 
@@ -102,6 +104,7 @@ pub(crate) struct Traffic {
     /// How many requests without a key have had the turn.
     keyless: u32,
     keys: HotKeys,
+    slots: SlotLoads,
     /// Keys that the cache has given up, and until when it does not take them again.
     rejected: AHashMap<Key, u64>,
     clients: BusyClients,
@@ -179,6 +182,7 @@ impl Traffic {
         self.calls_per_s = new_calls * 1_000_000 / elapsed_us;
         (self.round_us, self.calls) = (core.now_us, calls);
         self.keys.age(core.now_us, new_calls, elapsed_us);
+        self.slots.age(new_calls, elapsed_us);
         self.clients.rank(&core.sessions, core.now_us);
         let now_us = core.now_us;
         self.big.retain(|big| now_us - big.at_us < BIG_US_MAX);
@@ -228,6 +232,7 @@ impl Traffic {
             let server = &core.backends[backend].address;
             let is_write = command::may_write(entry.command);
             self.keys.count(&key, server, is_write);
+            self.slots.count(core.routes.slot(key.database, &key.name));
             if is_write && let Some(writer) = writer(core, backend, entry) {
                 self.keys.count_writer(&key, writer);
             }
@@ -274,6 +279,11 @@ impl Traffic {
     /// The connection was lost before the reply to MEMORY USAGE.
     pub(crate) fn on_weight_lost(&mut self) {
         self.weighing = None;
+    }
+
+    /// See [`crate::stats::ShardStats::slot_loads`].
+    pub(crate) fn slot_loads(&self, core: &Core) -> Vec<u64> {
+        self.slots.rates(core.now_us.saturating_sub(self.round_us))
     }
 
     /// No samples.

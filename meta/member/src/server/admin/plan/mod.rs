@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use codis_proto::admin::v1::AssignSlotsRequest;
 pub(super) use codis_proto::admin::v1::PlannedMove as Move;
+use codis_proto::meta::v1 as pb;
 
 /// A slot that is assigned to a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,6 +137,65 @@ pub(super) fn drain(groups: &BTreeSet<u32>, slots: &[Slot], leaving: u32) -> Vec
         moves.push(Move { slot: slot.number, from: leaving, to: *to });
     }
     moves
+}
+
+/// Gives the slots of all other groups, and offline ones, to `groups`, as evenly as possible. Each
+/// group gets one contiguous range if the slots are contiguous. They then count as moving there.
+pub(super) fn rehome(groups: &BTreeSet<u32>, slots: &mut [Slot]) -> Vec<Move> {
+    let is_homeless = |slot: &Slot| !groups.contains(&slot.group) && !slot.moves;
+    let counted = |slot: &Slot| Slot {
+        weight: 1,
+        group: if is_homeless(slot) { 0 } else { slot.group },
+        ..*slot
+    };
+    let mut shares = BTreeMap::<u32, usize>::new();
+    for one in drain(groups, &slots.iter().map(counted).collect::<Vec<_>>(), 0) {
+        *shares.entry(one.to).or_default() += 1;
+    }
+    let targets = shares.into_iter().flat_map(|(group, share)| std::iter::repeat_n(group, share));
+    let mut moves = Vec::new();
+    for (slot, to) in slots.iter_mut().filter(|slot| is_homeless(slot)).zip(targets) {
+        moves.push(Move { slot: slot.number, from: slot.group, to });
+        (slot.group, slot.moves) = (to, true);
+    }
+    moves
+}
+
+/// The offline slots that a goal assigns, and the slots that it then moves.
+pub(in crate::server) fn reshape(data: &pb::State, goal: &pb::Goal) -> (Vec<Move>, Vec<Move>) {
+    let stays = |group: &&pb::Group| !group.servers.is_empty() && !goal.drained.contains(&group.id);
+    let groups: BTreeSet<u32> = data.groups.values().filter(stays).map(|group| group.id).collect();
+    let one = |(number, slot): (u32, &pb::Slot)| {
+        let group = slot.action.as_ref().map_or(slot.group, |action| action.target);
+        Slot { number, group, weight: 1, moves: false }
+    };
+    let mut slots: Vec<Slot> = (0..).zip(&data.slots).map(one).collect();
+    slots.retain(|slot| slot.group != 0 || goal.assigns);
+    let has_keys = |group: &&pb::Group| group.servers.iter().any(|it| it.address == goal.keeper);
+    let mut offline = Vec::new();
+    if let Some(keeper) = data.groups.values().find(has_keys) {
+        for slot in slots.iter_mut().filter(|slot| slot.group == 0) {
+            offline.push(Move { slot: slot.number, from: 0, to: keeper.id });
+            slot.group = keeper.id;
+        }
+    }
+    let (assigned, mut moves): (Vec<Move>, Vec<Move>) =
+        rehome(&groups, &mut slots).into_iter().partition(|one| one.from == 0);
+    offline.extend(assigned);
+    if goal.balances {
+        moves.extend(even_slots(&groups, &slots));
+    }
+    (offline, moves)
+}
+
+/// The calls that assign offline slots, one for each range.
+pub(in crate::server) fn assignments(offline: &[Move]) -> Vec<AssignSlotsRequest> {
+    let ranges = offline.chunk_by(|one, next| (one.slot + 1, one.to) == (next.slot, next.to));
+    let call = |range: &[Move]| {
+        let (first, last) = (range.first()?, range.last()?);
+        Some(AssignSlotsRequest { call: None, beg: first.slot, end: last.slot, gid: first.to })
+    };
+    ranges.filter_map(call).collect()
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! The rules that find the problems of `status` in the state and in the facts of servers.
 //! `meta/problems` has their severities and texts.
 
+mod outage;
+
 use std::collections::HashSet;
 
 use codis_problems::{Code, Effect, Problem, Severity, problem, role};
@@ -42,9 +44,15 @@ pub(super) fn of(
     let diagnosed = servers().filter_map(|(_, server)| server.problem.as_ref());
     let remarks =
         servers().filter_map(|(gid, it)| Some(remarks(&it.addr, gid, it.facts.as_ref()?)));
-    found.extend(shortened(diagnosed.clone().cloned().chain(remarks.flatten()).collect()));
-    groups(status).for_each(|one| group(one, &mut found));
+    let (mut of_servers, mut of_groups) =
+        (diagnosed.clone().cloned().chain(remarks.flatten()).collect(), Vec::new());
+    groups(status).for_each(|one| group(one, &mut of_groups));
 
+    // This finding is from the time when the master still answered the leader.
+    let silent = diagnosed.clone().filter(|one| Code::ServerSilent.is_of(one));
+    let silent: HashSet<&str> = silent.map(server_of).collect();
+    troubles
+        .retain(|it| !(Code::MasterCutOffFromProxies.is_of(it) && silent.contains(server_of(it))));
     let diagnosed: HashSet<&str> = diagnosed.map(server_of).collect();
     troubles.retain(|one| {
         !(diagnosed.contains(server_of(one)) && REDUNDANT.iter().any(|code| code.is_of(one)))
@@ -52,7 +60,11 @@ pub(super) fn of(
     let masters = groups(status).filter(|it| it.slots > 0).filter_map(|it| it.servers.first());
     let masters: HashSet<&str> = masters.map(|master| master.addr.as_str()).collect();
     troubles.iter_mut().for_each(|one| weigh(one, masters.contains(server_of(one))));
-    found.extend(shortened(troubles));
+    found.extend(failing_proxies(status, &mut troubles));
+    let outages = outage::sum_up(status, [&mut of_servers, &mut of_groups, &mut troubles]);
+    found.extend(
+        [shortened(outages), shortened(of_servers), of_groups, shortened(troubles)].concat(),
+    );
 
     slots(status, &mut found);
     found.extend(migrating(status));
@@ -124,6 +136,9 @@ pub(super) fn diagnose(group: &mut api::Group) {
 /// The problem of a server that should follow `wanted`, or be the master.
 fn server(group: u32, it: &api::Server, wanted: Option<&api::Server>) -> Option<Problem> {
     let (role, server) = (role(wanted.is_none()), &it.addr);
+    if it.replaced && wanted.is_some() && it.facts.as_ref().is_some_and(|it| !it.error.is_empty()) {
+        return Some(problem!(ReplicaReplaced { server, group }));
+    }
     // It may have answered, and be unable to follow.
     if let (Some(deposed), Some(wanted)) = (&it.deposed, wanted)
         && it.sync_failure.is_empty()
@@ -255,6 +270,21 @@ fn member(it: &api::Member) -> Option<Problem> {
     } else {
         (it.role == "learner").then(|| problem!(MemberLearning { member: it.id }))
     }
+}
+
+/// The proxies that reach no master. They explain why masters seem cut off from as many proxies.
+fn failing_proxies(status: &api::Status, troubles: &mut Vec<Problem>) -> Option<Problem> {
+    let proxies = status.proxies.iter().flat_map(|all| &all.proxies);
+    let failing = proxies.filter(|proxy| proxy.stats.as_ref().is_some_and(|stats| stats.failing));
+    let failing: Vec<String> =
+        failing.filter_map(|it| Some(it.model.as_ref()?.proxy_addr.clone())).collect();
+    let is_explained = |it: &mut Problem| {
+        let count = it.arguments.get("count").and_then(|count| count.parse::<usize>().ok());
+        Code::MasterCutOffFromProxies.is_of(it) && count.is_some_and(|count| count <= failing.len())
+    };
+    let causes = troubles.extract_if(.., is_explained).collect();
+    (!failing.is_empty())
+        .then(|| Problem { causes, ..problem!(ProxiesFail { proxies: some_of(&failing) }) })
 }
 
 fn proxies(status: &api::Status, found: &mut Vec<Problem>) {

@@ -1,4 +1,5 @@
 //! The web page: one file with its styles and scripts, so that a browser needs no further request.
+//! The Chinese texts are a second file, which only a page in Chinese loads.
 //!
 //! The scripts are modules. They are joined into one by leaving out `import` and `export`, so each
 //! name at the top of a script exists only once among all of them.
@@ -19,6 +20,8 @@ use sha2::{Digest, Sha256};
 /// The page without its styles and scripts.
 const FRAME: &str = include_str!("assets/index.html");
 const STYLES: &str = include_str!("assets/app.css");
+/// `texts` by their English text, and `refusals` by the rules of docs/reference/refusals.md.
+const CHINESE: &str = include_str!("assets/chinese.json");
 const ICON: &str = include_str!("assets/icon.svg");
 
 macro_rules! scripts {
@@ -29,9 +32,10 @@ macro_rules! scripts {
 
 /// The name and content of each script, in the order in which they run.
 const SCRIPTS: &[(&str, &str)] = &scripts! {
-    "live.js" "api.js" "dom.js" "chinese.js" "words.js" "format.js" "dialogs.js"
-    "charts.js" "slots.js" "groups.js" "overview.js" "proxies.js" "members.js" "settings.js"
-    "history.js" "main.js"
+    "live.js" "api.js" "dom.js" "words.js" "format.js" "dialogs.js" "tables.js" "polled.js"
+    "charts.js" "lookup.js" "slots.js" "groups.js" "spares.js" "shape.js" "problems.js"
+    "overview.js" "placement.js" "proxies.js" "members.js" "backups.js" "settings.js" "history.js"
+    "main.js"
 };
 
 /// A file, ready to be sent.
@@ -60,19 +64,20 @@ impl Asset {
 }
 
 static PAGE: LazyLock<Asset> = LazyLock::new(|| {
-    let scripts = codes() + &joined(SCRIPTS);
+    let scripts = joined(SCRIPTS);
     let text = FRAME.replace("/* app.css */", STYLES).replace("/* scripts */", &scripts);
     Asset::new("text/html; charset=utf-8", text.into())
 });
 
 static IMAGE: LazyLock<Asset> = LazyLock::new(|| Asset::new("image/svg+xml", ICON.into()));
 
-/// The Chinese text of every code, for `words.js`. Members send the English ones.
-fn codes() -> String {
+/// The Chinese texts of the page and of every code, for `words.js`. Members send the English ones.
+static TRANSLATIONS: LazyLock<Asset> = LazyLock::new(|| {
     let problems = catalogue::ENTRIES.iter().map(|entry| (entry.code, entry.chinese));
     let phrases = phrases::ENTRIES.iter().map(|entry| (entry.code, entry.chinese));
-    format!("const CODES = {};\n", problems.chain(phrases).collect::<serde_json::Value>())
-}
+    let codes: serde_json::Value = problems.chain(phrases).collect();
+    Asset::new("application/json", format!(r#"{{"codes":{codes},"page":{CHINESE}}}"#).into())
+});
 
 /// The scripts as one.
 fn joined(scripts: &[(&str, &str)]) -> String {
@@ -117,6 +122,11 @@ fn policy(asset: &Asset, images: &[String]) -> HeaderValue {
 /// `GET /assets/icon.svg`
 pub(super) async fn icon(headers: HeaderMap) -> Response {
     answer(&IMAGE, &headers, &[])
+}
+
+/// `GET /assets/chinese.json`
+pub(super) async fn chinese(headers: HeaderMap) -> Response {
+    answer(&TRANSLATIONS, &headers, &[])
 }
 
 /// Browsers revalidate a file on each load, and do not load it again while it is unchanged.
@@ -203,9 +213,9 @@ mod tests {
 
     #[test]
     fn the_page_has_a_button_for_every_remedy() {
-        let overview = include_str!("assets/overview.js");
+        let problems = include_str!("assets/problems.js");
         for (_, _, remedy) in catalogue::ENTRIES.iter().map(|entry| entry.class) {
-            let has_button = overview.contains(&format!("\n  {}: ", remedy.as_str_name()));
+            let has_button = problems.contains(&format!("\n  {}: ", remedy.as_str_name()));
             assert_eq!(has_button, remedy != codis_problems::Remedy::None, "{remedy:?}");
         }
     }
@@ -236,11 +246,8 @@ mod tests {
             SCRIPTS.iter().flat_map(|(_, text)| texts(text)).collect();
         assert!(wanted.len() > 300, "they are found");
         wanted.extend(SPECS.iter().map(|setting| setting.about.to_owned()));
-        let chinese = include_str!("assets/chinese.js");
-        let is_there = |text: &String| {
-            ['\'', '"'].iter().any(|quote| chinese.contains(&format!("\n  {quote}{text}{quote}:")))
-        };
-        wanted.retain(|text| !is_there(text));
-        assert!(wanted.is_empty(), "chinese.js lacks {wanted:#?}");
+        let chinese: serde_json::Value = serde_json::from_str(&TRANSLATIONS.text).expect("JSON");
+        wanted.retain(|text| !chinese["page"]["texts"][text.as_str()].is_string());
+        assert!(wanted.is_empty(), "chinese.json lacks {wanted:#?}");
     }
 }

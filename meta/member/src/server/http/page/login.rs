@@ -4,7 +4,7 @@ use axum::Json;
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::{AppendHeaders, IntoResponse, Response};
 use codis_problems::{Problem, problem};
 use serde::Deserialize;
 use serde_json::json;
@@ -29,10 +29,16 @@ pub(super) async fn open(State(services): State<Services>, request: Request) -> 
         let error = json!({ "error": "the body must be {\"password\": \"...\"}" });
         return (StatusCode::BAD_REQUEST, Json(error)).into_response();
     };
-    let guard = services.guard();
-    match services.tries().judge(&guard, form.password.as_bytes(), from) {
+    let password = form.password.as_bytes();
+    let mut guards = [services.guard()].into_iter().chain(services.viewer().cloned());
+    let guard = guards.find(|guard| guard.knows(password));
+    match services.tries().count(guard.is_some(), from) {
         PasswordCheck::Right => {
-            let cookie = access::open_session(&guard, access::hour(&services), encrypted);
+            let cookie = access::open_session(
+                &guard.unwrap_or_default(),
+                access::hour(&services),
+                encrypted,
+            );
             (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response()
         }
         PasswordCheck::Wrong => refused(StatusCode::UNAUTHORIZED, &problem!(WrongPassword {})),
@@ -44,8 +50,17 @@ pub(super) async fn open(State(services): State<Services>, request: Request) -> 
 
 /// `DELETE /api/session`
 pub(super) async fn close(State(services): State<Services>, request: Request) -> Response {
-    let cookie = access::close_session(&services.guard(), access::is_encrypted(&request));
-    (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response()
+    let guards = [services.guard()].into_iter().chain(services.viewer().cloned());
+    let cookie =
+        |guard| (header::SET_COOKIE, access::close_session(&guard, access::is_encrypted(&request)));
+    (StatusCode::NO_CONTENT, AppendHeaders(guards.map(cookie).collect::<Vec<_>>())).into_response()
+}
+
+/// `GET /api/session`: whether this login can change nothing.
+pub(super) async fn show(State(services): State<Services>, request: Request) -> Response {
+    let is_viewer = access::is_viewer(&services, request.headers());
+    Json(json!({ "read_only": is_viewer && !access::is_allowed(&services, &request) }))
+        .into_response()
 }
 
 fn refused(status: StatusCode, problem: &Problem) -> Response {

@@ -36,8 +36,9 @@ pub(super) fn routes(services: &Services) -> Router<Services> {
         .route(live::HOUR_PATH, get(stream::hour))
         .layer(from_fn_with_state(services.clone(), access::with_password));
     Router::new()
-        .route("/api/session", post(login::open).delete(login::close))
+        .route("/api/session", post(login::open).get(login::show).delete(login::close))
         .merge(with_password)
         .layer(from_fn_with_state(services.clone(), access::from_own_page))
         .route("/assets/icon.svg", get(assets::icon))
+        .route("/assets/chinese.json", get(assets::chinese))
 }

@@ -61,6 +61,8 @@ pub(crate) struct Health {
     pub(crate) online_replicas: u8,
     /// If it is a master: since when it has had fewer replicas than `write_acks` requires.
     pub(crate) lacking_since_us: Option<u64>,
+    /// From when on it may get new connections for [heavy](super::heavy) sessions.
+    pub(crate) twins_from_us: u64,
     /// It has lacked replicas for too long, so it gets no writes.
     pub(crate) lacks_replicas: bool,
     /// Its replicas have not confirmed a write in time.

@@ -50,6 +50,6 @@ impl Core {
 
     /// Whether requests for any master have to be checked before they are routed.
     pub(crate) fn needs_checks(&self) -> bool {
-        self.routes.servers.iter().any(|server| server.needs_checks())
+        self.redirects || self.routes.servers.iter().any(|server| server.needs_checks())
     }
 }

@@ -59,6 +59,10 @@ const LONG_AT_WORST: [CommandId; 17] = [
 /// megabyte. RESTORE of a hash with small fields is slow, and takes a fraction of that.
 const LARGE_US_PER_BYTE: u64 = 1;
 
+/// After this many failures of a connection, the metadata group knows that its master is lost. A
+/// process that is ending may still accept the first attempt.
+const NEWS_ATTEMPTS_MAX: u32 = 3;
+
 /// The maximum of some times; 0 if there are none.
 fn longest(times: impl Iterator<Item = u64>) -> u64 {
     times.max().unwrap_or(0)
@@ -298,9 +302,20 @@ impl Core {
                 waited_us: longest(connections.iter().map(waited)),
                 unheard_us: self.now_us - heard_us.min(self.now_us),
                 is_busy,
+                is_connected: connections.iter().any(|target| target.state == State::Ready),
             })
         };
         masters.filter_map(silence).collect()
+    }
+
+    /// Whether a backend has only just lost its master, so that a refused connection is news.
+    pub(crate) fn has_just_lost_master(&self, backend: BackendId) -> bool {
+        self.backends.get(backend).is_some_and(|target| {
+            target.role == Role::Shared
+                && !target.retired
+                && target.attempts <= NEWS_ATTEMPTS_MAX
+                && !self.routes.servers[usize::from(target.server)].replica
+        })
     }
 
     /// Whether a request in flight on a connection can explain that its server is busy.

@@ -2,9 +2,13 @@
 
 /** The error of a call that was refused or got no reply. */
 export class Refused extends Error {
+  /** @param {{ error: string, code?: string, refusal?: string, problem?: any }} reply */
   constructor({ error, code, refusal, problem }, status) {
     super(error);
-    Object.assign(this, { code, refusal, problem, status });
+    this.code = code;
+    this.refusal = refusal;
+    this.problem = problem;
+    this.status = status;
   }
 }
 
@@ -47,7 +51,7 @@ export async function change(method, body = {}) {
   const call = { id: { client, request: requests }, wait_ms: WAIT_MS, operator: operator() };
   for (const until = Date.now() + PATIENCE_MS; ;) {
     try {
-      return await askMember(method, { ...body, call });
+      return await askMember(method, { ...body, call: { ...call, ...body.call } });
     } catch (error) {
       const maybeLater = error.status === 0 || error.status === 503;
       if (!maybeLater || Date.now() > until) throw error;
@@ -74,6 +78,19 @@ export async function listen(method, body, take) {
       take(message);
     }
   }
+}
+
+/** Whether this login can change nothing; undefined until the member has said so. */
+export let isReadOnly;
+
+/** Asks what this login may do. */
+export async function loadSession() {
+  ({ read_only: isReadOnly } = await (await send('api/session', 'GET')).json());
+}
+
+/** Forgets that, because the user logs in again. */
+export function forgetSession() {
+  isReadOnly = undefined;
 }
 
 export const logIn = (password) => send('api/session', 'POST', { password });

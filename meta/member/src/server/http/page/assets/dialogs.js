@@ -1,7 +1,8 @@
 // Dialogs: confirmations, and details that stay up to date.
 
-import { Refused } from './api.js';
+import { isReadOnly, Refused } from './api.js';
 import { h, update } from './dom.js';
+import { product } from './live.js';
 import { notesOf, refused, said, t } from './words.js';
 
 /** How long a notification is shown. */
@@ -9,6 +10,12 @@ const TOLD_MS = 8000;
 
 /** Dialogs with live content: the element, and the function that draws it. */
 const drawn = new Map();
+
+/** Whether the page offers changes. Without a password there is no read-only login. */
+export const mayChange = () => !product.asks_password || isReadOnly === false;
+
+/** A button that leads to a change. A read-only login does not get it. */
+export const changer = (properties, label) => mayChange() && h('button', properties, label);
 
 /** Redraws the open dialogs. */
 export function redrawDialogs() {
@@ -56,6 +63,7 @@ function show(title, content, onclose) {
 /**
  * Opens a dialog with live details. `draw` returns the content, and gets a function that closes the
  * dialog.
+ * @param {(close: () => void) => unknown} draw
  */
 export function details(title, draw) {
   const close = () => dialog.close();
@@ -64,7 +72,7 @@ export function details(title, draw) {
   redrawDialogs();
 }
 
-/** A field of a form: an input, a list of `options` (`[value, label]`), or a checkbox. */
+/** A form's input, textarea, list of `options` (`[value, label]`), or checkbox. */
 export function field({ name, label, hint, options, type = 'text', value = '', ...rest }) {
   const id = `field-${name}`;
   const about = hint && { 'aria-describedby': `${id}-hint` };
@@ -76,7 +84,7 @@ export function field({ name, label, hint, options, type = 'text', value = '', .
     ? h('select', { id, name, ...about, ...rest },
       options.map(([key, text]) =>
           h('option', { value: key, selected: String(key) === String(value) }, text)))
-    : h('input',
+    : h(type === 'textarea' ? type : 'input',
       { id, name, type, value, autocomplete: 'off', spellcheck: 'false', ...about, ...rest });
   return h('p', { class: 'field' }, h('label', { for: id }, label), input,
     hint && h('span', { id: `${id}-hint`, class: 'soft small' }, hint));
@@ -85,6 +93,8 @@ export function field({ name, label, hint, options, type = 'text', value = '', .
 /**
  * Asks for confirmation. `run` performs the action with the values of the `fields`. Its result is
  * shown as a notification. If it fails, the dialog stays open and shows the error.
+ * @param {{ title: string, text?: unknown, fields?: object[], action: string, danger?: boolean,
+ *   run: (values: Record<string, string>) => unknown }} question
  */
 export function ask({ title, text = [], fields = [], action, danger = false, run }) {
   const alert = h('p', { class: 'alert', role: 'alert' });
@@ -112,21 +122,5 @@ export function ask({ title, text = [], fields = [], action, danger = false, run
   };
   const dialog = show(title, form);
   cancel.onclick = () => dialog.close();
-  (form.querySelector('input, select') ?? submit).focus();
-}
-
-/**
- * Copies a command. Browsers have no clipboard API on unencrypted pages, so there is a fallback.
- */
-export async function copy(text) {
-  try {
-    await navigator.clipboard.writeText(text);
-  } catch {
-    const area = h('textarea', {}, text);
-    document.body.append(area);
-    area.select();
-    document.execCommand('copy');
-    area.remove();
-  }
-  tell(t('Copied: {0}', text));
+  (form.querySelector('input, select, textarea') ?? submit).focus();
 }

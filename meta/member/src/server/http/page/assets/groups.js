@@ -2,12 +2,15 @@
 
 import { askMember, change, listen, make, operator } from './api.js';
 import { bar } from './charts.js';
-import { ask, details, reason, report, tell } from './dialogs.js';
+import { ask, changer, details, mayChange, reason, report, tell } from './dialogs.js';
 import { h } from './dom.js';
 import { bytes, count, span, whole } from './format.js';
 import { groups, product } from './live.js';
+import { createProduct, goalPanel, scaleProduct } from './shape.js';
 import { rebalance, swatch } from './slots.js';
-import { t } from './words.js';
+import { sparesPanel } from './spares.js';
+import { cells, factList } from './tables.js';
+import { language, t } from './words.js';
 
 /** How many groups are drawn; the filter finds the others. */
 const GROUPS_MAX = 100;
@@ -27,12 +30,16 @@ function serverState(group, addr) {
     return ['bad', isMaster ? t('should be a master') : t('follows no master')];
   }
   if (!isMaster && !server.link_up) return ['bad', t('no connection to its master')];
-  if (server.trouble) return ['warn', server.trouble];
+  // The text is English. The overview has it in both languages.
+  if (server.trouble) return ['warn', language === 'en' ? server.trouble : t('has a problem')];
   return ['good', t('ok')];
 }
 
 const lag = (server) => (server.lag_ms >= 1000 || server.lag_bytes
   ? `${span((server.lag_ms ?? 0) / 1000)}, ${bytes(server.lag_bytes)}` : t('none'));
+
+/** Whether the figures of a server are outdated or missing. */
+const isSilent = (server) => Boolean(server.error) || !server.asked;
 
 const SIGNS = { good: '✓', warn: '●', bad: '▲' };
 
@@ -46,13 +53,6 @@ function memory(server) {
     bar(part, t('Memory in use'), part > 0.9 ? 'bad' : part > 0.75 ? 'warn' : '')];
 }
 
-/**
- * The cells of a table row. On narrow screens the table becomes a list, where each cell is labelled
- * with its column.
- */
-export const cells = (labels, values) =>
-  values.map((value, place) => h('td', { 'data-label': labels[place] }, value));
-
 const SERVER_COLUMNS = () => [t('Role'), t('State'), t('Lag'), t('Memory'), t('Keys'),
   t('Hit rate'), t('Requests/s'), t('Version')];
 
@@ -64,9 +64,11 @@ function serverRow(gid, group, addr) {
       h('button', { class: 'link', onclick: () => openServer(gid, addr) }, addr)),
     cells(SERVER_COLUMNS(), [
       isMaster ? t('master') : server.replica_reads ? t('replica, serves reads') : t('replica'),
-      badge(serverState(group, addr)), isMaster ? '–' : lag(server), memory(server),
-      count(server.keys),
-      server.looked_up ? `${server.hit_percent ?? 0} %` : '–', count(server.ops),
+      badge(serverState(group, addr)),
+      ...[
+        isMaster ? '–' : lag(server), memory(server), count(server.keys),
+        server.looked_up ? `${server.hit_percent ?? 0} %` : '–', count(server.ops),
+      ].map((figure) => (isSilent(server) ? '–' : figure)),
       server.version ?? '–',
     ]));
 }
@@ -77,7 +79,7 @@ function groupPanel([gid, group]) {
     h('div', { class: 'row' },
       h('h2', {}, swatch(gid), t('Group {0}', gid),
         h('span', { class: 'soft' }, ` ${t('{0} slots', whole(group.slots))}`)),
-      h('button', { onclick: () => openGroup(gid) }, t('Manage…'))),
+      changer({ onclick: () => openGroup(gid) }, t('Manage…'))),
     group.promotion
       && h('p', { class: 'warn' }, t('{0} is becoming the master.', group.promotion.target)),
     order.length
@@ -89,7 +91,7 @@ function groupPanel([gid, group]) {
 }
 
 /** An available action: its description and its button. */
-const option = (text, label, onclick, danger = false) =>
+const option = (text, label, onclick, danger = false) => mayChange() &&
   h('li', { class: 'row' }, h('span', {}, text),
     h('button', { class: danger ? 'danger-quiet' : '', onclick }, label));
 
@@ -116,7 +118,7 @@ function addServer(gid) {
 }
 
 /** Shows the marks of another metadata group on a server, then clears them after confirmation. */
-async function takeOver(addr) {
+export async function takeOver(addr) {
   let found;
   try {
     found = await askMember('TakeOver', { addr });
@@ -145,14 +147,14 @@ async function takeOver(addr) {
   });
 }
 
-function promote(gid, addr, master) {
-  const isGone = Boolean(master?.error);
+/** With `isForced`, the promotion does not depend on the current master. */
+export function promote(gid, addr, isForced) {
   ask({
-    title: t('Make {0} the master of group {1}', addr, gid), action: t('Promote'), danger: isGone,
-    text: isGone
-      ? t('The current master does not respond. Writes that this server has not received are lost.')
+    title: t('Make {0} the master of group {1}', addr, gid), action: t('Promote'), danger: isForced,
+    text: isForced
+      ? t('The current master does not serve. Writes that this server has not received are lost.')
       : t('No acknowledged writes are lost. Clients wait for a moment, without errors.'),
-    fields: isGone ? [{ name: 'force', type: 'checkbox', required: true,
+    fields: isForced ? [{ name: 'force', type: 'checkbox', required: true,
         label: t('Promote without the current master') }] : [],
     run: async ({ force }) => {
       const changed = await change('PromoteServer',
@@ -162,7 +164,10 @@ function promote(gid, addr, master) {
   });
 }
 
-function sync(addr, server) {
+export function sync(gid, addr) {
+  const server = product.groups?.[gid]?.servers?.[addr];
+  // The details of groups arrive a moment after the problems.
+  if (!server) return;
   const losesKeys = server.role !== 'slave' && server.keys > 0;
   ask({
     title: t('Sync {0}', addr), action: t('Sync'), danger: losesKeys,
@@ -183,6 +188,33 @@ function sync(addr, server) {
   });
 }
 
+function setAddress(addr, close) {
+  ask({
+    title: t('Change the address of {0}', addr), action: t('Save'),
+    text: t('The server at the new address must be the same one, or have its data.'),
+    fields: [{ name: 'moved', label: t('New address'), value: addr, required: true }],
+    run: async ({ moved }) => {
+      const changed = await change('SetServerAddress', { addr, new_addr: moved.trim() });
+      close();
+      return report(t('{0} is at {1}.', addr, moved), changed);
+    },
+  });
+}
+
+/** Shows the last reply of a server to INFO. */
+async function showInfo(addr) {
+  try {
+    const { info, error } = await askMember('GetServer', { addr });
+    const fields = Object.entries(info).sort(([a], [b]) => (a < b ? -1 : 1));
+    details(t('INFO of {0}', addr), () => [
+      error && h('p', { class: 'bad' }, t('It does not answer. These are its last values.')),
+      h('div', { class: 'info small', tabindex: 0 }, factList(fields)),
+    ]);
+  } catch (error) {
+    tell(reason(error), 'bad');
+  }
+}
+
 export function openServer(gid, addr) {
   details(addr, (close) => {
     const group = product.groups?.[gid];
@@ -196,11 +228,13 @@ export function openServer(gid, addr) {
       server.error && [t('Error'), server.error],
       server.deposed && [t('Replaced because'), server.deposed],
       server.sync_failure && [t('Last sync'), server.sync_failure],
-      !isMaster && [t('Follows'), server.master ?? '–'], !isMaster && [t('Lag'), lag(server)],
-      server.sync_left
-        && [t('Left to copy'), `${bytes(server.sync_left)} / ${bytes(server.sync_total)}`],
-      [t('Memory'), memory(server)], [t('Keys'), whole(server.keys)],
-      [t('Clients'), whole(server.clients)],
+      ...(isSilent(server) ? [] : [
+        !isMaster && [t('Follows'), server.master ?? '–'], !isMaster && [t('Lag'), lag(server)],
+        server.sync_left
+          && [t('Left to copy'), `${bytes(server.sync_left)} / ${bytes(server.sync_total)}`],
+        [t('Memory'), memory(server)], [t('Keys'), whole(server.keys)],
+        [t('Clients'), whole(server.clients)],
+      ]),
       [t('Data center'), server.datacenter ?? '–'], [t('Version'), server.version ?? '–'],
     ];
     const remove = () => ask({
@@ -221,17 +255,20 @@ export function openServer(gid, addr) {
       }
     };
     return [
-      h('dl', {}, facts.filter(Boolean).map(([name, value]) =>
-          [h('dt', {}, name), h('dd', {}, value)])),
+      factList(facts),
       h('ul', { class: 'plain options' },
+        h('li', { class: 'row' }, h('span', {}, t('All that it reports about itself')),
+          h('button', { onclick: () => showInfo(addr) }, 'INFO')),
         !isMaster && option(t('Make it the master of its group'), t('Promote…'),
-          () => promote(gid, addr, master)),
+          () => promote(gid, addr, Boolean(master.error))),
         !isMaster && option(t("Copy the master's data to it"), t('Sync…'),
-          () => sync(addr, server)),
+          () => sync(gid, addr)),
         !isMaster && option(server.replica_reads
             ? t('It serves reads')
             : t('It does not serve reads'),
           server.replica_reads ? t('Stop reads') : t('Allow reads'), setReads),
+        option(t('Follow it to another address'), t('Change address…'),
+          () => setAddress(addr, close)),
         option(t('Clear marks of another metadata group'), t('Take over…'), () => takeOver(addr)),
         option(t('Take it out of the group'), t('Take out…'), remove, true)),
     ];
@@ -274,6 +311,9 @@ export function openGroup(gid) {
       group.promotion_failure
         && h('p', { class: 'warn' }, t('Its master was not changed: {0}', group.promotion_failure)),
       h('ul', { class: 'plain options' },
+        group.order?.map((addr) => h('li', { class: 'row' },
+          h('button', { class: 'link', onclick: () => openServer(gid, addr) }, addr),
+          group.servers && badge(serverState(group, addr)))),
         option(t('Add a master or a replica'), t('Add a server…'), () => addServer(gid)),
         option(t('{0} replicas confirm each write', group.write_acks ?? 0), t('Change…'), setAcks),
         option(t('Move all its slots to the other groups'), t('Plan moves'), drain),
@@ -309,11 +349,16 @@ export function groupsView(redraw) {
           placeholder: t('Number or address'),
           oninput: (event) => { groupFilter = event.target.value.trim(); redraw(); },
         }),
-        h('button', { class: 'primary', onclick: createGroup }, t('New group…')))),
+        changer({ onclick: createGroup }, t('New group…')),
+        groups().some(([, group]) => group.order)
+          ? changer({ class: 'primary', onclick: scaleProduct }, t('Scale…'))
+          : changer({ class: 'primary', onclick: createProduct }, t('Create groups…')))),
+    goalPanel(),
     meant.slice(0, GROUPS_MAX).map(groupPanel),
     !groups().length && h('p', { class: 'panel soft' },
-      t('There is no group yet. Create one, add its servers, then assign slots to it.')),
+      t('There is no group yet. Create the groups from your Redis servers.')),
     meant.length > GROUPS_MAX && h('p', { class: 'soft' },
       t('{0} more groups: find them by number or address.', meant.length - GROUPS_MAX)),
+    sparesPanel(),
   ];
 }

@@ -1,25 +1,30 @@
 // The frame of the page: navigation, the state of the stream, and login.
 
-import { logIn, logOut, operator, setOperator } from './api.js';
-import { ask, field, reason, redrawDialogs } from './dialogs.js';
+import { forgetSession, isReadOnly, loadSession, logIn, logOut, operator, setOperator } from './api.js';
+import { backupsView } from './backups.js';
+import { ask, field, reason, redrawDialogs, tell } from './dialogs.js';
 import { h, update } from './dom.js';
 import { groupsView } from './groups.js';
 import { historyView } from './history.js';
 import { follow, product, refusal, stream } from './live.js';
 import { membersView } from './members.js';
 import { overview } from './overview.js';
+import { placementView } from './placement.js';
+import { outageBanner } from './problems.js';
 import { proxiesView } from './proxies.js';
 import { settingsView } from './settings.js';
 import { slotsView } from './slots.js';
-import { language, said, setLanguage, t } from './words.js';
+import { language, loadLanguage, said, setLanguage, t } from './words.js';
 
 /** The views, by their name in the URL. */
 const VIEWS = {
   overview: [() => t('Overview'), overview],
   slots: [() => t('Slots'), slotsView],
   groups: [() => t('Groups'), groupsView],
+  placement: [() => t('Placement'), placementView],
   proxies: [() => t('Proxies'), proxiesView],
   members: [() => t('Members'), membersView],
+  backups: [() => t('Backups'), backupsView],
   settings: [() => t('Settings'), settingsView],
   history: [() => t('History'), historyView],
 };
@@ -42,7 +47,8 @@ function header(name) {
   const link = ([key, [title]]) =>
     h('a', { href: `#/${key}`, 'aria-current': key === name ? 'page' : undefined }, title());
   const other = language === 'zh' ? 'en' : 'zh';
-  const switchLanguage = () => { setLanguage(other); redraw(); };
+  const switchLanguage = () =>
+    setLanguage(other).then(redraw, () => tell(t('This member does not respond yet.'), 'bad'));
   const nameYourself = () => ask({
     title: t('Your name in the history'), action: t('Save'),
     text: t('The history shows this name next to each change that you make here.'),
@@ -60,7 +66,8 @@ function header(name) {
     h('div', { class: 'buttons' },
       h('button', { class: 'quiet', lang: other, onclick: switchLanguage },
         other === 'zh' ? '中文' : 'English'),
-      h('button', { class: 'quiet', onclick: nameYourself }, operator() || t('Your name')),
+      isReadOnly ? h('span', { class: 'soft' }, t('Read-only'))
+        : h('button', { class: 'quiet', onclick: nameYourself }, operator() || t('Your name')),
       product.asks_password && h('button', { class: 'quiet', onclick: leave }, t('Log out'))));
 }
 
@@ -92,7 +99,7 @@ function searchMember() {
 }
 
 /** A warning that the data is old, with links to other members. */
-function outage() {
+function staleBanner() {
   if (stream !== 'lost') search = clearTimeout(search);
   else search ??= setTimeout(searchMember, RESTART_MS);
   if (stream === 'lost' && product.epoch !== undefined) {
@@ -117,6 +124,7 @@ function passwordForm() {
     alert.replaceChildren();
     try {
       await logIn(password);
+      forgetSession();
       setOperator(name);
       follow();
     } catch (error) {
@@ -127,10 +135,19 @@ function passwordForm() {
     h('h1', {}, h('img', { src: 'assets/icon.svg', alt: '', width: 28, height: 28 }), 'Codis'),
     field({ name: 'password', label: t('Password'), type: 'password', required: true,
         autocomplete: 'current-password',
-      hint: t("The product's password, product_auth.") }),
+      hint: t("The product's password, product_auth. Or viewer_auth, for a read-only login.") }),
     field({ name: 'name', label: t('Your name'), value: operator(), maxlength: 60,
         hint: t('Optional. Shown in the history.') }),
     alert, submit));
+}
+
+let isCheckingSession = false;
+
+/** Asks what the login may do, unless that is known. After a failure, the next drawing asks. */
+function checkSession() {
+  if (!product.asks_password || isReadOnly !== undefined || isCheckingSession) return;
+  isCheckingSession = true;
+  loadSession().then(redraw, () => {}).finally(() => { isCheckingSession = false; });
 }
 
 function draw() {
@@ -148,6 +165,7 @@ function draw() {
     }
     return;
   }
+  checkSession();
   const isNew = drawnView !== name;
   drawnView = name;
   const why = refusal.error ? said(refusal.problem, refusal.error) : whyOutdated();
@@ -156,13 +174,17 @@ function draw() {
     : t('Loading…');
   const waits = product.epoch === undefined || (product.part && name !== 'overview');
   const content = waits ? h('p', { class: 'soft wait' }, nothing) : view(redraw, isNew);
-  update(root, h('div', { id: 'root' }, header(name), outage(),
+  update(root, h('div', { id: 'root' }, header(name), staleBanner(),
+    // The overview begins with the same problems.
+    name !== 'overview' && outageBanner(),
     h('main', { id: 'view', tabindex: -1, 'data-key': name }, content)));
   redrawDialogs();
 }
 
 document.body.append(h('div', { id: 'root' }), h('div', { id: 'notes', role: 'status' }));
-window.addEventListener('hashchange', () => { redraw(); window.scrollTo(0, 0); });
-follow(redraw);
-// The data is usually here sooner, and drawing the page without it first would delay it.
-setTimeout(() => drawnView || draw(), 300);
+loadLanguage().catch(() => {}).then(() => {
+  window.addEventListener('hashchange', () => { redraw(); window.scrollTo(0, 0); });
+  follow(redraw);
+  // The data is usually here sooner, and drawing the page without it first would delay it.
+  setTimeout(() => drawnView || draw(), 300);
+});

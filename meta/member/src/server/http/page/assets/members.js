@@ -1,11 +1,12 @@
 // The members of the metadata group, its sentinels, and backups.
 
 import { askMember, change, listen, operator } from './api.js';
-import { ask, reason, report, tell } from './dialogs.js';
+import { ask, changer, reason, report, tell } from './dialogs.js';
 import { h } from './dom.js';
 import { whole } from './format.js';
-import { badge, cells } from './groups.js';
+import { badge } from './groups.js';
 import { product } from './live.js';
+import { cells } from './tables.js';
 import { t } from './words.js';
 
 const ROLES = () => ({
@@ -93,10 +94,10 @@ function sentinels() {
   });
   return h('section', { class: 'panel' },
     h('div', { class: 'row' }, h('h2', {}, t('Sentinels')),
-      h('button', { onclick: addOne }, t('Add a sentinel…'))),
+      changer({ onclick: addOne }, t('Add a sentinel…'))),
     list.length
       ? h('ul', { class: 'plain options' }, list.map((addr) => h('li', { class: 'row' }, addr,
-        h('button', { onclick: () => removeOne(addr) }, t('Remove…')))))
+        changer({ onclick: () => removeOne(addr) }, t('Remove…')))))
       : h('p', { class: 'soft' },
         t('None. The metadata group itself replaces masters that fail.')));
 }
@@ -112,15 +113,15 @@ export function membersView() {
         : t('{0}, {1} behind', whole(member.matched), whole(Math.max(0, commit - member.matched))),
       member.version ?? '–',
       h('span', { class: 'buttons' },
-        Number(id) !== leader && h('button', { onclick: () => lead(id) }, t('Make leader…')),
+        Number(id) !== leader && changer({ onclick: () => lead(id) }, t('Make leader…')),
         Object.keys(list).length > 1
-          && h('button', { class: 'danger-quiet', onclick: () => removeMember(id) }, t('Remove…'))),
+          && changer({ class: 'danger-quiet', onclick: () => removeMember(id) }, t('Remove…'))),
     ]));
   return [
     h('div', { class: 'row' }, h('h1', {}, t('Members')),
       h('div', { class: 'buttons' },
-        h('button', { onclick: backup }, t('Download a backup')),
-        h('button', { class: 'primary', onclick: add }, t('Add a member…')))),
+        changer({ onclick: backup }, t('Download a backup')),
+        changer({ class: 'primary', onclick: add }, t('Add a member…')))),
     h('section', { class: 'panel' },
       h('div', { class: 'scroll' }, h('table', { class: 'stacks' },
         h('thead', {}, h('tr', {}, [t('Member'), ...columns].map((name) =>

@@ -1,48 +1,29 @@
-// The health of the product, remedies for its problems, and its load.
+// The health of the product, and its load.
 
 import { chart } from './charts.js';
-import { copy } from './dialogs.js';
 import { h } from './dom.js';
-import { bytes, count, micros, whole } from './format.js';
-import { openGroup, openServer } from './groups.js';
+import { bytes, count, micros, moment, span, whole } from './format.js';
 import { groups, product } from './live.js';
-import { assignSlots, movesPanel, setPaused } from './slots.js';
-import { notesOf, said, t } from './words.js';
+import { problemItem } from './problems.js';
+import { movesPanel } from './slots.js';
+import { notesOf, t } from './words.js';
 
-const showServer = ({ gid, server }) => [t('Show server'), () => openServer(String(gid), server)];
-const showView = (name) => () => [t('Show'), () => { location.hash = `#/${name}`; }];
-const PLACEMENT_LIST = 'codis-admin placement list';
-
-/** For each remedy of problem.proto: the text of its button and its action, from the subject. */
-const STEPS = {
-  REMEDY_CHECK_SERVER: showServer,
-  REMEDY_SYNC_SERVER: showServer,
-  REMEDY_TAKE_OVER: showServer,
-  REMEDY_CHECK_GROUP: ({ gid }) => [t('Show group'), () => openGroup(String(gid))],
-  REMEDY_ASSIGN_SLOTS: () => [t('Assign them'), assignSlots],
-  REMEDY_RESUME_MOVES: () => [t('Resume moves'), () => setPaused(false)],
-  REMEDY_LIST_PLACEMENT: () => [t('Copy: {0}', PLACEMENT_LIST), () => copy(PLACEMENT_LIST)],
-  REMEDY_LIST_GROUPS: showView('groups'),
-  REMEDY_LIST_SLOTS: showView('slots'),
-  REMEDY_LIST_PROXIES: showView('proxies'),
-  REMEDY_RESTART_PROXY: showView('proxies'),
-  REMEDY_LIST_MEMBERS: showView('members'),
-  REMEDY_LIST_SENTINELS: showView('members'),
-};
-
-function warning(problem, severe) {
-  const text = said(problem);
-  const [label, run] = STEPS[problem.remedy]?.(problem.subject) ?? [];
-  return h('li', { class: severe ? 'bad' : 'warn' },
-    h('span', { class: 'sign', 'aria-hidden': 'true' }, severe ? '▲' : '●'),
-    h('span', { class: 'grow' },
-      h('span', { class: 'hidden' }, severe ? t('Problem: ') : t('Note: ')), text),
-    label && h('button', { onclick: run }, label));
-}
+/** How many of the latest failovers are named below the charts. */
+const FAILOVERS_MAX = 10;
 
 /** How many problems and notes are drawn until somebody asks for the others. */
 const WARNINGS_MAX = 30;
 let drawsAll = false;
+
+/** The age of the last good backup, and the lag of a continuous one. */
+function backups() {
+  const { last_ms: last, url, lag_s: lag } = product.backups ?? {};
+  const parts = [
+    last && t('Last backup: {0} ago, in {1}', span(product.at - last / 1000), url),
+    lag && t('Continuous backup: {0} behind', span(lag)),
+  ].filter(Boolean);
+  return parts.length > 0 && h('p', { class: 'soft', id: 'backups' }, parts.join(' · '));
+}
 
 function health(redraw) {
   const [severe, notes] = [product.severe ?? [], product.notes ?? []];
@@ -63,8 +44,10 @@ function health(redraw) {
         [t('Groups'), groups().length], [t('Servers'), servers],
         [t('Proxies'), product.proxy_count ?? 0], [t('Members'), members],
       ].map(([name, number]) => `${name} ${whole(number)}`).join(' · '))),
+    backups(),
     all.length > 0
-      && h('ul', { class: 'warnings' }, drawn.map((one, at) => warning(one, at < severe.length))),
+      && h('ul', { class: 'warnings' },
+        drawn.map((one, at) => problemItem(one, at < severe.length))),
     drawn.length < all.length && h('button', { onclick: () => { drawsAll = true; redraw(); } },
       t('Show all {0}', whole(all.length))));
 }
@@ -78,12 +61,14 @@ function samples(places) {
 
 export function overview(redraw) {
   const load = product.load ?? [0, 0, 0, 0, 0, 0, 0];
+  const failovers = product.failovers ?? [];
+  const marks = failovers.map(([at]) => at);
   const card = (name, label, places, show, note) => {
     const now = places.map((place) => show(load[place])).join(' / ');
     return h('section', { class: 'panel card', 'data-key': name },
       h('h2', {}, label, note && h('span', { class: 'soft' }, ` ${note}`)),
       h('p', { class: 'figure', id: `figure-${name}` }, now),
-      chart({ name, label, samples: samples(places), show, redraw, now, end: product.at }));
+      chart({ name, label, samples: samples(places), show, redraw, now, end: product.at, marks }));
   };
   return [
     h('h1', { class: 'hidden' }, t('Overview')),
@@ -96,5 +81,8 @@ export function overview(redraw) {
       card('clients', t('Clients'), [4], count),
       card('memory', t('Memory of masters'), [5], bytes),
       card('keys', t('Keys'), [6], count)),
+    failovers.length > 0 && h('p', { class: 'soft small', id: 'failovers' },
+      t('Red lines mark failovers: {0}', failovers.slice(-FAILOVERS_MAX)
+        .map(([at, gid]) => `${t('group {0}', gid)} (${moment(at * 1000)})`).join(', '))),
   ];
 }

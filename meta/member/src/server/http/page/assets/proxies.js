@@ -1,13 +1,14 @@
 // The proxies with their load, and what they report about their traffic: hot and big keys, busy
 // clients, slow requests.
 
-import { change } from './api.js';
+import { askMember, change } from './api.js';
 import { bar } from './charts.js';
-import { ask, report } from './dialogs.js';
+import { ask, changer, report } from './dialogs.js';
 import { h } from './dom.js';
 import { bytes, count, micros, moment, span, whole } from './format.js';
-import { badge, cells } from './groups.js';
+import { badge } from './groups.js';
 import { product, proxies } from './live.js';
+import { cells, table } from './tables.js';
 import { t } from './words.js';
 
 /** How many proxies are drawn; the filter finds the others. */
@@ -18,10 +19,24 @@ let proxyFilter = '';
 function proxyState(proxy) {
   if (proxy.presence === 'stopped') return ['warn', t('stopped')];
   if (!proxy.connected) return ['bad', t('not connected')];
+  if (proxy.failing) return ['bad', t('reaches no master')];
   if ((proxy.acked ?? 0) < product.epoch) {
     return ['warn', t('behind, at epoch {0}', proxy.acked ?? 0)];
   }
   return ['good', t('serving')];
+}
+
+export function addProxy() {
+  ask({
+    title: t('Add a proxy'), action: t('Add'),
+    text: t('For a proxy that was started without members. It needs the same product and password.'),
+    fields: [{ name: 'addr', label: t('Admin address'), placeholder: '10.0.0.1:11080',
+      required: true }],
+    run: async ({ addr }) => {
+      await askMember('AddProxy', { addr: addr.trim() });
+      return t('The proxy at {0} is added.', addr);
+    },
+  });
 }
 
 function removeProxy(token, proxy) {
@@ -55,25 +70,19 @@ function proxyRow([token, proxy]) {
         t('epoch {0}', proxy.acked ?? 0)]
         .filter(Boolean).join(' · '))),
     cells(PROXY_COLUMNS(), [
-      badge(proxyState(proxy)), count(ops), count(errors), `${micros(median)} / ${micros(worst)}`,
-      whole(clients),
-      bytes(proxy.memory), shards(proxy.shards), proxy.version ?? '–',
-      h('button', { onclick: () => removeProxy(token, proxy) }, t('Remove…')),
+      badge(proxyState(proxy)),
+      // The figures of a proxy that is gone are outdated.
+      ...[
+        count(ops), count(errors), `${micros(median)} / ${micros(worst)}`, whole(clients),
+        bytes(proxy.memory), shards(proxy.shards),
+      ].map((figure) => (proxy.connected ? figure : '–')),
+      proxy.version ?? '–', changer({ onclick: () => removeProxy(token, proxy) }, t('Remove…')),
     ]));
 }
 
-/** A table of what the proxies report about their traffic; `rows` hold the first column apart. */
-function traffic(title, [first, ...columns], rows, none) {
-  return h('section', { class: 'panel' },
-    h('h2', {}, title),
-    rows.length
-      ? h('div', { class: 'scroll' }, h('table', { class: 'stacks' },
-        h('thead', {},
-          h('tr', {}, [first, ...columns].map((name) => h('th', { scope: 'col' }, name)))),
-        h('tbody', {}, rows.map(([head, ...rest]) =>
-            h('tr', {}, h('th', { scope: 'row' }, head), cells(columns, rest))))))
-      : h('p', { class: 'soft' }, none));
-}
+/** A table of what the proxies report about their traffic. */
+const traffic = (title, columns, rows, none) =>
+  h('section', { class: 'panel' }, h('h2', {}, title), table(columns, rows, none));
 
 const clientName = (client, name) => (name ? `${name} (${client})` : client);
 
@@ -85,6 +94,14 @@ function slowLog() {
     (product.slow ?? []).map(([at, us, request, client, name, server, proxy]) =>
       [moment(at * 1000), micros(us), code(request), clientName(client, name), server, proxy]),
     t('None. A request is slow if it takes longer than slowlog_log_slower_than of its proxy.'));
+}
+
+function commandRates() {
+  return traffic(t('Requests per command'),
+    [t('Command'), t('Requests/s'), t('Errors/s'), t('Mean latency')],
+    (product.commands ?? []).map(([name, calls, errors, us]) =>
+      [code(name), count(calls), count(errors), micros(us)]),
+    t('None'));
 }
 
 function hotKeys() {
@@ -116,11 +133,13 @@ export function proxiesView(redraw) {
   const meant = proxies().filter(isMeant);
   return [
     h('div', { class: 'row' }, h('h1', {}, t('Proxies')),
-      proxies().length > 5 && h('input', {
-        type: 'search', value: proxyFilter, 'aria-label': t('Find a proxy'),
-        placeholder: t('Address, host or data center'),
-        oninput: (event) => { proxyFilter = event.target.value.trim(); redraw(); },
-      })),
+      h('div', { class: 'buttons' },
+        proxies().length > 5 && h('input', {
+          type: 'search', value: proxyFilter, 'aria-label': t('Find a proxy'),
+          placeholder: t('Address, host or data center'),
+          oninput: (event) => { proxyFilter = event.target.value.trim(); redraw(); },
+        }),
+        changer({ onclick: addProxy }, t('Add a proxy…')))),
     h('section', { class: 'panel' },
       proxies().length
         ? h('div', { class: 'scroll' }, h('table', { class: 'stacks' },
@@ -128,9 +147,10 @@ export function proxiesView(redraw) {
             (name ? h('th', { scope: 'col' }, name) : h('td', {}))))),
           h('tbody', {}, meant.slice(0, PROXIES_MAX).map(proxyRow))))
         : h('p', { class: 'soft' },
-          t('No proxies yet. Start one with meta_addr set to the members.')),
+          t('No proxies yet. Start one with meta_addr set to the members, or add one that runs.')),
       meant.length > PROXIES_MAX
         && h('p', { class: 'soft' }, t('{0} more proxies.', meant.length - PROXIES_MAX))),
+    commandRates(),
     h('div', { class: 'cards' }, hotKeys(), bigKeys()),
     clients(),
     slowLog(),

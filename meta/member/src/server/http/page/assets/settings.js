@@ -1,7 +1,7 @@
 // The product's settings.
 
 import { askMember, change } from './api.js';
-import { reason, report, tell } from './dialogs.js';
+import { ask, mayChange, reason, report, tell } from './dialogs.js';
 import { h } from './dom.js';
 import { said, t } from './words.js';
 
@@ -18,11 +18,25 @@ async function loadSettings(redraw) {
   redraw();
 }
 
+/** Saves the changes. If they turn a protection off, it asks first. */
 async function save(redraw) {
-  try {
-    tell(report(t('The settings are saved.'), await change('SetSettings', { values: typed })));
+  const values = { ...typed };
+  const run = async () => {
+    tell(report(t('The settings are saved.'), await change('SetSettings', { values })));
     typed = {};
     await loadSettings(redraw);
+  };
+  try {
+    const { problems = [] } = await askMember('CheckSettings', { values }).catch((error) => {
+      // A leader of an older release does not check.
+      if (error.code === 'UNIMPLEMENTED') return {};
+      throw error;
+    });
+    if (!problems.length) return await run();
+    ask({
+      title: t('This turns a protection off'), action: t('Save anyway'), danger: true, run,
+      text: problems.map((lost) => h('p', { class: 'warn' }, said(lost))),
+    });
   } catch (error) {
     tell(reason(error), 'bad');
   }
@@ -38,7 +52,8 @@ function settingRow(setting, redraw) {
   };
   const id = `setting-${setting.name}`;
   const words = setting.choices.length > 0 && setting.choices;
-  const common = { id, name: setting.name, 'aria-describedby': `${id}-about` };
+  const common = { id, name: setting.name, 'aria-describedby': `${id}-about`,
+    disabled: !mayChange() };
   return h('li', { class: setting.name in typed ? 'typed' : '', 'data-key': setting.name },
     h('label', { for: id }, setting.name),
     words
@@ -60,7 +75,7 @@ export function settingsView(redraw, isNew) {
     settings && h('form',
       { class: 'panel settings', onsubmit: (event) => { event.preventDefault(); save(redraw); } },
       h('ul', { class: 'plain' }, settings.map((setting) => settingRow(setting, redraw))),
-      h('footer', { class: changed ? 'sticky' : '' },
+      mayChange() && h('footer', { class: changed ? 'sticky' : '' },
         h('span', { class: 'soft grow' }, changed ? t('{0} unsaved changes',
             changed) : t('Changes apply to the whole product immediately.')),
         changed > 0 && h('button', { type: 'button', onclick: () => { typed = {}; redraw(); } },

@@ -1,11 +1,13 @@
 // All 1024 slots by group, running moves, and plans of moves: shown first, then confirmed.
 
-import { askMember, change } from './api.js';
+import { askMember, change, make } from './api.js';
 import { bar } from './charts.js';
-import { ask, reason, report, tell } from './dialogs.js';
+import { ask, changer, mayChange, reason, report, tell } from './dialogs.js';
 import { h } from './dom.js';
 import { bytes, count, micros, ranges, span, whole } from './format.js';
 import { groups, product, slots } from './live.js';
+import { lookupPanel } from './lookup.js';
+import { failingGroups } from './problems.js';
 import { notesOf, said, t } from './words.js';
 
 const SLOTS = 1024;
@@ -18,7 +20,7 @@ const SOURCES_MAX = 50;
 /** The values of the form. */
 const form = { kind: 'range', first: '', last: '', source: '', count: '', target: '' };
 
-/** The plan that is shown: `{ title, unit, moves, shares, notes, refused, busy, error }`. */
+/** The plan: `{ title, unit, moves, assignments, shares, notes, refused, busy, error }`. */
 let plan;
 
 /** The slot under the pointer, where a drag began, and the only group that is highlighted. */
@@ -43,7 +45,7 @@ function about({ slot, group, target, phase }) {
   const where = phase
     ? `${groupName(group)} → ${groupName(target)}, ${PHASES()[phase]}`
     : groupName(group);
-  return t('Slot {0}: {1}', slot, where);
+  return t('Slot {0}: {1}', slot, failingGroups().has(group) ? t('{0}, fails', where) : where);
 }
 
 /** The slots as a picture, with a square for each. */
@@ -51,8 +53,9 @@ function map(all, redraw) {
   const [first, last] = [Number(form.first), Number(form.last)];
   const picked = ({ slot }) => form.kind === 'range' && form.first !== '' && slot >= first
     && slot <= last;
+  const failing = failingGroups();
   const content = JSON.stringify([product.slots, form.kind, form.first, form.last, shown,
-      groups().length]);
+      groups().length, [...failing]]);
   const slotAt = (event) => {
     const cell = document.elementFromPoint(event.clientX, event.clientY);
     const place = cell?.parentElement?.id === 'map'
@@ -86,7 +89,7 @@ function map(all, redraw) {
   const cell = (one) => h('i', {
     class: [
       paint(one.group), one.phase && `moves to-${placeOf(one.target) % COLOURS}`,
-      picked(one) && 'picked',
+      picked(one) && 'picked', failing.has(one.group) && 'fails',
       shown && one.group !== shown && one.target !== shown && 'dim',
     ].filter(Boolean).join(' '),
   });
@@ -100,11 +103,13 @@ function map(all, redraw) {
 function legend(all, redraw) {
   const of = new Map([[0, []], ...groups().map(([gid]) => [Number(gid), []])]);
   all.forEach((one) => of.get(one.group)?.push(one.slot));
+  const failing = failingGroups();
   const row = ([gid, list]) => h('tr', { 'data-key': `legend-${gid}` },
     h('th', { scope: 'row' }, h('button', {
       class: 'link', 'aria-pressed': String(shown === gid && gid !== 0),
       onclick: () => { shown = shown === gid ? 0 : gid; redraw(); },
-    }, swatch(gid), gid === 0 ? t('no group') : t('Group {0}', gid))),
+    }, swatch(gid), gid === 0 ? t('no group') : t('Group {0}', gid)),
+    failing.has(gid) && h('span', { class: 'bad small block' }, `▲ ${t('fails')}`)),
     h('td', { class: 'number' }, whole(list.length)),
     h('td', { class: 'soft ranges' }, ranges(list)));
   return h('div', { class: 'scroll legend' }, h('table', {},
@@ -162,9 +167,9 @@ export function movesPanel(brief = false) {
     h('div', { class: 'row' },
       h('h2', {}, moves.paused ? t('Moves are paused') : t('Slots are moving')),
       h('div', { class: 'buttons' },
-        h('button', { onclick: () => setPaused(!moves.paused) },
+        changer({ onclick: () => setPaused(!moves.paused) },
           moves.paused ? t('Resume moves') : t('Pause moves')),
-        h('button', { onclick: cancel }, t('Cancel moves…')))),
+        changer({ onclick: cancel }, t('Cancel moves…')))),
     h('p', {}, t('Moving: {0}. Waiting: {1}.', whole(moving), whole(waiting)),
       moves.slowest_barrier_us
         ? ` ${t('Clients waited for at most {0} when slots switched over.', micros(moves.slowest_barrier_us))}` : ''),
@@ -222,24 +227,39 @@ export async function rebalance(by, drain, redraw) {
   plan = { title, busy: true };
   redraw();
   try {
-    const made = await askMember('Rebalance', { by: `BY_${by.toUpperCase()}`, drain_gid: drain });
+    const made = await askMember('Rebalance',
+      { by: `BY_${by.toUpperCase()}`, drain_gid: drain, assign_offline: true });
     const shares = made.shares.map((share) => ({
       gid: share.gid,
       before: by === 'slots' ? share.slots_before : share.weight_before,
       after: by === 'slots' ? share.slots_after : share.weight_after,
     }));
-    await look({ title, unit: by, moves: made.moves, shares, notes: notesOf(made) }, redraw);
+    const { moves, assignments } = made;
+    await look({ title, unit: by, moves, assignments, shares, notes: notesOf(made) }, redraw);
   } catch (error) {
     plan = { title, error: reason(error) };
     redraw();
   }
 }
 
+/** The client requests that a plan would break, each with what helps. */
+export const brokenRequests = (refused) => refused.length > 0 && h('div', { class: 'warn' },
+  h('p', {}, t('These client requests work now, but would be refused after the moves:')),
+  h('ul', {}, refused.map((one) => h('li', {},
+    h('code', {}, one.requests.map((request) => request.command.toUpperCase()).join(', ')),
+    ` – ${said(one.phrase, one.remedy)}`))));
+
+/** How a plan writes the weight of a group. The load is in requests per 1,000 seconds. */
+const WEIGHTS = { slots: count, keys: count, bytes, load: (weight) => count(weight / 1000) };
+
 function planPanel(redraw) {
   if (!plan) return false;
   const { title, unit, moves = [], shares = [], notes = [], refused = [], busy, error } = plan;
   const close = () => { plan = undefined; redraw(); };
-  const write = unit === 'bytes' ? bytes : count;
+  const write = WEIGHTS[unit];
+  const assigned = (plan.assignments ?? []).flatMap(({ beg, end }) =>
+    Array.from({ length: end - beg + 1 }, (_, place) => beg + place));
+  const hasWork = moves.length + assigned.length > 0;
   const most = Math.max(1, ...shares.flatMap((share) => [share.before, share.after]));
   const row = ({ gid, before, after }) => h('tr', { 'data-key': `share-${gid}` },
     h('th', { scope: 'row' }, swatch(gid), t('Group {0}', gid)),
@@ -247,43 +267,50 @@ function planPanel(redraw) {
       bar(before / most, t('before')), bar(after / most, t('after'), 'after'))),
     h('td', { class: 'number' }, `${write(before)} → ${write(after)}`));
   const confirm = async () => {
-    plan.busy = true;
+    const mine = Object.assign(plan, { busy: true });
     redraw();
     try {
-      const changed = await change('MigrateSlots', { moves });
-      tell(report(t('{0} slots are queued to move.', whole(moves.length)), changed));
-      plan = undefined;
+      // After a failure, only the remaining ranges are assigned.
+      for (; mine.assignments?.length; mine.assignments.shift()) {
+        const { beg, end, gid } = mine.assignments[0];
+        const changed = await change('AssignSlots', { beg, end, gid });
+        if (mine.assignments.length === 1) tell(report(t('The slots are assigned.'), changed));
+      }
+      if (moves.length) {
+        const changed = await change('MigrateSlots', { moves });
+        tell(report(t('{0} slots are queued to move.', whole(moves.length)), changed));
+      }
+      if (plan === mine) plan = undefined;
     } catch (failure) {
-      Object.assign(plan, { busy: false, error: reason(failure) });
+      Object.assign(mine, { busy: false, error: reason(failure) });
     }
     redraw();
   };
   return h('section', { class: 'panel plan', id: 'plan', 'aria-busy': String(Boolean(busy)) },
     h('h2', {}, title),
-    busy && !moves.length && h('p', { class: 'soft' },
+    busy && !hasWork && h('p', { class: 'soft' },
       t('Calculating the plan. By bytes or keys, this scans every server.')),
-    !busy && !error && !moves.length && h('p', {}, t('There is nothing to move.')),
+    !busy && !error && !hasWork && h('p', {}, t('There is nothing to move.')),
+    assigned.length > 0 && h('p', {},
+      t('Offline slots to assign ({0}): {1}', whole(assigned.length), ranges(assigned))),
     moves.length > 0 && h('p', {}, t('Slots to move ({0}): {1}', whole(moves.length),
       ranges(moves.map((move) => move.slot).sort((a, b) => a - b)))),
-    moves.length > 0 && h('div', { class: 'scroll' },
+    hasWork && h('div', { class: 'scroll' },
       h('table', { class: 'shares' }, h('caption', { class: 'soft small' }, {
         slots: t('Slots before and after'), bytes: t('Bytes before and after'),
-        keys: t('Keys before and after'),
+        keys: t('Keys before and after'), load: t('Requests per second before and after'),
       }[unit]), h('tbody', {},
       shares.filter((share) => share.before !== share.after || shares.length < 12).map(row)))),
     notes.map((note) => h('p', { class: 'warn small' }, said(note))),
-    refused.length > 0 && h('div', { class: 'warn' },
-      h('p', {}, t('These client requests work now, but would be refused after the moves:')),
-      h('ul', {}, refused.map((one) => h('li', {},
-        h('code', {}, one.requests.map((request) => request.command.toUpperCase()).join(', ')),
-        ` – ${said(one.phrase, one.remedy)}`)))),
+    brokenRequests(refused),
     error && h('p', { class: 'alert', role: 'alert' }, error),
     moves.length > 0 && h('p', { class: 'soft small' },
       t('Clients keep working while keys are copied. When slots switch over, requests wait for a few milliseconds.')),
     h('footer', {}, h('button', { onclick: close }, t('Discard')),
-      moves.length > 0 && h('button',
+      hasWork && h('button',
         { class: 'primary', id: 'confirm-plan', disabled: Boolean(busy), onclick: confirm },
-        moves.length === 1 ? t('Move 1 slot') : t('Move {0} slots', whole(moves.length)))));
+        assigned.length ? t('Carry out')
+          : moves.length === 1 ? t('Move 1 slot') : t('Move {0} slots', whole(moves.length)))));
 }
 
 function moveForm(all, redraw) {
@@ -373,17 +400,19 @@ export function slotsView(redraw) {
     h('section', { class: 'panel' },
       map(all, redraw),
       h('p', { class: 'soft readout' }, pointedSlot === undefined || !all[pointedSlot]
-        ? t('Slots 0 to 1023, row by row. Striped slots are moving.') : about(all[pointedSlot])),
+        ? t('Slots 0 to 1023, row by row. Striped slots are moving, and crossed ones fail.')
+        : about(all[pointedSlot])),
       legend(all, redraw)),
     planPanel(redraw),
     movesPanel(),
-    h('div', { class: 'cards two' },
+    lookupPanel(redraw),
+    mayChange() && h('div', { class: 'cards two' },
       moveForm(all, redraw),
       h('section', { class: 'panel' },
         h('h2', {}, t('Rebalance')),
         h('p', {}, t('Plans the fewest moves that balance the groups. Nothing moves until you confirm.')),
         h('div', { class: 'buttons' }, by('slots', t('By slots')), by('bytes', t('By bytes')),
-          by('keys', t('By keys'))),
+          by('keys', t('By keys')), by('load', t('By load'))),
         isFree && h('p', { class: 'free' },
           h('button', { class: 'primary', onclick: assignSlots }, t('Assign free slots…'))))),
   ];

@@ -1,17 +1,28 @@
-// Translations. English texts are written where they are used. `chinese.js` has their Chinese
-// translations, and `CODES`, which `assets.rs` makes from `meta/problems`, those of members' texts.
-
-import { chinese, REFUSALS } from './chinese.js';
+// Translations. English texts are written where they are used. `chinese.json` has their Chinese
+// translations, and the reasons for refusals. `assets.rs` adds the texts of members by their codes,
+// from `meta/problems`. Only a page in Chinese loads them.
 
 const KEY = 'codis-language';
 
 const wanted = localStorage.getItem(KEY) ?? (navigator.language.startsWith('zh') ? 'zh' : 'en');
 
 /** The language of the page: `en` or `zh`. */
-export let language = wanted === 'zh' ? 'zh' : 'en';
+export let language = 'en';
 
-export function setLanguage(name) {
-  language = name;
+/** The Chinese texts, once they are loaded. */
+let chinese;
+
+/** Changes the language. It stays as it is if the texts cannot be loaded. */
+async function useLanguage(name) {
+  if (name === 'zh') chinese ??= await (await fetch('assets/chinese.json')).json();
+  language = name === 'zh' ? 'zh' : 'en';
+}
+
+/** Begins with the language that the user has chosen, or else with that of the browser. */
+export const loadLanguage = () => useLanguage(wanted);
+
+export async function setLanguage(name) {
+  await useLanguage(name);
   localStorage.setItem(KEY, name);
 }
 
@@ -19,7 +30,7 @@ const place = (text, values) => text.replace(/\{(\d)\}/g, (_, at) => values[at])
 
 /** A text of the page in its language; `{0}` stands for the first value. */
 export function t(text, ...values) {
-  return place(language === 'zh' ? (chinese[text] ?? text) : text, values);
+  return place(language === 'zh' ? (chinese.page.texts[text] ?? text) : text, values);
 }
 
 /**
@@ -27,9 +38,10 @@ export function t(text, ...values) {
  * no code, as release 91a07b94 does, or one that this page does not know.
  */
 export function said(coded, english = coded.text) {
-  const text = language === 'zh' && CODES[coded?.code];
+  const text = language === 'zh' && chinese.codes[coded?.code];
+  if (!text) return english;
   const value = (_, name) => (name === 'role' ? t(coded.arguments.role) : coded.arguments[name]);
-  return text ? text.replace(/\{(\w+)\}/g, value) : english;
+  return (coded.impact ? said(coded.impact, '') : '') + text.replace(/\{(\w+)\}/g, value);
 }
 
 /** The notes of a reply, as problems. */
@@ -38,6 +50,6 @@ export const notesOf = ({ problems, notes = [] }) =>
 
 /** The text of a refused call: in Chinese the reason, followed by the member's own words. */
 export function refused({ message, refusal, problem }) {
-  const why = language === 'zh' && REFUSALS[refusal];
+  const why = language === 'zh' && chinese.page.refusals[refusal];
   return why ? `${why}（${message}）` : said(problem, message);
 }

@@ -1,0 +1,142 @@
+//! A continuous backup during a move, a failover and the death of the leader. Then random moments
+//! are restored, and compared with the record of the [`transfers`].
+
+use crate::clients::{Clients, Session};
+use crate::cluster::{Cluster, last_lines, say};
+use crate::draw::{Disk, Fault, Victim};
+use crate::faults::Strike;
+use crate::operator;
+use crate::rules::{Checked, PATIENCE, Rule};
+use crate::transfers::{self, Pair, Transfers, unix_ms};
+use fastrand::Rng;
+use serde_json::Value;
+use std::ops::RangeInclusive;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+const MOMENTS: usize = 20;
+
+/// The database that moments are restored to.
+const DATABASE: &str = "9";
+
+/// Runs it, and returns a summary.
+pub(crate) fn run(cluster: &mut Cluster, clients: &Clients, choices: u64) -> Checked<String> {
+    let rng = &mut Rng::with_seed(choices);
+    let url = format!("\"file://{}\"", cluster.folder.join("backups").display());
+    // The two keys of a pair are in different halves.
+    migrate(cluster, 0..=511, 1)?;
+    migrate(cluster, 512..=1023, 2)?;
+    operator::heal(cluster, clients)?;
+    let transfers = Transfers::start(cluster.proxies.iter().map(|it| it.address.clone()).collect());
+    let every = if rng.bool() { "1h" } else { "10s" };
+    cluster.must(&format!("backup schedule --to {url} --every {every} --continuous"))?;
+    let began_ms = catch_up(cluster)?;
+    let mut victims = [None, Some(Victim::Master), Some(Victim::Leader)];
+    rng.shuffle(&mut victims);
+    // The times in which Redis itself may have lost writes.
+    let mut losses = Vec::new();
+    for victim in victims {
+        let (from_ms, before) = (unix_ms(), operator::heal(cluster, clients)?);
+        clients.resume();
+        sleep(Duration::from_millis(rng.u64(1000..2000)));
+        let (gid, status) = (rng.u64(1..=2), &before.status);
+        let is_alone = status.group(gid).servers.len() == 1 || cluster.setup.config_renamed;
+        match victim.filter(|victim| *victim == Victim::Leader || !is_alone) {
+            Some(victim) => {
+                let fault = Fault::Kill(victim, Disk::Kept);
+                Strike { cluster, status, gid, is_alone: true, rng }.run(fault)?;
+            }
+            None => migrate(cluster, 400..=623, gid)?,
+        }
+        let after = operator::heal(cluster, clients)?;
+        if after.replication_ids != before.replication_ids {
+            losses.push((from_ms, unix_ms()));
+        }
+        catch_up(cluster)?;
+    }
+    let (ended_ms, pairs) = (unix_ms(), transfers.stop());
+    cluster.must("backup schedule --off")?;
+    cluster.must(&format!("backup verify --from {url}"))?;
+    let (mut restored, mut gaps) = (0, 0);
+    while restored < MOMENTS {
+        let at_ms = rng.u64(began_ms..ended_ms);
+        match restore(cluster, &url, at_ms)? {
+            Some(moment_ms) => {
+                compare(cluster, &pairs, moment_ms, &losses)?;
+                restored += 1;
+            }
+            None if gaps < 10 * MOMENTS => gaps += 1,
+            None => return Err(Rule::Backups.broken("hardly any time can be restored")),
+        }
+    }
+    Ok(format!("{restored} moments of {} pairs restored, {gaps} others are in gaps", pairs.len()))
+}
+
+/// Moves the slots that the group does not have yet.
+fn migrate(cluster: &Cluster, slots: RangeInclusive<usize>, gid: u64) -> Checked {
+    let (beg, end) = (*slots.start(), *slots.end());
+    match cluster.status()?.slots[slots].iter().all(|slot| slot.gid == gid) {
+        true => Ok(()),
+        false => cluster.must(&format!("slots migrate --beg {beg} --end {end} --gid {gid} --wait")),
+    }
+}
+
+/// Waits until the backup has a moment after now, and returns it.
+fn catch_up(cluster: &Cluster) -> Checked<u64> {
+    let (began, wanted_ms) = (Instant::now(), unix_ms());
+    loop {
+        let (asked_ms, ran) = (unix_ms(), cluster.admin.try_run("--json backup status"));
+        let status: Value = serde_json::from_str(&ran.out).unwrap_or_default();
+        let lag_ms =
+            status["lag_ms"].as_u64().filter(|_| !status["stored"]["last_scheduled"].is_null());
+        if let Some(lag_ms) = lag_ms.filter(|lag_ms| asked_ms - lag_ms > wanted_ms) {
+            return Ok(unix_ms() - lag_ms);
+        }
+        if began.elapsed() > PATIENCE {
+            return Err(Rule::Backups.broken(format!("the backup lags: {status}{}", ran.err)));
+        }
+        sleep(operator::POLL_INTERVAL);
+    }
+}
+
+/// Restores a time, and returns the moment that it has got. `None` if the time is in a gap.
+fn restore(cluster: &Cluster, url: &str, at_ms: u64) -> Checked<Option<u64>> {
+    let mut session = Session::to(&cluster.proxies[0].address);
+    let emptied = session.call(&["SELECT", DATABASE]).and_then(|_| session.call(&["FLUSHDB"]));
+    emptied.map_err(|error| Rule::Heals.broken(error))?;
+    let at = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(at_ms) * 1_000_000);
+    let at = at.ok().and_then(|at| at.format(&time::format_description::well_known::Rfc3339).ok());
+    let server = cluster.installed.program(cluster.setup.groups[0][0]).display();
+    let ran = cluster.run(&format!(
+        "--json backup restore --from {url} --at {} --filter {} --db 0={DATABASE} --confirm \
+         --replay-server \"{server}\"",
+        at.expect("it is a time of today"),
+        transfers::PATTERN
+    ));
+    let plan = ran.out.lines().next().and_then(|line| serde_json::from_str::<Value>(line).ok());
+    match (ran.code, plan.and_then(|plan| plan["unix_ms"].as_u64())) {
+        (Some(0), Some(moment_ms)) if moment_ms <= at_ms => Ok(Some(moment_ms)),
+        (Some(1), None) if ran.err.contains("The nearest it can") => Ok(None),
+        _ => Err(Rule::Backups
+            .broken(format!("a restore of {at_ms}: {}", last_lines(&(ran.out + &ran.err))))),
+    }
+}
+
+fn compare(cluster: &Cluster, pairs: &[Pair], moment_ms: u64, losses: &[(u64, u64)]) -> Checked {
+    let mut session = Session::to(&cluster.proxies[0].address);
+    session.call(&["SELECT", DATABASE]).map_err(|error| Rule::Heals.broken(error))?;
+    let keys = pairs.iter().flat_map(|pair| &pair.keys).map(String::as_str);
+    let read = session.call(&["MGET"].into_iter().chain(keys).collect::<Vec<_>>());
+    let read = read.map_err(|error| Rule::Heals.broken(error))?;
+    for (pair, values) in pairs.iter().zip(read.items().chunks(2)) {
+        let amount = |at: usize| match values[at].is_null() {
+            true => 0,
+            false => values[at].text().parse().unwrap_or(i64::MAX),
+        };
+        let may_have_lost = losses.iter().any(|time| pair.is_during(*time));
+        let checked = pair.check([amount(0), amount(1)], moment_ms, may_have_lost);
+        checked.map_err(|how| Rule::Backups.broken(format!("at {moment_ms}, {how}")))?;
+    }
+    say(&format!("the restore of {moment_ms} is right"));
+    Ok(())
+}

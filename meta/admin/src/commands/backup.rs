@@ -1,0 +1,222 @@
+//! `codis-admin backup`: the leader makes backups, and this program reads them.
+
+use super::Session;
+use super::restore::{Export, Restore};
+use crate::Failure;
+use crate::output::backups::{self, Listed};
+use clap::{Args, Subcommand};
+use codis_backup::{BackupError, Catalogue, Store};
+use codis_conventions::text::count;
+use codis_member::client::Api;
+use codis_proto::admin::v1 as api;
+use codis_proto::meta::v1 as meta;
+use codis_state::backups::Location;
+use std::hash::{BuildHasher as _, RandomState};
+use std::time::{Duration, Instant};
+
+/// How often the leader is asked about a backup, and how often its progress is printed.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+const SAY_EVERY: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Make one consistent backup of all groups
+    #[command(
+        after_help = "Example:\n  codis-admin backup create --to file:///var/backups/shop --wait"
+    )]
+    Create {
+        /// The store: file:///FOLDER on the machine of the leader, or s3://BUCKET/PREFIX
+        #[arg(long, value_name = "URL", value_parser = url)]
+        to: String,
+        /// Wait until the backup is complete
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Make backups regularly, and with --continuous of every second
+    #[command(after_help = "Examples:
+  codis-admin backup schedule --to s3://bucket/shop --every 6h --keep 7d --continuous
+  codis-admin backup schedule --off")]
+    Schedule {
+        /// The store, as for create
+        #[arg(long, value_name = "URL", value_parser = url, required_unless_present = "off")]
+        to: Option<String>,
+        /// The time between two snapshots of all groups
+        #[arg(long, value_name = "TIME", default_value = "24h", value_parser = whole_seconds)]
+        every: u64,
+        /// How far back a restore must be possible. Older backups of the schedule are deleted
+        #[arg(long, value_name = "TIME", default_value = "7d", value_parser = whole_seconds)]
+        keep: u64,
+        /// Also store all writes between the snapshots
+        #[arg(long)]
+        continuous: bool,
+        /// End the schedule. The store keeps its backups
+        #[arg(long, conflicts_with_all = ["to", "every", "keep", "continuous"])]
+        off: bool,
+    },
+    /// Show the schedule, the last good backup and the lag
+    #[command(after_help = "Example:\n  codis-admin backup status")]
+    Status,
+    /// Show which times a store can restore, and when data was flushed
+    #[command(after_help = "Example:\n  codis-admin backup list --from s3://bucket/shop")]
+    List(Source),
+    /// Read all files of a store, and check them
+    #[command(after_help = "Example:\n  codis-admin backup verify --from s3://bucket/shop")]
+    Verify(Source),
+    /// Write the data of a moment into this product
+    #[command(after_help = "Examples:
+  codis-admin backup restore --from s3://bucket/shop --at '2027-01-05 14:03:26Z'
+  codis-admin backup restore --from file:///var/backups/shop --filter 'user:*' --db 0=3 --confirm
+
+It shows a plan first. Run it again to continue after an interruption.")]
+    Restore(Restore),
+    /// Write the data of a moment to one RDB file, which a single server loads
+    #[command(
+        after_help = "Example:\n  codis-admin backup export --from s3://bucket/shop --rdb dump.rdb"
+    )]
+    Export(Export),
+}
+
+/// A store that is read.
+#[derive(Debug, Args)]
+pub(crate) struct Source {
+    /// The store: file:///FOLDER on this machine, or s3://BUCKET/PREFIX
+    #[arg(long, value_name = "URL", value_parser = url)]
+    from: String,
+}
+
+impl Source {
+    pub(super) async fn open(&self) -> Result<(Store, Catalogue), Failure> {
+        let store = Store::open(&self.from)?;
+        let catalogue = Catalogue::read(&store).await?;
+        Ok((store, catalogue))
+    }
+}
+
+fn url(text: &str) -> Result<String, String> {
+    Location::parse(text).map(|_| text.to_owned())
+}
+
+fn whole_seconds(text: &str) -> Result<u64, String> {
+    if text.parse::<f64>().is_ok() {
+        return Err("give a unit, as in 30m, 6h or 7d".to_owned());
+    }
+    let seconds = codis_service::flags::duration(text)?.as_secs();
+    (seconds > 0).then_some(seconds).ok_or_else(|| "give at least 1s".to_owned())
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Self {
+        Self::Said(codis_import::printable(&error.to_string()))
+    }
+}
+
+impl Session {
+    pub(super) async fn data_backup(&mut self, command: BackupCommand) -> Result<(), Failure> {
+        match command {
+            BackupCommand::Create { to, wait } => self.create_backup(to, wait).await,
+            BackupCommand::Schedule { to, every, keep, continuous, .. } => {
+                let schedule = to.map(|url| {
+                    let (every_s, keep_s) = (every, keep);
+                    meta::BackupSchedule { url, every_s, keep_s, continuous, since_unix_ms: 0 }
+                });
+                let what = backups::schedule(schedule.as_ref());
+                let request = api::ScheduleBackupsRequest { call: self.named(), schedule };
+                let changed = self.client.call(request, Api::schedule_backups).await?;
+                self.changed(&what, &changed)
+            }
+            BackupCommand::Status => {
+                let status = self.backups().await?;
+                let text = || backups::status(&status).join("\n");
+                self.output.answer("codis.admin.v1.BackupStatus", &status, text)
+            }
+            BackupCommand::List(from) => self.list_backups(&from).await,
+            BackupCommand::Verify(from) => self.verify_backups(&from).await,
+            BackupCommand::Restore(restore) => self.restore_data(restore).await,
+            BackupCommand::Export(export) => self.export(export).await,
+        }
+    }
+
+    async fn backups(&mut self) -> Result<api::BackupStatus, Failure> {
+        Ok(self.client.call(api::GetBackupsRequest {}, Api::get_backups).await?)
+    }
+
+    async fn create_backup(&mut self, url: String, wait: bool) -> Result<(), Failure> {
+        let id = RandomState::new().hash_one(&url).max(1);
+        let what = format!("a backup to {url} has begun");
+        let order = Some(meta::BackupOrder { id, url });
+        let request = api::CreateBackupRequest { call: self.named(), order };
+        let changed = self.client.call(request, Api::create_backup).await?;
+        if !wait || self.output.is_for_people() {
+            self.changed(&what, &changed)?;
+        }
+        if !wait {
+            return Ok(());
+        }
+        let result = tokio::select! {
+            result = self.await_backup(id) => result?,
+            _ = tokio::signal::ctrl_c() => return Err(Failure::Said(
+                "the backup continues without this command: `codis-admin backup status` shows it"
+                    .to_owned(),
+            )),
+        };
+        if !result.failure.is_empty() {
+            return Err(
+                BackupError::Other(format!("no backup was made: {}", result.failure)).into()
+            );
+        }
+        let text = || format!("the backup is complete: {}", backups::result(&result));
+        self.output.answer("codis.meta.v1.BackupResult", &result, text)
+    }
+
+    async fn await_backup(&mut self, id: u64) -> Result<meta::BackupResult, Failure> {
+        let mut said = Instant::now();
+        loop {
+            let status = self.backups().await?;
+            let stored = status.stored.unwrap_or_default();
+            if stored.ordered.is_none_or(|order| order.id != id) {
+                let unknown =
+                    "a later backup has replaced the result: see `codis-admin backup list`";
+                let result = stored.last_ordered.filter(|result| result.id == id);
+                return result.ok_or_else(|| Failure::Said(unknown.to_owned()));
+            }
+            if let Some(work) = status.ordered.filter(|_| said.elapsed() >= SAY_EVERY) {
+                self.output.said(&backups::work(&work));
+                said = Instant::now();
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn list_backups(&self, from: &Source) -> Result<(), Failure> {
+        let (store, catalogue) = from.open().await?;
+        let mut listed = Listed::new(&catalogue.owner);
+        for series in &catalogue.series {
+            let (checked, flushes) = (series.check(&store).await, series.flushes(&store).await);
+            listed.add(series, checked.and(flushes.clone().map(drop)), flushes.unwrap_or_default());
+        }
+        self.output.json_line(&listed);
+        self.output.said(&listed.text());
+        Ok(())
+    }
+
+    async fn verify_backups(&self, from: &Source) -> Result<(), Failure> {
+        let (store, catalogue) = from.open().await?;
+        let (mut intact, mut failed) = (0, 0);
+        for series in &catalogue.series {
+            let verified = codis_backup::restore::verify(&store, series).await;
+            intact += usize::from(verified.as_ref().is_ok_and(|found| found.moments > 0));
+            failed += usize::from(verified.is_err());
+            let (json, text) = backups::verified(series, &verified);
+            self.output.json_line(&json);
+            self.output.said(&text);
+        }
+        match (intact, failed) {
+            (0, 0) => Err(Failure::Said("the store has no complete backup".to_owned())),
+            (_, 0) => Ok(()),
+            _ => Err(Failure::Said(format!(
+                "{} damaged or unreadable, {intact} intact",
+                count(failed, "backup")
+            ))),
+        }
+    }
+}

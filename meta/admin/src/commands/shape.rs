@@ -1,0 +1,286 @@
+//! `codis-admin create`, `scale`, `apply` and `export`.
+
+use super::Session;
+use crate::confirm::{self, Answer};
+use crate::{Failure, declaration, output};
+use api::plan_shape_request::Mode;
+use clap::Args;
+use codis_member::client::{Api, ClientError};
+use codis_problems::Code;
+use codis_proto::admin::v1 as api;
+use codis_proto::meta::v1 as meta;
+use meta::command::Change;
+use meta::goal::Phase;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// How long planning may take. It asks every server, and may sample keys.
+const PLAN_TIME: Duration = Duration::from_secs(300);
+
+/// How often the progress is checked, and servers that are starting.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// Waits that are shorter than this are not mentioned.
+const QUIET: Duration = Duration::from_secs(1);
+
+/// How often a confirmed plan is made again because the topology has changed meanwhile.
+const PLANS_MAX: usize = 5;
+
+/// Parses `ADDR` or `ADDR=ZONE`.
+fn server(text: &str) -> Result<api::DeclaredServer, String> {
+    let text = codis_service::address::plain(text)?;
+    let (addr, zone) =
+        text.split_once('=').map_or((&*text, None), |(addr, zone)| (addr, Some(zone)));
+    let addr = codis_state::server_address(addr).map_err(|refusal| refusal.message)?;
+    Ok(api::DeclaredServer { addr, datacenter: zone.map(str::to_owned), gid: 0 })
+}
+
+/// How a plan is carried out.
+#[derive(Debug, Args)]
+pub(crate) struct Order {
+    /// Agree that this server's keys are deleted; --confirm alone deletes nothing
+    #[arg(long, value_name = "ADDR", value_delimiter = ',')]
+    #[arg(value_parser = codis_service::address::plain)]
+    wipe: Vec<String>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    confirm: bool,
+    /// Only show the plan
+    #[arg(long, conflicts_with = "confirm")]
+    dry_run: bool,
+    /// Exit when the leader has begun; `status` shows the progress
+    #[arg(long)]
+    detach: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// The Redis servers, each with its zone if it has one
+    #[arg(required = true, value_name = "ADDR[=ZONE]", value_parser = server)]
+    servers: Vec<api::DeclaredServer>,
+    /// Replicas per group
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    replicas: u32,
+    #[command(flatten)]
+    order: Order,
+}
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+pub(crate) struct Scale {
+    /// Servers to add; they form as many new groups as they can
+    #[arg(long, value_name = "ADDR[=ZONE]", num_args = 1.., value_parser = server)]
+    #[arg(group = "change")]
+    add: Vec<api::DeclaredServer>,
+    /// The number of groups. Surplus groups are drained, and their servers freed; new ones take
+    /// spares
+    #[arg(long, value_name = "N", group = "change")]
+    groups: Option<u32>,
+    /// Replicas per group; without it, each group keeps its number
+    #[arg(long, value_name = "N", group = "change")]
+    replicas: Option<u32>,
+    /// Stop a running create, scale or apply; moves and syncs that have begun continue
+    #[arg(long, group = "change", conflicts_with_all = ["add", "groups", "replicas", "wipe", "dry_run"])]
+    cancel: bool,
+    #[command(flatten)]
+    order: Order,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Apply {
+    /// The file, as `codis-admin export` prints it; - for standard input
+    #[arg(short, long)]
+    file: PathBuf,
+    /// Only take out the groups and servers that the file no longer has
+    #[arg(long)]
+    shrink_only: bool,
+    #[command(flatten)]
+    order: Order,
+}
+
+fn read(file: &Path) -> Result<api::Declaration, Failure> {
+    let path = if file == Path::new("-") { Path::new("/dev/stdin") } else { file };
+    let text = codis_service::text_file::read(path).map_err(|error| error.to_string());
+    let read = text.and_then(|text| declaration::parse(&text));
+    read.map_err(|why| Failure::Said(format!("cannot use {}: {why}", file.display())))
+}
+
+impl Session {
+    pub(super) async fn create(
+        &mut self,
+        Create { servers, replicas, order }: Create,
+    ) -> Result<(), Failure> {
+        let declared = api::Declaration { servers, replicas: Some(replicas), ..Default::default() };
+        self.reshape(Mode::Create, declared, order).await
+    }
+
+    pub(super) async fn scale(&mut self, scale: Scale) -> Result<(), Failure> {
+        let Scale { add: servers, groups, replicas, cancel, order } = scale;
+        if cancel {
+            if self.shape().await?.goal.is_none_or(|goal| goal.phase() != Phase::Running) {
+                self.output.said("note: no create, scale or apply is running");
+            }
+            let wait = crate::cli::Wait { no_wait: true };
+            return self.make(Change::GoalCancel(meta::GoalCancel {}), wait).await;
+        }
+        let declared = api::Declaration { servers, groups, replicas, ..Default::default() };
+        self.reshape(Mode::Scale, declared, order).await
+    }
+
+    pub(super) async fn apply(
+        &mut self,
+        Apply { file, shrink_only, order }: Apply,
+    ) -> Result<(), Failure> {
+        self.reshape(if shrink_only { Mode::Shrink } else { Mode::Apply }, read(&file)?, order)
+            .await
+    }
+
+    pub(super) async fn export_shape(&mut self) -> Result<(), Failure> {
+        let declared = self.shape().await?.declaration.unwrap_or_default();
+        self.output.answer("codis.admin.v1.Declaration", &declared, || declaration::show(&declared))
+    }
+
+    pub(super) async fn shape(&mut self) -> Result<api::Shape, ClientError> {
+        self.client.call(api::GetShapeRequest {}, Api::get_shape).await
+    }
+
+    /// Makes a plan. New servers get the timeout to start.
+    async fn plan_shape(
+        &mut self,
+        request: &api::PlanShapeRequest,
+    ) -> Result<api::ShapePlan, Failure> {
+        let until = Instant::now() + self.timeout;
+        loop {
+            let plan = self.client.call_for(PLAN_TIME, request.clone(), Api::plan_shape).await?;
+            if !plan.obstacles.iter().any(|it| Code::NewServerSilent.is_of(it))
+                || Instant::now() > until
+            {
+                return Ok(plan);
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Shows the difference, asks, and waits until the leader has done the work.
+    async fn reshape(
+        &mut self,
+        mode: Mode,
+        declared: api::Declaration,
+        order: Order,
+    ) -> Result<(), Failure> {
+        let request = api::PlanShapeRequest {
+            mode: mode.into(),
+            declaration: Some(declared),
+            wipe: order.wipe,
+        };
+        for attempt in 1.. {
+            let plan = self.plan_shape(&request).await?;
+            if !self.output.is_for_people() || !plan.steps.is_empty() || plan.obstacles.is_empty() {
+                self.output
+                    .line("codis.admin.v1.ShapePlan", &plan, || output::shape::plan(&plan))?;
+            }
+            if !plan.obstacles.is_empty() {
+                let obstacles: Vec<String> = plan.obstacles.iter().map(output::problem).collect();
+                return Err(Failure::Said(format!(
+                    "nothing was done:\n  {}",
+                    obstacles.join("\n  ")
+                )));
+            }
+            let Some(change) = plan.change.filter(|_| !order.dry_run) else { return Ok(()) };
+            match confirm::answer("this changes the product as shown", order.confirm)? {
+                Answer::Yes => {}
+                Answer::No => return Err(Failure::Said("nothing was done".to_owned())),
+                Answer::NobodyToAsk => {
+                    return Err(Failure::Said(
+                        "nothing was done: use --confirm, or --dry-run".to_owned(),
+                    ));
+                }
+            }
+            let number = change.goal.as_ref().map_or(0, |goal| goal.number);
+            let call = self.named().map(|call| api::Call { expect_epoch: plan.epoch, ..call });
+            match self
+                .client
+                .call(api::ChangeRequest::new(call, Change::GoalSet(change)), Api::change)
+                .await
+            {
+                Err(error) if error.rule() == Some("EPOCH_CONFLICT") && attempt < PLANS_MAX => {
+                    self.output
+                        .said("the topology has changed meanwhile, so the plan is made again");
+                }
+                Err(error) => return Err(error.into()),
+                Ok(changed) if order.detach => {
+                    let text = || {
+                        "the leader has begun; `codis-admin status` shows the progress".to_owned()
+                    };
+                    return self.output.line("codis.admin.v1.Changed", &changed, text);
+                }
+                Ok(_) => return self.follow_goal(number).await,
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the end of a goal. Ctrl-C ends the wait, but not the work.
+    async fn follow_goal(&mut self, number: u64) -> Result<(), Failure> {
+        let left = |why: String| {
+            Failure::Said(format!(
+                "{why}. The leader continues without this command: `codis-admin status` shows the \
+                 progress. Keep all servers running"
+            ))
+        };
+        tokio::select! {
+            ended = self.follow_goal_to_the_end(number) => {
+                ended.map_err(|error| left(error.to_string()))?
+            }
+            _ = tokio::signal::ctrl_c() => Err(left("interrupted".to_owned())),
+        }
+    }
+
+    async fn follow_goal_to_the_end(
+        &mut self,
+        number: u64,
+    ) -> Result<Result<(), Failure>, ClientError> {
+        let (began, mut said) = (Instant::now(), BTreeSet::new());
+        loop {
+            let shape = self.shape().await?;
+            let goal = shape.goal.clone().unwrap_or_default();
+            let failed =
+                |why: &str| Ok(Err(Failure::Said(format!("{why}: see `codis-admin status`"))));
+            match goal.phase() {
+                _ if goal.number != number => {
+                    return failed("a later create, scale or apply has taken over the work");
+                }
+                Phase::Cancelled => return failed("the change was cancelled before its end"),
+                Phase::Reached => {
+                    return Ok(self
+                        .output
+                        .line("codis.admin.v1.Shape", &shape, || output::shape::reached(&shape)));
+                }
+                Phase::Running if began.elapsed() < QUIET => {}
+                Phase::Running => {
+                    let mut waits: Vec<String> = shape.waits.iter().map(output::problem).collect();
+                    let is_moving =
+                        |it| Code::AwaitsMoves.is_of(it) || Code::AwaitsOldCopies.is_of(it);
+                    if shape.waits.iter().any(is_moving) {
+                        let moves =
+                            self.client.call(api::GetMovesRequest {}, Api::get_moves).await?;
+                        let of_sources =
+                            moves.sources.iter().filter_map(|source| source.problem.as_ref());
+                        waits.extend(moves.problems.iter().chain(of_sources).map(output::problem));
+                        waits.extend(moves.paused.then(|| "moves are paused".to_owned()));
+                    }
+                    // Texts that differ only in their figures are one cause.
+                    let cause = |text: &String| {
+                        text.split(' ')
+                            .filter(|word| word.parse::<f64>().is_err())
+                            .collect::<String>()
+                    };
+                    waits.retain(|wait| said.insert(cause(wait)));
+                    waits.iter().for_each(|wait| self.output.said(&format!("waiting: {wait}")));
+                }
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}

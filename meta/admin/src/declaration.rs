@@ -1,0 +1,209 @@
+//! The file of `apply` and `export`: a product's servers, groups, settings and placement rules.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use codis_proto::admin::v1 as api;
+use codis_proto::meta::v1 as meta;
+use codis_state::placement::{extended, programs};
+use serde::Deserialize;
+use toml::Value;
+
+/// The name that stands for all programs with built-in rules.
+const ALL_PROGRAMS: &str = "*";
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    #[serde(default)]
+    product: String,
+    groups: u32,
+    replicas: Option<u32>,
+    servers: Vec<Server>,
+    placement: Option<Vec<Rule>>,
+    #[serde(default)]
+    settings: BTreeMap<String, Value>,
+    #[serde(default)]
+    server_settings: BTreeMap<String, Value>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Server {
+    addr: String,
+    zone: Option<String>,
+    #[serde(default)]
+    group: u32,
+}
+
+/// A rule, or the built-in rules of a program.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Rule {
+    program: Option<String>,
+    db: Option<u32>,
+    keys: Option<String>,
+    tag: Option<String>,
+}
+
+impl Rule {
+    fn rules(self) -> Result<Vec<meta::PlacementRule>, String> {
+        match self {
+            Self { program: Some(name), db: None, keys: None, tag: None } => {
+                let meant =
+                    programs().iter().filter(|it| [&*it.name, ALL_PROGRAMS].contains(&&*name));
+                let rules: Vec<_> = meant.flat_map(|program| program.rules.clone()).collect();
+                let names = || programs().iter().map(|it| &*it.name).collect::<Vec<_>>().join(", ");
+                match rules.is_empty() {
+                    true => Err(format!(
+                        "there are no built-in rules for {name:?}, only for {}",
+                        names()
+                    )),
+                    false => Ok(rules),
+                }
+            }
+            Self { program: None, db: database, keys, tag: Some(tag) }
+                if database.is_some() || keys.is_some() =>
+            {
+                Ok(vec![meta::PlacementRule { database, keys: keys.unwrap_or_default(), tag }])
+            }
+            _ => {
+                Err("an entry of placement needs either `program`, or `tag` with `keys` or `db`"
+                    .into())
+            }
+        }
+    }
+}
+
+/// Settings as the metadata group takes them.
+fn texts(values: BTreeMap<String, Value>) -> Result<BTreeMap<String, String>, String> {
+    let text = |(name, value)| match value {
+        Value::String(text) => Ok((name, text)),
+        Value::Integer(_) | Value::Boolean(_) => Ok((name, value.to_string())),
+        _ => Err(format!("{name} must be a text, a whole number, true or false")),
+    };
+    values.into_iter().map(text).collect()
+}
+
+/// Reads a file. The error says what is wrong, and where.
+pub(crate) fn parse(text: &str) -> Result<api::Declaration, String> {
+    let file: File =
+        toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
+    let server = |Server { addr, zone, group }| {
+        Ok(api::DeclaredServer {
+            addr: codis_service::address::plain(&addr)?,
+            datacenter: zone,
+            gid: group,
+        })
+    };
+    let placement = file.placement.map(|entries| {
+        let rules = entries.into_iter().map(Rule::rules).collect::<Result<Vec<_>, _>>()?;
+        Ok::<_, String>(meta::goal::Rules { rules: extended(&[], &rules.concat()) })
+    });
+    Ok(api::Declaration {
+        product: file.product,
+        groups: Some(file.groups),
+        replicas: file.replicas,
+        servers: file.servers.into_iter().map(server).collect::<Result<_, String>>()?,
+        settings: texts(file.settings)?,
+        server_settings: texts(file.server_settings)?,
+        placement: placement.transpose()?,
+    })
+}
+
+/// The file for a declaration.
+pub(crate) fn show(declared: &api::Declaration) -> String {
+    let quoted = |text: &str| Value::from(text).to_string();
+    let mut lines = vec![format!("product = {}", quoted(&declared.product))];
+    lines.push(format!("groups = {}", declared.groups()));
+    lines.push(match declared.replicas {
+        Some(replicas) => format!("replicas = {replicas}"),
+        None => "# Without `replicas`, each group keeps its number of replicas.".to_owned(),
+    });
+    lines.push("\nservers = [".to_owned());
+    for server in &declared.servers {
+        let zone = Some(server.datacenter()).filter(|zone| !zone.is_empty());
+        let zone = zone.map(|zone| format!(", zone = {}", quoted(zone))).unwrap_or_default();
+        lines.push(format!("    {{ addr = {}{zone} }},", quoted(&server.addr)));
+    }
+    lines.push("]\n\nplacement = [".to_owned());
+    let mut rules = declared.placement.as_ref().map_or(&[][..], |placement| &placement.rules);
+    let all: Vec<_> = programs().iter().flat_map(|program| program.rules.clone()).collect();
+    let all = extended(&[], &all);
+    while let Some(first) = rules.first() {
+        let named = programs().iter().map(|program| (program.name.as_str(), &program.rules));
+        let built_in =
+            [(ALL_PROGRAMS, &all)].into_iter().chain(named).find(|it| rules.starts_with(it.1));
+        let mut fields = String::new();
+        // Writing to a text cannot fail.
+        let _ = match (built_in, first.database) {
+            (Some((name, _)), _) => write!(fields, "program = {}", quoted(name)),
+            (None, database) => {
+                fields.extend(database.map(|database| format!("db = {database}, ")));
+                fields.extend(
+                    (!first.keys.is_empty()).then(|| format!("keys = {}, ", quoted(&first.keys))),
+                );
+                write!(fields, "tag = {}", quoted(&first.tag))
+            }
+        };
+        lines.push(format!("    {{ {fields} }},"));
+        rules = &rules[built_in.map_or(1, |(_, rules)| rules.len())..];
+    }
+    lines.push("]".to_owned());
+    for (name, values) in
+        [("settings", &declared.settings), ("server_settings", &declared.server_settings)]
+    {
+        lines.extend((!values.is_empty()).then(|| format!("\n[{name}]")));
+        lines.extend(values.iter().map(|(name, value)| format!("{name} = {}", quoted(value))));
+    }
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = r#"product = "shop"
+groups = 1
+replicas = 1
+
+servers = [
+    { addr = "a:1", zone = 'east "1"' },
+    { addr = "b:1" },
+]
+
+placement = [
+    { db = 1, tag = "one" },
+    { program = "*" },
+    { keys = "cart:<user>:*", tag = "<user>" },
+]
+
+[settings]
+write_acks = "1"
+
+[server_settings]
+notify-keyspace-events = "Ex""#;
+
+    #[test]
+    fn a_file_is_written_as_it_is_read() {
+        let declared = parse(FILE).expect("it is valid");
+        assert!(declared.placement.as_ref().is_some_and(|it| it.rules.len() > programs().len()));
+        assert_eq!(show(&declared), FILE);
+        assert_eq!(parse(&FILE.replace("write_acks = \"1\"", "write_acks = 1")), Ok(declared));
+    }
+
+    #[test]
+    fn a_mistake_is_named() {
+        for (right, wrong, words) in [
+            ("replicas", "replica", "unknown field `replica`"),
+            ("zone", "zones", "line 6"),
+            ("groups = 1", "", "missing field `groups`"),
+            ("\"*\"", "\"nothing\"", "no built-in rules"),
+            ("db = 1, ", "", "needs either"),
+            ("\"1\"\n\n[server", "1.5\n\n[server", "write_acks must be"),
+        ] {
+            let error = parse(&FILE.replace(right, wrong)).expect_err(wrong);
+            assert!(error.contains(words), "{error}");
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Finds an offset in the writes of each group, such that together they are one moment.
+//!
+//! All proxies hold back new writes, and wait for those in flight. Then the masters are asked for
+//! their offsets, and the writes continue. So every acknowledged write is before the cut, and no
+//! request to several servers is on both sides. A proxy ends its hold by itself if the leader is
+//! slow or dies, and the attempt then does not count.
+
+use super::server::Server;
+use super::{Product, Shared, View};
+use crate::{BackupError, Layout, Result, moment};
+use codis_conventions::connection;
+use codis_conventions::info::client_field;
+use codis_proto::link::v1::order::What;
+use codis_proto::link::v1::{HoldWrites, ReleaseWrites};
+use futures_util::future::{join_all, try_join_all};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// How long writes may be held. The limit doubles after each cut that it was too short for, and
+/// halves after some that it was enough for.
+const HOLD_MIN: Duration = Duration::from_millis(20);
+const HOLD_MAX: Duration = Duration::from_millis(320);
+const CUTS_PER_HALVING: u32 = 20;
+
+/// How long cuts pause after one that has failed with the longest limit. Writes that never finish
+/// in time must not make all others wait.
+const REST: Duration = Duration::from_secs(3);
+
+/// How long proxies and masters may take to answer while no writes are held.
+const ANSWER_MAX: Duration = Duration::from_millis(500);
+
+/// A connection that has been idle for this many seconds had no request during the cut.
+const IDLE_S_MIN: u64 = 2;
+
+/// One moment of the product.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Cut {
+    pub(super) unix_ms: u64,
+    /// The replication id and the offset of each group that has slots.
+    pub(super) positions: BTreeMap<u32, (String, u64)>,
+    pub(super) layout: Layout,
+}
+
+#[derive(Default)]
+pub(super) struct Cutter {
+    masters: BTreeMap<u32, Server>,
+    /// How often the limit of the hold is doubled, in units of [`CUTS_PER_HALVING`].
+    strain: u32,
+    rests_until: Option<Instant>,
+    /// The last result, and when its attempts began.
+    last: Option<(u64, Result<Cut>)>,
+}
+
+/// A cut that has begun at `due_ms` or later. Series that are written together share it.
+pub(super) async fn after(shared: &Arc<Shared>, due_ms: u64) -> Result<Cut> {
+    let own = Arc::clone(shared);
+    let cut = shared.member.spawn(async move {
+        let mut cutter = own.cutter.lock().await;
+        let now = moment::now();
+        let rests = cutter.rests_until.is_some_and(|until| Instant::now() < until);
+        let stands = |(began_ms, _): &&(u64, _)| rests || (due_ms..=now).contains(began_ms);
+        if let Some((_, cut)) = cutter.last.as_ref().filter(stands) {
+            return cut.clone();
+        }
+        let cut = cutter.cut(&*own.product).await;
+        cutter.last = Some((now, cut.clone()));
+        cut
+    });
+    cut.await.map_err(|error| error.to_string())?
+}
+
+fn release(cut: u64) -> What {
+    What::ReleaseWrites(ReleaseWrites { cut })
+}
+
+/// Gives all proxies an order at once, and waits for all of them.
+async fn order_all(
+    product: &dyn Product,
+    proxies: &BTreeMap<String, u64>,
+    what: What,
+    limit: Duration,
+) -> Vec<Result<()>> {
+    join_all(proxies.keys().map(|token| product.order(token, what, limit))).await
+}
+
+impl Cutter {
+    async fn cut(&mut self, product: &dyn Product) -> Result<Cut> {
+        let view = product.view(false).await?;
+        if view.is_migrating {
+            return Err("a move that an older release began has to end first".to_owned().into());
+        }
+        // A dead master or proxy is found before any client waits.
+        self.reach_masters(product, &view).await?;
+        let mut proxies = product.proxies();
+        // The writes of one server have one order anyway.
+        let is_single = self.masters.len() == 1;
+        proxies.retain(|_, _| !is_single);
+        let mut answers = order_all(product, &proxies, release(0), ANSWER_MAX).await.into_iter();
+        proxies.retain(|_, _| matches!(answers.next(), Some(Ok(()))));
+        let cut = loop {
+            let is_last = self.limit() == HOLD_MAX;
+            match self.attempt(product, &proxies).await {
+                Ok(cut) => break cut,
+                Err(error) if is_last => {
+                    self.rests_until = Some(Instant::now() + REST);
+                    return Err(error);
+                }
+                Err(error @ BackupError::Server { .. }) => return Err(error),
+                Err(_) => self.strain += CUTS_PER_HALVING,
+            }
+        };
+        self.strain = self.strain.saturating_sub(1);
+        if !is_single {
+            let masters = self.masters.values_mut();
+            try_join_all(masters.map(|master| refuse_others(master, &proxies))).await?;
+        }
+        let layout = product.view(true).await?.layout;
+        match layout.serves_like(&view.layout) {
+            true => Ok(Cut { layout, ..cut }),
+            false => Err("the topology has just changed".to_owned().into()),
+        }
+    }
+
+    async fn reach_masters(&mut self, product: &dyn Product, view: &View) -> Result<()> {
+        let mut known = std::mem::take(&mut self.masters);
+        let reached = view.layout.owners().map(|group| {
+            let address = view.layout.master(group).unwrap_or_default();
+            let known = known.remove(&group).filter(|it| it.address == address && it.is_usable());
+            let reach = async move {
+                let mut master = match known {
+                    Some(master) => master,
+                    None => Server::master(product, view, group).await?,
+                };
+                master.history_as_master().await.map(|_| (group, master))
+            };
+            let silent = move |_| Err(BackupError::server(address, "it does not answer"));
+            async move { timeout(ANSWER_MAX * 2, reach).await.unwrap_or_else(silent) }
+        });
+        let mut result = Ok(());
+        for master in join_all(reached).await {
+            result = result.and(master.map(|(group, it)| _ = self.masters.insert(group, it)));
+        }
+        match result {
+            Ok(()) if self.masters.is_empty() => Err("no group has slots".to_owned().into()),
+            result => result,
+        }
+    }
+
+    async fn attempt(
+        &mut self,
+        product: &dyn Product,
+        proxies: &BTreeMap<String, u64>,
+    ) -> Result<Cut> {
+        let limit = self.limit();
+        let number = fastrand::u64(1..);
+        let hold = What::HoldWrites(HoldWrites { cut: number, limit_us: limit.as_micros() as u64 });
+        let read = async {
+            let held = order_all(product, proxies, hold, limit + ANSWER_MAX).await;
+            held.into_iter().collect::<Result<()>>()?;
+            let unix_ms = moment::now();
+            let positions = self.masters.iter_mut().map(|(group, master)| async move {
+                let history = master.history_as_master().await?;
+                Ok::<_, BackupError>((*group, (history.id, history.offset)))
+            });
+            let positions = try_join_all(positions).await?.into_iter().collect();
+            Ok(Cut { unix_ms, positions, layout: Layout::default() })
+        };
+        let cut: Result<Cut> = read.await;
+        let released = order_all(product, proxies, release(number), ANSWER_MAX).await;
+        cut.and_then(|cut| released.into_iter().collect::<Result<()>>().map(|()| cut))
+    }
+
+    fn limit(&self) -> Duration {
+        HOLD_MAX.min(HOLD_MIN * (1 << self.strain.div_ceil(CUTS_PER_HALVING)))
+    }
+}
+
+/// Fails if a proxy that did not hold its writes may have used a master.
+async fn refuse_others(master: &mut Server, held: &BTreeMap<String, u64>) -> Result<()> {
+    let clients = master.call(&["CLIENT", "LIST", "TYPE", "normal"]).await?.into_text();
+    let is_idle = |line: &str| {
+        client_field(line, "idle").and_then(|it| it.parse::<u64>().ok()) >= Some(IDLE_S_MIN)
+    };
+    let active = clients.lines().filter(|line| !is_idle(line));
+    let mut proxies = active.filter_map(|line| connection::parse(client_field(line, "name")?));
+    match proxies.find(|proxy| held.get(proxy.token) != Some(&proxy.process)) {
+        None => Ok(()),
+        Some(proxy) => Err(BackupError::Other(format!(
+            "a process of proxy {} serves clients, but does not answer the leader: see \
+             `codis-admin proxy list`",
+            proxy.token
+        ))),
+    }
+}

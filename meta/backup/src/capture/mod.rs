@@ -1,0 +1,200 @@
+//! Makes backups, on the leader.
+//!
+//! - `duties` starts what the replicated state asks for, and `retention` deletes old series.
+//! - A `run` writes one series. It has a `track` for each group, which follows the master and takes
+//!   a `snapshot`. Their writes go to the `log`.
+//! - `cut` finds the offsets for a mark. `server` is a connection to a server.
+
+mod cut;
+mod duties;
+mod log;
+mod retention;
+mod run;
+mod server;
+mod snapshot;
+mod track;
+
+use crate::format::Owner;
+use crate::{Kind, Layout, Result, Store};
+use codis_client::Stream;
+use codis_proto::admin::v1::BackupWork;
+use codis_proto::link::v1::order::What;
+use codis_proto::meta::v1 as pb;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use run::Run;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::{Semaphore, watch};
+
+/// How many servers make a snapshot at a time. Each keeps a core of the leader busy, and half of
+/// its cores stay free.
+const SNAPSHOTS_MAX: usize = 2;
+
+/// The threads of backups yield to those of Raft and failovers.
+const NICENESS: i32 = 5;
+
+/// What backups need of the leader.
+pub trait Product: Send + Sync + 'static {
+    /// The replicated state. With `is_current`, it includes every change that was made so far.
+    fn view(&self, is_current: bool) -> BoxFuture<'_, Result<View>>;
+    /// The process of each connected proxy, by its token.
+    fn proxies(&self) -> BTreeMap<String, u64>;
+    /// Gives a proxy an order, and waits until it is done.
+    fn order<'a>(
+        &'a self,
+        token: &'a str,
+        what: What,
+        limit: Duration,
+    ) -> BoxFuture<'a, Result<()>>;
+    /// Connects to a server.
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>>;
+    /// The password of the servers; empty if they have none.
+    fn password(&self) -> &str;
+    /// Stores a result in the replicated state.
+    fn record(&self, result: pb::BackupResult) -> BoxFuture<'_, Result<()>>;
+}
+
+/// What backups need of the replicated state.
+#[derive(Debug, Clone, PartialEq)]
+pub struct View {
+    owner: Owner,
+    layout: Layout,
+    /// The groups whose masters count only after the leader has admitted their process.
+    guarded: BTreeSet<u32>,
+    /// A move of cluster version 1 is running, whose keys are on either group.
+    is_migrating: bool,
+    backups: pb::Backups,
+}
+
+impl View {
+    /// Takes it from the state.
+    #[must_use]
+    pub fn of(state: &pb::State) -> Self {
+        let mut phases = state.slots.iter().filter_map(|slot| slot.action.as_ref()?.phase.as_ref());
+        Self {
+            owner: Owner::new(&state.product, state.cluster),
+            layout: Layout::of(state),
+            guarded: state.groups.values().filter(|it| it.guarded).map(|it| it.id).collect(),
+            is_migrating: phases.any(|phase| matches!(phase, pb::slot_action::Phase::Migrating(_))),
+            backups: state.backups.clone().unwrap_or_default(),
+        }
+    }
+
+    /// Makes a store this product's.
+    ///
+    /// # Errors
+    /// It cannot be written, or has the backups of another product.
+    pub async fn claim(&self, url: &str) -> Result<Store> {
+        let store = Store::open(url)?;
+        self.owner.claim(&store).await?;
+        Ok(store)
+    }
+}
+
+/// What all tasks of the backups share.
+struct Shared {
+    product: Arc<dyn Product>,
+    view: watch::Sender<Arc<View>>,
+    /// The member's runtime. Cuts run there, because clients wait for them.
+    member: Handle,
+    cutter: tokio::sync::Mutex<cut::Cutter>,
+    snapshots: Semaphore,
+    runs: Mutex<Vec<Weak<Run>>>,
+    /// Why the last attempt of the schedule has failed, if it has.
+    failure: Mutex<String>,
+    /// The newest moment that the store of a continuous schedule has; 0 if it is unknown.
+    newest_ms: AtomicU64,
+}
+
+impl Shared {
+    fn view(&self) -> Arc<View> {
+        Arc::clone(&self.view.borrow())
+    }
+
+    /// Waits until the state is as wanted.
+    async fn until(&self, mut is_so: impl FnMut(&View) -> bool) -> Arc<View> {
+        let mut views = self.view.subscribe();
+        // This holds the sender, so it does not fail.
+        let view = views.wait_for(|view| is_so(view)).await.map(|view| Arc::clone(&view));
+        view.unwrap_or_else(|_| self.view())
+    }
+
+    fn runs(&self) -> Vec<Arc<Run>> {
+        let mut runs = self.runs.lock();
+        runs.retain(|run| run.strong_count() > 0);
+        runs.iter().filter_map(Weak::upgrade).collect()
+    }
+}
+
+/// Makes the backups that the state asks for, on threads of its own, until it is dropped.
+pub struct Keeper {
+    shared: Arc<Shared>,
+    runtime: Option<Runtime>,
+}
+
+impl Keeper {
+    /// Begins. It must be called on the member's runtime.
+    ///
+    /// # Errors
+    /// Threads cannot be started.
+    pub fn start(product: Arc<dyn Product>, view: View) -> io::Result<Self> {
+        let lower_priority = || {
+            let thread = Some(rustix::thread::gettid());
+            // It fails if the priority is lower already.
+            let _ = rustix::process::setpriority_process(thread, NICENESS);
+        };
+        let mut builder = Builder::new_multi_thread();
+        builder.worker_threads(SNAPSHOTS_MAX).thread_name("backup").on_thread_start(lower_priority);
+        let runtime = builder.enable_all().build()?;
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let shared = Arc::new(Shared {
+            product,
+            view: watch::Sender::new(Arc::new(view)),
+            member: Handle::current(),
+            cutter: Default::default(),
+            snapshots: Semaphore::new((cores / 2).clamp(1, SNAPSHOTS_MAX)),
+            runs: Mutex::default(),
+            failure: Mutex::default(),
+            newest_ms: AtomicU64::new(0),
+        });
+        runtime.spawn(duties::make_ordered(Arc::clone(&shared)));
+        runtime.spawn(duties::follow_schedules(Arc::clone(&shared)));
+        Ok(Self { shared, runtime: Some(runtime) })
+    }
+
+    /// Passes on the state, which may have changed.
+    pub fn follow(&self, view: View) {
+        if *self.shared.view() != view {
+            self.shared.view.send_replace(Arc::new(view));
+        }
+    }
+
+    /// The work on the single backup if `is_ordered`, or else that for the schedule.
+    #[must_use]
+    pub fn work(&self, is_ordered: bool) -> BackupWork {
+        let mut runs = self.shared.runs();
+        runs.retain(|run| (run.series.kind == Kind::Manual) == is_ordered);
+        let mut work = runs.last().map(|run| run.work()).unwrap_or_default();
+        let failure = (!is_ordered).then(|| self.shared.failure.lock().clone());
+        let mut troubles = runs.iter().map(|run| run.work().trouble).chain(failure);
+        work.trouble = troubles.find(|trouble| !trouble.is_empty()).unwrap_or_default();
+        work
+    }
+
+    /// The newest moment that the store of a continuous schedule has, if it is known.
+    #[must_use]
+    pub fn newest_ms(&self) -> Option<u64> {
+        Some(self.shared.newest_ms.load(Relaxed)).filter(|time| *time != 0)
+    }
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}

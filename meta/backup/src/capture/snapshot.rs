@@ -1,0 +1,153 @@
+//! Has a server make a snapshot, and stores it without the keys that are not the product's data.
+
+use super::Product;
+use super::run::Run;
+use super::server::{Replica, Server};
+use crate::format::{Snapshot, compressor};
+use crate::layout::Standing;
+use crate::{BackupError, Layout, Result, moment, names};
+use codis_client::request;
+use codis_conventions::reserved::is_reserved;
+use codis_replication::{Event, LinkEvent, Start, Temporary};
+use std::io::Write as _;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// A server would wait 5 s for more replicas, and compress strings, which zstd does better.
+const SETTINGS: [(&str, &str); 2] = [("repl-diskless-sync-delay", "0"), ("rdbcompression", "no")];
+
+/// How long a replica may take to catch up, and how often it is asked.
+const CATCH_UP_MAX: Duration = Duration::from_secs(3);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(10);
+
+/// How much is given to the store at once.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// A snapshot that a server has begun.
+pub(super) struct Begun {
+    replica: Replica,
+    /// The replication id, and the offset that it includes.
+    pub(super) id: String,
+    pub(super) offset: u64,
+}
+
+impl Begun {
+    pub(super) async fn at(product: &dyn Product, server: &mut Server) -> Result<Self> {
+        let questions = SETTINGS.map(|(name, _)| request(&["CONFIG", "GET", name]));
+        let usual = server.ask(&questions).await?.into_iter().map(|it| it.into_texts().pop());
+        // A server without CONFIG keeps its settings.
+        let settings = SETTINGS
+            .into_iter()
+            .zip(usual)
+            .filter_map(|((name, during), usual)| Some(Temporary { name, during, usual: usual? }));
+        let start = Start::SnapshotAlone { settings: settings.collect() };
+        let mut replica = Replica::connect(product, &server.address, start).await?;
+        loop {
+            replica.exchange().await?;
+            if let Some(LinkEvent::Resync { id, offset }) =
+                replica.link.next().map_err(|error| server.failed(error))?
+            {
+                let id = id.to_owned();
+                return Ok(Self { replica, id, offset });
+            }
+        }
+    }
+
+    /// Begins one that includes an offset of a history: at a replica if one can, or at the master.
+    pub(super) async fn including(
+        product: &dyn Product,
+        (master, replicas): (&mut Server, &[String]),
+        (id, offset): (&str, u64),
+    ) -> Result<Self> {
+        let checked = |begun: Self| match begun.id == id && begun.offset >= offset {
+            true => Ok(begun),
+            false => Err(BackupError::server(&begun.replica.address, "its snapshot is too old")),
+        };
+        for address in replicas {
+            let begun = async {
+                let mut replica = Server::connect(product, address).await?;
+                catch_up(&mut replica, id, offset).await?;
+                checked(Self::at(product, &mut replica).await?)
+            };
+            match begun.await {
+                Ok(begun) => return Ok(begun),
+                Err(error) => tracing::info!("a replica makes no snapshot for a backup: {error}"),
+            }
+        }
+        checked(Self::at(product, master).await?)
+    }
+
+    /// Stores it. With a layout, the copies of moves are left out by that.
+    pub(super) async fn store(self, run: &Run, group: u32, by: Option<Layout>) -> Result<Snapshot> {
+        let Self { mut replica, offset, .. } = self;
+        let address = replica.address.clone();
+        tracing::info!("{address} makes a snapshot of group {group} for a backup");
+        let file = names::snapshot(group, moment::now());
+        let mut upload = run.store.begin(&run.series.file(&file)).await?;
+        let mut snapshot = Snapshot { file, offset, ..Snapshot::default() };
+        let sorter = by.as_ref().map(|layout| layout.sorter(group)).transpose()?;
+        let failed = |error: std::io::Error| format!("cannot compress a snapshot: {error}");
+        let (mut zstd, mut crc) = (compressor().map_err(failed)?, crc32fast::Hasher::new());
+        let (mut has_copies, mut is_at_end) = (false, false);
+        replica.link.snapshot_reader().begin_copy();
+        loop {
+            while !is_at_end
+                && let Some(event) =
+                    replica.link.next().map_err(|error| BackupError::server(&address, error))?
+            {
+                match event {
+                    LinkEvent::Snapshot(Event::Key(key)) => {
+                        let standing =
+                            sorter.as_ref().map(|it| it.standing(key.database, key.name));
+                        let is_data = !is_reserved(key.name);
+                        has_copies |= is_data && standing == Some(Standing::Copy);
+                        match is_data && standing != Some(Standing::Copy) {
+                            true => snapshot.keys += 1,
+                            false => replica.link.snapshot_reader().leave_key_out(),
+                        }
+                    }
+                    LinkEvent::Snapshot(Event::Aux { name: b"repl-stream-db", value }) => {
+                        snapshot.database = String::from_utf8_lossy(value).parse().unwrap_or(0);
+                    }
+                    LinkEvent::Snapshot(Event::End) => is_at_end = true,
+                    _ => {}
+                }
+            }
+            zstd.write_all(&replica.link.snapshot_reader().take_copy()).map_err(failed)?;
+            if is_at_end {
+                zstd.do_finish().map_err(failed)?;
+            }
+            if is_at_end || zstd.get_ref().len() >= PIECE_BYTES {
+                let piece = std::mem::take(zstd.get_mut());
+                crc.update(&piece);
+                snapshot.bytes += piece.len() as u64;
+                upload.write(piece).await?;
+            }
+            if is_at_end {
+                upload.finish().await?;
+                let sorted_by = by.filter(|_| has_copies);
+                return Ok(Snapshot { crc32: crc.finalize(), sorted_by, ..snapshot });
+            }
+            // The writes of other groups must be read meanwhile.
+            tokio::task::yield_now().await;
+            replica.exchange().await?;
+        }
+    }
+}
+
+async fn catch_up(replica: &mut Server, id: &str, offset: u64) -> Result<()> {
+    let until = Instant::now() + CATCH_UP_MAX;
+    loop {
+        let history = replica.history().await?;
+        if !history.is_linked || history.id != id {
+            return Err(replica.failed("it does not follow the master"));
+        }
+        if history.offset >= offset {
+            return Ok(());
+        }
+        if Instant::now() >= until {
+            return Err(replica.failed("it lags"));
+        }
+        sleep(CATCH_UP_PAUSE).await;
+    }
+}

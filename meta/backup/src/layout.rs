@@ -1,0 +1,150 @@
+//! The topology and the settings at the moment of a mark.
+
+use codis_conventions::slots::SLOT_COUNT;
+use codis_proto::meta::v1 as pb;
+use codis_state::placement::Placement;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What a backup holds of the replicated state. It has no password.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Layout {
+    /// All slots, in their order.
+    slots: Vec<SlotRun>,
+    rules: Vec<Rule>,
+    /// Servers may have copies of keys in the places of other rules.
+    has_other_rules: bool,
+    /// The servers of each group, the master first.
+    pub groups: BTreeMap<u32, Vec<String>>,
+    /// The product's settings that differ from their defaults.
+    pub settings: BTreeMap<String, String>,
+    /// The settings that every server gets.
+    pub server_settings: BTreeMap<String, String>,
+}
+
+/// Neighbouring slots in the same state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct SlotRun {
+    count: usize,
+    /// 0 if they are offline.
+    group: u32,
+    /// Other groups that may have copies of their keys, because of moves.
+    copies_at: Vec<u32>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Rule {
+    database: Option<u32>,
+    keys: String,
+    tag: String,
+}
+
+/// What a key on a group's server is to the product.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// The group serves it.
+    Own,
+    /// A move has made it or left it behind.
+    Copy,
+    /// Clients cannot ask for it: its slot is offline, or a script wrote it on the wrong server.
+    Stray,
+}
+
+/// Tells the [`Standing`] of the keys on one group's servers.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Sorter {
+    placement: Placement,
+    slots: Vec<Standing>,
+}
+
+impl Layout {
+    pub(crate) fn of(state: &pb::State) -> Self {
+        let mut slots: Vec<SlotRun> = Vec::new();
+        for slot in &state.slots {
+            let target = slot.action.iter().map(|action| &action.target);
+            let copies_at = target.chain(&slot.leftovers_at).chain(&slot.swept_at).copied();
+            let run = SlotRun { count: 1, group: slot.group, copies_at: copies_at.collect() };
+            match slots.last_mut() {
+                Some(last) if (last.group, &last.copies_at) == (run.group, &run.copies_at) => {
+                    last.count += 1;
+                }
+                _ => slots.push(run),
+            }
+        }
+        let placement = state.placement.clone().unwrap_or_default();
+        let rule = |pb::PlacementRule { database, keys, tag }| Rule { database, keys, tag };
+        let servers = |it: &pb::Group| it.servers.iter().map(|one| one.address.clone()).collect();
+        Self {
+            slots,
+            has_other_rules: placement.change.is_some() || !placement.leftovers_at.is_empty(),
+            rules: placement.rules.into_iter().map(rule).collect(),
+            groups: state.groups.values().map(|group| (group.id, servers(group))).collect(),
+            settings: state.settings.clone(),
+            server_settings: state.server_settings.clone(),
+        }
+    }
+
+    /// The placement rules.
+    #[must_use]
+    pub fn rules(&self) -> Vec<pb::PlacementRule> {
+        let rule = |Rule { database, keys, tag }| pb::PlacementRule { database, keys, tag };
+        self.rules.iter().cloned().map(rule).collect()
+    }
+
+    /// How many slots no group serves.
+    #[must_use]
+    pub fn offline_slots(&self) -> usize {
+        self.runs().filter(|run| run.group == 0).count()
+    }
+
+    /// The run of each slot.
+    fn runs(&self) -> impl Iterator<Item = &SlotRun> {
+        self.slots.iter().flat_map(|run| std::iter::repeat_n(run, run.count)).take(SLOT_COUNT)
+    }
+
+    pub(crate) fn master(&self, group: u32) -> Option<&str> {
+        self.groups.get(&group)?.first().map(String::as_str)
+    }
+
+    pub(crate) fn has_slots(&self, group: u32) -> bool {
+        self.slots.iter().any(|run| run.group == group)
+    }
+
+    /// The groups that have slots.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = u32> {
+        self.groups.keys().copied().filter(|group| self.has_slots(*group))
+    }
+
+    /// Whether each key is served by the same server in both.
+    pub(crate) fn serves_like(&self, other: &Self) -> bool {
+        self.rules == other.rules
+            && self.runs().map(|run| run.group).eq(other.runs().map(|run| run.group))
+            && self.owners().all(|group| self.master(group) == other.master(group))
+    }
+
+    /// Whether a group serves no key here that it does not serve in `earlier`.
+    pub(crate) fn gives_nothing_new(&self, group: u32, earlier: &Self) -> bool {
+        let mut both = self.runs().zip(earlier.runs());
+        self.rules == earlier.rules
+            && both.all(|(now, was)| now.group != group || was.group == group)
+    }
+
+    pub(crate) fn sorter(&self, group: u32) -> Result<Sorter, String> {
+        let standing = |run: &SlotRun| match run.group {
+            0 => Standing::Stray,
+            owner if owner == group => Standing::Own,
+            _ if self.has_other_rules || run.copies_at.contains(&group) => Standing::Copy,
+            _ => Standing::Stray,
+        };
+        let mut slots: Vec<Standing> = self.runs().map(standing).collect();
+        slots.resize(SLOT_COUNT, Standing::Stray);
+        Ok(Sorter { placement: Placement::of(&self.rules())?, slots })
+    }
+}
+
+impl Sorter {
+    pub(crate) fn standing(&self, database: u64, key: &[u8]) -> Standing {
+        let database = u32::try_from(database).unwrap_or(u32::MAX);
+        self.slots[usize::from(self.placement.place(database, key))]
+    }
+}

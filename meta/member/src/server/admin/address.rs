@@ -1,0 +1,79 @@
+//! Follows a server to a new address.
+
+use codis_proto::admin::v1 as api;
+use codis_proto::meta::v1 as pb;
+use codis_reconcile::Outsider;
+use codis_state::server_address;
+use pb::command::Change;
+use tonic::{Request, Status};
+
+use super::change;
+use super::groups::not_fit;
+use crate::server::refused;
+use crate::server::serving::Serving;
+use crate::server::shape::world::info;
+
+pub(super) async fn set(
+    serving: &Serving,
+    request: Request<api::SetServerAddressRequest>,
+) -> Result<api::Changed, Status> {
+    let (metadata, _, api::SetServerAddressRequest { call, addr, new_addr }) = request.into_parts();
+    let address = server_address(&addr).map_err(refused::by_rule)?;
+    let new_address = server_address(&new_addr).map_err(refused::by_rule)?;
+    let refuse = |why| not_fit(serving, format!("{address} was not moved to {new_address}: {why}"));
+    let examined = serving.servers.examine(&new_address).await.map_err(refuse)?;
+    let seen = examined.map_err(|unfit| refuse(unfit.why))?;
+    let own = address.clone();
+    let has_it = move |group: &&pb::Group| group.servers.iter().any(|it| it.address == own);
+    let group = serving.node.read(move |state| state.data().groups.values().find(has_it).cloned());
+    // Without a group, the state refuses the change, or knows it for a retry.
+    let group = group.await?.unwrap_or_default();
+    let position = group.servers.iter().position(|server| server.address == address);
+    if let Some(position) = position {
+        let old = serving.servers.look_at(&address).await.ok();
+        check_identity((&group, position), old.as_ref(), &seen).map_err(refuse)?;
+    }
+    let followers = group.servers.iter().skip(1).filter(|it| position == Some(0) && it.in_step);
+    let run_id = info(&seen.facts, "run_id").to_owned();
+    let set =
+        pb::ServerSetAddress { address: address.clone(), new_address: new_address.clone(), run_id };
+    let changed = change::with(serving, &metadata, call, Change::ServerSetAddress(set)).await?;
+    for replica in followers {
+        // A link through the old address would last until it breaks. The reconciler points a
+        // replica that is cut off at its master, and reports one that is not.
+        let is_stale = |it: Outsider| it.facts.master_link_up && it.facts.master_addr == address;
+        if serving.servers.look_at(&replica.address).await.is_ok_and(is_stale) {
+            let _ = serving.servers.cut_off(group.id, &replica.address).await;
+        }
+    }
+    Ok(changed)
+}
+
+/// Checks that `new` is the group's server at this position. `old` answers at its old address.
+fn check_identity(
+    (group, position): (&pb::Group, usize),
+    old: Option<&Outsider>,
+    new: &Outsider,
+) -> Result<(), String> {
+    let run = |seen: &Outsider| info(&seen.facts, "run_id").to_owned();
+    if run(new) == group.servers[position].run_id || old.map(run) == Some(run(new)) {
+        return Ok(());
+    }
+    let id = group.id;
+    if old.is_some_and(|old| old.group == id || run(old) == group.servers[position].run_id) {
+        return Err(
+            "both addresses answer, and they are two servers. Use `group add` and `group del`"
+                .into(),
+        );
+    }
+    // After a restart, the group's marks in its data identify it. A replica loses nothing if it is
+    // empty.
+    match new.group == id || (position > 0 && new.facts.keys == 0) {
+        true => Ok(()),
+        false => Err(format!(
+            "the server there has {} keys, and no data of group {id}. Start it with its data files, \
+             or use `group add`",
+            new.facts.keys
+        )),
+    }
+}

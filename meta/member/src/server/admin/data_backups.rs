@@ -1,0 +1,104 @@
+//! Backups of the data, as operators order and see them.
+
+use std::time::Duration;
+
+use codis_backup::capture::View;
+use codis_problems::{Notes as _, Problem, problem};
+use codis_proto::admin::v1 as api;
+use codis_proto::meta::v1 as pb;
+use pb::command::Change;
+use tokio::time::timeout;
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Status};
+
+use super::change;
+use super::groups::not_fit;
+use crate::clock::time_text;
+use crate::server::backups::overdue_since;
+use crate::server::refused;
+use crate::server::serving::Serving;
+
+/// How long a store may take to answer when an operator names it.
+const STORE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// A continuous backup that lags by more than this is a problem, in milliseconds.
+const LAG_MS_MAX: u64 = 30_000;
+
+pub(super) async fn create(
+    serving: &Serving,
+    request: Request<api::CreateBackupRequest>,
+) -> Result<api::Changed, Status> {
+    let (metadata, _, api::CreateBackupRequest { call, order }) = request.into_parts();
+    let order = order.unwrap_or_default();
+    with_store(serving, (&metadata, call), &order.url.clone(), Change::BackupOrder(order)).await
+}
+
+pub(super) async fn schedule(
+    serving: &Serving,
+    request: Request<api::ScheduleBackupsRequest>,
+) -> Result<api::Changed, Status> {
+    let (metadata, _, api::ScheduleBackupsRequest { call, schedule }) = request.into_parts();
+    let schedule = schedule.unwrap_or_default();
+    let url = schedule.url.clone();
+    with_store(serving, (&metadata, call), &url, Change::BackupSchedule(schedule)).await
+}
+
+/// Makes a change if the leader can use the store that it names.
+async fn with_store(
+    serving: &Serving,
+    (metadata, call): (&MetadataMap, Option<api::Call>),
+    url: &str,
+    change: Change,
+) -> Result<api::Changed, Status> {
+    // Members of an older release must not get a change that they cannot read.
+    let checked = change.clone();
+    let found = serving.node.read(move |it| (it.after(&checked).map(drop), View::of(it.data())));
+    let (checked, view) = found.await?;
+    match checked {
+        // The call may be a retry, which the change recognises.
+        Err(refusal) if refusal.code == pb::RefusalCode::LimitReached => {}
+        Err(refusal) => return Err(refused::by_rule(refusal)),
+        Ok(()) if url.is_empty() => {}
+        Ok(()) => {
+            let claimed = timeout(STORE_TIMEOUT, view.claim(url)).await;
+            let claimed = claimed.unwrap_or_else(|_| Err(format!("{url} does not answer").into()));
+            let member = serving.node.id();
+            claimed.map_err(|error| not_fit(serving, format!("on member {member}: {error}")))?;
+        }
+    }
+    let mut changed = change::with(serving, metadata, call, change).await?;
+    if url.starts_with("file:") && serving.node.members().borrow().addresses.len() > 1 {
+        changed.note(problem!(BackupFolderOfLeader { url }));
+    }
+    Ok(changed)
+}
+
+pub(super) async fn get(
+    serving: &Serving,
+    _: Request<api::GetBackupsRequest>,
+) -> Result<api::BackupStatus, Status> {
+    let stored = serving.node.read(|state| state.data().backups.clone()).await?;
+    Ok(serving.backups.status(stored.unwrap_or_default()))
+}
+
+/// The problem of the schedule, if it has one.
+pub(super) fn problems(status: &api::Status) -> Vec<Problem> {
+    let of_schedule = |status: &api::BackupStatus| {
+        let stored = status.stored.as_ref()?;
+        let (url, work) = (&stored.schedule.as_ref()?.url, status.scheduled.as_ref()?);
+        let reason = match (work.trouble.as_str(), work.groups_left) {
+            ("", 0) => "it is under way".to_owned(),
+            ("", left) => format!("{left} of {} groups still need a snapshot", work.groups),
+            (trouble, _) => trouble.to_owned(),
+        };
+        let lag_ms = status.lag_ms.filter(|_| stored.last_scheduled.is_some());
+        if let Some(lag_ms) = lag_ms.filter(|lag_ms| *lag_ms > LAG_MS_MAX) {
+            Some(problem!(BackupLags { url, seconds: lag_ms / 1000, reason }))
+        } else if let Some(due_ms) = overdue_since(status) {
+            Some(problem!(BackupOverdue { url, since: time_text(due_ms), reason }))
+        } else {
+            (!work.trouble.is_empty()).then(|| problem!(BackupHeldUp { url, reason }))
+        }
+    };
+    status.backups.iter().filter_map(of_schedule).collect()
+}

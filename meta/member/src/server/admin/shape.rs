@@ -1,0 +1,191 @@
+//! The calls about the shape of the product and its spares. [`crate::server::shape`] has the rules.
+
+use api::plan_shape_request::Mode;
+use codis_problems::{Notes as _, Problem, attach, phrase, problem};
+use codis_proto::admin::v1 as api;
+use codis_proto::meta::v1 as pb;
+use codis_reconcile::Outsider;
+use codis_state::{State, goal, identity, server_address};
+use futures_util::{StreamExt as _, stream};
+use pb::command::Change;
+use tonic::{Request, Status};
+
+use super::room::{Capacity, Moves};
+use super::{change, cross_slot, groups};
+use crate::server::refused;
+use crate::server::serving::Serving;
+use crate::server::shape::plan::{self, Planned};
+use crate::server::shape::wanted::{self, Wanted};
+use crate::server::shape::world::{Condition, Looks, info};
+
+/// How many servers are examined at a time.
+const EXAMINED_MAX: usize = 64;
+
+/// How often a plan is made if the product keeps changing.
+const PLANS_MAX: usize = 5;
+
+/// How many of a goal's waits `status` shows.
+const WAITS_MAX: usize = 5;
+
+pub(super) async fn get(
+    serving: &Serving,
+    _: Request<api::GetShapeRequest>,
+) -> Result<api::Shape, Status> {
+    let found = serving.shape.lock().clone();
+    let shape = move |data: &pb::State| api::Shape {
+        declaration: Some(wanted::declaration(data)),
+        goal: data.goal.clone(),
+        waits: goal::running(data).map(|_| found.waits).unwrap_or_default(),
+        spares: spares(data, &found.spares),
+    };
+    Ok(serving.node.read(move |state| shape(state.data())).await?)
+}
+
+/// The spares of the state, as the last pass has seen them.
+pub(super) fn spares(data: &pb::State, seen: &[api::Spare]) -> Vec<api::Spare> {
+    let one = |(addr, spare): (&String, &pb::Spare)| {
+        let unchecked = || api::Spare {
+            addr: addr.clone(),
+            datacenter: spare.datacenter.clone(),
+            state: Some(phrase!(SpareUnchecked {})),
+            ..api::Spare::default()
+        };
+        let place = seen.binary_search_by(|seen| seen.addr.cmp(addr));
+        place.map_or_else(|_| unchecked(), |place| seen[place].clone())
+    };
+    data.spares.iter().map(one).collect()
+}
+
+/// The note on a running goal.
+pub(super) fn unfinished(data: &pb::State, mut waits: Vec<Problem>) -> Option<Problem> {
+    waits.truncate(WAITS_MAX);
+    goal::running(data).map(|_| Problem { details: waits, ..problem!(ShapeUnfinished {}) })
+}
+
+/// Checks a server that is in no group. The error is an obstacle to using it.
+async fn examine(serving: &Serving, server: &str) -> Result<Outsider, Box<Problem>> {
+    match serving.servers.examine(server).await {
+        Ok(Ok(seen)) => Ok(seen),
+        Ok(Err(unfit)) => Err(problem!(NewServerUnfit { server, reason: unfit.why }).into()),
+        Err(reason) => Err(problem!(NewServerSilent { server, reason }).into()),
+    }
+}
+
+/// Refuses the servers with fewer databases than the product has, or than the others in a new one.
+/// They could neither follow a master nor take all keys of a slot.
+async fn with_few_databases(
+    serving: &Serving,
+    data: &pb::State,
+    servers: Vec<String>,
+) -> Vec<Problem> {
+    let asked = stream::iter(servers).map(|server| async move {
+        serving.servers.databases(&server).await.map(|count| (count, server))
+    });
+    let counts: Vec<_> =
+        asked.buffered(EXAMINED_MAX).filter_map(std::future::ready).collect().await;
+    let needed = match data.groups.values().find_map(|group| group.servers.first()) {
+        Some(master) if !counts.is_empty() => serving.servers.databases(&master.address).await,
+        _ => counts.iter().map(|(count, _)| *count).max(),
+    };
+    let needed = needed.unwrap_or(0);
+    let few = counts.into_iter().filter(|(count, _)| *count < needed);
+    few.map(|(count, server)| problem!(NewServerLacksDatabases { server, count, needed })).collect()
+}
+
+pub(super) async fn plan(
+    serving: &Serving,
+    request: Request<api::PlanShapeRequest>,
+) -> Result<api::ShapePlan, Status> {
+    // An obstacle may be only a step that the leader has taken while the servers were asked.
+    let progress = |state: &State| {
+        let data = state.data();
+        (data.epoch, goal::next_number(data), data.spares.clone())
+    };
+    for _ in 1..PLANS_MAX {
+        let before = serving.node.read(progress).await?;
+        let planned = plan_once(serving, request.get_ref().clone()).await;
+        let is_clear = planned.as_ref().is_ok_and(|plan| plan.obstacles.is_empty());
+        if is_clear || serving.node.read(progress).await? == before {
+            return planned;
+        }
+    }
+    plan_once(serving, request.into_inner()).await
+}
+
+async fn plan_once(
+    serving: &Serving,
+    request: api::PlanShapeRequest,
+) -> Result<api::ShapePlan, Status> {
+    serving.servers.ask_all().await.map_err(|lost| Status::unavailable(lost.to_string()))?;
+    let (data, facts) =
+        (serving.node.read(|state| state.data().clone()).await?, serving.servers.facts());
+    let wanted = Wanted::of(&data, &request).map_err(Status::invalid_argument)?;
+    let is_grouped = |address: &str| {
+        data.groups.values().any(|group| group.servers.iter().any(|it| it.address == address))
+    };
+    let outside = wanted.servers.iter().map(|server| server.addr.clone());
+    let outside: Vec<String> =
+        outside.filter(|it| !is_grouped(it) && request.mode() != Mode::Shrink).collect();
+    let examined = stream::iter(outside).map(|address| async move {
+        let seen = examine(serving, &address).await;
+        (address, seen)
+    });
+    let (mut looks, mut obstacles) = (Looks::new(), Vec::new());
+    for (address, seen) in examined.buffered(EXAMINED_MAX).collect::<Vec<_>>().await {
+        match seen {
+            Ok(seen) => drop(looks.insert(address, seen)),
+            // A spare that is down is only not used.
+            Err(_) if data.spares.get(&address).is_some_and(|spare| !spare.leaves) => {}
+            Err(obstacle) => obstacles.push(*obstacle),
+        }
+    }
+    let joining = looks.keys().filter(|address| !data.spares.contains_key(*address));
+    obstacles.extend(with_few_databases(serving, &data, joining.cloned().collect()).await);
+    if !obstacles.is_empty() {
+        return Ok(api::ShapePlan { epoch: data.epoch, obstacles, ..Default::default() });
+    }
+    let declared = request.declaration.unwrap_or_default();
+    let planned = plan::plan(&data, (&wanted, &declared), &facts, &looks);
+    let Planned { mut plan, after } = planned.map_err(|why| groups::not_fit(serving, why))?;
+    if let Some(change) = plan.change.clone().map(Change::GoalSet) {
+        let tried = serving.node.read_stale(move |state| state.after(&change).map(drop)).await?;
+        tried.map_err(refused::by_rule)?;
+        plan.refused = cross_slot::broken_by(serving, &data, &after)?;
+        for verdict in Moves::between(&data, &after).judge(serving).await {
+            match verdict {
+                Capacity::Fits(note) | Capacity::Warning(note) => plan.note(note),
+                Capacity::NoRoom(obstacle) => plan.obstacles.push(obstacle),
+            }
+        }
+        plan.change.take_if(|_| !plan.obstacles.is_empty());
+    }
+    Ok(plan)
+}
+
+pub(super) async fn add_spare(
+    serving: &Serving,
+    request: Request<api::AddSpareRequest>,
+) -> Result<api::Changed, Status> {
+    let (metadata, _, api::AddSpareRequest { call, addr, datacenter, wipe }) = request.into_parts();
+    let address = server_address(&addr).map_err(refused::by_rule)?;
+    let refuse =
+        |problem: &Problem| attach(groups::not_fit(serving, problem.text.clone()), problem);
+    let seen = examine(serving, &address).await.map_err(|obstacle| refuse(&obstacle))?;
+    let data = serving.node.read(|state| state.data().clone()).await?;
+    if let Some(obstacle) = with_few_databases(serving, &data, vec![address.clone()]).await.first()
+    {
+        return Err(refuse(obstacle));
+    }
+    serving.servers.ask_all().await.map_err(|lost| Status::unavailable(lost.to_string()))?;
+    let (own, run_id) = (address.clone(), info(&seen.facts, "run_id").to_owned());
+    let run = run_id.clone();
+    let known = serving.node.read(move |state| identity::refuse_known(state.data(), &own, &run));
+    known.await?.map_err(refused::by_rule)?;
+    let expendable_run = match Condition::of(&seen).obstacle(&address) {
+        Some(_) if wipe => run_id,
+        Some(obstacle) => return Err(refuse(&obstacle)),
+        None => String::new(),
+    };
+    let add = pb::SpareAdd { address, datacenter, expendable_run };
+    change::with(serving, &metadata, call, Change::SpareAdd(add)).await
+}

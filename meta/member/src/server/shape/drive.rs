@@ -1,0 +1,250 @@
+//! The leader's loop: it observes the pool, asks the rules, and takes their steps.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::admin_server::Admin as _;
+use codis_problems::problem;
+use codis_proto::admin::v1 as api;
+use codis_proto::meta::v1 as pb;
+use codis_raft::node::{ChangeError, unix_ms};
+use codis_reconcile::{Member, Reset};
+use codis_state::{State, goal};
+use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
+use pb::command::Change;
+use tokio::time::{Instant, sleep};
+use tonic::Request;
+
+use super::world::{Condition, Looks, Step, SyncBudget, World, info};
+use super::{Findings, heal, steps};
+use crate::server::serving::{Services, Serving};
+
+/// The name of these steps in the history.
+const OPERATOR: &str = "the leader";
+
+/// The shortest pause between two passes, and the longest with and without a goal.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_BUSY: Duration = Duration::from_millis(250);
+const PAUSE_IDLE: Duration = Duration::from_secs(1);
+
+/// How long the group may take to accept a step.
+const STEP_MAX: Duration = Duration::from_secs(5);
+
+/// The pause before a step that has failed, or that disturbs clients, is taken again.
+const BACKOFF: Duration = Duration::from_secs(5);
+
+/// How long a spare that a group has refused is not offered again.
+const SHUNNED_FOR: Duration = Duration::from_secs(60);
+
+/// How long a leaving server may be silent until it is forgotten with its marks.
+const LEAVE_MAX: Duration = Duration::from_secs(10);
+
+/// How many servers are asked at a time.
+const LOOKS_MAX: usize = 128;
+
+/// What a leader remembers between passes. Without it, a new one only tries sooner or waits longer.
+#[derive(Default)]
+struct Memory {
+    /// Since when each server of the pool has not answered.
+    silent: BTreeMap<String, Instant>,
+    shunned: BTreeMap<String, Instant>,
+    /// The steps that wait for their backoff: since when, and their failure.
+    tried: Vec<(Step, Instant, Option<String>)>,
+}
+
+/// Runs for as long as the member serves.
+pub(crate) async fn drive(services: Services) {
+    let mut memory = Memory::default();
+    while let Ok(serving) = services.begun() {
+        let applied = serving.node.applied();
+        let data = match leads(&serving) {
+            true => serving.node.read_stale(with_work).await.ok().flatten(),
+            false => None,
+        };
+        let pause = match data {
+            Some(data) => pass(&services, &serving, &data, &mut memory).await,
+            None => {
+                (memory, *serving.shape.lock()) = Default::default();
+                PAUSE_IDLE
+            }
+        };
+        sleep(PAUSE_MIN).await;
+        Member::applied_beyond(&serving.node, applied, pause).await;
+    }
+}
+
+fn leads(serving: &Serving) -> bool {
+    serving.node.standing().borrow().leads
+}
+
+/// The state, if the rules can have something to do.
+fn with_work(state: &State) -> Option<pb::State> {
+    let data = state.data();
+    let mut servers = data.groups.values().flat_map(|group| &group.servers);
+    let has_work = !data.spares.is_empty()
+        || goal::running(data).is_some()
+        || servers.any(|server| server.replaced_by > 0);
+    has_work.then(|| data.clone())
+}
+
+/// Makes a pass, and returns how long the next one can wait.
+async fn pass(
+    services: &Services,
+    serving: &Serving,
+    data: &pb::State,
+    memory: &mut Memory,
+) -> Duration {
+    let (looks, facts) = (look(serving, data).await, serving.servers.facts());
+    let now = Instant::now();
+    memory
+        .silent
+        .retain(|address, _| data.spares.contains_key(address) && !looks.contains_key(address));
+    for address in data.spares.keys().filter(|address| !looks.contains_key(*address)) {
+        memory.silent.entry(address.clone()).or_insert(now);
+    }
+    memory.shunned.retain(|_, since| now - *since < SHUNNED_FOR);
+    let overdue = memory.silent.iter().filter(|(_, since)| now - **since >= LEAVE_MAX);
+    let overdue: BTreeSet<String> = overdue.map(|(address, _)| address.clone()).collect();
+    let shunned = memory.shunned.keys().cloned().collect();
+    let world = World { data, facts: &facts, looks: &looks, shunned: &shunned, unix_ms: unix_ms() };
+
+    let mut syncs = SyncBudget::of(&world);
+    let healing = heal::next(&world, &overdue, &mut syncs);
+    let goal = goal::running(data);
+    let mut shaping = goal.map(|goal| steps::next(&world, goal, &mut syncs)).unwrap_or_default();
+    if let Some(goal) = goal.filter(|_| shaping.steps.is_empty() && shaping.problems.is_empty()) {
+        shaping.change(Change::GoalReached(pb::GoalReached { number: goal.number }));
+    }
+    let mut due = [healing.steps, shaping.steps].concat();
+    memory.tried.retain(|(step, ..)| due.contains(step) || disturbs_clients(step));
+    let failures = memory.tried.iter().filter(|(step, ..)| due.contains(step));
+    let failures = failures.filter_map(|(.., failure)| failure.as_ref());
+    let failures: Vec<_> = failures.map(|reason| problem!(StepRefused { reason })).collect();
+    let (mut problems, mut waits) = (healing.problems, shaping.problems);
+    if goal.is_some() { &mut waits } else { &mut problems }.extend(failures);
+    let spares = data.spares.iter().map(|(address, spare)| world.show(address, spare)).collect();
+    *serving.shape.lock() = Findings { spares, problems, waits };
+
+    memory.tried.retain(|(_, at, failure)| now - *at < BACKOFF || failure.is_some());
+    let backs_off =
+        |step: &Step| memory.tried.iter().any(|(it, at, _)| it == step && now - *at < BACKOFF);
+    due.retain(|step| !backs_off(step));
+    for (step, result) in run(services, serving, data.epoch, due).await {
+        memory.tried.retain(|(known, ..)| *known != step);
+        if let Err(why) = &result {
+            tracing::warn!("a step towards the declared shape is retried: {why}");
+            if let Step::Join(join) = &step {
+                memory.shunned.insert(join.address.clone(), now);
+            }
+        }
+        if result.is_err() || disturbs_clients(&step) {
+            memory.tried.push((step, Instant::now(), result.err()));
+        }
+    }
+    if goal.is_some() { PAUSE_BUSY } else { PAUSE_IDLE }
+}
+
+/// Whether a step that was accepted can still fail, at a cost.
+fn disturbs_clients(step: &Step) -> bool {
+    matches!(
+        step,
+        Step::Move(_) | Step::Change(Change::GroupPromoteBegin(_) | Change::GroupSyncBegin(_))
+    )
+}
+
+/// Asks the servers that the poll of the groups says too little about.
+async fn look(serving: &Serving, data: &pb::State) -> Looks {
+    let servers = data.groups.values().flat_map(|group| &group.servers);
+    let unsynced = servers.filter(|server| steps::is_unsynced(server)).map(|it| &it.address);
+    let addresses: Vec<String> = data.spares.keys().chain(unsynced).cloned().collect();
+    let asked = stream::iter(addresses).map(|address| async move {
+        serving.servers.look_at(&address).await.ok().map(|seen| (address, seen))
+    });
+    asked.buffer_unordered(LOOKS_MAX).filter_map(std::future::ready).collect().await
+}
+
+/// Takes steps: first the changes in their order, then the work on servers all at once.
+async fn run(
+    services: &Services,
+    serving: &Serving,
+    mut epoch: u64,
+    steps: Vec<Step>,
+) -> Vec<(Step, Result<(), String>)> {
+    let (on_servers, changes): (Vec<Step>, Vec<Step>) =
+        steps.into_iter().partition(|step| matches!(step, Step::Join(_) | Step::Reset { .. }));
+    let mut results = Vec::new();
+    for step in changes {
+        let result = match &step {
+            _ if !leads(serving) => return results,
+            Step::Change(change) => match make(serving, change.clone(), epoch).await {
+                // The next pass decides again.
+                Err(ChangeError::Refused(it)) if it.code == pb::RefusalCode::EpochConflict => break,
+                made => made.map(|made| epoch = made.epoch).map_err(|error| error.to_string()),
+            },
+            step => take(services, serving, step).await,
+        };
+        results.push((step, result));
+    }
+    let taken = join_all(on_servers.iter().map(|step| take(services, serving, step))).await;
+    results.extend(on_servers.into_iter().zip(taken));
+    results
+}
+
+async fn make(serving: &Serving, change: Change, epoch: u64) -> Result<pb::Outcome, ChangeError> {
+    serving.node.change_for(OPERATOR, None, epoch, change, Instant::now() + STEP_MAX).await
+}
+
+/// Takes a step. Those that operators can take too go through their calls, with all checks.
+async fn take(services: &Services, serving: &Serving, step: &Step) -> Result<(), String> {
+    let call = Some(api::Call { operator: OPERATOR.to_owned(), ..api::Call::default() });
+    let called = match step.clone() {
+        Step::Change(change) => return record(serving, change).await,
+        Step::Join(join) => return self::join(serving, join).await,
+        Step::Fence(address) => return serving.servers.prepare_master(&address).await,
+        Step::Reset { address, run_id, how } => {
+            serving.servers.reset(&address, &run_id, how).await?;
+            let done = match how {
+                Reset::Clean => return Ok(()),
+                Reset::Empty => Change::SpareEmptied(pb::SpareEmptied { address, run_id }),
+                Reset::Free => Change::SpareRemove(pb::SpareRemove { address, at_once: true }),
+            };
+            return record(serving, done).await;
+        }
+        Step::Assign(range) => {
+            services.assign_slots(Request::new(api::AssignSlotsRequest { call, ..range })).await
+        }
+        Step::Move(moves) => {
+            let request = api::MigrateSlotsRequest { call, moves, ..Default::default() };
+            services.migrate_slots(Request::new(request)).await
+        }
+        Step::ServerSettings(values) => {
+            let request = api::SetServerSettingsRequest { call, values, remove: Vec::new() };
+            services.set_server_settings(Request::new(request)).await
+        }
+    };
+    called.map(drop).map_err(|status| status.message().to_owned())
+}
+
+async fn record(serving: &Serving, change: Change) -> Result<(), String> {
+    make(serving, change, 0).await.map(drop).map_err(|error| error.to_string())
+}
+
+/// Puts a spare into a group, if it passes the checks of `group add` and is still as it was seen.
+async fn join(serving: &Serving, join: pb::SpareUse) -> Result<(), String> {
+    let (address, group) = (join.address.clone(), join.group);
+    let checked = serving.servers.check_new_server(group, &address).await;
+    checked.map_err(|unfit| format!("{address} cannot join group {group}: {}", unfit.why))?;
+    let seen = serving.servers.look_at(&address).await?;
+    let is_empty = Condition::of(&seen) == Condition::Ready;
+    if info(&seen.facts, "run_id") != join.run_id || (join.syncs && !is_empty) {
+        return Err(format!("{address} has changed while it was checked"));
+    }
+    let is_master = !join.syncs && seen.facts.role == "master";
+    record(serving, Change::SpareUse(join)).await?;
+    if is_master {
+        // The assignment of slots and the poll both try again.
+        let _ = serving.servers.prepare_master(&address).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,374 @@
+//! Compares a product with the shape that an operator wants, and makes the goal that leads there.
+
+mod seating;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::plan_shape_request::Mode;
+use codis_conventions::text::count;
+use codis_problems::{Notes as _, Phrase, Problem, english, phrase, problem};
+use codis_proto::admin::v1::{self as api, ServerFacts};
+use codis_proto::meta::v1 as pb;
+use codis_reconcile::can_restore;
+use codis_state::spares::members;
+use codis_state::{goal, placement, ranges, settings};
+
+use super::layout::{Candidate, Seats};
+use super::wanted::Wanted;
+use super::world::{Condition, Looks, info};
+use crate::server::admin::plan::reshape;
+use crate::server::admin::settings::protections_lost;
+
+/// A plan, and the groups, slots and settings that the product has at its end. Slots that would
+/// move have an action.
+pub(in crate::server) struct Planned {
+    pub(in crate::server) plan: api::ShapePlan,
+    pub(in crate::server) after: pb::State,
+}
+
+/// The inputs of a plan, and the plan so far.
+struct Planner<'a> {
+    data: &'a pb::State,
+    wanted: &'a Wanted,
+    facts: &'a BTreeMap<String, ServerFacts>,
+    /// The wanted servers that are in no group.
+    looks: &'a Looks,
+    /// The wanted servers, by address.
+    listed: BTreeMap<&'a str, &'a api::DeclaredServer>,
+    /// The servers in groups, by address.
+    grouped: BTreeMap<&'a str, (u32, &'a pb::Server)>,
+    /// The servers that join with their data.
+    kept: BTreeSet<&'a str>,
+    goal: pb::Goal,
+    change: pb::GoalSet,
+    plan: api::ShapePlan,
+}
+
+/// Makes a plan. The error says why the product cannot have this shape.
+pub(in crate::server) fn plan(
+    data: &pb::State,
+    (wanted, declared): (&Wanted, &api::Declaration),
+    facts: &BTreeMap<String, ServerFacts>,
+    looks: &Looks,
+) -> Result<Planned, String> {
+    let grouped = data.groups.values().flat_map(|group| {
+        group.servers.iter().map(|server| (server.address.as_str(), (group.id, server)))
+    });
+    let mut planner = Planner {
+        data,
+        wanted,
+        facts,
+        looks,
+        listed: wanted.servers.iter().map(|server| (server.addr.as_str(), server)).collect(),
+        grouped: grouped.collect(),
+        kept: BTreeSet::new(),
+        goal: pb::Goal::default(),
+        change: pb::GoalSet::default(),
+        plan: api::ShapePlan { epoch: data.epoch, ..api::ShapePlan::default() },
+    };
+    planner.refuse_twins()?;
+    let groups = planner.seat()?;
+    let present = data.groups.values().filter(|group| !group.servers.is_empty());
+    planner.goal.drained =
+        present.map(|group| group.id).filter(|id| !groups.contains_key(id)).collect();
+    planner.take_in(&groups);
+    planner.join(&groups);
+    let mut after = planner.after(&groups);
+    if wanted.mode != Mode::Shrink {
+        planner.set(declared, &mut after)?;
+    }
+    planner.move_slots(&mut after);
+    planner.leave(&groups);
+    for group in groups.keys().filter_map(|id| after.groups.get(id)) {
+        let (acks, replicas) =
+            (settings::write_acks(&after, group) as usize, group.servers.len() - 1);
+        let had = data
+            .groups
+            .get(&group.id)
+            .map(|it| (settings::write_acks(data, it) as usize, members(it).count()));
+        if replicas < acks && had != Some((acks, replicas + 1)) {
+            return Err(format!(
+                "group {} would have {}, and could confirm no write with write_acks = {acks}",
+                group.id,
+                count(replicas, "replica")
+            ));
+        }
+    }
+    Ok(Planned { plan: planner.finish(&groups), after })
+}
+
+impl<'a> Planner<'a> {
+    fn step(&mut self, phrase: Phrase) {
+        self.plan.steps.push(english(&phrase));
+        self.plan.phrases.push(phrase);
+    }
+
+    fn candidate<'b>(&self, address: &'b str) -> Candidate<'b>
+    where
+        'a: 'b,
+    {
+        let grouped = self.grouped.get(address).map(|(_, server)| server.datacenter.as_str());
+        let known = grouped.or_else(|| Some(&self.data.spares.get(address)?.datacenter));
+        let declared = self.listed.get(address).and_then(|it| it.datacenter.as_deref());
+        let facts = self.looks.get(address).map(|seen| &seen.facts).or(self.facts.get(address));
+        Candidate { address, zone: declared.or(known).unwrap_or_default(), facts }
+    }
+
+    fn refuse_twins(&self) -> Result<(), String> {
+        let grouped = self.grouped.iter().map(|(address, (_, it))| (*address, it.run_id.as_str()));
+        let others =
+            self.looks.iter().map(|(address, it)| (address.as_str(), info(&it.facts, "run_id")));
+        let mut runs: BTreeMap<&str, &str> = grouped.map(|(address, run)| (run, address)).collect();
+        for (address, run) in others.filter(|(_, run)| !run.is_empty()) {
+            if let Some(known) = runs.insert(run, address) {
+                return Err(format!("{address} is the same server as {known}: list it once"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Puts new servers into the pool, takes unlisted ones out, and updates zones.
+    fn take_in(&mut self, groups: &BTreeMap<u32, Seats<'a>>) {
+        let joining: BTreeSet<&str> =
+            groups.values().flat_map(|it| &it.joining).map(|it| it.address).collect();
+        let (data, wanted) = (self.data, self.wanted);
+        for address in wanted.servers.iter().map(|server| server.addr.as_str()) {
+            let zone = self.candidate(address).zone;
+            let spare = data.spares.get(address).filter(|spare| !spare.leaves);
+            let known = self
+                .grouped
+                .get(address)
+                .map(|(_, it)| &it.datacenter)
+                .or(spare.map(|it| &it.datacenter));
+            if known.is_some_and(|known| known != zone) && wanted.mode != Mode::Shrink {
+                self.change.datacenters.insert(address.to_owned(), zone.to_owned());
+                self.step(phrase!(StepZone { server: address, zone }));
+            }
+            let Some(seen) = self.looks.get(address) else { continue };
+            let run_id = info(&seen.facts, "run_id");
+            let obstacle =
+                Condition::of(seen).obstacle(address).filter(|_| !self.kept.contains(address));
+            let is_agreed = spare.is_some_and(|spare| spare.expendable_run == run_id);
+            let wipes = obstacle.is_some() && wanted.wipe.contains(address);
+            if wipes {
+                self.step(phrase!(StepWipe { server: address, keys: seen.facts.keys }));
+            } else if !is_agreed && (spare.is_none() || joining.contains(address)) {
+                self.plan.obstacles.extend(obstacle);
+            }
+            if spare.is_none() && !joining.contains(address) {
+                self.step(phrase!(StepAddSpare { server: address }));
+            }
+            if spare.is_none() || wipes {
+                let expendable_run = if wipes { run_id } else { "" }.to_owned();
+                let (address, datacenter) = (address.to_owned(), zone.to_owned());
+                self.change.added.push(pb::SpareAdd { address, datacenter, expendable_run });
+            }
+        }
+        for (server, spare) in &data.spares {
+            if !spare.leaves && !self.listed.contains_key(server.as_str()) {
+                self.change.removed.push(server.clone());
+                self.step(phrase!(StepRemoveSpare { server }));
+            }
+        }
+    }
+
+    fn join(&mut self, groups: &BTreeMap<u32, Seats<'a>>) {
+        for (&group, seats) in groups {
+            for Candidate { address: server, facts, .. } in &seats.joining {
+                self.goal.joins.push(pb::goal::Join { address: (*server).to_owned(), group });
+                self.step(match seats.master.is_some_and(|master| master.address == *server) {
+                    true => phrase!(StepCreateGroup { group, server }),
+                    false => phrase!(StepAddReplica { server, group }),
+                });
+                if *server == self.goal.keeper {
+                    self.step(phrase!(StepKeepKeys {
+                        server,
+                        keys: facts.map_or(0, |it| it.keys)
+                    }));
+                }
+            }
+        }
+        let Some(running) = goal::running(self.data) else { return };
+        // Servers that have joined for the last goal may still be copying their data.
+        let stays = |join: &&pb::goal::Join| {
+            groups
+                .get(&join.group)
+                .is_some_and(|it| it.staying.iter().any(|it| it.address == join.address))
+        };
+        self.goal.joins.splice(0..0, running.joins.iter().filter(stays).cloned());
+        if self.goal.keeper.is_empty() && self.grouped.contains_key(running.keeper.as_str()) {
+            self.goal.keeper.clone_from(&running.keeper);
+        }
+    }
+
+    /// The state with the servers that the groups are to have. Other groups keep theirs.
+    fn after(&self, groups: &BTreeMap<u32, Seats<'a>>) -> pb::State {
+        let mut after = self.data.clone();
+        goal::cancel_moves_to(&mut after, &self.goal.drained);
+        for (&id, seats) in groups {
+            let server = |it: &Candidate<'_>| pb::Server {
+                address: it.address.to_owned(),
+                ..Default::default()
+            };
+            let group =
+                after.groups.entry(id).or_insert_with(|| pb::Group { id, ..Default::default() });
+            group.servers = seats.staying.iter().chain(&seats.joining).map(server).collect();
+        }
+        after
+    }
+
+    /// Plans the changes of settings and placement rules.
+    fn set(&mut self, declared: &api::Declaration, after: &mut pb::State) -> Result<(), String> {
+        let data = self.data;
+        // `create` and `scale` say nothing about what an earlier `apply` has yet to set.
+        let running = goal::running(data).filter(|_| self.wanted.mode != Mode::Apply);
+        let pb::Goal { settings: mut values, mut server_settings, placement: rules, .. } =
+            running.cloned().unwrap_or_default();
+        values.extend(declared.settings.clone());
+        server_settings.extend(declared.server_settings.clone());
+        crate::config::respell(&mut values);
+        settings::set_values(after, &values).map_err(|refusal| refusal.message)?;
+        for spec in values.keys().filter_map(|name| settings::find(name)) {
+            let (old, new) =
+                (settings::text(data, spec.setting), settings::text(after, spec.setting));
+            if old != new {
+                self.goal.settings.insert(spec.name.to_owned(), new.to_owned());
+                self.step(phrase!(StepSetting { name: spec.name, old, new }));
+            }
+        }
+        protections_lost(data, after).into_iter().for_each(|note| self.plan.note(note));
+        for (name, value) in server_settings {
+            if data.server_settings.get(&name) != Some(&value) {
+                self.step(phrase!(StepServerSetting { name, value }));
+                self.goal.server_settings.insert(name, value);
+            }
+        }
+        let present = data
+            .placement
+            .as_ref()
+            .map_or(&[][..], |it| it.change.as_ref().map_or(&it.rules, |it| &it.rules));
+        // The rules of a new product are removed if it gets a server with keys.
+        let is_reset = !self.goal.keeper.is_empty();
+        self.goal.placement =
+            declared.placement.clone().or(rules).filter(|it| it.rules != present || is_reset);
+        let Some(wanted) = self.goal.placement.clone().filter(|it| it.rules != present) else {
+            return Ok(());
+        };
+        let only_in = |these: &[pb::PlacementRule], others: &[pb::PlacementRule]| {
+            let shown: Vec<_> =
+                these.iter().filter(|it| !others.contains(it)).map(placement::shown).collect();
+            (!shown.is_empty()).then(|| shown.join(", "))
+        };
+        let removed =
+            only_in(present, &wanted.rules).map(|rules| phrase!(StepRemoveRules { rules }));
+        let added = only_in(&wanted.rules, present).map(|rules| phrase!(StepAddRules { rules }));
+        let ordered = (removed.is_none() && added.is_none()).then(|| phrase!(StepOrderRules {}));
+        [removed, added, ordered].into_iter().flatten().for_each(|step| self.step(step));
+        Ok(())
+    }
+
+    /// Plans which slots are assigned and move, and gives the moving ones an action in `after`.
+    fn move_slots(&mut self, after: &mut pb::State) {
+        let (data, running) = (self.data, goal::running(self.data).cloned().unwrap_or_default());
+        let home = |slot: &pb::Slot| slot.action.as_ref().map_or(slot.group, |it| it.target);
+        let homes: BTreeSet<u32> = data.slots.iter().map(home).collect();
+        let is_idle = |group: &pb::Group| {
+            !group.servers.is_empty()
+                && !homes.contains(&group.id)
+                && !self.goal.drained.contains(&group.id)
+        };
+        let grows = self.wanted.mode != Mode::Shrink;
+        self.goal.assigns =
+            grows && (running.assigns || (!data.has_served && homes == BTreeSet::from([0])));
+        self.goal.balances = grows && (running.balances || after.groups.values().any(is_idle));
+        let (offline, moves) = reshape(after, &self.goal);
+        if !offline.is_empty() {
+            self.step(phrase!(StepAssign { count: offline.len() }));
+        } else if homes.contains(&0) && grows {
+            let count = data.slots.iter().filter(|slot| slot.group == 0).count();
+            self.plan.note(problem!(PlanOmitsOffline { count }));
+        }
+        offline.iter().for_each(|one| after.slots[one.slot as usize].group = one.to);
+        if !moves.is_empty() {
+            self.step(phrase!(StepMove { count: moves.len() }));
+        }
+        let routes: BTreeSet<_> = moves.iter().map(|one| (one.from, one.to)).collect();
+        let unreadable = routes.into_iter().find_map(|route| self.unreadable(after, route));
+        self.plan.obstacles.extend(unreadable);
+        for one in moves {
+            after.slots[one.slot as usize].action =
+                Some(pb::SlotAction { target: one.to, ..Default::default() });
+        }
+    }
+
+    /// Why keys could never move from one group to another.
+    fn unreadable(&self, after: &pb::State, (from, to): (u32, u32)) -> Option<Problem> {
+        let master = |id| {
+            let address = &after.groups.get(&id)?.servers.first()?.address;
+            Some((address, self.candidate(address).facts?))
+        };
+        let ((source, newer), (target, older)) = (master(from)?, master(to)?);
+        let (version, older_version) = (&newer.version, &older.version);
+        (!can_restore(older, newer))
+            .then(|| problem!(TargetTooOld { source, version, target, older: older_version }))
+    }
+
+    /// Plans that servers without a seat leave their groups.
+    fn leave(&mut self, groups: &BTreeMap<u32, Seats<'a>>) {
+        let data = self.data;
+        for group in data.groups.values().filter(|group| !group.servers.is_empty()) {
+            let seats = groups.get(&group.id);
+            if seats.is_none() {
+                self.step(phrase!(StepDrain { group: group.id }));
+            }
+            for (position, server) in group.servers.iter().enumerate() {
+                let address = server.address.as_str();
+                let is_listed = self.listed.contains_key(address);
+                let is_replaced = codis_state::spares::is_replaced(position, server);
+                if seats.is_some_and(|it| {
+                    (is_listed && is_replaced) || it.staying.iter().any(|it| it.address == address)
+                }) {
+                    continue;
+                }
+                if position == 0 && seats.is_some() {
+                    self.step(phrase!(StepPromote { group: group.id, server: address }));
+                }
+                self.order_to_leave(address, group.id, (is_listed, seats.is_some()));
+            }
+        }
+    }
+
+    fn order_to_leave(&mut self, server: &str, group: u32, (is_listed, group_stays): (bool, bool)) {
+        let to_pool = is_listed && self.wanted.mode != Mode::Scale;
+        let wipe = to_pool && self.wanted.wipe.contains(server);
+        let keys = self.facts.get(server).map_or(0, |facts| facts.keys);
+        self.step(match to_pool {
+            true => phrase!(StepToPool { server, group }),
+            false => phrase!(StepFree { server, group }),
+        });
+        if wipe {
+            self.step(phrase!(StepWipe { server, keys }));
+        } else if to_pool && group_stays && keys > 0 {
+            self.plan.obstacles.push(problem!(ServerHasKeys { server, keys }));
+        }
+        self.goal.leaves.push(pb::goal::Leave { address: server.to_owned(), to_pool, wipe });
+    }
+
+    fn finish(mut self, groups: &BTreeMap<u32, Seats<'a>>) -> api::ShapePlan {
+        let those = |has: fn(&Seats<'a>) -> u64| {
+            let ids = ranges(groups.iter().filter(|(_, seats)| has(seats) > 0).map(|(id, _)| *id));
+            (!ids.is_empty()).then_some(ids)
+        };
+        let hosts = those(Seats::on_one_host).map(|groups| problem!(GroupsShareHost { groups }));
+        let zones = those(Seats::in_one_zone).map(|groups| problem!(GroupsShareZone { groups }));
+        if goal::running(self.data).is_some() {
+            self.step(phrase!(StepContinue {}));
+        }
+        let mut plan = self.plan.with_notes(hosts.into_iter().chain(zones));
+        if plan.obstacles.is_empty() && !plan.steps.is_empty() {
+            let goal = pb::Goal { number: goal::next_number(self.data), ..self.goal };
+            plan.change = Some(pb::GoalSet { goal: Some(goal), ..self.change });
+        }
+        plan
+    }
+}

@@ -1,0 +1,291 @@
+//! The rules of the goal: its next steps, and what it waits for.
+//!
+//! Servers join first, and slots go only to groups whose new replicas are in step. Servers leave
+//! last, so a group never has fewer copies than it has before or after.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use codis_problems::problem;
+use codis_proto::meta::v1 as pb;
+use codis_state::settings::{self, Setting};
+use codis_state::spares::members;
+use pb::command::Change;
+use pb::server_retire::Fate;
+
+use super::world::{Condition, Next, Step, SyncBudget, World, follows, info};
+use crate::server::admin::plan::{assignments, reshape};
+
+/// How long the master of a drained group must be down until nobody waits for it.
+const DEAD_AFTER_MS: u64 = 5000;
+
+/// The goal is reached when this has neither steps nor problems.
+pub(super) fn next(world: &World<'_>, goal: &pb::Goal, syncs: &mut SyncBudget) -> Next {
+    let mut next = Next::default();
+    set(world, goal, &mut next);
+    if !next.steps.is_empty() {
+        return next;
+    }
+    let growing = join(world, goal, syncs, &mut next);
+    let staying = world.data.groups.values().filter(|group| !goal.drained.contains(&group.id));
+    for group in staying.filter(|group| !growing.contains(&group.id)) {
+        leave(world, goal, group, &mut next);
+    }
+    if growing.is_empty() {
+        let is_new = |(name, value): &(&String, &String)| {
+            world.data.server_settings.get(*name) != Some(value)
+        };
+        let new = goal.server_settings.iter().filter(is_new);
+        let new: BTreeMap<_, _> = new.map(|(name, value)| (name.clone(), value.clone())).collect();
+        next.steps.extend((!new.is_empty()).then_some(Step::ServerSettings(new)));
+        place(world, goal, &mut next);
+    }
+    let is_pending = |(address, spare): &(&String, &pb::Spare)| {
+        let condition = world.looks.get(*address).map(Condition::of);
+        let is_emptied = condition.is_some() && !spare.expendable_run.is_empty();
+        spare.leaves
+            || (spare.former.is_none() && (is_emptied || condition == Some(Condition::Marked)))
+    };
+    let pending = world.data.spares.iter().filter(is_pending);
+    let pending = pending.filter(|(address, _)| world.reserved_for(address).is_none());
+    next.problems.extend(pending.map(|(server, _)| problem!(AwaitsServer { server })));
+    next
+}
+
+/// Changes the product's settings. A higher `write_acks` waits for the replicas that it needs.
+fn set(world: &World<'_>, goal: &pb::Goal, next: &mut Next) {
+    let data = world.data;
+    let is_new = |name: &String, value: &mut String| {
+        let spec = settings::find(name);
+        spec.is_some_and(|spec| settings::text(data, spec.setting) != value && !value.is_empty())
+    };
+    let mut values = goal.settings.clone();
+    values.retain(is_new);
+    let acks = values.get("write_acks").and_then(|acks| acks.parse::<usize>().ok());
+    if let Some(acks) =
+        acks.filter(|acks| *acks as u64 > settings::number(data, Setting::WriteAcks))
+    {
+        let lacks = |group: &&pb::Group| {
+            let replicas = group.servers.iter().skip(1).filter(|it| world.is_in_step(group, it));
+            group.write_acks.is_none() && replicas.count() < acks && world.has_slots(group.id)
+        };
+        if let Some(group) = data.groups.values().find(lacks) {
+            values.remove("write_acks");
+            next.problems.push(problem!(AwaitsWriteAcks { group: group.id, wanted: acks }));
+        }
+    }
+    if !values.is_empty() {
+        next.change(Change::SettingsSet(pb::SettingsSet { values }));
+    }
+}
+
+/// Takes servers from the pool into their groups. Returns the groups that are not complete yet.
+fn join(
+    world: &World<'_>,
+    goal: &pb::Goal,
+    syncs: &mut SyncBudget,
+    next: &mut Next,
+) -> BTreeSet<u32> {
+    let mut growing = BTreeSet::new();
+    for pb::goal::Join { address, group: id } in &goal.joins {
+        let group = world.data.groups.get(id).filter(|group| !group.servers.is_empty());
+        let joined = group.and_then(|it| it.servers.iter().position(|it| it.address == *address));
+        let is_in_pool =
+            world.data.spares.get(address).is_some_and(|it| !it.leaves && it.former.is_none());
+        match (group, joined) {
+            (Some(group), Some(0)) if world.master(group).is_some() => continue,
+            (Some(_), Some(0)) => next.problems.push(problem!(AwaitsMaster { group: id })),
+            (Some(group), Some(at)) if world.is_in_step(group, &group.servers[at]) => continue,
+            (Some(group), Some(at)) => await_replica(world, group, &group.servers[at], syncs, next),
+            _ if !is_in_pool => continue,
+            // Its master comes first.
+            (None, _) if growing.contains(id) => {}
+            _ => take(world, goal, (address, *id), syncs, next),
+        }
+        growing.insert(*id);
+    }
+    growing
+}
+
+/// Takes one server from the pool, if it is empty or is to keep its data.
+fn take(
+    world: &World<'_>,
+    goal: &pb::Goal,
+    (address, id): (&String, u32),
+    syncs: &mut SyncBudget,
+    next: &mut Next,
+) {
+    let Some(seen) = world.looks.get(address) else {
+        return next.problems.push(problem!(SpareSilent { server: address }));
+    };
+    let group = world.data.groups.get(&id).filter(|group| !group.servers.is_empty());
+    let (is_ready, condition) = (world.ready(address).is_some(), Condition::of(seen));
+    let is_doomed = world.data.spares.get(address).is_some_and(|it| !it.expendable_run.is_empty());
+    let syncs = match group.map(|group| world.master(group)) {
+        _ if is_doomed => None,
+        None if is_ready
+            || (*address == goal.keeper && matches!(condition, Condition::Filled(_))) =>
+        {
+            Some(false)
+        }
+        Some(None) => return next.problems.push(problem!(AwaitsMaster { group: id })),
+        Some(Some(master)) if follows(&seen.facts, master) => Some(false),
+        Some(Some(_)) if is_ready && syncs.take(world, id) => Some(true),
+        _ => None,
+    };
+    let Some(syncs) = syncs else {
+        let obstacle = condition.obstacle(address).filter(|_| !is_doomed);
+        return next
+            .problems
+            .push(obstacle.unwrap_or_else(|| problem!(AwaitsServer { server: address })));
+    };
+    let (address, run_id) = (address.clone(), info(&seen.facts, "run_id").to_owned());
+    next.steps.push(Step::Join(pb::SpareUse {
+        address,
+        group: id,
+        run_id,
+        syncs,
+        replaces: String::new(),
+    }));
+}
+
+/// Whether a server came from the pool and has never finished a sync. The reconciler leaves such a
+/// server to whoever has added it.
+pub(super) fn is_unsynced(server: &pb::Server) -> bool {
+    !server.has_followed && server.sync.is_none() && !server.sync_failure.is_empty()
+}
+
+fn await_replica(
+    world: &World<'_>,
+    group: &pb::Group,
+    server: &pb::Server,
+    syncs: &mut SyncBudget,
+    next: &mut Next,
+) {
+    // It was empty when it joined, so keys that are marked as this group's came from its master.
+    let has_nothing_else = |seen: &&codis_reconcile::Outsider| {
+        !seen.is_loading && (seen.facts.keys == 0 || seen.group == group.id)
+    };
+    let master = world.master(group).filter(|_| is_unsynced(server));
+    let seen = world.looks.get(&server.address).filter(has_nothing_else);
+    if master.zip(seen).is_some_and(|(master, seen)| seen.facts.keys <= 2 * master.keys)
+        && syncs.take(world, group.id)
+    {
+        next.change(Change::GroupSyncBegin(pb::GroupSyncBegin { address: server.address.clone() }));
+    }
+    next.problems.push(match server.sync_failure.as_str() {
+        "" => problem!(AwaitsReplica { server: server.address, group: group.id }),
+        reason => problem!(ReplicaUnsynced { server: server.address, group: group.id, reason }),
+    });
+}
+
+/// Takes servers out of a group that stays, once all others are in step.
+fn leave(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next) {
+    let order = |server: &pb::Server| goal.leaves.iter().find(|it| it.address == server.address);
+    let Some(master) = group.servers.first() else { return };
+    if !group.servers.iter().any(|server| order(server).is_some()) {
+        return;
+    }
+    if world.master(group).is_none() {
+        return next.problems.push(problem!(AwaitsMaster { group: group.id }));
+    }
+    let mut staying = members(group).skip(1).filter(|server| order(server).is_none());
+    let behind = staying.clone().find(|server| !world.is_in_step(group, server));
+    next.problems
+        .extend(behind.map(|it| problem!(AwaitsReplica { server: it.address, group: group.id })));
+    if order(master).is_some() {
+        match staying.next().filter(|_| behind.is_none()) {
+            Some(successor) => {
+                let begin =
+                    pb::GroupPromoteBegin { group: group.id, target: successor.address.clone() };
+                next.change(Change::GroupPromoteBegin(begin));
+            }
+            None => next.problems.push(problem!(AwaitsMaster { group: group.id })),
+        }
+        return;
+    }
+    for (server, leave) in group.servers.iter().filter_map(|server| Some((server, order(server)?)))
+    {
+        let is_empty = world.answer(&server.address).is_some_and(|facts| facts.keys == 0);
+        let fate = match leave.to_pool {
+            false => Fate::Freed,
+            true if leave.wipe || (is_empty && world.is_in_step(group, server)) => Fate::Emptied,
+            true => Fate::Pool,
+        };
+        if behind.is_none() {
+            next.retire(server, fate);
+        }
+    }
+}
+
+/// Changes the rules, assigns and moves slots, and removes the groups that have given all away.
+fn place(world: &World<'_>, goal: &pb::Goal, next: &mut Next) {
+    let data = world.data;
+    let placement = data.placement.clone().unwrap_or_default();
+    let (offline, moves) = reshape(data, goal);
+    // The keys of a keeper are where no rule has put them, and the assignment removes all rules.
+    let keeps = !goal.keeper.is_empty() && !offline.is_empty();
+    let rules = goal.placement.as_ref().filter(|it| it.rules != placement.rules && !keeps);
+    let has_work =
+        rules.is_some() || !offline.is_empty() || goal.balances || !goal.drained.is_empty();
+    let is_moving = data.slots.iter().any(|slot| slot.action.is_some());
+    if !has_work {
+        return;
+    }
+    if is_moving {
+        return next.problems.push(problem!(AwaitsMoves {}));
+    }
+    let changes_slots = !offline.is_empty() || !moves.is_empty();
+    let is_blocked = changes_slots && !placement.leftovers_at.is_empty();
+    if placement.change.is_some() || is_blocked {
+        return next.problems.push(problem!(AwaitsRules {}));
+    }
+    if let Some(wanted) = rules {
+        let edit = pb::PlacementEdit { remove: placement.rules, add: wanted.rules.clone() };
+        return next.change(Change::PlacementEdit(edit));
+    }
+    if !offline.is_empty() {
+        return next.steps.extend(assignments(&offline).into_iter().map(Step::Assign));
+    }
+    if let Some(first) = moves.first() {
+        let reason = &data.slots[first.slot as usize].given_up;
+        let (count, first) = (moves.len(), first.slot);
+        next.problems.extend(
+            (!reason.is_empty()).then(|| problem!(MovesAbandoned { count, first, reason })),
+        );
+        return next.steps.push(Step::Move(moves));
+    }
+    for group in goal.drained.iter().filter_map(|id| data.groups.get(id)) {
+        let has_copies = |groups: &[u32]| groups.contains(&group.id);
+        // A dead server cannot remove its copies. Without a receipt, they are of an unfinished
+        // move.
+        let down_ms = group.servers.first().and_then(|master| world.down_ms(&master.address));
+        let is_dead = down_ms.is_some_and(|ms| ms >= DEAD_AFTER_MS);
+        let is_awaited =
+            |it: &pb::Slot| has_copies(&it.leftovers_at) && (!is_dead || it.receipt.is_some());
+        if has_copies(&placement.leftovers_at) || data.slots.iter().any(is_awaited) {
+            next.problems.push(problem!(AwaitsOldCopies { group: group.id }));
+        } else {
+            dissolve(world, goal, group, next);
+        }
+    }
+}
+
+/// Removes a group that has neither slots nor old copies.
+fn dissolve(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next) {
+    for (position, server) in group.servers.iter().enumerate().rev() {
+        let leave = goal.leaves.iter().find(|leave| leave.address == server.address);
+        next.retire(
+            server,
+            match leave {
+                // Keys that no move has taken along stay on the master.
+                Some(leave) if leave.to_pool && position > 0 && world.is_in_step(group, server) => {
+                    Fate::Emptied
+                }
+                Some(leave) if leave.to_pool && leave.wipe => Fate::Emptied,
+                Some(leave) if leave.to_pool => Fate::Pool,
+                _ => Fate::Freed,
+            },
+        );
+    }
+    next.change(Change::GroupRemove(pb::GroupRemove { group: group.id }));
+}

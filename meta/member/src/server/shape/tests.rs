@@ -1,0 +1,142 @@
+use std::collections::{BTreeMap, BTreeSet};
+
+use codis_problems::problem;
+use codis_proto::admin::v1::ServerFacts;
+use codis_proto::meta::v1 as pb;
+use codis_reconcile::Outsider;
+use codis_state::VERSION;
+
+use super::heal;
+use super::layout::{self, Candidate, Seats};
+use super::world::{Looks, Step, SyncBudget, World};
+
+const MINUTE_MS: u64 = 60_000;
+
+/// The fewest pairs that must be alike, if these many servers of each kind fill `groups` groups.
+fn fewest_pairs(counts: impl Iterator<Item = u64>, groups: u64) -> u64 {
+    let pairs = |count: u64| count * count.saturating_sub(1) / 2;
+    let spread = |count: u64| {
+        let (each, more) = (count / groups, count % groups);
+        more * pairs(each + 1) + (groups - more) * pairs(each)
+    };
+    counts.map(spread).sum()
+}
+
+#[test]
+fn no_layout_has_fewer_servers_of_a_group_on_one_host_or_in_one_zone() {
+    for seed in 0..400 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let (groups, size, kinds) = (rng.usize(1..8), rng.usize(1..5), rng.u8(1..6));
+        let of_kind: Vec<u8> = (0..groups * size).map(|_| rng.u8(..kinds)).collect();
+        let by_host = seed % 2 == 0;
+        let named = |(number, kind): (usize, &u8)| match by_host {
+            true => (format!("host{kind}:{}", number + 1), String::new()),
+            false => (format!("host{number}:1"), format!("zone{kind}")),
+        };
+        let names: Vec<(String, String)> = of_kind.iter().enumerate().map(named).collect();
+        let mut pool: Vec<_> =
+            names.iter().map(|(address, zone)| Candidate { address, zone, facts: None }).collect();
+        let mut seats: Vec<_> = (0..groups).map(|_| Seats { size, ..Seats::default() }).collect();
+        layout::fill(&mut seats, &mut pool);
+        let seated: BTreeSet<_> =
+            seats.iter().flat_map(|it| &it.joining).map(|it| it.address).collect();
+        assert_eq!((seated.len(), pool.len()), (groups * size, 0), "seed {seed}");
+        let counts = (0..kinds).map(|kind| of_kind.iter().filter(|it| **it == kind).count() as u64);
+        let pairs: u64 = seats.iter().map(|it| it.on_one_host() + it.in_one_zone()).sum();
+        assert_eq!(pairs, fewest_pairs(counts, groups as u64), "seed {seed}");
+    }
+}
+
+/// Groups whose masters `mN:1` are in the east, and whose replicas `rN:1` are in the west.
+struct Product {
+    data: pb::State,
+    facts: BTreeMap<String, ServerFacts>,
+    looks: Looks,
+}
+
+fn facts(version: &str, max_memory_bytes: u64) -> ServerFacts {
+    let info = [("redis_version".to_owned(), version.to_owned())].into();
+    let (role, version) = ("master".to_owned(), version.to_owned());
+    ServerFacts { role, version, max_memory_bytes, info, ..ServerFacts::default() }
+}
+
+impl Product {
+    /// The replicas of the first `dead` groups have been down since the time 0.
+    fn new(groups: u32, dead: u32) -> Self {
+        let data = pb::State { version: VERSION, ..pb::State::default() };
+        let mut product = Self { data, facts: BTreeMap::new(), looks: Looks::new() };
+        for id in 1..=groups {
+            let servers = [("m", "east"), ("r", "west")].map(|(name, zone)| pb::Server {
+                address: format!("{name}{id}:1"),
+                datacenter: zone.to_owned(),
+                ..pb::Server::default()
+            });
+            let mut replica = facts("7.0.15", 100);
+            if id <= dead {
+                replica.error = "refused".to_owned();
+                replica.problem = Some(problem!(SpareSilent { server: servers[1].address }));
+            }
+            product.facts.insert(servers[0].address.clone(), facts("7.0.15", 100));
+            product.facts.insert(servers[1].address.clone(), replica);
+            product.data.slots.push(pb::Slot { group: id, ..pb::Slot::default() });
+            let group = pb::Group { id, servers: servers.into(), ..pb::Group::default() };
+            product.data.groups.insert(id, group);
+        }
+        product
+    }
+
+    fn spare(&mut self, address: &str, zone: &str, facts: ServerFacts) {
+        let spare = pb::Spare { datacenter: zone.to_owned(), ..pb::Spare::default() };
+        self.data.spares.insert(address.to_owned(), spare);
+        self.looks.insert(address.to_owned(), Outsider { facts, ..Outsider::default() });
+    }
+
+    /// The spares that are used at this time, and the codes of the problems.
+    fn healed(&self, unix_ms: u64) -> (Vec<String>, Vec<String>) {
+        let (Self { data, facts, looks }, none) = (self, BTreeSet::new());
+        let world = World { data, facts, looks, shunned: &none, unix_ms };
+        let next = heal::next(&world, &none, &mut SyncBudget::of(&world));
+        let used = next.steps.into_iter().map(|step| match step {
+            Step::Join(join) => join.address,
+            other => panic!("{other:?}"),
+        });
+        (used.collect(), next.problems.into_iter().map(|it| it.code).collect())
+    }
+}
+
+#[test]
+fn a_spare_needs_the_memory_the_release_another_host_and_another_zone() {
+    let mut product = Product::new(1, 1);
+    product.spare("small:1", "west", facts("7.0.15", 99));
+    product.spare("old:1", "west", facts("6.2.14", 100));
+    product.spare("near:1", "east", facts("7.0.15", 100));
+    product.spare("m1:2", "west", facts("7.0.15", 100));
+    assert_eq!(product.healed(10 * MINUTE_MS), (vec![], vec!["NoSpareFits".to_owned()]));
+    product.spare("newer:1", "west", facts("8.0.0", 100));
+    assert_eq!(product.healed(10 * MINUTE_MS).0, ["newer:1"]);
+    product.spare("huge:1", "west", facts("7.0.15", 1000));
+    product.spare("right:1", "north", facts("7.0.15", 100));
+    assert_eq!(product.healed(10 * MINUTE_MS).0, ["right:1"]);
+    assert_eq!(product.healed(10 * MINUTE_MS - 1), (vec![], vec![]));
+    product.data.settings.insert("replace_after".to_owned(), "0".to_owned());
+    assert_eq!(product.healed(100 * MINUTE_MS), (vec![], vec![]));
+}
+
+#[test]
+fn few_replicas_are_replaced_at_a_time_and_none_if_many_are_down() {
+    for (dead, used, problems) in [(2, 2, vec![]), (5, 3, vec![]), (6, 0, vec!["TooManyDown"])] {
+        let mut product = Product::new(10, dead);
+        (0..8).for_each(|it| product.spare(&format!("s{it}:1"), "", facts("7.0.15", 100)));
+        let healed = product.healed(10 * MINUTE_MS);
+        assert_eq!(healed.0.len(), used, "{dead} are down");
+        assert_eq!(healed.1, problems);
+    }
+}
+
+#[test]
+fn a_spare_that_has_got_keys_is_neither_used_nor_emptied() {
+    let mut product = Product::new(1, 1);
+    product.spare("s:1", "west", ServerFacts { keys: 1, ..facts("7.0.15", 100) });
+    let (used, problems) = product.healed(10 * MINUTE_MS);
+    assert_eq!((used, problems), (vec![], vec!["ServerHasKeys".into(), "NoSpareFits".into()]));
+}

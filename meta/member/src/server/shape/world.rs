@@ -1,0 +1,230 @@
+//! What a pass knows about the product, and what it can do.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use codis_problems::{Phrase, Problem, phrase, problem};
+use codis_proto::admin::v1::{self as api, ServerFacts};
+use codis_proto::meta::v1 as pb;
+use codis_reconcile::{Outsider, Reset, is_serving};
+use codis_service::address::host_port;
+use pb::command::Change;
+
+/// How many syncs may run in groups with slots. Each makes a master fork and send all its data.
+const SYNCS_MAX: usize = 3;
+
+/// The same for all groups. The master of a group without slots has nothing to send.
+const EMPTY_SYNCS_MAX: usize = 32;
+
+/// The answers of servers, by address. A server that does not answer is missing.
+pub(in crate::server) type Looks = BTreeMap<String, Outsider>;
+
+/// The product at the start of a pass.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct World<'a> {
+    pub(super) data: &'a pb::State,
+    /// The last poll of the servers in groups.
+    pub(super) facts: &'a BTreeMap<String, ServerFacts>,
+    /// The servers of the pool, and those whose first sync has failed.
+    pub(super) looks: &'a Looks,
+    /// Spares that a group has refused lately.
+    pub(super) shunned: &'a BTreeSet<String>,
+    pub(super) unix_ms: u64,
+}
+
+/// Something for the leader to do.
+#[derive(Debug, Clone, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "a pass makes a few, and keeps none")]
+pub(super) enum Step {
+    /// A change that is only right at the epoch of the pass.
+    Change(Change),
+    /// Checks a spare, and puts it into a group.
+    Join(pb::SpareUse),
+    /// Resets a run of a spare, and records that.
+    Reset {
+        address: String,
+        run_id: String,
+        how: Reset,
+    },
+    /// Raises the fence on a server that may have been a master.
+    Fence(String),
+    Assign(api::AssignSlotsRequest),
+    Move(Vec<api::PlannedMove>),
+    ServerSettings(BTreeMap<String, String>),
+}
+
+/// The result of the rules.
+#[derive(Debug, Default)]
+pub(super) struct Next {
+    pub(super) steps: Vec<Step>,
+    pub(super) problems: Vec<Problem>,
+}
+
+impl Next {
+    pub(super) fn change(&mut self, change: Change) {
+        self.steps.push(Step::Change(change));
+    }
+
+    pub(super) fn retire(&mut self, server: &pb::Server, fate: pb::server_retire::Fate) {
+        let retire = pb::ServerRetire { address: server.address.clone(), fate: fate.into() };
+        self.change(Change::ServerRetire(retire));
+    }
+}
+
+/// What a server of the pool is good for.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(in crate::server) enum Condition<'a> {
+    /// It is an empty master without traces of a group.
+    Ready,
+    /// It is empty, but its last group has left marks.
+    Marked,
+    /// It is loading its data.
+    Loading,
+    Filled(u64),
+    Follows(&'a str),
+}
+
+impl<'a> Condition<'a> {
+    pub(in crate::server) fn of(seen: &'a Outsider) -> Self {
+        match seen.facts.keys {
+            _ if seen.is_loading => Self::Loading,
+            _ if seen.facts.role != "master" => Self::Follows(&seen.facts.master_addr),
+            0 if seen.group == 0 && seen.tick == 0 => Self::Ready,
+            0 => Self::Marked,
+            keys => Self::Filled(keys),
+        }
+    }
+
+    /// Why the server cannot be used unless an operator gives its data up.
+    pub(in crate::server) fn obstacle(self, server: &str) -> Option<Problem> {
+        match self {
+            Self::Filled(keys) => Some(problem!(ServerHasKeys { server, keys })),
+            Self::Follows(master) => Some(problem!(ServerFollowsAnother { server, master })),
+            Self::Ready | Self::Marked | Self::Loading => None,
+        }
+    }
+}
+
+/// A field of INFO; empty if it is missing.
+pub(in crate::server) fn info<'a>(facts: &'a ServerFacts, name: &str) -> &'a str {
+    facts.info.get(name).map_or("", String::as_str)
+}
+
+/// Whether a replica has a link to this master, under any address.
+pub(super) fn follows(replica: &ServerFacts, master: &ServerFacts) -> bool {
+    let id = info(master, "master_replid");
+    replica.master_link_up
+        && master.role == "master"
+        && info(replica, "master_replid") == id
+        && !id.is_empty()
+}
+
+/// The memory that a server may use: its `maxmemory`, or else that of its machine; 0 if unknown.
+pub(super) fn memory_limit(facts: &ServerFacts) -> u64 {
+    let machine = info(facts, "total_system_memory").parse().unwrap_or(0);
+    [facts.max_memory_bytes, machine].into_iter().filter(|bytes| *bytes > 0).min().unwrap_or(0)
+}
+
+/// The machine of a server, as far as its address shows it.
+pub(super) fn host(address: &str) -> &str {
+    match host_port(address) {
+        Ok(("localhost" | "127.0.0.1" | "::1", _)) | Err(_) => "localhost",
+        Ok((host, _)) => host,
+    }
+}
+
+impl<'a> World<'a> {
+    /// The last poll of a server, if it answered.
+    pub(super) fn answer(&self, address: &str) -> Option<&'a ServerFacts> {
+        self.facts.get(address).filter(|facts| facts.error.is_empty())
+    }
+
+    /// For how many milliseconds this leader has had no answer from a server of a group.
+    pub(super) fn down_ms(&self, address: &str) -> Option<u64> {
+        let facts = self.facts.get(address).filter(|facts| !facts.error.is_empty())?;
+        let since = facts.problem.as_ref()?.since_unix_ms.max(facts.unix_ms);
+        Some(self.unix_ms.saturating_sub(since))
+    }
+
+    /// The group's master, if it serves and is not being changed.
+    pub(super) fn master(&self, group: &pb::Group) -> Option<&'a ServerFacts> {
+        let facts = self.answer(&group.servers.first()?.address)?;
+        (group.promotion.is_none() && facts.role == "master" && is_serving(facts)).then_some(facts)
+    }
+
+    /// Whether a replica follows its group's master closely.
+    pub(super) fn is_in_step(&self, group: &pb::Group, replica: &pb::Server) -> bool {
+        let is_settled = replica.in_step && replica.sync.is_none() && replica.deposed.is_none();
+        let both = self.answer(&replica.address).zip(self.master(group));
+        is_settled
+            && both.is_some_and(|(replica, master)| {
+                replica.master_link_up
+                    && info(replica, "master_replid") == info(master, "master_replid")
+            })
+    }
+
+    pub(super) fn has_slots(&self, group: u32) -> bool {
+        self.data.slots.iter().any(|slot| slot.group == group)
+    }
+
+    /// The answer of a spare that can be used now.
+    pub(super) fn ready(&self, address: &str) -> Option<&'a Outsider> {
+        let (spare, seen) = self.data.spares.get(address).zip(self.looks.get(address))?;
+        let is_idle = !spare.leaves && spare.former.is_none() && spare.expendable_run.is_empty();
+        (is_idle && Condition::of(seen) == Condition::Ready).then_some(seen)
+    }
+
+    /// The group that the goal has a spare for.
+    pub(super) fn reserved_for(&self, address: &str) -> Option<u32> {
+        let joins = &codis_state::goal::running(self.data)?.joins;
+        joins.iter().find(|join| join.address == address).map(|join| join.group)
+    }
+
+    /// A spare as operators see it.
+    pub(super) fn show(&self, address: &str, spare: &pb::Spare) -> api::Spare {
+        let (seen, reserved) = (self.looks.get(address), self.reserved_for(address));
+        let state: Phrase = match (seen.map(Condition::of), reserved) {
+            _ if spare.leaves => phrase!(SpareLeaving {}),
+            (None, _) if spare.former.is_some() => phrase!(SpareAway {}),
+            (None, _) => phrase!(SpareDown {}),
+            (_, Some(group)) => phrase!(SpareJoining { group }),
+            _ if self.ready(address).is_some() => phrase!(SpareReady {}),
+            _ if !spare.expendable_run.is_empty() => phrase!(SpareBusy {}),
+            (Some(Condition::Filled(keys)), _) => phrase!(SpareFilled { keys }),
+            (Some(Condition::Follows(master)), _) => phrase!(SpareFollowing { master }),
+            _ => phrase!(SpareBusy {}),
+        };
+        api::Spare {
+            addr: address.to_owned(),
+            datacenter: spare.datacenter.clone(),
+            ready: reserved.is_none() && self.ready(address).is_some(),
+            state: Some(state),
+            version: seen.map(|seen| seen.facts.version.clone()).unwrap_or_default(),
+            memory_bytes: seen.map_or(0, |seen| memory_limit(&seen.facts)),
+        }
+    }
+}
+
+/// Counts the syncs that run, and those that a pass begins.
+#[derive(Debug)]
+pub(super) struct SyncBudget {
+    all: usize,
+    with_data: usize,
+}
+
+impl SyncBudget {
+    pub(super) fn of(world: &World<'_>) -> Self {
+        let syncs = |group: &pb::Group| group.servers.iter().filter(|it| it.sync.is_some()).count();
+        let groups = || world.data.groups.values().filter(|group| syncs(group) > 0);
+        let with_data = groups().filter(|group| world.has_slots(group.id)).map(syncs).sum();
+        Self { all: groups().map(syncs).sum(), with_data }
+    }
+
+    /// Counts another sync in a group, if there is room for it.
+    pub(super) fn take(&mut self, world: &World<'_>, group: u32) -> bool {
+        let has_data = world.has_slots(group);
+        let fits = if has_data { self.with_data < SYNCS_MAX } else { self.all < EMPTY_SYNCS_MAX };
+        self.all += usize::from(fits);
+        self.with_data += usize::from(fits && has_data);
+        fits
+    }
+}

@@ -1,0 +1,93 @@
+//! How large the steps of a sweep are, and how long it rests between them.
+
+use std::time::Duration;
+
+/// How many buckets one SCAN visits. Clients wait for it, and for the removal of the keys found
+/// before.
+const COUNT_MIN: usize = 64;
+const COUNT_MAX: usize = 1024;
+
+/// How much longer than the fastest step a step may take. The fastest one shows what the network
+/// costs, which delays no client.
+const WORK_MAX: Duration = Duration::from_micros(600);
+
+/// The shortest possible rest. Shorter ones add up.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// How much of a rest that was too long counts towards later ones.
+const CREDIT_MAX: Duration = Duration::from_millis(2);
+
+/// Lets the server rest for at least as long as its steps take.
+#[derive(Debug)]
+pub(super) struct SweepPace {
+    /// The number of buckets for the next step.
+    pub(super) count: usize,
+    fastest: Duration,
+    /// When the server has rested enough.
+    rested: Duration,
+}
+
+impl SweepPace {
+    pub(super) fn new() -> Self {
+        Self { count: COUNT_MIN, fastest: Duration::MAX, rested: Duration::ZERO }
+    }
+
+    /// Records when a step was sent and answered. Returns the pause before the next one, if any.
+    /// `least` is the rest that the settings ask for.
+    pub(super) fn after(
+        &mut self,
+        (sent, answered): (Duration, Duration),
+        least: Duration,
+    ) -> Option<Duration> {
+        let took = answered.saturating_sub(sent);
+        self.fastest = self.fastest.min(took);
+        let count = match took - self.fastest {
+            _ if !least.is_zero() => COUNT_MIN,
+            work if work > WORK_MAX => self.count / 2,
+            _ => self.count + self.count / 32,
+        };
+        self.count = count.clamp(COUNT_MIN, COUNT_MAX);
+        self.rested = self.rested.max(sent.saturating_sub(CREDIT_MAX)) + took + took.max(least);
+        Some(self.rested.saturating_sub(answered)).filter(|pause| *pause >= PAUSE_MIN)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sweeps a server that needs `bucket_ns` per bucket. Returns the largest step of the second
+    /// half, and the percentage of the time that the steps took.
+    fn sweep(round_trip_us: u64, bucket_ns: u64, least: Duration) -> (usize, u128) {
+        let (mut pace, mut now, mut busy) = (SweepPace::new(), CREDIT_MAX, Duration::ZERO);
+        let counts = (0..2000).map(|_| {
+            let count = pace.count;
+            let took = Duration::from_nanos(round_trip_us * 1000 + bucket_ns * count as u64);
+            let pause = pace.after((now, now + took), least);
+            // Timers are late.
+            now += took + pause.map_or(Duration::ZERO, |pause| pause + PAUSE_MIN);
+            busy += took;
+            count
+        });
+        let largest = counts.skip(1000).max().unwrap_or(0);
+        (largest, busy.as_nanos() * 100 / now.as_nanos())
+    }
+
+    #[test]
+    fn steps_grow_as_far_as_they_are_cheap_and_take_half_of_the_time() {
+        for (round_trip_us, bucket_ns, counts) in
+            [(50, 200, 1024..=1024), (5000, 2000, 300..=420), (50, 100_000, 64..=72)]
+        {
+            let (largest, percent) = sweep(round_trip_us, bucket_ns, Duration::ZERO);
+            assert!(
+                counts.contains(&largest) && (49..=50).contains(&percent),
+                "{largest} {percent}"
+            );
+        }
+    }
+
+    #[test]
+    fn gentle_settings_keep_steps_small_and_rests_long() {
+        assert_eq!(sweep(100, 0, Duration::from_micros(4800)), (COUNT_MIN, 2));
+    }
+}

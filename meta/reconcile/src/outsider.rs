@@ -1,0 +1,111 @@
+//! Servers that are in no group: spares, and servers that join or leave.
+
+use codis_conventions::shell::word;
+use codis_proto::admin::v1::{self as api, ServerFacts};
+use codis_proto::meta::v1 as pb;
+use codis_raft::node::Node;
+
+use super::check::{self, Unfit};
+use super::member::Member;
+use super::redis::servers::RedisServers;
+use super::server::{Guard, Marks, Seen, Servers};
+use super::{Context, release, take_over};
+
+/// What such a server reports.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Outsider {
+    /// Its INFO. `keys` counts only those of clients.
+    pub facts: ServerFacts,
+    /// The group that its data belongs to; 0 if it is unknown.
+    pub group: u32,
+    /// How recent its data is; 0 if it has no tick.
+    pub tick: u64,
+    /// It is loading its data, so its keys are unknown.
+    pub is_loading: bool,
+}
+
+impl From<Seen> for Outsider {
+    fn from(seen: Seen) -> Self {
+        let (keys, is_loading) = (seen.keys_of_clients(), seen.marks.is_none());
+        let Seen { facts, group, tick, .. } = seen;
+        Self { facts: ServerFacts { keys, ..facts }, group, tick, is_loading }
+    }
+}
+
+/// What is done to a server in the pool. Each begins by removing what its last group has left.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reset {
+    /// An empty master becomes a spare.
+    Clean,
+    /// It stops following, loses its keys, and becomes a spare.
+    Empty,
+    /// It leaves the product with its keys.
+    Free,
+}
+
+/// Checks a server before it enters the pool. The inner error is about a server that answers.
+pub(super) async fn examine(
+    context: &Context<Node, RedisServers>,
+    address: &str,
+) -> Result<Result<Outsider, Unfit>, String> {
+    let commands = context.servers.check_commands(address).await.map_err(|it| it.to_string())?;
+    let seen = context.servers.look(address).await.map_err(|error| error.to_string())?;
+    if let Err(unfit) = commands.map_err(Unfit::from).and(check::refuse_unfit(address, 0, &seen)) {
+        return Ok(Err(unfit));
+    }
+    let (_, left) = take_over::left(context, address).await?;
+    Ok(match left.marks.is_empty() && left.strangers.is_empty() {
+        true => Ok(seen.into()),
+        false => Err(Unfit::from(format!(
+            "{address} has marks or proxies of another metadata group: `codis-admin group \
+             take-over --addr {typed}` shows them, and clears the marks",
+            typed = word(address)
+        ))),
+    })
+}
+
+/// Resets the process `run_id` at an address of the pool. Every step can be repeated.
+pub(super) async fn reset(
+    context: &Context<Node, RedisServers>,
+    (address, run_id): (&str, &str),
+    how: Reset,
+) -> Result<(), String> {
+    let servers = &context.servers;
+    let seen = servers.look(address).await.map_err(|error| error.to_string())?;
+    // The address may lead to a server of a group.
+    check::refuse_known(context, address, &seen).await?;
+    let (own, run) = (address.to_owned(), run_id.to_owned());
+    let allowed = Member::read_linearizable(&context.member, move |state: &pb::State| {
+        let spare = state.spares.get(&own)?;
+        let marks = Marks { fence: state.fence_epoch, order: state.epoch };
+        // A stopped proxy can start again with its stored topology, and so can a removed one.
+        let is_behind = |proxy: &pb::Proxy| {
+            proxy.presence() != pb::Presence::Online && proxy.acked_epoch < state.fence_epoch
+        };
+        let has_stale_proxy = state.proxies.values().any(is_behind) || state.removals > 0;
+        (how != Reset::Empty || spare.expendable_run == run).then_some((marks, has_stale_proxy))
+    });
+    let allowed = allowed.await.map_err(|lost| lost.to_string())?;
+    let Some((marks, has_stale_proxy)) = allowed.filter(|_| seen.info("run_id") == run_id) else {
+        return Err(format!("{address} was restarted, or has left the pool"));
+    };
+    // A server that has become a master of a group since holds a higher order.
+    let guard = Guard::AtMost(marks.order);
+    if !seen.is_master() && how != Reset::Clean {
+        servers.follow(address, None, guard).await.map_err(|error| error.to_string())?;
+    }
+    if how == Reset::Empty {
+        servers.flush(address, run_id, guard).await.map_err(|error| error.to_string())?;
+    }
+    let addrs = vec![address.to_owned()];
+    let request = api::ReleaseServersRequest { addrs, confirm: true, force: false };
+    let released = release::release(context, request).await?;
+    if let Some(failed) = released.servers.into_iter().find(|server| !server.error.is_empty()) {
+        return Err(failed.error);
+    }
+    // A proxy with an old topology must not write to a server that nobody reads.
+    if how != Reset::Free || has_stale_proxy {
+        servers.raise(address, marks).await.map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}

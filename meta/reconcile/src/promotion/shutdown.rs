@@ -1,0 +1,57 @@
+//! How a failover differs if the previous master is shutting down.
+//!
+//! Such a master pauses writes until its replicas have confirmed everything, and then exits. So the
+//! steps of a promotion cannot work: proxies cannot acknowledge while their writes hang, and
+//! neither the fence's key nor the order can be written. All of the following happens in
+//! *Preparing*:
+//!
+//! 1. Proxies have a moment to acknowledge.
+//! 2. The copy of the fence is raised, and the connections of all other processes are killed. Their
+//!    paused writes never run, even after `SHUTDOWN ABORT`.
+//! 3. The target must have reached the offset that the master reports *after* that. Then it has
+//!    every acknowledged write, and the later steps need nothing from the master.
+//!
+//! Otherwise the promotion is aborted, which has changed no replica yet. A master that has exited
+//! is then replaced like any dead one, and a master whose shutdown was aborted stays.
+//!
+//! Proxies of `91a07b94` read only the fence's key. One that has lost the metadata group can write
+//! again after a `SHUTDOWN ABORT`, until the master is fenced like any that was replaced.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::previous;
+use super::view::View;
+use crate::member::{Lost, Member};
+use crate::server::{Masters, Processes, ServerError};
+use crate::{Context, fence};
+
+/// How long proxies may take to acknowledge. One whose write hangs never does.
+const ACKS_MAX: Duration = Duration::from_millis(50);
+
+/// The time limit for the servers. A master does not answer while it saves its last snapshot.
+const SERVERS_MAX: Duration = Duration::from_millis(500);
+
+/// Makes these steps. The result is the reason to abort the promotion, if any.
+pub(super) async fn prepare<M: Member, S: Masters>(
+    context: &Context<M, S>,
+    view: &View,
+) -> Result<Option<String>, Lost> {
+    let Context { member, servers, .. } = context;
+    let (epoch, master, target) = (view.epoch, &view.previous, &view.target);
+    previous::acknowledged(member, epoch, ACKS_MAX).await;
+    let kept = member.read_linearizable(move |state| fence::up_to_date(state, epoch)).await?;
+    let fence_and_look = async {
+        servers.raise_fence_copy(master, epoch).await?;
+        servers.kill_older(master, &Processes::AllBut(kept), epoch).await?;
+        Ok::<_, ServerError>((servers.info(master).await?, servers.info(target).await?))
+    };
+    Ok(match timeout(SERVERS_MAX, fence_and_look).await {
+        Err(_) => Some(format!("{master} or {target} did not answer within {SERVERS_MAX:?}")),
+        Ok(Err(error)) => Some(error.to_string()),
+        Ok(Ok((old, _))) if !old.shuts_down() => Some(format!("{master} no longer shuts down")),
+        Ok(Ok((old, new))) if new.has_all_of(&old) => None,
+        Ok(Ok(_)) => Some(format!("{target} lacks the last writes of {master}")),
+    })
+}

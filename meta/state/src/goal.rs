@@ -1,0 +1,122 @@
+//! The goal: what the leader has to do until the product has the shape that an operator declared.
+
+use super::address::{self, Kind};
+use super::limits::{GROUP_ID_MAX, NAME_BYTES_MAX, SPARES_MAX};
+use super::refusal::Refusal;
+use super::{groups, placement_rules, server_settings, settings, spares, text, version};
+use codis_proto::meta::v1 as pb;
+use pb::RefusalCode as Code;
+use pb::goal::Phase;
+
+/// The goal, unless it has been reached or cancelled.
+#[must_use]
+pub fn running(data: &pb::State) -> Option<&pb::Goal> {
+    data.goal.as_ref().filter(|goal| goal.phase() == Phase::Running)
+}
+
+/// The number that the next goal gets.
+#[must_use]
+pub fn next_number(data: &pb::State) -> u64 {
+    data.goal.as_ref().map_or(0, |last| last.number).saturating_add(1)
+}
+
+pub(super) fn set(data: &mut pb::State, change: &pb::GoalSet) -> Result<(), Refusal> {
+    version::need_v3(data, "the shape of the product cannot be declared")?;
+    let goal = change.goal.clone().unwrap_or_default();
+    let number = next_number(data);
+    Refusal::unless([0, number].contains(&goal.number), Code::EpochConflict, || {
+        "another create, scale or apply has begun since this one was planned: plan it again".into()
+    })?;
+    check(data, &goal)?;
+    Refusal::whole(data, |data| {
+        for address in change.removed.iter().cloned() {
+            spares::remove(data, &pb::SpareRemove { address, at_once: false })?;
+        }
+        change.added.iter().try_for_each(|added| spares::add(data, added))?;
+        for (address, datacenter) in &change.datacenters {
+            text::check_text("data center", datacenter, NAME_BYTES_MAX)?;
+            if let Some((group, position)) = groups::find(data, address) {
+                groups::get_mut(data, group).servers[position].datacenter.clone_from(datacenter);
+            } else if let Some(spare) = data.spares.get_mut(address) {
+                spare.datacenter.clone_from(datacenter);
+            }
+        }
+        cancel_moves_to(data, &goal.drained);
+        data.goal = Some(pb::Goal { number, phase: Phase::Running.into(), ..goal });
+        Ok(())
+    })
+}
+
+/// Cancels the moves to groups that are to be drained, unless proxies know of them already.
+pub fn cancel_moves_to(data: &mut pb::State, drained: &[u32]) {
+    use pb::slot_action::Phase::{Copying, Pending};
+    for slot in &mut data.slots {
+        slot.action.take_if(|action| {
+            drained.contains(&action.target)
+                && matches!(action.phase, Some(Pending(_) | Copying(_)))
+        });
+    }
+}
+
+/// Refuses a goal with a step that could never be taken.
+fn check(data: &pb::State, goal: &pb::Goal) -> Result<(), Refusal> {
+    let count = goal.joins.len().max(goal.leaves.len()).max(goal.drained.len());
+    Refusal::unless(count <= SPARES_MAX, Code::LimitReached, || {
+        format!("at most {SPARES_MAX} servers can join or leave at a time: take several steps")
+    })?;
+    let joining = goal.joins.iter().map(|join| &join.address);
+    let keeper = Some(&goal.keeper).filter(|keeper| !keeper.is_empty());
+    for address in joining.chain(goal.leaves.iter().map(|leave| &leave.address)).chain(keeper) {
+        address::canonical(address, Kind::TcpOrPath)?;
+    }
+    for pb::goal::Join { group, .. } in &goal.joins {
+        let is_fit = (1..=GROUP_ID_MAX).contains(group) && !goal.drained.contains(group);
+        Refusal::unless(is_fit, Code::InvalidValue, || {
+            format!(
+                "no server can join group {group}: give one from 1 to {GROUP_ID_MAX} that stays"
+            )
+        })?;
+    }
+    let mut scratch = pb::State { version: data.version, ..pb::State::default() };
+    settings::set_values(&mut scratch, &goal.settings)?;
+    for (name, value) in &goal.server_settings {
+        server_settings::check(data.version, name, value)?;
+    }
+    let rules = goal.placement.as_ref().map_or(&[][..], |placement| &placement.rules);
+    placement_rules::check_rules(rules).map_err(|what| Refusal::new(Code::InvalidValue, what))
+}
+
+pub(super) fn cancel(data: &mut pb::State) -> Result<(), Refusal> {
+    version::need_v3(data, "the shape of the product cannot be declared")?;
+    give_up(data);
+    Ok(())
+}
+
+/// Cancels the running goal, if there is one.
+pub(super) fn give_up(data: &mut pb::State) {
+    if running(data).is_some() {
+        end(data, Phase::Cancelled);
+        spares::revoke_consents(data);
+    }
+}
+
+pub(super) fn reached(data: &mut pb::State, change: &pb::GoalReached) -> Result<(), Refusal> {
+    version::need_v3(data, "the shape of the product cannot be declared")?;
+    if running(data).is_some_and(|goal| goal.number == change.number) {
+        end(data, Phase::Reached);
+    }
+    Ok(())
+}
+
+fn end(data: &mut pb::State, phase: Phase) {
+    let ended = |number| pb::Goal { number, phase: phase.into(), ..pb::Goal::default() };
+    data.goal = data.goal.as_ref().map(|goal| ended(goal.number));
+}
+
+/// Follows a server to its new address.
+pub(super) fn rename(data: &mut pb::State, old: &str, new: &str) {
+    let Some(pb::Goal { joins, leaves, keeper, .. }) = &mut data.goal else { return };
+    let joining = joins.iter_mut().map(|join| &mut join.address);
+    let all = joining.chain(leaves.iter_mut().map(|leave| &mut leave.address)).chain([keeper]);
+    all.filter(|address| *address == old).for_each(|address| new.clone_into(address));
+}

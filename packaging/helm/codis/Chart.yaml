@@ -1,0 +1,5 @@
+apiVersion: v2
+name: codis
+description: Many Redis servers that look like one
+type: application
+version: 0.1.0

@@ -1,0 +1,70 @@
+{{- $name := print .Release.Name "-meta" }}{{ $label := include "codis.label" $name -}}
+# The metadata group. Each member has its own volume.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+data:
+  meta.toml: |
+    product_name = {{ quote .Values.product }}
+    admin_addr = {{ quote .Values.meta.adminAddr }}
+    data_dir = "/var/lib/codis/meta"
+    members = [
+    {{- range $at, $address := splitList "," (include "codis.members" .) }}
+        "{{ index $.Values.meta.ids $at | int }}@{{ $address }}",
+    {{- end }}
+    ]
+    {{- if .Values.tls.enabled }}
+    tls_certificate = "/etc/codis-tls/tls.crt"
+    tls_key = "/etc/codis-tls/tls.key"
+    tls_ca = "/etc/codis-tls/ca.crt"
+    {{- include "codis.backendTls" . | nindent 4 }}
+    {{- end }}
+    {{- with .Values.meta.config }}{{ nindent 4 . }}{{ end }}
+---
+{{ include "codis.headless" (list $name "meta" 18080) }}
+---
+{{ include "codis.budget" $name }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+spec:
+  serviceName: {{ $name }}
+  replicas: {{ len .Values.meta.ids }}
+  # The first start needs all members at once.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: { {{- $label -}} }
+  template:
+    metadata:
+      labels: { {{- $label -}} }
+      annotations: {checksum/config: {{ sha256sum .Values.meta.config | trunc 16 | quote }}}
+    spec:
+      terminationGracePeriodSeconds: 30
+      {{- include "codis.pod" (list . .Values.meta 10001) | nindent 6 }}
+      {{- include "codis.spread" $name | nindent 6 }}
+      containers:
+        - name: member
+          image: {{ .Values.image }}
+          command:
+            - codis-meta
+            - --config=/etc/codis/meta.toml
+            - --host-admin=$(POD_NAME).{{ $name }}:18080
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- include "codis.password" (list . "CODIS_PRODUCT_AUTH" "auth") | nindent 12 }}
+            {{- include "codis.password" (list . "CODIS_VIEWER_AUTH" "viewer-auth") | nindent 12 }}
+            # For codis-admin in this container.
+            {{- include "codis.adminEnv" . | nindent 12 }}
+          ports:
+            - {name: meta, containerPort: 18080}
+          # No liveness probe: a member that takes no part says why, and a restart does not help it.
+          readinessProbe:
+            httpGet: {path: /healthz, port: meta, scheme: {{ ternary "HTTPS" "HTTP" .Values.tls.enabled }}}
+            periodSeconds: 5
+          {{- include "codis.container" .Values.meta | nindent 10 }}
+          {{- include "codis.volumes" (list . $name "/var/lib/codis") | nindent 6 }}
+  {{- include "codis.claim" .Values.meta | nindent 2 }}

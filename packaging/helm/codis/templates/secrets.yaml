@@ -1,0 +1,37 @@
+{{- /* What was generated once is read back from the cluster, so that an upgrade keeps it. */ -}}
+{{- $name := .Release.Name }}
+{{- if not .Values.auth.existingSecret }}
+{{- $old := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}
+data:
+  {{- range $key, $given := dict "auth" .Values.auth.product "session-auth" .Values.auth.session }}
+  {{ $key }}: {{ b64enc $given | default (get $old $key) | default (randAlphaNum 32 | b64enc) | quote }}
+  {{- end }}
+  {{- with .Values.auth.viewer }}
+  viewer-auth: {{ b64enc . | quote }}
+  {{- end }}
+{{- end }}
+{{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
+{{- $data := (lookup "v1" "Secret" .Release.Namespace (include "codis.tlsSecret" .)).data }}
+{{- if not $data }}
+  {{- $service := print $name "." .Release.Namespace }}
+  {{- $hosts := list $name $service (print $service ".svc") (print $service ".svc.cluster.local") }}
+  {{- $hosts = append $hosts (print $name "-server") }}
+  {{- /* There are names for members that are added later. */}}
+  {{- range until 9 }}{{ $hosts = append $hosts (printf "%s-meta-%d.%s-meta" $name . $name) }}{{ end }}
+  {{- $ca := genCA (print $name " CA") 3650 }}
+  {{- $own := genSignedCert $name nil $hosts 3650 $ca }}
+  {{- $data = dict "ca.crt" (b64enc $ca.Cert) "tls.crt" (b64enc $own.Cert) "tls.key" (b64enc $own.Key) }}
+{{- end }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "codis.tlsSecret" . }}
+type: kubernetes.io/tls
+data: {{- toYaml $data | nindent 2 }}
+{{- end }}

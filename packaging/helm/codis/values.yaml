@@ -1,0 +1,92 @@
+# docs/operating/kubernetes.md says how to use the chart.
+
+# The image that packaging/docker/Dockerfile builds.
+image: codis
+imagePullSecrets: []
+
+# The product's name. It cannot change after the installation.
+product: codis-demo
+groups: 2
+# Replicas per group, besides the master.
+replicas: 1
+# Product settings: docs/reference/product-settings.md.
+settings:
+  # A proxy that stops would send its clients to another pod, and some would never return to the Service.
+  maint_notifications: false
+# Redis settings that the leader keeps on all servers, such as {maxmemory-policy: allkeys-lru}.
+serverSettings: {}
+# `placement` lists all placement rules, such as [{program: "*"}, {keys: "cart:<user>:*", tag: "<user>"}].
+# Without it, the chart leaves the rules alone.
+
+auth:
+  # A Secret with the key `auth`, and optionally `session-auth` and `viewer-auth`. It replaces the values below.
+  existingSecret: ""
+  # The password of servers, members and operators. If empty, it is generated once.
+  product: ""
+  # The password of applications. If empty, it is generated once.
+  session: ""
+  # The password of the web page's read-only login. If empty, there is no such login.
+  viewer: ""
+
+tls:
+  # TLS for applications, members and servers. It cannot change after the installation.
+  enabled: false
+  # A Secret with tls.crt, tls.key and ca.crt. If empty, they are generated once, and are valid for ten years.
+  existingSecret: ""
+
+monitoring:
+  # Both need the Prometheus Operator.
+  serviceMonitor: false
+  alerts: false
+  # The labels by which your Prometheus selects them.
+  labels: {}
+
+meta:
+  # The id of the member in each pod. A member that has lost its volume needs a new one.
+  ids: [1, 2, 3]
+  # IPv4 and IPv6. Nodes whose kernel has no IPv6 need 0.0.0.0:18080.
+  adminAddr: "[::]:18080"
+  # More lines for meta.toml: docs/reference/member-settings.md.
+  config: ""
+  storage: 1Gi
+  storageClass: ""
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+    limits: {memory: 512Mi}
+  nodeSelector: {}
+  tolerations: []
+
+proxy:
+  count: 2
+  # Each shard uses one core.
+  shards: 2
+  # More lines for proxy.toml: docs/reference/proxy-settings.md.
+  config: ""
+  serviceType: ClusterIP
+  # How long a proxy serves after its pod is terminated, while new clients go to other proxies.
+  drainSeconds: 10
+  # RuntimeDefault forbids io_uring, so the proxy uses epoll.
+  seccompProfile: {type: RuntimeDefault}
+  resources:
+    requests: {cpu: "2", memory: 512Mi}
+    limits: {memory: 2Gi}
+  nodeSelector: {}
+  tolerations: []
+
+server:
+  image: docker.io/valkey/valkey:8.1
+  # valkey or redis: the image has PROGRAM-server and PROGRAM-cli.
+  program: valkey
+  # Below the container's limit, because snapshots and buffers need memory too.
+  maxmemory: 2gb
+  # More lines for the servers' configuration. Leave out `replicaof`.
+  config: ""
+  # Whether the servers of a group must be on different nodes: required or preferred.
+  antiAffinity: required
+  storage: 10Gi
+  storageClass: ""
+  resources:
+    requests: {cpu: "1", memory: 4Gi}
+    limits: {memory: 4Gi}
+  nodeSelector: {}
+  tolerations: []

@@ -1,0 +1,115 @@
+//! Keeps the shards' [view](crate::peers) of the product's proxies up to date.
+//!
+//! Without the leader, the last list stays in use. But clients in cluster mode and in Sentinel mode
+//! must not be sent to a proxy that has died since. So each proxy then probes the others itself.
+
+use super::state::State;
+use crate::messages::ShardMessage;
+use crate::peers::{Standing, View};
+use codis_proto::link::v1::{Peer, Peers};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+/// The pause before each round of probes, and how long a proxy may take to accept one.
+const PROBE_PAUSE: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long clients in cluster mode and in Sentinel mode get at least to leave a proxy that stops.
+const NOTICE: Duration = Duration::from_secs(1);
+
+/// The last list from a leader.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Listed {
+    pub(super) list: Peers,
+    /// Whether the stream on which it came is still open.
+    pub(super) is_current: bool,
+}
+
+/// What the proxy knows about the others.
+#[derive(Debug, Default)]
+pub(super) struct Known {
+    listed: Listed,
+    /// Those on the list that have refused the last probe.
+    unreachable: Vec<Peer>,
+    /// What the shards were told last.
+    view: Option<Arc<View>>,
+}
+
+impl State {
+    /// Tells the shards the view, if it has changed.
+    pub(super) fn show_peers(&self) {
+        let mut known = self.peers.lock();
+        let Listed { mut list, is_current } = known.listed.clone();
+        list.peers.retain(|peer| !known.unreachable.contains(peer));
+        // Clients ignore a notification whose number they have seen.
+        list.number += known.unreachable.len() as u64;
+        let is_leaving = self.is_draining() && self.successor().is_none();
+        let standing =
+            if is_leaving { Standing::Leaving { is_current } } else { Standing::Serving };
+        let view = Arc::new(View::new(&self.facts.peer, &list, standing));
+        if known.view.as_ref() != Some(&view) {
+            self.shards.tell_all(|| ShardMessage::View(Arc::clone(&view)));
+            known.view = Some(view);
+        }
+    }
+
+    /// This proxy's place in the list, from 1; 0 for none.
+    pub(super) fn place(&self) -> u32 {
+        let known = self.peers.lock();
+        let place = known.listed.list.peers.iter().position(|peer| *peer == self.facts.peer);
+        place.map_or(0, |place| place as u32 + 1)
+    }
+
+    /// How long the proxy should go on serving after it has announced that it stops.
+    pub(super) fn notice(&self) -> Duration {
+        let (known, me) = (self.peers.lock(), &self.facts.peer);
+        let peers = &known.listed.list.peers;
+        let is_followed =
+            !me.cluster_addr.is_empty() || peers.iter().any(|peer| !peer.sentinel_addr.is_empty());
+        if is_followed && peers.iter().any(|peer| peer != me) { NOTICE } else { Duration::ZERO }
+    }
+}
+
+/// Follows the lists of the link until it ends.
+pub(super) async fn follow(state: Arc<State>, mut lists: watch::Receiver<Listed>) {
+    let me = &state.facts.peer;
+    let shows_others = !me.cluster_addr.is_empty() || !me.sentinel_addr.is_empty();
+    loop {
+        let listed = lists.borrow_and_update().clone();
+        {
+            let mut known = state.peers.lock();
+            if listed.is_current {
+                known.unreachable.clear();
+            }
+            known.listed = listed.clone();
+        }
+        state.show_peers();
+        tokio::select! {
+            changed = lists.changed() => if changed.is_err() {
+                return;
+            },
+            unreachable = probe(me, &listed.list), if shows_others && !listed.is_current => {
+                state.peers.lock().unreachable = unreachable;
+            }
+        }
+    }
+}
+
+/// The other proxies in the list that accept no connection.
+async fn probe(me: &Peer, list: &Peers) -> Vec<Peer> {
+    sleep(PROBE_PAUSE).await;
+    let mut probes = JoinSet::new();
+    for peer in list.peers.iter().filter(|peer| *peer != me).cloned() {
+        probes.spawn(async move {
+            let addresses = [&peer.cluster_addr, &peer.sentinel_addr, &peer.tls_addr, &peer.addr];
+            let address = addresses.into_iter().find(|address| !address.is_empty())?;
+            let connected = timeout(PROBE_TIMEOUT, TcpStream::connect(address.clone())).await;
+            (!matches!(connected, Ok(Ok(_)))).then_some(peer)
+        });
+    }
+    probes.join_all().await.into_iter().flatten().collect()
+}

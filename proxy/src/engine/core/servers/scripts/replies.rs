@@ -1,0 +1,107 @@
+//! Turns the replies of scripts with checks into those of the clients' scripts, and records what
+//! the checks have found.
+
+use super::{digest, runs_script};
+use crate::command::{self, ids};
+use crate::engine::core::connections::backend::Loaded;
+use crate::engine::core::{Backend, Core, InFlight, Kind};
+use crate::ids::BackendId;
+use crate::lua::stray::{self, Stray};
+use crate::resp::{encode, read, write};
+use codis_service::hex::hex;
+use memchr::memmem::{find, rfind};
+
+/// What precedes the digest in a script's error: from Redis 7 on, and before.
+const BEFORE_DIGEST: [&[u8]; 2] = [b" script: ", b"(call to f_"];
+
+/// What precedes the number of a line.
+const BEFORE_LINE: &[u8] = b"user_script:";
+
+impl Backend {
+    /// Whether a script with checks was ever called on it.
+    fn has_checks(&self) -> bool {
+        self.loaded.as_ref().is_some_and(|loaded| loaded.has_checks)
+    }
+
+    /// Whether the reply that continues with `piece` must be seen whole before it is passed on.
+    pub(crate) fn may_be_of_checks(&self, entry: &InFlight, piece: &[u8]) -> bool {
+        let is_possible = |loaded: &Loaded| match entry.kind {
+            Kind::Whole { .. } => loaded.has_queued_checks,
+            _ => loaded.has_checks && stray::may_be_wrapped(self.reply.partial.iter().chain(piece)),
+        };
+        self.loaded.as_deref().is_some_and(is_possible) && !self.reply.streaming
+    }
+}
+
+impl Core {
+    /// The reply for the client, if the server's has traces of checks.
+    #[inline(always)]
+    pub(crate) fn reply_without_checks(
+        &mut self,
+        backend: BackendId,
+        entry: &InFlight,
+        reply: &[u8],
+    ) -> Option<Vec<u8>> {
+        self.backends[backend].has_checks().then(|| self.cleaned(backend, entry, reply))?
+    }
+
+    #[inline(never)]
+    fn cleaned(&mut self, backend: BackendId, entry: &InFlight, reply: &[u8]) -> Option<Vec<u8>> {
+        if entry.counted() != ids::EXEC {
+            return runs_script(entry.command).then(|| self.restored(backend, entry, reply))?;
+        }
+        let elements = read::elements(reply)?;
+        if !elements.clone().any(|element| element[0] == b'-' || stray::is_wrapped(element)) {
+            return None;
+        }
+        let mut out = Vec::with_capacity(reply.len());
+        write::array(&mut out, elements.clone().count());
+        for element in elements {
+            let restored = self.restored(backend, entry, element);
+            out.extend_from_slice(restored.as_deref().unwrap_or(element));
+        }
+        Some(out)
+    }
+
+    /// [`Core::reply_without_checks`] for the reply to one call.
+    fn restored(&mut self, backend: BackendId, entry: &InFlight, reply: &[u8]) -> Option<Vec<u8>> {
+        if let Some((line, result)) = stray::unwrapped(reply) {
+            Stray::in_line(line).iter().for_each(|stray| self.note_stray(entry, stray, false));
+            return Some(match result {
+                [] => encode::null(self.backends[backend].protocol),
+                result => result.to_vec(),
+            });
+        }
+        let mut error = reply.strip_suffix(b"\r\n").filter(|_| reply[0] == b'-')?.to_vec();
+        for before in BEFORE_DIGEST {
+            let Some(start) = rfind(&error, before).map(|at| at + before.len()) else { continue };
+            let sent = error.get(start..start + 40).and_then(digest);
+            if let Some(checked) = sent.and_then(|sent| self.scripts.checks.sent(&sent)) {
+                error[start..start + 40].copy_from_slice(hex(&checked.original).as_bytes());
+            }
+        }
+        if let Some(stray) = Stray::in_line(&error) {
+            self.note_stray(entry, &stray, true);
+            name_line_of_call(&mut error);
+            let advice = command::advice(stray.database, &[&stray.first, &stray.name]);
+            error.truncate(error.strip_suffix(b".").map_or(error.len(), <[u8]>::len));
+            error.extend_from_slice(format!("; {advice}").as_bytes());
+        }
+        error.extend_from_slice(b"\r\n");
+        Some(error)
+    }
+}
+
+/// The server names the line of the checks as the place of their error. The text itself begins with
+/// the line of the call, which takes its place.
+fn name_line_of_call(error: &mut Vec<u8>) -> Option<()> {
+    let digits = |at: usize| {
+        let start = at + BEFORE_LINE.len();
+        start..start + error[start..].iter().take_while(|byte| byte.is_ascii_digit()).count()
+    };
+    let of_call = digits(rfind(&error[..find(error, stray::START)?], BEFORE_LINE)?);
+    let of_checks = digits(rfind(error, b"@user_script:")? + 1);
+    let line = error[of_call].to_vec();
+    error.splice(of_checks, line);
+    Some(())
+}

@@ -1,0 +1,58 @@
+//! The scripts of a transaction; see [`crate::engine::core::servers::scripts`].
+
+use super::{Item, Transaction, slots_of_queued};
+use crate::command::CommandId;
+use crate::engine::core::{Core, runs_script};
+use crate::ids::BackendId;
+use std::collections::VecDeque;
+
+/// For each call of a script that one server gets: the request to send in its place, if any.
+pub(super) struct QueuedScripts(VecDeque<Option<Vec<u8>>>);
+
+impl QueuedScripts {
+    /// Loads the scripts on the server, before MULTI. `is_own` says whether the request with an
+    /// index among those for servers runs there.
+    pub(super) fn prepare(
+        core: &mut Core,
+        backend: BackendId,
+        transaction: &Transaction,
+        is_own: impl Fn(usize) -> bool,
+    ) -> Self {
+        let (mut calls, mut index) = (VecDeque::new(), 0);
+        if transaction.runs_script() {
+            transaction.each(|item| {
+                let Item::Request(id, request, database) = item else { return };
+                if runs_script(id) && is_own(index) {
+                    calls.push_back(core.prepare_script(backend, id, request, database));
+                }
+                index += 1;
+            });
+        }
+        if calls.iter().any(Option::is_some) {
+            core.backends[backend].loaded.get_or_insert_default().has_queued_checks = true;
+        }
+        Self(calls)
+    }
+
+    /// What to send in place of the next request, which has this command.
+    #[inline]
+    pub(super) fn replaced(&mut self, id: CommandId) -> Option<Vec<u8>> {
+        (!self.0.is_empty() && runs_script(id)).then(|| self.0.pop_front())??
+    }
+}
+
+/// See [`Core::script_must_wait`].
+pub(super) fn must_wait_for_script(core: &mut Core, transaction: &Transaction) -> bool {
+    let mut waits = false;
+    transaction.each(|item| match item {
+        Item::Request(id, request, database) if runs_script(id) && !waits => {
+            let topology = &core.routes.topology;
+            let slot = slots_of_queued(core, database, id, request).iter().next();
+            let group = slot.and_then(|slot| topology.slots[usize::from(slot)].state.group());
+            let group = group.map_or(0, |group| topology.group(group).id);
+            waits = core.script_must_wait(group, id, request);
+        }
+        _ => {}
+    });
+    waits
+}

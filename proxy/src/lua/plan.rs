@@ -1,0 +1,190 @@
+//! Decides which expressions of a script are checked when it runs.
+
+use super::facts::{Call, Expression, Facts, Value, value_at};
+use crate::command::{self, Begin, CommandId, Find, Flags, KeySpec, LookupError, ids};
+use crate::resp::request::{Limits, Parsed, Progress, parse};
+use crate::resp::{Request, encode};
+use std::ops::Range;
+
+/// What an expression is checked as.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Check {
+    Key,
+    Channel,
+    /// All arguments of a call, because it is not known which of them are keys.
+    Request,
+    /// `redis.call` or `redis.pcall`, which is replaced by a function that checks each request.
+    Function {
+        is_protected: bool,
+    },
+    /// `redis` or `server`, which is replaced by a table with such functions.
+    Table,
+}
+
+pub(super) type Checks = Vec<(Range<usize>, Check)>;
+
+/// The checks of a script.
+pub(super) fn checks(mut facts: Facts<'_>) -> Checks {
+    pass_arguments(&mut facts);
+    // Whether each variable is another name for a caller, and then whether that is protected.
+    let mut aliases = vec![None; facts.variables.len()];
+    for (alias, variable) in aliases.iter_mut().zip(&facts.variables) {
+        if let ([Value::Caller(mention)], 0) = (&variable.sources[..], variable.uses) {
+            *alias = Some(*mention);
+        }
+    }
+    let caller_of = |call: &Call<'_>| match call.callee.value {
+        Value::Caller(mention) => Some(mention),
+        Value::Variable(index) => aliases[index],
+        _ => None,
+    };
+    let calls = || facts.calls.iter().filter_map(|call| Some((call, caller_of(call)?)));
+    // In another database, placement rules may put the same names elsewhere.
+    let selects = calls().any(|(call, _)| command_of(&call.arguments) == Some(ids::SELECT));
+    let (trusts_keys, holds_keys) = (facts.key_changes == 0 && !selects, holds_keys(&facts));
+    let is_declared = |argument: &Expression<'_>| match argument.value {
+        Value::Key => trusts_keys,
+        Value::Variable(index) => trusts_keys && holds_keys[index],
+        _ => false,
+    };
+    let mut checks = Checks::new();
+    for (call, mention) in calls() {
+        let of_arguments = of_arguments(&call.arguments, is_declared);
+        let is_protected = facts.callers[mention].is_protected;
+        if !of_arguments.is_empty() && (is_protected || call.is_indirect) {
+            checks.push((call.callee.span.clone(), Check::Function { is_protected }));
+        } else {
+            checks.extend(of_arguments);
+        }
+    }
+    aliases.iter().flatten().for_each(|mention| facts.callers[*mention].escapes = false);
+    for caller in facts.callers.into_iter().filter(|caller| caller.escapes) {
+        checks.push((caller.span, Check::Function { is_protected: caller.is_protected }));
+    }
+    checks.extend(facts.tables.into_iter().flatten().map(|span| (span, Check::Table)));
+    checks
+}
+
+/// Assigns arguments to parameters. Those of a function whose calls are not all known may be
+/// anything.
+fn pass_arguments(Facts { variables, functions, calls, .. }: &mut Facts<'_>) {
+    let only_function = |variable: &super::facts::Variable<'_>| match variable.sources[..] {
+        [Value::Function(function)] if variable.uses == 0 => Some(function),
+        _ => None,
+    };
+    // A parameter has no sources yet, but may get some.
+    let mut is_parameter = vec![false; variables.len()];
+    functions.iter().for_each(|parameters| is_parameter[parameters.clone()].fill(true));
+    let named: Vec<Option<usize>> = (variables.iter().zip(is_parameter))
+        .map(|(variable, is_parameter)| only_function(variable).filter(|_| !is_parameter))
+        .collect();
+    let mut is_known = vec![false; functions.len()];
+    named.iter().flatten().for_each(|function| is_known[*function] = true);
+    for call in calls.iter() {
+        let Value::Variable(callee) = call.callee.value else { continue };
+        let Some(function) = named[callee] else { continue };
+        for (place, parameter) in functions[function].clone().enumerate() {
+            let Some(value) = value_at(&call.arguments, place) else { break };
+            // A caller that is passed on is checked where it is named.
+            let value = if let Value::Caller(_) = value { Value::Unknown } else { value };
+            variables[parameter].sources.push(value);
+        }
+    }
+    let unknown = functions.iter().zip(is_known).filter(|(_, is_known)| !is_known);
+    for parameter in unknown.flat_map(|(parameters, _)| parameters.clone()) {
+        variables[parameter].sources.push(Value::Unknown);
+    }
+}
+
+/// For each variable: whether nothing but elements of KEYS are assigned to it.
+fn holds_keys(facts: &Facts<'_>) -> Vec<bool> {
+    let mut readers = vec![Vec::new(); facts.variables.len()];
+    let mut others = Vec::new();
+    for (index, variable) in facts.variables.iter().enumerate() {
+        for source in &variable.sources {
+            match source {
+                Value::Key => {}
+                Value::Variable(source) => readers[*source].push(index),
+                _ => others.push(index),
+            }
+        }
+    }
+    let mut holds = vec![true; readers.len()];
+    while let Some(index) = others.pop() {
+        holds[index] = false;
+        others.append(&mut readers[index]);
+    }
+    holds
+}
+
+fn command_of(arguments: &[Expression<'_>]) -> Option<CommandId> {
+    match arguments.first()?.value {
+        Value::Literal(name) => command::lookup(name),
+        _ => None,
+    }
+}
+
+/// The checks for the arguments of one call of the server.
+fn of_arguments(
+    arguments: &[Expression<'_>],
+    is_declared: impl Fn(&Expression<'_>) -> bool,
+) -> Checks {
+    let [first, .., last] = arguments else {
+        let open = arguments.iter().filter(|only| only.is_open);
+        return open.map(|only| (only.span.clone(), Check::Request)).collect();
+    };
+    let whole = || vec![(first.span.start..last.span.end, Check::Request)];
+    let id = command_of(arguments);
+    let (places, check) = match id {
+        Some(ids::SELECT) => return whole(),
+        Some(ids::PUBLISH | ids::SPUBLISH) => (Some(vec![1]), Check::Channel),
+        Some(id) if last.is_open => (fixed_keys(id, arguments.len()), Check::Key),
+        Some(_) => (keys(arguments), Check::Key),
+        None => (None, Check::Key),
+    };
+    match places {
+        Some(places) => {
+            let named = places.into_iter().filter_map(|place| arguments.get(place));
+            let doubtful = named.filter(|argument| !is_declared(argument));
+            doubtful.map(|argument| (argument.span.clone(), check)).collect()
+        }
+        None if arguments[1..].iter().all(is_declared) => Checks::new(),
+        None => whole(),
+    }
+}
+
+/// The places of a command's keys, if they are among the first `count` arguments whatever follows.
+fn fixed_keys(id: CommandId, count: usize) -> Option<Vec<usize>> {
+    let command = id.command();
+    if command.container() || command.flags.intersects(Flags::MOVABLEKEYS) {
+        return None;
+    }
+    let place = |spec: &KeySpec| match (spec.begin, spec.find) {
+        (Begin::Index(place), Find::Range { last: 0, .. }) => Some(usize::from(place)),
+        _ => None,
+    };
+    command.specs.iter().map(|spec| place(spec).filter(|place| *place < count)).collect()
+}
+
+/// The places of the keys in a request, if its literals decide that.
+fn keys(arguments: &[Expression<'_>]) -> Option<Vec<usize>> {
+    let words = arguments.iter().map(|argument| match argument.value {
+        Value::Literal(text) => text,
+        _ => b"?",
+    });
+    let bytes = encode::request(&words.collect::<Vec<_>>());
+    let mut progress = Progress::default();
+    let Parsed::Complete(_) = parse(&bytes, &mut progress, &Limits::of(bytes.len())) else {
+        return None;
+    };
+    let request = Request::new(&bytes, &progress.args);
+    let id = match command::resolve(&request) {
+        Ok(id) => id,
+        // The server refuses it.
+        Err(LookupError::WrongArity(_)) => return Some(Vec::new()),
+        Err(_) => return None,
+    };
+    let mut keys = Vec::new();
+    command::keys(id, &request, &mut keys).ok()?;
+    Some(keys.into_iter().map(|place| place as usize).collect())
+}

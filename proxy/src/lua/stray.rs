@@ -1,0 +1,69 @@
+//! What the checks of a script have found: a key or a channel of another server.
+//!
+//! They raise an error with a text that names it. If they may only report it, the script's result
+//! is wrapped: an array with that text as a status, and the result unless it is nil. No stored
+//! value can look like this, because values are never statuses.
+
+use memchr::memmem::find;
+
+/// How the text begins. It is that of Redis Cluster.
+pub(crate) const START: &[u8] = b"Script attempted to access a non local key in a cluster node: ";
+
+/// What follows the length of a wrapped result.
+const WRAPPED: &[u8] = b"\r\n+__codis_stray__ ";
+
+/// A key or a channel that a script has used on a server that does not have it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Stray {
+    pub(crate) database: u16,
+    /// The script's first key, which is empty if it has none.
+    pub(crate) first: Vec<u8>,
+    pub(crate) name: Vec<u8>,
+}
+
+impl Stray {
+    /// Finds the text of the checks in an error or a status.
+    pub(crate) fn in_line(line: &[u8]) -> Option<Self> {
+        let rest = &line[find(line, START)? + START.len()..];
+        let rest = rest.strip_prefix(b"key ").or_else(|| rest.strip_prefix(b"channel "))?;
+        let (name, rest) = unquoted(rest)?;
+        let rest = rest.strip_prefix(b" in database ")?;
+        let (digits, rest) = rest.split_at(memchr::memchr(b' ', rest)?);
+        let first = unquoted(rest.strip_prefix(b" is on another server than ")?);
+        let first = first.map(|(first, _)| first).unwrap_or_default();
+        Some(Self { database: crate::command::database(digits)?, first, name })
+    }
+}
+
+/// The text in quotes at the start of `text`, and the rest.
+fn unquoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    let (mut name, mut rest) = (Vec::new(), text.strip_prefix(b"\"")?);
+    loop {
+        let (byte, len) = match rest {
+            [b'"', rest @ ..] => return Some((name, rest)),
+            [b'\\', b'x', digits @ ..] => {
+                (u8::from_str_radix(std::str::from_utf8(digits.get(..2)?).ok()?, 16).ok()?, 4)
+            }
+            _ => (*rest.first()?, 1),
+        };
+        name.push(byte);
+        rest = &rest[len..];
+    }
+}
+
+/// Whether a reply is a wrapped result.
+#[inline]
+pub(crate) fn is_wrapped(reply: &[u8]) -> bool {
+    reply.get(2..).is_some_and(|rest| rest.starts_with(WRAPPED)) && reply[0] == b'*'
+}
+
+/// Whether a reply that begins with these bytes may be a wrapped result.
+pub(crate) fn may_be_wrapped<'a>(mut start: impl Iterator<Item = &'a u8>) -> bool {
+    start.next() == Some(&b'*') && start.skip(1).zip(WRAPPED).all(|(one, other)| one == other)
+}
+
+/// The status of a wrapped result, and the result, which is empty for nil.
+pub(crate) fn unwrapped(reply: &[u8]) -> Option<(&[u8], &[u8])> {
+    let rest = reply.get(2 + WRAPPED.len()..).filter(|_| is_wrapped(reply))?;
+    Some(rest.split_at(memchr::memchr(b'\n', rest)? + 1))
+}

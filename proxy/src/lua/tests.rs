@@ -1,0 +1,127 @@
+//! Which expressions are checked. `tests/cluster/scripts.rs` runs the checks on servers.
+
+use super::stray::{self, Stray};
+use super::*;
+
+/// The script as it runs after the checks, with shorter names; `None` if it is left alone.
+fn checked(script: &str) -> Option<String> {
+    let whole = with_checks(script.as_bytes(), &Placement::default())?;
+    assert!(parse::facts_of(&whole).is_some(), "{}", whole.escape_ascii());
+    let whole = String::from_utf8(whole).expect("it is text");
+    let (checks, rest) = whole.split_once("return __codis_end((function() ").expect("its start");
+    assert!(!checks.contains('\n'), "lines keep their numbers");
+    Some(rest.strip_suffix("\nend)())").expect("its end").replace("__codis_", "@"))
+}
+
+#[test]
+fn a_script_that_uses_only_its_keys_is_left_alone() {
+    for script in [
+        "return 1",
+        "return redis.call('get', KEYS[1])",
+        "return server.pcall('SET', KEYS[#KEYS], tostring(ARGV[1]))",
+        "local key, n = KEYS[1], 2 redis.call('incrby', key, n) -- redis.call('del', ARGV[1])",
+        "local a, b = unpack(KEYS) return redis.call('rename', a, b)",
+        "for _, key in ipairs(KEYS) do redis.call('del', key) end",
+        "for i = 1, #KEYS do redis['call']('expire', KEYS[i], ARGV[i]) end",
+        "return redis.call('del', unpack(KEYS))",
+        "return redis.call(ARGV[1], KEYS[1])",
+        "local rcall = redis.call local function f(k, v) rcall('set', k, v) end f(KEYS[1], 'x')",
+        "local k = ARGV[1] == '1' and KEYS[1] or KEYS[2] return redis.call('llen', k)",
+        "redis.call('zunionstore', KEYS[1], 2, KEYS[2], KEYS[3], 'weights', ARGV[1], 1)",
+        "redis.call('xgroup', 'create', KEYS[1], ARGV[1], '$') return redis.call('time')",
+        "redis.call('publish', KEYS[1], ARGV[1]) return redis.sha1hex(ARGV[1])",
+        "return pcall(redis.call, 'get', table.remove(KEYS, 1))",
+        "local k = ARGV[1] do local k = KEYS[1] redis.call('get', k) end",
+        "--[==[ redis.call('get', 'a') ]] ]==] return [[redis.call('get', 'a')]], 1e-3, '\\''",
+        // The server reports these errors.
+        "return redis.call('get', 'a'",
+        "return redis.call('get', 'a', 'b')",
+    ] {
+        assert_eq!(checked(script), None, "{script}");
+    }
+}
+
+#[test]
+fn every_name_that_may_not_be_declared_is_checked() {
+    for expected in [
+        "return redis.call('del', @key(ARGV[1]), KEYS[1], @key('b'))",
+        "redis.call('set', @key(KEYS[1] .. ':n'), 1)\nreturn server.call('get', @key(f()))",
+        "local k = KEYS[1] if ARGV[1] then k = ARGV[1] end return redis.call('get', @key(k))",
+        "local k = KEYS[1] for _, k in ipairs(ARGV) do redis.call('get', @key(k)) end",
+        "for i in ipairs(KEYS) do redis.call('get', @key(i)) end",
+        "local function f(k) redis.call('get', @key(k)) end f(KEYS[1]) f(ARGV[1])",
+        "local function f(k) redis.call('get', @key(k)) end f(KEYS[1]) pcall(f, 'a')",
+        "local t = {f = function(k) redis.call('get', @key(k)) end}",
+        "local function f(KEYS) redis.call('get', @key(KEYS[1])) end f(ARGV)",
+        "KEYS[1] = ARGV[1] return redis.call('get', @key(KEYS[1]))",
+        "table.insert(KEYS, 'a') return redis.call('get', @key(KEYS[1]))",
+        "return redis.call('get', @key(KEYS[1] or ARGV[1]))",
+        "local rcall = redis.call return rcall('hget', @key(rcall('get', @key('a'))), 'f')",
+        "redis.call('object', 'encoding', @key(ARGV[1]))",
+        "redis.call('publish', @channel('news'), 1)",
+        "redis.call(@request('select', 1)) redis.call('get', @key(KEYS[1]))",
+        "redis.call(@request('del', unpack(ARGV))) redis.call(@request(unpack(ARGV)))",
+        "redis.call(@request(ARGV[1], ARGV[2])) redis.call(@request('some.module', 'a'))",
+        "redis.call(@request('zunion', ARGV[1], KEYS[1], 'b'))",
+        "redis.call('get', @key(@function(redis.pcall,true)('get', 'a')))",
+        "return pcall(@function(redis.call), 'del', ARGV[1])",
+        "local call = @function(redis.call) return {call}",
+        "local call = ARGV[1] and @function(redis.call) or @function(redis.pcall,true) call()",
+        "local r = @table(redis) return @table(server)[ARGV[1]]('get', 'a')",
+    ] {
+        let script = expected.replace(",true)", ")");
+        assert_eq!(checked(&without_checks(&script)).as_deref(), Some(expected));
+    }
+}
+
+/// Removes each `@name(` and its `)`.
+fn without_checks(script: &str) -> String {
+    let (mut out, mut are_ours, mut in_name) = (String::new(), Vec::new(), false);
+    for letter in script.chars() {
+        in_name |= letter == '@';
+        let is_ours = in_name || letter == ')' && are_ours.pop() == Some(true);
+        if letter == '(' {
+            are_ours.push(std::mem::take(&mut in_name));
+        }
+        out.extend((!is_ours).then_some(letter));
+    }
+    out
+}
+
+#[test]
+fn a_shebang_stays_the_first_line() {
+    let script = b"#!lua flags=no-writes\nreturn redis.call('get', 'a')";
+    let checked = with_checks(script, &Placement::default()).expect("it has checks");
+    assert!(checked.starts_with(b"#!lua flags=no-writes\nlocal "));
+}
+
+#[test]
+fn no_text_makes_the_parser_panic_or_breaks_a_script_that_it_accepts() {
+    let words: Vec<&str> = "redis .call .pcall server KEYS [1] [ ] ( ) ( ) 'get' , , a a = local \
+        function end do if then for in { } .. ... or # : pcall unpack return \" [[ ]] -- \n 1"
+        .split(' ')
+        .collect();
+    let mut random = fastrand::Rng::with_seed(1);
+    for _ in 0..20_000 {
+        let script = (0..random.usize(1..12)).filter_map(|_| random.choice(&words).copied());
+        let script = script.collect::<Vec<_>>().join(" ");
+        if let Some(whole) = with_checks(script.as_bytes(), &Placement::default()) {
+            assert!(parse::facts_of(&whole).is_some(), "{script}");
+        }
+    }
+    for deep in ["(", "{", "do ", "function f() ", "-", "a.."] {
+        let script = format!("a = {}", deep.repeat(100_000));
+        assert_eq!(with_checks(script.as_bytes(), &Placement::default()), None);
+    }
+}
+
+#[test]
+fn a_finding_is_read_from_a_wrapped_result() {
+    let text = r#"key "a\x22\x00" in database 3 is on another server than "b""#;
+    let reply = [b"*2\r\n+__codis_stray__ ", stray::START, text.as_bytes(), b"\r\n:7\r\n"].concat();
+    assert!((1..reply.len()).all(|len| stray::may_be_wrapped(reply[..len].iter())));
+    let (line, result) = stray::unwrapped(&reply).expect("it is wrapped");
+    let expected = Stray { database: 3, first: b"b".to_vec(), name: b"a\"\0".to_vec() };
+    assert_eq!((Stray::in_line(line), result), (Some(expected), &b":7\r\n"[..]));
+    assert!(!stray::may_be_wrapped(b"*2\r\n$".iter()));
+}

@@ -1,0 +1,281 @@
+//! What a proxy tells its clients about the product's proxies: the nodes of a Redis Cluster, the
+//! master that a Sentinel names, and where to go when this proxy stops.
+//!
+//! Each proxy announces its addresses, and the leader of the metadata group sends everyone the list
+//! of those that serve. A [`View`] follows from that list alone, so all proxies show the same.
+
+use crate::address::{host_port, join};
+use crate::config::ProxyConfig;
+use crate::listening::Listening;
+use codis_proto::link::v1::{Peer, Peers};
+use codis_service::hex::hex;
+use sha1::{Digest, Sha1};
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
+
+/// The number of slots in Redis Cluster. They have nothing to do with the product's slots.
+pub const CLUSTER_SLOTS: usize = 16_384;
+
+/// An address that clients are told.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Endpoint {
+    /// A name, or an IP address without brackets.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+}
+
+impl Endpoint {
+    fn parse(address: &str) -> Option<Self> {
+        host_port(address).ok().map(|(host, port)| Self { host: host.to_owned(), port })
+    }
+
+    /// The id of the node or the Sentinel here: 40 hexadecimal digits that survive a restart.
+    #[must_use]
+    pub fn id(&self) -> String {
+        hex(&Sha1::digest(self.to_string()))
+    }
+
+    fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    }
+}
+
+/// As Redis writes it: an IPv6 address has no brackets.
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.host, self.port)
+    }
+}
+
+/// Whether this proxy's addresses go on being served.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// They do, by this process or by one that has replaced it.
+    Serving,
+    /// The proxy stops.
+    Leaving {
+        /// Whether the list comes from the leader, so that the other proxies have it too.
+        is_current: bool,
+    },
+}
+
+/// See the module's documentation.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct View {
+    /// Identifies the list that it was made from.
+    pub number: u64,
+    /// This proxy's cluster port.
+    pub node: Option<Endpoint>,
+    /// The cluster ports that have slots, the oldest first. Not empty if there is a `node`.
+    pub nodes: Vec<Endpoint>,
+    /// This proxy's Sentinel port.
+    pub sentinel: Option<Endpoint>,
+    /// The Sentinel ports of the other proxies.
+    pub sentinels: Vec<Endpoint>,
+    /// The proxy that the Sentinel port names.
+    pub master: Option<Endpoint>,
+    /// Whether this proxy stops.
+    pub is_leaving: bool,
+    /// Whether it stops, and all proxies show a cluster without it.
+    pub redirects: bool,
+    /// If it stops: the best proxies for its clients without TLS, and for those with TLS.
+    pub refuges: [Vec<Endpoint>; 2],
+}
+
+impl View {
+    /// The view of the proxy `me`. Where the list has no fitting proxy, `me` takes the part.
+    #[must_use]
+    pub fn new(me: &Peer, list: &Peers, standing: Standing) -> Self {
+        // Without the leader, nobody else takes this proxy off the list.
+        let is_gone = standing == Standing::Leaving { is_current: false };
+        let peers: Vec<&Peer> = list.peers.iter().filter(|peer| !is_gone || *peer != me).collect();
+        let all = |address: &dyn Fn(&Peer) -> &str| endpoints(me, &peers, address);
+        let (node, sentinel) =
+            (Endpoint::parse(&me.cluster_addr), Endpoint::parse(&me.sentinel_addr));
+        let mut view = Self { number: list.number, ..Self::default() };
+        view.is_leaving = standing != Standing::Serving;
+        if let Some(node) = &node {
+            view.nodes =
+                all(&|peer| only_if(peer.cluster_tls == me.cluster_tls, &peer.cluster_addr));
+            if view.nodes.is_empty() {
+                view.nodes.push(node.clone());
+            }
+            view.redirects = view.is_leaving && !is_gone && !view.nodes.contains(node);
+        }
+        if let Some(sentinel) = &sentinel {
+            view.sentinels =
+                all(&|peer| only_if(peer.sentinel_tls == me.sentinel_tls, &peer.sentinel_addr));
+            view.sentinels.retain(|other| other != sentinel);
+            let oldest = all(&|peer| ordinary(peer, me.sentinel_tls)).into_iter().next();
+            view.master = oldest.or_else(|| Endpoint::parse(ordinary(me, me.sentinel_tls)));
+        }
+        if view.is_leaving {
+            view.refuges = [false, true].map(|is_encrypted| refuges(me, &peers, is_encrypted));
+        }
+        Self { node, sentinel, ..view }
+    }
+
+    /// Each node with its slots. They are shared equally.
+    pub fn shares(&self) -> impl Iterator<Item = (&Endpoint, Range<usize>)> {
+        let start = |place: usize| place * CLUSTER_SLOTS / self.nodes.len();
+        self.nodes
+            .iter()
+            .enumerate()
+            .map(move |(place, node)| (node, start(place)..start(place + 1)))
+    }
+
+    /// The node that has a slot.
+    #[must_use]
+    pub fn owner(&self, slot: usize) -> Option<&Endpoint> {
+        self.shares().find(|(_, slots)| slots.contains(&slot)).map(|(node, _)| node)
+    }
+}
+
+fn only_if(fits: bool, address: &str) -> &str {
+    if fits { address } else { "" }
+}
+
+fn ordinary(peer: &Peer, is_encrypted: bool) -> &str {
+    if is_encrypted { &peer.tls_addr } else { &peer.addr }
+}
+
+/// One address of each peer, where it has one that the clients of `me` can use. Proxies that
+/// announce the same address, that of a load balancer, count once.
+fn endpoints(me: &Peer, peers: &[&Peer], address: &dyn Fn(&Peer) -> &str) -> Vec<Endpoint> {
+    let mut found = Vec::new();
+    for peer in peers {
+        if let Some(endpoint) = Endpoint::parse(address(peer))
+            && (!endpoint.is_loopback() || peer.hostname == me.hostname)
+            && !found.contains(&endpoint)
+        {
+            found.push(endpoint);
+        }
+    }
+    found
+}
+
+/// The other proxies that suit the clients of `me` best.
+fn refuges(me: &Peer, peers: &[&Peer], is_encrypted: bool) -> Vec<Endpoint> {
+    let Some(own) = Endpoint::parse(ordinary(me, is_encrypted)) else { return Vec::new() };
+    // These clients were not configured to follow addresses, and some never return from one that
+    // they cannot reach. The name of a container is such an address.
+    let is_safe = |peer: &Peer| !peer.is_host_guessed || peer.hostname == me.hostname;
+    let among = |is_near: bool| {
+        let fits = |peer: &Peer| is_safe(peer) && (peer.datacenter == me.datacenter) == is_near;
+        let mut found =
+            endpoints(me, peers, &|peer| only_if(fits(peer), ordinary(peer, is_encrypted)));
+        found.retain(|other| *other != own && (own.is_loopback() || !other.is_loopback()));
+        found
+    };
+    let mut found =
+        Some(among(true)).filter(|near| !near.is_empty()).unwrap_or_else(|| among(false));
+    // redis-py takes only the host, and keeps its port.
+    if found.iter().any(|other| other.port == own.port) {
+        found.retain(|other| other.port == own.port);
+    }
+    found
+}
+
+/// The addresses that this proxy announces. `host_proxy` is the value of `--host-proxy`.
+#[must_use]
+pub fn announced(
+    config: &ProxyConfig,
+    listening: &Listening,
+    hostname: &str,
+    host_proxy: Option<&str>,
+) -> Peer {
+    let chosen_host = host_proxy.and_then(|address| Some(host_port(address).ok()?.0));
+    let bound = |key: &str| listening.bound(key).parse::<SocketAddr>().ok();
+    let is_open = |key: &str| bound(key).is_some_and(|bound| bound.ip().is_unspecified());
+    let shown = |key: &str, chosen: &str| match (bound(key), chosen_host) {
+        _ if !chosen.is_empty() => chosen.to_owned(),
+        (None, _) => String::new(),
+        (Some(bound), Some(host)) => join(host, bound.port()),
+        (Some(bound), None) if is_open(key) => join(hostname, bound.port()),
+        (Some(bound), None) => bound.to_string(),
+    };
+    Peer {
+        addr: shown("proxy_addr", host_proxy.unwrap_or_default()),
+        tls_addr: shown("proxy_tls_addr", ""),
+        cluster_addr: shown("proxy_cluster_addr", &config.proxy_cluster_announce),
+        cluster_tls: config.proxy_cluster_tls,
+        sentinel_addr: shown("proxy_sentinel_addr", &config.proxy_sentinel_announce),
+        sentinel_tls: config.proxy_sentinel_tls,
+        hostname: hostname.to_owned(),
+        is_host_guessed: host_proxy.is_none()
+            && (is_open("proxy_addr") || is_open("proxy_tls_addr")),
+        datacenter: config.proxy_datacenter.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEAVING: Standing = Standing::Leaving { is_current: true };
+
+    fn peer(host: &str) -> Peer {
+        Peer {
+            addr: format!("{host}:1"),
+            cluster_addr: format!("{host}:2"),
+            sentinel_addr: format!("{host}:3"),
+            hostname: host.to_owned(),
+            ..Peer::default()
+        }
+    }
+
+    fn view(me: &Peer, peers: &[&Peer], standing: Standing) -> View {
+        let peers = peers.iter().map(|peer| (*peer).clone()).collect();
+        View::new(me, &Peers { number: 1, peers }, standing)
+    }
+
+    fn shown(endpoints: &[Endpoint]) -> Vec<String> {
+        endpoints.iter().map(Endpoint::to_string).collect()
+    }
+
+    #[test]
+    fn a_proxy_without_a_list_has_all_slots_and_names_itself() {
+        let view = view(&peer("a"), &[], LEAVING);
+        let shares: Vec<_> = view.shares().map(|(node, slots)| (node.to_string(), slots)).collect();
+        assert_eq!(shares, [("a:2".to_owned(), 0..16_384)]);
+        assert_eq!(view.master, Endpoint::parse("a:1"));
+        assert!(!view.redirects);
+    }
+
+    #[test]
+    fn only_addresses_that_the_same_clients_can_use_are_nodes() {
+        let (me, other) = (peer("a"), peer("b"));
+        let encrypted = Peer { cluster_tls: true, ..peer("c") };
+        let sidecar = Peer { cluster_addr: "127.0.0.1:2".into(), ..peer("d") };
+        let balanced = Peer { cluster_addr: "b:2".into(), ..peer("e") };
+        let view = view(&me, &[&other, &encrypted, &sidecar, &balanced, &me], Standing::Serving);
+        assert_eq!(shown(&view.nodes), ["b:2", "a:2"]);
+        assert_eq!(shown(&view.sentinels), ["b:3", "c:3", "d:3", "e:3"]);
+        assert_eq!(view.master, Endpoint::parse("b:1"));
+    }
+
+    #[test]
+    fn a_proxy_that_stops_redirects_only_when_the_others_know() {
+        let (me, other) = (peer("a"), peer("b"));
+        assert!(!view(&me, &[&me, &other], LEAVING).redirects);
+        assert!(!view(&me, &[&other], Standing::Serving).redirects);
+        assert!(view(&me, &[&other], LEAVING).redirects);
+        let cut_off = view(&me, &[&me, &other], Standing::Leaving { is_current: false });
+        assert_eq!((cut_off.redirects, cut_off.master), (false, Endpoint::parse("b:1")));
+    }
+
+    #[test]
+    fn clients_are_sent_to_a_near_proxy_with_a_chosen_address_and_the_same_port() {
+        let me = peer("a");
+        let far = Peer { datacenter: "far".into(), ..peer("far") };
+        let guessed = Peer { is_host_guessed: true, ..peer("guessed") };
+        let other_port = Peer { addr: "b:9".into(), ..peer("b") };
+        let refuges = |peers: &[&Peer]| shown(&view(&me, peers, LEAVING).refuges[0]);
+        assert_eq!(refuges(&[&me, &far, &guessed, &other_port, &peer("c")]), ["c:1"]);
+        assert_eq!(refuges(&[&me, &far, &guessed, &other_port]), ["b:9"]);
+        assert_eq!(refuges(&[&me, &far, &guessed]), ["far:1"]);
+        assert!(refuges(&[&me, &guessed]).is_empty());
+    }
+}

@@ -1,0 +1,164 @@
+//! Scripts that use keys of other servers, and scripts that were loaded through another proxy.
+
+use crate::bed::{Bed, json, key_of};
+use codis_proxy::slots::slot;
+use codis_testbed::{Client, Value, eventually};
+
+const STRAY: &str = "Script attempted to access a non local key in a cluster node";
+
+/// A key with this prefix, on group 1 or 2.
+fn key_on(gid: u16, prefix: &str) -> String {
+    let mut keys = (0..).map(|number| format!("{prefix}:{number}"));
+    keys.find(|key| slot(key.as_bytes()) / 512 + 1 == gid).expect("there is one")
+}
+
+fn is_refused(reply: &Value) -> bool {
+    reply.error().is_some_and(|text| text.contains(STRAY))
+}
+
+/// Changes `script_keys`, and waits until the proxy of this client has the new value.
+fn set_mode(bed: &Bed, client: &mut Client, mode: &str) {
+    bed.admin.run(&format!("config set script_keys {mode}"));
+    let probe = ["EVAL", "return redis.call('ttl', ARGV[1])", "1", &key_of(0), &key_of(1000)];
+    eventually("the proxy has it", || is_refused(&client.call(&probe)) == (mode == "refuse"));
+}
+
+#[test]
+fn a_new_product_refuses_keys_of_other_servers_however_a_script_names_them() {
+    let bed = Bed::start(1);
+    let mut client = bed.proxies[0].client();
+    let (own, near, far) = (key_on(1, "shop:a"), key_on(1, "shop:b"), key_on(2, "shop:b"));
+    for script in [
+        "return redis.call('del', ARGV[1])",
+        "return redis.pcall('del', ARGV[1])",
+        "return redis.call('del', unpack(ARGV))",
+        "return redis.call('DE' .. 'L', ARGV[1])",
+        "local call = {redis.call} return call[1]('unlink', ARGV[#ARGV])",
+        "local r = redis return r['call']('del', ARGV[1])",
+        "local ok, n = pcall(redis.call, 'del', ARGV[1]) return ok and n or {err = n}",
+        "KEYS[1] = ARGV[1] return redis.call('del', KEYS[1])",
+    ] {
+        let digest = client.call(&["SCRIPT", "LOAD", script]).text();
+        for [command, name] in [["EVAL", script], ["EVALSHA", &digest]] {
+            client.call(&["MSET", &near, "1", &far, "1"]);
+            assert_eq!(client.call(&[command, name, "1", &own, &near]).integer(), 1, "{script}");
+            let error = client.call(&[command, name, "1", &own, &far]).error().unwrap_or_default();
+            assert!(error.contains(STRAY) && error.contains(&far), "{script}: {error}");
+            assert!(error.ends_with("placement add --keys 'shop:*' --tag 'shop'"), "{error}");
+            client.run("MULTI");
+            client.call(&[command, name, "1", &own, &far]);
+            assert!(is_refused(&client.run("EXEC").items()[0]), "{script}");
+        }
+    }
+    let publish = "return redis.call('publish', ARGV[1], 'm')";
+    assert!(is_refused(&client.call(&["EVAL", publish, "1", &own, &far])));
+    let suggested = || bed.admin.run("placement suggest");
+    eventually("the rule is suggested", || suggested().contains("--keys 'shop:*' --tag 'shop'"));
+
+    bed.admin.run("placement add --keys shop:* --tag shop");
+    let mut subscriber = bed.proxies[1].client();
+    subscriber.call(&["SUBSCRIBE", &far]);
+    assert_eq!(client.call(&["EVAL", publish, "1", &own, &far]).integer(), 1);
+    assert_eq!(subscriber.read().items()[2].text(), "m");
+    let reply = client.call(&["EVAL", "return redis.call('del', ARGV[1])", "1", &own, &far]);
+    assert_eq!((reply.integer(), client.call(&["EXISTS", &far]).integer()), (1, 0));
+}
+
+#[test]
+fn the_checks_find_the_slot_that_the_proxy_does_with_tags_and_rules() {
+    let bed = Bed::start(1);
+    bed.admin.run("placement add --keys a.b-<x>/* --tag t%<x>");
+    let mut client = bed.proxies[0].client();
+    let tags = ["N", "é\0N", "{N}x", "x{}N", "x{N", "}{N}{b}", "{1N}", "{1}{N}"];
+    let rules = ["bull:N:id", "bull:1:{N}", "bull:1N:id", "a.b-N/1", "aXb-N/1"];
+    let firsts = [key_of(0), "{1}a".into(), "bull:1:wait".into()];
+    let cases = firsts.iter().flat_map(|own| tags.iter().chain(&rules).map(move |key| (own, key)));
+    for (own, pattern) in cases {
+        for key in (0..12).map(|number| pattern.replace('N', &number.to_string())) {
+            let declared = client.call(&["EVAL", "return 1", "2", own, &key]);
+            let used = client.call(&["EVAL", "return redis.call('ttl', ARGV[1])", "1", own, &key]);
+            assert_eq!(is_refused(&used), declared.error().is_some(), "{key}: {used:?}");
+        }
+    }
+}
+
+#[test]
+fn a_script_with_checks_replies_as_it_does_without() {
+    let bed = Bed::start(1);
+    let (mut client, mut server) = (bed.proxies[0].client(), bed.servers[0][0].client());
+    let (own, near) = (key_on(1, "a"), key_on(1, "b"));
+    for end in [
+        "return {#ARGV, #KEYS, ARGV[#ARGV]}",
+        "-- nothing",
+        "return false",
+        "return {1, {2, {ok = 'x'}}}",
+        "return redis.error_reply('MY own')",
+        "return string.rep('x', 300000)",
+        "\nreturn redis.call('hget', ARGV[1], 'f')",
+        "\n\nerror('mine')",
+        "return redis.pcall('hget', ARGV[1], 'f')",
+    ] {
+        let script = format!("redis.call('set', ARGV[1], 'v')\n{end}");
+        let request = ["EVAL", &script, "1", &own, &near, "last"];
+        assert_eq!(client.call(&request), server.call(&request), "{end}");
+    }
+}
+
+#[test]
+fn with_report_a_script_runs_as_before_and_status_names_its_key() {
+    let bed = Bed::start(1);
+    let mut client = bed.proxies[0].client();
+    set_mode(&bed, &mut client, "report");
+    let (own, far) = (key_on(1, "shop:a"), key_on(2, "shop:b"));
+    for (result, expected) in [
+        ("7", Value::Integer(7)),
+        ("nil", client.run("GET missing")),
+        ("string.rep('x', 300000)", Value::bulk("x".repeat(300_000))),
+    ] {
+        let script = format!("redis.call('get', ARGV[1]) return {result}");
+        assert_eq!(client.call(&["EVAL", &script, "1", &own, &far]), expected);
+        client.run("MULTI");
+        client.call(&["EVAL", &script, "1", &own, &far]);
+        assert_eq!(client.run("EXEC").items(), [expected]);
+    }
+    // The slow log in the status may have the key too.
+    let names_it = || {
+        let status = json(&bed.admin, "status");
+        let mut problems = status["problems"].as_array().into_iter().flatten();
+        problems.any(|it| it["code"] == "ScriptUsesKeyElsewhere" && it["arguments"]["key"] == far)
+    };
+    eventually("status names it", names_it);
+    bed.admin.run("placement add --keys shop:* --tag shop");
+    eventually("the rule has ended the problem", || !names_it());
+}
+
+#[test]
+fn a_loaded_script_runs_through_every_proxy_on_masters_that_have_never_had_it() {
+    let mut bed = Bed::start(1);
+    for mode in ["refuse", "off"] {
+        set_mode(&bed, &mut bed.proxies[0].client(), mode);
+        let script = format!("return '{mode}'");
+        let digest = bed.proxies[0].client().call(&["SCRIPT", "LOAD", &script]).text();
+        let runs = |client: &mut Client| {
+            [0, 1000].iter().all(|slot| {
+                client.call(&["EVALSHA", &digest, "1", &key_of(*slot)]) == Value::bulk(mode)
+            })
+        };
+        for [master, _] in &bed.servers {
+            assert_eq!(master.client().run("SCRIPT FLUSH"), Value::ok());
+        }
+        eventually("every shard has it", || bed.clients().iter_mut().all(runs));
+        // The leader keeps scripts in memory only.
+        bed.group.members[0].restart();
+        bed.proxies[1].restart();
+        for [master, _] in &bed.servers {
+            assert_eq!(master.client().run("SCRIPT FLUSH"), Value::ok());
+        }
+        eventually("a new process has it", || runs(&mut bed.proxies[1].client()));
+        assert_eq!(bed.proxies[1].client().run("SCRIPT FLUSH"), Value::ok());
+        let exists = |client: &mut Client| {
+            client.call(&["SCRIPT", "EXISTS", &digest]).items() == [Value::Integer(1)]
+        };
+        eventually("every shard forgets it", || !bed.clients().iter_mut().any(exists));
+    }
+}

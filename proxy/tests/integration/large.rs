@@ -1,0 +1,138 @@
+//! Large values, with both drivers.
+
+use crate::cluster::Cluster;
+use codis_testbed::{Client, Redis, Value, encode, eventually, metric_sum};
+use std::thread;
+
+const MB: usize = 1 << 20;
+
+fn with_each_driver(test: impl Fn(Cluster)) {
+    for io in ["auto", "epoll"] {
+        test(Cluster::with(|mut options| {
+            options.config = format!("io = {io:?}\n");
+            options
+        }));
+    }
+}
+
+/// Bytes that differ for each seed, and from place to place.
+fn value(seed: u64, bytes: usize) -> Vec<u8> {
+    let mut block = vec![0; 4099];
+    fastrand::Rng::with_seed(seed).fill(&mut block);
+    let mut value = block.repeat(bytes / block.len() + 1);
+    value.truncate(bytes);
+    value
+}
+
+fn set(client: &mut Client, key: &str, value: &[u8]) {
+    assert_eq!(client.call(&[b"SET", key.as_bytes(), value]), Value::ok());
+}
+
+/// Writes and reads two keys in pipelines. Each read must return the write before it.
+fn write_and_read(mut client: Client, keys: [String; 2], seed: u64) {
+    const SIZES: [usize; 8] = [0, 16_384, 32_767, 65_536, 131_050, 262_144, 999_950, MB];
+    let mut rng = fastrand::Rng::with_seed(seed);
+    for _ in 0..15 {
+        let mut draw = |_| value(rng.u64(..), SIZES[rng.usize(..8)] + rng.usize(..60));
+        let values: Vec<Vec<u8>> = (0..seed % 4 + 1).map(&mut draw).collect();
+        for (value, key) in values.iter().zip(keys.iter().cycle()) {
+            let set = encode(&[b"SET", key.as_bytes(), value, b"EX", b"1000"]);
+            client.send([set, encode(&["GET", key]), encode(&["MGET", key, key])].concat());
+        }
+        for value in values.into_iter().map(Value::Bulk) {
+            assert_eq!(client.read(), Value::ok());
+            assert!(client.read() == value, "seed {seed}");
+            assert!(client.read().items() == [value.clone(), value], "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn clients_with_values_of_all_sizes_read_what_they_have_written() {
+    with_each_driver(|mut cluster| {
+        thread::scope(|scope| {
+            for seed in 0..8 {
+                let keys = [0, 1].map(|server| cluster.key_on(server, &format!("key{seed}")));
+                let client = cluster.client();
+                scope.spawn(move || write_and_read(client, keys, seed));
+            }
+        });
+        let (mut client, large) = (cluster.client(), value(9, MB));
+        set(&mut client, "large", &large);
+        eventually("a reply is spliced", || {
+            assert!(client.run("GET large") == Value::Bulk(large.clone()));
+            let metrics = cluster.proxy().admin("/metrics").body;
+            metric_sum(&metrics, "codis_client_spliced_bytes_total") > 0.0
+        });
+    });
+}
+
+#[test]
+fn a_client_that_does_not_read_or_leaves_holds_nobody_up() {
+    with_each_driver(|cluster| {
+        let (large, mut other) = (value(1, 30 * MB), cluster.client());
+        let [key, small] = ["large", "small"].map(|name| cluster.key_on(0, name));
+        set(&mut other, &key, &large);
+        let [mut slow, gone] = [(); 2].map(|()| {
+            let mut client = cluster.client();
+            client.send(encode(&["GET", &key]));
+            assert!(client.something_comes_within(codis_testbed::PATIENCE));
+            client
+        });
+        drop(gone);
+        set(&mut other, &small, b"served");
+        assert!(other.call(&["GET", &key]) == Value::Bulk(large.clone()));
+        assert!(slow.read() == Value::Bulk(large));
+    });
+}
+
+/// The ids of the connections on which a server has last run this command.
+fn connections(server: &Redis, command: &str) -> Vec<String> {
+    let list = server.client().run("CLIENT LIST").text();
+    let lines = list.lines().filter(|line| line.contains(&format!(" cmd={command} ")));
+    lines.filter_map(|line| line.split(' ').next().map(str::to_owned)).collect()
+}
+
+#[test]
+fn a_client_with_large_values_gets_another_connection_unless_the_server_is_full() {
+    for is_full in [false, true] {
+        let cluster = Cluster::over(vec![Redis::start()], |options| {
+            options.set("backend_ping_period = \"0s\"")
+        });
+        let (server, large) = (&cluster.backends[0], value(1, MB / 2));
+        let (mut heavy, mut light, mut operator) =
+            (cluster.client(), cluster.client(), server.client());
+        set(&mut light, "large", &large);
+        let mut read = || assert!(heavy.run("GET large") == Value::Bulk(large.clone()));
+        if is_full {
+            assert_eq!(operator.run("CONFIG SET maxclients 2"), Value::ok());
+            (0..20).for_each(|_| read());
+            assert!(!operator.run("INFO stats").text().contains("rejected_connections:0"));
+            continue;
+        }
+        eventually("the clients use different connections", || {
+            assert_eq!(light.run("STRLEN small"), Value::Integer(0));
+            read();
+            ["get", "strlen"].iter().all(|command| connections(server, command).len() == 1)
+        });
+    }
+}
+
+#[test]
+fn memory_returns_after_a_burst_while_its_clients_stay() {
+    with_each_driver(|cluster| {
+        let (process, large) = (cluster.process(), value(1, 2 * MB));
+        let mut clients: Vec<Client> = (0..40).map(|_| cluster.client()).collect();
+        set(&mut clients[0], "key", b"small");
+        let before = process.resident_bytes();
+        let request = encode(&[b"SET", &b"key"[..], &large]);
+        let (most, end) = request.split_at(request.len() - 1);
+        clients.iter_mut().for_each(|client| client.send(most));
+        eventually("it holds them", || process.resident_bytes() > before + 70 * MB as u64);
+        for client in &mut clients {
+            client.send(end);
+            assert_eq!(client.read(), Value::ok());
+        }
+        eventually("it is given back", || process.resident_bytes() < before + 10 * MB as u64);
+    });
+}

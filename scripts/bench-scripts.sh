@@ -1,0 +1,126 @@
+#!/usr/bin/env bash
+# `make bench-scripts`: what `script_keys` costs the servers. Each script is called through a proxy
+# with two groups, with the settings `off` and `refuse` in turn. Prints medians as Markdown.
+#
+# CODIS_LOADTEST_BINARY names an existing build, next to the other programs.
+# ROUNDS=11, CALLS=2000, SERVER=redis-server.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+scripts/install.sh redis-server=redis-server redis-cli=redis-tools redis-benchmark=redis-tools jq=jq
+loadtest=${CODIS_LOADTEST_BINARY:-}
+if [ -z "$loadtest" ]; then
+    cargo build --release --locked --workspace --bins
+    loadtest=${CARGO_TARGET_DIR:-target}/release/codis-loadtest
+fi
+rounds=${ROUNDS:-11}
+calls=${CALLS:-2000}
+
+scratch=$(mktemp -d)
+"$loadtest" cluster --redis-server "${SERVER:-redis-server}" --json \
+    >"$scratch/cluster" 2>"$scratch/log" &
+cluster=$!
+trap '{ kill "$cluster" && wait "$cluster"; } 2>/dev/null || true; rm -rf "$scratch"' EXIT
+fail() {
+    echo "error: $*" >&2
+    exit 1
+}
+until [ -s "$scratch/cluster" ]; do
+    kill -0 "$cluster" 2>/dev/null || fail "the cluster did not start: $(cat "$scratch/log")"
+    sleep 0.05
+done
+proxy=$(jq -r '.proxies[0].address' "$scratch/cluster")
+member=$(jq -r '.members[0]' "$scratch/cluster")
+processes=()
+for server in $(jq -r '.groups[].servers[]' "$scratch/cluster"); do
+    processes+=("$(redis-cli -u "redis://$server" INFO server | grep ^process_id: | tr -dc 0-9)")
+done
+
+declared="
+redis.call('set', KEYS[1], ARGV[1])
+return redis.call('incr', KEYS[2])"
+
+computed="
+redis.call('set', KEYS[1], ARGV[1])
+return redis.call('incr', KEYS[1] .. ':count')"
+
+# The proxy cannot see which argument is a key, so the checks ask the server.
+indirect="
+redis.call('set', KEYS[1], ARGV[1])
+return redis.call(ARGV[2], KEYS[1] .. ':count')"
+
+# The life of a job, in the manner of BullMQ: twelve keys besides the declared one.
+queue="
+local call, prefix = redis.call, ARGV[1]
+local id = call('incr', KEYS[1])
+local job = prefix .. id
+if call('hexists', prefix .. 'meta', 'paused') == 1 then return 0 end
+call('hset', job, 'name', 'mail', 'data', ARGV[2], 'opts', cjson.encode({ attempts = 3 }))
+call('lpush', prefix .. 'wait', id)
+call('zadd', prefix .. 'marker', 0, '0')
+call('zrangebyscore', prefix .. 'delayed', 0, id, 'limit', 0, 1)
+call('rpoplpush', prefix .. 'wait', prefix .. 'active')
+call('set', job .. ':lock', 'token', 'px', 30000)
+call('srem', prefix .. 'stalled', id)
+call('scard', job .. ':dependencies')
+call('lrem', prefix .. 'active', -1, id)
+call('hincrby', prefix .. 'metrics', 'completed', 1)
+call('xadd', prefix .. 'events', 'maxlen', '~', 1000, '*', 'event', 'completed', 'jobId', id)
+call('del', job, job .. ':lock', job .. ':logs')
+return id"
+
+# use SETTING: sets script_keys, and checks that the proxy applies it.
+use() {
+    local probe="for i = 1, 20 do redis.call('exists', 'probe' .. i) end" reply found=off
+    "$(dirname "$loadtest")/codis-admin" --meta "$member" config set "script_keys=$1" >/dev/null
+    reply=$(redis-cli -u "redis://$proxy" EVAL "$probe" 1 probe)
+    [[ $reply != *"non local key"* ]] || found=refuse
+    [ "$found" = "$1" ] || fail "the proxy does not apply script_keys=$1"
+}
+
+# The CPU time of the servers' main threads so far, in nanoseconds.
+cpu_ns() {
+    local process ns sum=0
+    for process in "${processes[@]}"; do
+        read -r ns _ <"/proc/$process/schedstat"
+        sum=$((sum + ns))
+    done
+    echo "$sum"
+}
+
+# measure TITLE SCRIPT ARGUMENT...: prints the title, and the servers' nanoseconds per call.
+measure() {
+    local digest before
+    digest=$(redis-cli -u "redis://$proxy" SCRIPT LOAD "$2")
+    before=$(cpu_ns)
+    # redis-benchmark fails at the first error of a call.
+    redis-benchmark -h "${proxy%:*}" -p "${proxy##*:}" -q -c 1 -P 100 -n "$calls" \
+        EVALSHA "$digest" "${@:3}" >"$scratch/load" 2>&1 || fail "$1: $(cat "$scratch/load")"
+    printf '%s\t%d\n' "$1" "$((($(cpu_ns) - before) / calls))"
+}
+
+settings=(off refuse)
+for ((round = 0; round < rounds; round++)); do
+    for setting in "${settings[@]}"; do
+        use "$setting"
+        {
+            measure "12 computed keys, with a hash tag" "$queue" 1 "{mail}:id" "{mail}:" data
+            measure "the same, with a placement rule" "$queue" 1 bull:mail:id bull:mail: data
+            measure "one computed key, with a hash tag" "$computed" 1 "{user:42}" value
+            measure "the same, with a computed command" "$indirect" 1 "{user:42}" value incr
+            measure "only its KEYS" "$declared" 2 "{user:42}" "{user:42}:count" value
+        } >>"$scratch/$setting"
+    done
+    settings=("${settings[1]}" "${settings[0]}")
+done
+
+echo "| The script uses | off, µs | refuse, µs | refuse / off |"
+echo "|---|--:|--:|--:|"
+# median TITLE SETTING
+median() {
+    grep "^$1"$'\t' "$scratch/$2" | cut -f2 | sort -n | sed -n "$(((rounds + 1) / 2))p"
+}
+cut -f1 "$scratch/off" | awk '!seen[$0]++' | while read -r title; do
+    awk -v title="$title" -v off="$(median "$title" off)" -v on="$(median "$title" refuse)" \
+        'BEGIN { printf "| %s | %.1f | %.1f | %.2f |\n", title, off / 1000, on / 1000, on / off }'
+done

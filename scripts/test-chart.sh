@@ -1,0 +1,87 @@
+#!/usr/bin/env bash
+# Tests the Helm chart, the plain manifests and the Compose file without Kubernetes or Docker:
+# test-chart.sh [SCENARIO...]. CODIS_LOADTEST_BINARY names codis-loadtest, next to the other
+# programs.
+#
+# Each scenario of packaging/tests/scenarios.py runs in its own namespaces. So it reaches nothing
+# else, and leaves no process or mount behind.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+: "${CODIS_LOADTEST_BINARY:?names codis-loadtest}"
+if ! command -v micromamba >/dev/null; then
+    echo "micromamba is not installed, so the Helm chart was not tested" >&2
+    exit 0
+fi
+scripts/install.sh ip=iproute2 python3=python3
+scripts/servers.sh install valkey-9.1
+tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/chart")
+if ! cmp -s packaging/tests/requirements.txt "$tools/installed"; then
+    python3 -c 'import venv, ensurepip' 2>/dev/null ||
+        scripts/install.sh python3-venv-is-missing=python3-venv
+    python3 -m venv "$tools"
+    "$tools/bin/pip" install --quiet --disable-pip-version-check -r packaging/tests/requirements.txt
+    cp packaging/tests/requirements.txt "$tools/installed"
+fi
+
+scratch=$(mktemp -d)
+trap 'wait; rm -rf "$scratch"' EXIT
+fail() {
+    echo "FAILED: $*" >&2
+    exit 1
+}
+# Helm mentions the link to the alerts at each call.
+helm() { scripts/helm.sh "$1" packaging/helm/codis "${@:2}" 2> >(grep -v 'symbolic link' >&2); }
+
+manifests() {
+    local file wrong all=tls.enabled=true,monitoring.serviceMonitor=true,monitoring.alerts=true
+    all+=,server.antiAffinity=preferred,server.storageClass=fast,server.nodeSelector.disk=ssd
+    all+=',auth.viewer=look,imagePullSecrets[0].name=pull,proxy.tolerations[0].operator=Exists'
+    mkdir "$scratch/plain"
+    scripts/render-manifests.sh "$scratch/plain" 2>"$scratch/log" || fail "$(cat "$scratch/log")"
+    for file in "$scratch"/plain/*; do
+        diff "packaging/kubernetes/${file##*/}" "$file" || fail "run scripts/render-manifests.sh"
+    done
+    helm lint --strict --quiet
+    helm lint --strict --quiet --set "$all"
+    for wrong in groups=0 group=4 replicas=one server.program=other; do
+        ! helm template --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"
+    done
+    helm template --set "$all" >"$scratch/all.yaml"
+    diff <(grep -o 'alert: .*' "$scratch/all.yaml") \
+        <(grep -o 'alert: .*' docs/monitoring/alerts.yml) ||
+        fail "the chart lacks alerts"
+    # It has no schemas for the objects of the Prometheus Operator, and only warns about them.
+    "$tools/bin/kubernetes-validate" --strict --quiet --no-warn \
+        "$scratch/all.yaml" packaging/kubernetes/*.yaml
+    echo "ok: manifests"
+}
+
+scenario() {
+    mkdir "$scratch/$1"
+    if ! env -C "$scratch/$1" timeout --signal=KILL 400 "${isolated[@]}" \
+        "$tools/bin/python" -B "$PWD/packaging/tests/scenarios.py" "$1" \
+        </dev/null >"$scratch/$1.out" 2>&1; then
+        tail -v -n 15 "$scratch/$1"/*.log >&2 || true
+        fail "$1:"$'\n'"$(grep -v 'symbolic link' "$scratch/$1.out")"
+    fi
+    echo "ok: $1, after $SECONDS s"
+}
+
+REPOSITORY=$PWD
+PROGRAMS=$(dirname "$(realpath "$CODIS_LOADTEST_BINARY")")
+SERVER=$(dirname "$(dirname "$(scripts/servers.sh path valkey-9.1)")")
+export REPOSITORY PROGRAMS SERVER
+isolated=(unshare --net --pid --fork --kill-child --mount-proc)
+"${isolated[@]}" true 2>/dev/null || isolated+=(--map-root-user)
+# The scenarios cannot reach the network to install it.
+scripts/helm.sh version >/dev/null
+
+[ $# -gt 0 ] || set -- restarts_and_scales ipv6_and_tls compose
+started=()
+for name in "$@"; do
+    scenario "$name" &
+    started+=($!)
+done
+manifests
+for one in "${started[@]}"; do wait "$one"; done
