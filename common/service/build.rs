@@ -11,7 +11,11 @@ const COMMIT_BYTES_MAX: usize = 64;
 fn main() -> Result<(), String> {
     println!("cargo::rerun-if-env-changed=CODIS_COMMIT");
     let given = std::env::var("CODIS_COMMIT").ok().filter(|commit| !commit.is_empty());
-    let commit = given.or_else(checked_out).unwrap_or_else(|| "unknown".to_owned());
+    let commit = given.unwrap_or_else(|| match std::env::var("PROFILE").as_deref() {
+        // Most crates depend on this one, so each commit would rebuild them.
+        Ok("debug") => "dev".to_owned(),
+        _ => checked_out().unwrap_or_else(|| "unknown".to_owned()),
+    });
     // These are the characters of build metadata in Semantic Versioning.
     let allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
     if commit.len() > COMMIT_BYTES_MAX || !commit.chars().all(allowed) {

@@ -1,7 +1,7 @@
 //! Which release this program is, and the error for data that needs a later one.
 
-/// The commit that was built: the variable `CODIS_COMMIT` of the build, or else the first eight
-/// digits of what git had checked out, or else `unknown`.
+/// The commit that was built: the variable `CODIS_COMMIT` of the build. Without it, a debug build
+/// has `dev`, and a release build the first eight digits of git's commit, or else `unknown`.
 pub const COMMIT: &str = env!("CODIS_BUILT_COMMIT");
 
 /// The release's name for people, such as `0.1.0 (91a07b94)`. Stored files record it.
