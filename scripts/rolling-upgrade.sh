@@ -131,7 +131,7 @@ step() {
 }
 
 leader() { await admin meta transfer --to "$1" && await status_has ".members.leader == $1"; }
-version_is() { status_has ".upgrade.cluster_version == $1"; }
+version_has_risen() { status_has '.upgrade | .cluster_version == .version_max'; }
 moves_end() { await status_has 'all(.slots.slots[]; .action == null)'; }
 
 # move BEG END: starts to move the slots to the group that does not have them.
@@ -215,9 +215,9 @@ first_proxy() {
 }
 
 last_proxy() {
-    ! version_is 3 >/dev/null || fail "the version has risen although a proxy is old"
+    ! version_has_risen >/dev/null || fail "the version has risen although a proxy is old"
     proxy 2 "$new"
-    await version_is 3
+    await version_has_risen
     moves_end
 }
 
@@ -261,9 +261,10 @@ verdict whole '.operations > 0'
 seq $keys | sed 's/.*/GET key:&/' | through 7702 | cmp - <(seq $keys) || fail "keys are missing"
 [ "$(through 7701 STRLEN '{x}large')" = 3000003 ] || fail "the large key is not whole"
 [ -z "$(through 7701 KEYS '*__codis*')" ] || fail "clients see reserved keys"
+format=$(status_has .upgrade.cluster_version)
 stop member3
 if timeout 20 "$old/codis-meta" -c member3.toml 2>&1 | tee refusal.log >/dev/null ||
-    ! grep -q 'format 3' refusal.log; then
+    ! grep -q "format $format" refusal.log; then
     fail "the old release does not refuse the upgraded data directory"
 fi
 echo "the upgrade from $1 has lost nothing"

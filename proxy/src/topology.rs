@@ -27,7 +27,7 @@ pub struct WriteAcks {
 }
 
 /// What follows from the product's settings for all proxies. The default applies without a metadata
-/// group, and before cluster version 3.
+/// group, and before cluster version 4.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Rules {
     /// What happens if a script uses a key of another server.

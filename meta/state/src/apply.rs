@@ -38,9 +38,19 @@ impl State {
     /// # Errors
     /// The change would be refused.
     pub fn after(&self, change: &Change) -> Result<pb::State, Refusal> {
+        self.check_product(change)?;
         let mut data = self.data.clone();
         old_versions::make(&mut data, change, 0)?;
         Ok(data)
+    }
+
+    fn check_product(&self, change: &Change) -> Result<(), Refusal> {
+        let created = !self.data.product.is_empty() || matches!(change, Change::ProductCreate(_));
+        Refusal::unless(created, Code::NoProduct, || {
+            "this metadata group has no product yet: try again, a member creates it as soon as \
+             there is a leader"
+                .into()
+        })
     }
 
     fn refused(&self, index: u64, Refusal { code, message }: Refusal) -> pb::Outcome {
@@ -57,12 +67,7 @@ impl State {
             return Ok(outcome);
         }
         self.check_epoch(command.expect_epoch)?;
-        let created = !self.data.product.is_empty() || matches!(change, Change::ProductCreate(_));
-        Refusal::unless(created, Code::NoProduct, || {
-            "this metadata group has no product yet: try again, a member creates it as soon as \
-             there is a leader"
-                .into()
-        })?;
+        self.check_product(change)?;
         let before = self.data.version;
         let proxy_id = version::make(&mut self.data, command, change)?;
         if self.data.version != before {

@@ -48,7 +48,7 @@ impl<'a> Location<'a> {
 }
 
 fn check_version(data: &pb::State) -> Result<(), Refusal> {
-    version::need_v3(data, "the data cannot be backed up")
+    version::need_v4(data, "the data cannot be backed up")
 }
 
 fn check_url(url: &str) -> Result<(), Refusal> {
@@ -129,9 +129,9 @@ mod tests {
     #[test]
     fn one_backup_is_ordered_at_a_time_and_a_failure_keeps_the_last_good_one() {
         let url = || "file:///a".to_owned();
-        let mut data = pb::State { version: version::V2, ..pb::State::default() };
+        let mut data = pb::State { version: version::V3, ..pb::State::default() };
         assert!(order(&mut data, &pb::BackupOrder { id: 1, url: url() }).is_err());
-        data.version = version::V3;
+        data.version = version::V4;
         for (id, failure) in [(1, ""), (2, "it is full")] {
             assert!(order(&mut data, &pb::BackupOrder { id, url: url() }).is_ok());
             assert!(order(&mut data, &pb::BackupOrder { id: 9, url: url() }).is_err());

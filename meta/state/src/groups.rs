@@ -170,7 +170,7 @@ pub(super) fn set_address(
     data: &mut pb::State,
     change: &pb::ServerSetAddress,
 ) -> Result<(), Refusal> {
-    version::need_v3(data, "the address of a server cannot be changed")?;
+    version::need_v4(data, "the address of a server cannot be changed")?;
     let (id, position) = sync::place(data, &change.address)?;
     let new = address::canonical(&change.new_address, Kind::TcpOrPath)?;
     refuse_promoting(get(data, id)?)?;

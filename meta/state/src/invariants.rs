@@ -235,8 +235,8 @@ fn check_settings(data: &pb::State) -> Result<(), String> {
         let good = canonical.as_ref() == Some(value) && value != spec.default_in(data.version);
         ensure(good, || format!("the setting {name} is {value:?}"))?;
     }
-    let may_back_up = data.version >= version::V3;
-    ensure(may_back_up || data.backups.is_none(), || "it has backups before version 3".into())?;
+    let may_back_up = data.version >= version::V4;
+    ensure(may_back_up || data.backups.is_none(), || "it has backups before version 4".into())?;
     for (name, value) in &data.server_settings {
         let good = crate::server_settings::check(data.version, name, value).is_ok();
         ensure(good, || format!("the servers' setting {name:?} is {value:?}"))?;

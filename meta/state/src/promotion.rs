@@ -14,7 +14,7 @@
 
 use super::address::{self, Kind};
 use super::refusal::Refusal;
-use super::version::V3;
+use super::version::{V3, V4};
 use super::{actions, barrier, groups, identity, placement_rules, sync, text};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -93,7 +93,7 @@ pub(super) fn begin_failover(
     actions::yield_to_failover(data, change.group);
     placement_rules::yield_to_failover(data, change.group);
     let epoch = data.epoch + 1;
-    let shutdown = change.shutdown && data.version >= V3;
+    let shutdown = change.shutdown && data.version >= V4;
     let group = groups::get_mut(data, change.group);
     // Nothing can be copied from a master that is gone. Running syncs wait for the new one.
     for sync in group.servers.iter_mut().filter_map(|server| server.sync.as_mut()) {

@@ -9,7 +9,7 @@ use pb::RefusalCode as Code;
 /// The settings that can be stored, by Redis's names. No value of them loses data, changes how it
 /// is stored or replicated, or concerns connections and logins.
 ///
-/// This list is a rule of cluster version 3. A further name needs a new version.
+/// This list is a rule of cluster version 4. A further name needs a new version.
 pub const HARMLESS: [&str; 9] = [
     "active-expire-effort",
     "activedefrag",
@@ -27,7 +27,7 @@ pub const HARMLESS: [&str; 9] = [
 /// # Errors
 /// Why it cannot.
 pub fn check(version: u32, name: &str, value: &str) -> Result<(), Refusal> {
-    Refusal::unless(version >= version::V3, Code::UnsupportedVersion, || {
+    Refusal::unless(version >= version::V4, Code::UnsupportedVersion, || {
         format!("settings of servers cannot be stored yet: {}", version::FINISH_UPGRADE)
     })?;
     Refusal::unless(HARMLESS.contains(&name), Code::SettingUnknown, || {
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn harmless_settings_are_stored_all_or_none_and_can_be_removed() {
-        let mut data = pb::State { version: version::V3, ..pb::State::default() };
+        let mut data = pb::State { version: version::V4, ..pb::State::default() };
         let good = change(&[("notify-keyspace-events", ""), ("activedefrag", "no")], &[]);
         set(&mut data, &good).expect("harmless");
         for bad in [
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn nothing_is_stored_before_the_upgrade_is_finished() {
-        for version in [version::V1, version::V2] {
+        for version in [version::V1, version::V2, version::V3] {
             let mut data = pb::State { version, ..pb::State::default() };
             let refusal = set(&mut data, &change(&[("activedefrag", "no")], &[]));
             assert_eq!(refusal.expect_err("too early").code, Code::UnsupportedVersion);

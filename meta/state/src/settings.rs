@@ -89,10 +89,10 @@ impl Spec {
             | Setting::MigrationSnapshot
             | Setting::WriteAcks
             | Setting::WriteAcksTimeout => version::V2,
-            Setting::MaintNotifications
-            | Setting::MigrationMbPerSecond
-            | Setting::ReplaceAfter
-            | Setting::ScriptKeys => version::V3,
+            Setting::MigrationMbPerSecond => version::V3,
+            Setting::MaintNotifications | Setting::ReplaceAfter | Setting::ScriptKeys => {
+                version::V4
+            }
             _ => version::V1,
         }
     }

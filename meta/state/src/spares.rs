@@ -31,7 +31,7 @@ pub fn members(group: &pb::Group) -> impl Iterator<Item = &pb::Server> + Clone {
 }
 
 fn check_version(data: &pb::State) -> Result<(), Refusal> {
-    version::need_v3(data, "spares cannot be used")
+    version::need_v4(data, "spares cannot be used")
 }
 
 fn get<'a>(data: &'a pb::State, address: &str) -> Result<(String, &'a pb::Spare), Refusal> {
@@ -177,8 +177,8 @@ pub(super) fn revoke_consents(data: &mut pb::State) {
 
 /// The invariants of the pool.
 pub(super) fn check(data: &pb::State) -> Result<(), String> {
-    if data.version < version::V3 && !(data.spares.is_empty() && data.goal.is_none()) {
-        return Err("it has spares or a goal before version 3".into());
+    if data.version < version::V4 && !(data.spares.is_empty() && data.goal.is_none()) {
+        return Err("it has spares or a goal before version 4".into());
     }
     let is_sound = |(address, spare): &(&String, &pb::Spare)| {
         address::canonical(address, Kind::TcpOrPath).is_ok_and(|spelling| spelling == **address)

@@ -25,7 +25,7 @@ pub fn of(data: &pb::State) -> pb::Topology {
         moves: old_versions::v1::move_rules(data),
         removals: data.removals,
         placement: data.placement.as_ref().map(|all| all.rules.clone()).unwrap_or_default(),
-        rules: (data.version >= version::V3 && has_servers).then(|| rules(data)),
+        rules: (data.version >= version::V4 && has_servers).then(|| rules(data)),
     }
 }
 

@@ -21,18 +21,20 @@ use crate::{State, old_versions};
 pub const V1: u32 = 1;
 /// The rules of the release `91a07b94`.
 pub const V2: u32 = 2;
-/// The rules of the release after it.
+/// The rules of the release `ce7263c9`.
 pub const V3: u32 = 3;
+/// The rules of the release after it.
+pub const V4: u32 = 4;
 /// The highest cluster version that this release supports.
-pub const VERSION: u32 = 3;
+pub const VERSION: u32 = 4;
 
 /// What to do about a change that needs a higher cluster version.
 pub(crate) const FINISH_UPGRADE: &str =
     "finish the upgrade of all members and proxies first (`codis-admin status` lists them)";
 
-/// Refuses a change of version 3 under an older one. `what` says what cannot be done.
-pub(crate) fn need_v3(data: &pb::State, what: &str) -> Result<(), Refusal> {
-    Refusal::unless(data.version >= V3, Code::UnsupportedVersion, || {
+/// Refuses a change of version 4 under an older one. `what` says what cannot be done.
+pub(crate) fn need_v4(data: &pb::State, what: &str) -> Result<(), Refusal> {
+    Refusal::unless(data.version >= V4, Code::UnsupportedVersion, || {
         format!("{what} yet: {FINISH_UPGRADE}")
     })
 }

@@ -18,7 +18,8 @@ const ALIASES: [&str; 5] = [
 const LEGACY: &str = include_str!("../../admin/src/compat/mod.rs");
 
 pub(crate) fn observe(programs: &Programs, found: &mut List) {
-    for program in ["codis-proxy", "codis-meta", "codis-admin", "codis-loadtest", "codis-fe"] {
+    let all = ["codis-proxy", "codis-meta", "codis-admin", "codis-loadtest", "codis-fe"];
+    for program in all.into_iter().filter(|program| programs.has(program)) {
         command(programs, program, &BTreeSet::new(), found);
         for (case, flag) in [("success", "--version"), ("invalid command line", "--no-such-flag")] {
             let code = programs.run(&format!("{program} {flag}")).code;

@@ -8,13 +8,18 @@ use codis_testbed::{
     split_words,
 };
 
-/// The folder with the four programs.
+/// The folder with the programs.
 #[derive(Clone)]
 pub(crate) struct Programs(PathBuf);
 
 impl Programs {
     pub(crate) fn beside(file: PathBuf) -> Self {
         Self(file)
+    }
+
+    /// Earlier releases have fewer programs.
+    pub(crate) fn has(&self, program: &str) -> bool {
+        self.0.with_file_name(program).exists()
     }
 
     pub(crate) fn path(&self, program: &str) -> PathBuf {

@@ -57,7 +57,7 @@ pub struct Key {
 }
 /// Lua scripts that clients may call by their digests. A proxy sends those that it has learned, and
 /// the leader passes them on to all proxies. Both begin a stream with all that they know. Sent only
-/// from cluster version 3 on.
+/// from cluster version 4 on.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Scripts {
     #[prost(message, repeated, tag = "1")]

@@ -91,17 +91,17 @@ pub struct State {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// The backups of the data. Since cluster version 3.
+    /// The backups of the data. Since cluster version 4.
     #[prost(message, optional, tag = "27")]
     pub backups: ::core::option::Option<Backups>,
     /// The pool: servers in no group that the leader may put into one, by address. Since cluster
-    /// version 3.
+    /// version 4.
     #[prost(btree_map = "string, message", tag = "28")]
     pub spares: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         Spare,
     >,
-    /// The last change of shape that an operator has ordered. Since cluster version 3.
+    /// The last change of shape that an operator has ordered. Since cluster version 4.
     #[prost(message, optional, tag = "29")]
     pub goal: ::core::option::Option<Goal>,
 }
@@ -541,7 +541,7 @@ pub struct Server {
     #[prost(bool, tag = "10")]
     pub restarted: bool,
     /// Not 0 if a spare has taken its place: it leaves the group once this many other servers are in
-    /// step. Since cluster version 3.
+    /// step. Since cluster version 4.
     #[prost(uint32, tag = "11")]
     pub replaced_by: u32,
 }
@@ -624,7 +624,7 @@ pub mod promotion {
         /// The target copies the rest from it before it becomes the master. Empty if there is none.
         #[prost(string, tag = "5")]
         pub donor: ::prost::alloc::string::String,
-        /// From cluster version 3 on: the previous master is shutting down, and still answers. The
+        /// From cluster version 4 on: the previous master is shutting down, and still answers. The
         /// promotion is prepared only if the target has all its writes.
         #[prost(bool, tag = "12")]
         pub shutdown: bool,
@@ -784,7 +784,7 @@ pub struct Topology {
     /// Which keys without a hash tag are placed together. The first matching rule applies.
     #[prost(message, repeated, tag = "6")]
     pub placement: ::prost::alloc::vec::Vec<PlacementRule>,
-    /// Set from cluster version 3 on, if there are groups.
+    /// Set from cluster version 4 on, if there are groups.
     #[prost(message, optional, tag = "7")]
     pub rules: ::core::option::Option<ProxyRules>,
 }
@@ -1212,7 +1212,7 @@ pub struct ServerSetReplicaReads {
     #[prost(bool, tag = "3")]
     pub enabled: bool,
 }
-/// A server has a new address. Since cluster version 3, like all changes of goals and spares.
+/// A server has a new address. Since cluster version 4, like all changes of goals and spares.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ServerSetAddress {
     #[prost(string, tag = "1")]
@@ -1697,7 +1697,7 @@ pub struct SettingsSet {
         ::prost::alloc::string::String,
     >,
 }
-/// Changes the settings that every Redis server gets, all or none. Since cluster version 3.
+/// Changes the settings that every Redis server gets, all or none. Since cluster version 4.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServerSettingsSet {
     /// By Redis's names, in lower case. An empty value is a value.

@@ -30,7 +30,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use codis_replication::Command;
-use codis_state::version::V3;
+use codis_state::version::V4;
 use futures_util::future::{OptionFuture, join, join_all, join3};
 
 use super::big::{Mirror, Noted, known};
@@ -152,7 +152,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let ranks = Memory::read(&info).ranks;
         let followed = (follower.offset(), ranks);
         let expiries = Expiries::of(&mut source).await?;
-        let marks_handover = mover.member.read_stale(|state| state.version >= V3).await?;
+        let marks_handover = mover.member.read_stale(|state| state.version >= V4).await?;
         let mut snapshot =
             mover.snapshot((plan, &destinations, &walk), &mut source, followed).await?;
         if let Some(snapshot) = &mut snapshot {

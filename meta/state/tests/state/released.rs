@@ -57,7 +57,7 @@ fn logs() -> Vec<std::path::PathBuf> {
 #[test]
 fn the_log_of_each_release_gives_the_bytes_that_the_release_gave() {
     let commands: Vec<usize> = logs().iter().map(|path| replay(path, |_| ())).collect();
-    assert!(commands.len() >= 2 && commands.iter().all(|count| *count > 2000), "{commands:?}");
+    assert!(commands.len() >= 3 && commands.iter().all(|count| *count > 2000), "{commands:?}");
 }
 
 #[test]

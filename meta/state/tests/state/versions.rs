@@ -1,7 +1,7 @@
 //! What holds while a group has an older cluster version, and when that rises.
 
 use codis_proto::meta::v1 as pb;
-use codis_state::version::{V1, V2};
+use codis_state::version::{V1, V2, V3};
 use codis_state::{State, UndoneMove, VERSION};
 use pb::RefusalCode as Code;
 use pb::SlotStep as Step;
@@ -96,6 +96,28 @@ fn changes_and_settings_that_older_members_lack_wait_for_the_version() {
     old.raise().unwrap();
     old.newest(set(&[("write_acks", "1")])).unwrap();
     old.newest(failover(1, "a:2")).unwrap();
+}
+
+#[test]
+fn a_change_that_is_tried_before_the_product_exists_does_not_blame_the_version() {
+    let refusal = State::new().after(&set(&[("failover_after", "1m")])).unwrap_err();
+    assert_eq!(refusal.code, Code::NoProduct);
+}
+
+#[test]
+fn what_the_third_release_lacks_waits_for_version_4() {
+    let mut old = Group { state: State::new(), index: 0 };
+    for change in [product("demo"), group(1), server(1, "a:1")] {
+        old.apply(&pb::Command { version: V3, ..command(change) }).unwrap();
+    }
+    let spare = Change::SpareAdd(pb::SpareAdd { address: "b:1".into(), ..Default::default() });
+    assert_eq!(old.newest(spare.clone()), Err(Code::UnsupportedVersion));
+    assert_eq!(old.newest(set(&[("script_keys", "off")])), Err(Code::SettingUnknown));
+    assert_eq!(old.state.topology().rules, None);
+    old.raise().unwrap();
+    old.newest(spare).unwrap();
+    old.newest(set(&[("script_keys", "off")])).unwrap();
+    assert!(old.state.topology().rules.is_some());
 }
 
 #[test]

@@ -171,7 +171,7 @@ impl<'a> Session<'a> {
             let ack_due = ack > self.acked;
             let stats_due = stats.has_changed().unwrap_or(false);
             let any_due = ack_due || stats_due || scripts_due || !self.outcomes.waiting.is_empty();
-            // Members share scripts from cluster version 3 on, as they send rules.
+            // Members share scripts from cluster version 4 on, as they send rules.
             let shares_scripts = self.newest.rules.is_some();
             let event = tokio::select! {
                 biased;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use codis_conventions::shell::word;
 use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::ServerFacts;
-use codis_state::version::V3;
+use codis_state::version::V4;
 
 use super::candidate::{Candidate, Data, candidates};
 use super::choice::{Election, Successor};
@@ -127,7 +127,7 @@ fn follow_outside(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
 /// The master has paused writes, and will exit. Proxies are not asked, because it says so itself.
 fn shuts_down(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     let Inputs { group, facts, .. } = inputs;
-    if group.authority() != Authority::Leader || group.version < V3 {
+    if group.authority() != Authority::Leader || group.version < V4 {
         return Ok(Vec::new());
     }
     let master = facts.info(&group.master.address)?.as_ref().ok();
