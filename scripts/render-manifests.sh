@@ -3,6 +3,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+# A chart can only read files in its own folder.
+[ $# -gt 0 ] || cp docs/monitoring/alerts.yml packaging/helm/codis/files/
+
 for name in members proxies servers topology; do
     text=$(scripts/helm.sh template codis packaging/helm/codis --set auth.existingSecret=codis \
         --show-only "templates/$name.yaml")
