@@ -1,6 +1,6 @@
 # `make` alone lists the targets.
 .DEFAULT_GOAL := help
-.PHONY: help run test lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
+.PHONY: help run test test-full lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
 	bench-backup bench-instructions soak fleet clients fuzz \
 	proto commands settings problems metrics interfaces package fixtures
 
@@ -14,8 +14,11 @@ help: ## Show this list
 run: ## Run two Redis masters with replicas, the proxy and its metadata group on this machine, until Ctrl-C
 	@$(BOUND) scripts/run.sh
 
-test: ## Run all tests; installs redis-server, valgrind and iproute2 if they are missing
-	@scripts/test.sh $(if $(filter 1,$(LINT)),--lint)
+test: $(if $(filter 1,$(LINT)),lint) ## Run every kind of test at a small size; T=PATTERN builds and runs only these
+	@scripts/test.sh small
+
+test-full: ## Run all tests at their full size, on all releases; PART=NAME and T=PATTERN repeat what failed
+	@scripts/test.sh full
 
 lint: ## Check formatting, links, Rust, JavaScript, Python, and shell scripts if shellcheck is installed
 	@scripts/lint.sh
@@ -24,24 +27,22 @@ fmt: ## Format the code
 	cargo fmt --all
 
 proto: ## Regenerate the Rust types of the .proto files
-	CODIS_WRITE_PROTO=1 cargo test --locked -q -p codis-proto --test generated
+	CODIS_WRITE_PROTO=1 T=the_generated_types_are scripts/test.sh small
 
 commands: ## Regenerate the command table and docs/reference/commands.md from the checked-in classes and facts
 	cargo run --locked -q -p codis-proxy --example gen_commands
 
 settings: ## Regenerate the tables of docs/reference/proxy-settings.md from proxy/src/config/settings.rs
-	CODIS_WRITE_SETTINGS=1 cargo test --locked -q -p codis-proxy --lib the_page_says_what_the_table_of_settings
+	CODIS_WRITE_SETTINGS=1 T=the_page_says_what_the_table_of_settings scripts/test.sh small
 
 problems: ## Regenerate the table of docs/reference/problems.md from meta/problems/src/catalogue.rs
-	CODIS_WRITE_PROBLEMS=1 cargo test --locked -q -p codis-problems --test catalogue
+	CODIS_WRITE_PROBLEMS=1 T=the_reference_page_lists_every_problem scripts/test.sh small
 
 metrics: ## Regenerate docs/reference/metrics.md from what the programs export
-	cargo build --locked -q --workspace --bins
-	CODIS_WRITE_METRICS=1 CODIS_LOADTEST_BINARY=$${CARGO_TARGET_DIR:-target}/debug/codis-loadtest scripts/test-metrics-page.sh
+	CODIS_WRITE_METRICS=1 T=the_page_of_metrics scripts/test.sh small
 
 interfaces: ## Add the interfaces of this build, or of the programs in the folder OF, to the list that tests check
-	cargo build --locked -q --workspace --bins
-	CODIS_WRITE_INTERFACES=1 CODIS_INTERFACES_OF="$(abspath $(OF))" cargo test --locked -q --workspace --test interfaces
+	CODIS_WRITE_INTERFACES=1 CODIS_INTERFACES_OF="$(abspath $(OF))" T=no_promised_item scripts/test.sh small
 
 bench-instructions: ## Compare the engine's instructions per request with bench/instructions.txt
 	@bench/instructions.sh

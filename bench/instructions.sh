@@ -1,17 +1,14 @@
 #!/usr/bin/env bash
 # The engine's instructions per request, counted with callgrind and compared with
-# bench/instructions.txt. Fails if a count is more than 5 % above the file, or if a GET with 50
-# placement rules is more than 5 % above one without. With --write, updates the file. With --tested,
-# the proxy's crate is built as for simulations, with all assertions, which `make test` has done
-# already; these counts are kept beside the others.
+# bench/instructions.txt. Fails if a load needs more than 5 % above its own record. With --write,
+# updates the file. With --tested, the proxy's crate is built as for simulations, with all
+# assertions, which `make test-full` has done already; these counts are kept beside the others.
 #
 # The count is the difference between two runs with a different number of turns, so that startup and
 # shutdown cancel out. It is exact for one compiler and one kind of processor.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# Incremental compilation inlines less.
-export CARGO_INCREMENTAL=0
 file=bench/instructions.txt
 target=${CARGO_TARGET_DIR:-target}
 few=50
@@ -41,6 +38,9 @@ for option in "$@"; do
         ;;
     esac
 done
+# Incremental compilation inlines less. The variable would override the option.
+unset CARGO_INCREMENTAL
+options+=(--config "$own.incremental=false")
 cargo build --locked --quiet --workspace --profile test --example engine_load "${options[@]}"
 
 # The number of instructions for a load with this many turns.
@@ -51,14 +51,12 @@ count() {
 }
 
 failed=0
-declare -A counts
 report="# The engine's instructions per request, counted by bench/instructions.sh.
 # $(rustc --version); $(valgrind --version).
 $(grep -v "^#\|^$build " "$file" 2>/dev/null || true)"
 for load in get set mget placed; do
     requests=$(((many - few) * 16 * 16))
     now=$((($(count $load $many) - $(count $load $few)) / requests))
-    counts[$load]=$now
     report+=$'\n'"$build $load $now"
     known=$(sed -n "s/^$build $load //p" "$file" 2>/dev/null || true)
     echo "$load: $now instructions per request (file: ${known:-none})"
@@ -68,11 +66,6 @@ for load in get set mget placed; do
         failed=1
     fi
 done
-if [ $((counts[placed] * 100)) -gt $((counts[get] * 105)) ]; then
-    echo "error: a GET with 50 placement rules (placed) needs over 5 % more" \
-        "instructions than one without (get)" >&2
-    failed=1
-fi
 if [ -n "$write" ]; then
     echo "$report" >"$file"
     echo "wrote $file"

@@ -4,8 +4,8 @@
 #     clients.sh [HOST:PORT [python|node|rust|applications|quick|SETUP ...]]
 #
 # With an empty address, it starts its own servers. `applications` then means all setups: redis,
-# one-group, two-groups and pinned. `make test` runs `quick`: a few applications that are quick to
-# install and to run.
+# one-group, two-groups and pinned. `make test-full` runs `quick`: a few applications that are
+# quick to install and to run.
 #
 # CODIS_LOADTEST_BINARY names an existing build, next to the other programs. CODIS_CLIENTS_PACKAGES
 # names a folder that keeps the packages of applications for the next run.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make soak`: the tests that take too long for `make test`.
+# `make soak`: the tests that take too long for `make test-full`, with new seeds.
 #
 # - The fault run: a metadata group with killed, frozen and disconnected members and full disks.
 #   CODIS_FAULT_SECONDS sets the duration (10 minutes).
@@ -18,6 +18,7 @@
 #   it, this part is skipped.
 # - The proxy's integration tests with epoll instead of io_uring.
 # - Client libraries from their registries, see loadtest/clients/README.md.
+# - The property tests. PROPTEST_CASES sets the number of cases (10,000).
 # - Every button of the web page.
 # - A proxy that is replaced under the load of 1,000 clients, none of which may get an error.
 # - A rolling upgrade from each released commit, under checked load.
@@ -25,20 +26,29 @@
 # SEED repeats an earlier run. By default it comes from the clock, so that each run is new.
 #
 # `scripts/soak.sh faults`, `simulation`, `moves`, `differential`, `epoll`, `servers`, `check`,
-# `injection`, `clients`, `page`, `upgrade` or `releases` runs a single part.
+# `injection`, `clients`, `page`, `properties`, `upgrade` or `releases` runs a single part.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+
+export CODIS_TEST_SIZE=full
+seed=${SEED:-$(date +%s%N)}
+echo "SEED=$seed"
+
+properties() {
+    PROPTEST_RNG_SEED=$seed PROPTEST_CASES=${PROPTEST_CASES:-10000} \
+        cargo test --locked --release -p codis-service -p codis-member -p codis-proxy --lib
+}
 
 faults() {
     scripts/install.sh redis-server=redis-server ip=iproute2
     cargo build --locked --release --workspace --bins
-    CODIS_FAULT_SECONDS=${CODIS_FAULT_SECONDS:-600} \
+    SEED=$seed CODIS_FAULT_SECONDS=${CODIS_FAULT_SECONDS:-600} \
         cargo test --locked --release -p codis-proxy --test faults -- --nocapture
 }
 
 simulation() {
     local -x SEEDS=${SEEDS:-1000000}
-    local -x SEED=${SEED:-$(date +%s%N)}
+    local -x SEED=$seed
     echo "$SEEDS seeds, starting with $SEED"
     cargo test --locked --release -p codis-simulation -- --nocapture
     # Failovers have as many short histories. The long ones have thousands of steps each.
@@ -59,7 +69,7 @@ moves() {
 
 differential() {
     scripts/install.sh redis-server=redis-server
-    CODIS_DIFFERENTIAL_COMMANDS=${CODIS_DIFFERENTIAL_COMMANDS:-1000000} \
+    SEED=$seed CODIS_DIFFERENTIAL_COMMANDS=${CODIS_DIFFERENTIAL_COMMANDS:-1000000} \
         cargo test --locked --release -p codis-proxy --test differential -- --nocapture
 }
 
@@ -79,7 +89,7 @@ servers() {
 check() {
     scripts/install.sh redis-server=redis-server
     cargo build --locked --release --workspace --bins
-    CODIS_CHECK_SECONDS=${CODIS_CHECK_SECONDS:-600} \
+    SEED=$seed CODIS_CHECK_SECONDS=${CODIS_CHECK_SECONDS:-600} \
         cargo test --locked --release -p codis-loadtest --test program \
         -- --nocapture nothing_is_lost
 }
@@ -125,6 +135,7 @@ releases() {
 
 case ${1:-all} in
 faults) faults ;;
+properties) properties ;;
 simulation) simulation ;;
 moves) moves ;;
 differential) differential ;;
@@ -142,13 +153,13 @@ releases) releases ;;
 all)
     # Each part is a separate process: in `a && b`, bash ignores `set -e` within the function `a`.
     for part in faults simulation moves differential epoll servers check injection clients page \
-        upgrade releases; do
-        scripts/soak.sh "$part"
+        properties upgrade releases; do
+        SEED=$seed scripts/soak.sh "$part"
     done
     ;;
 *)
     echo "usage: scripts/soak.sh [PART]; the parts are faults, simulation, moves, differential," \
-        "epoll, servers, check, injection, clients, page, upgrade and releases" >&2
+        "epoll, servers, check, injection, clients, page, properties, upgrade and releases" >&2
     exit 2
     ;;
 esac

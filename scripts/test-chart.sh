@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests the Helm chart, the plain manifests and the Compose file without Kubernetes or Docker:
-# test-chart.sh [SCENARIO...]. CODIS_LOADTEST_BINARY names codis-loadtest, next to the other
-# programs.
+# test-chart.sh manifests|SCENARIO. CODIS_LOADTEST_BINARY names codis-loadtest, next to the
+# other programs.
 #
 # Each scenario of packaging/tests/scenarios.py runs in its own namespaces. So it reaches nothing
 # else, and leaves no process or mount behind.
@@ -10,12 +10,15 @@ cd "$(dirname "$0")/.."
 
 : "${CODIS_LOADTEST_BINARY:?names codis-loadtest}"
 if ! command -v micromamba >/dev/null; then
-    echo "micromamba is not installed, so the Helm chart was not tested" >&2
+    echo "NOT TESTED: the Helm chart and the Compose file, because micromamba is missing" >&2
     exit 0
 fi
 scripts/install.sh ip=iproute2 python3=python3
 scripts/servers.sh install valkey-9.1
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/chart")
+# Several scenarios may start at the same time.
+exec {lock}>"$tools.lock"
+flock "$lock"
 if ! cmp -s packaging/tests/requirements.txt "$tools/installed"; then
     python3 -c 'import venv, ensurepip' 2>/dev/null ||
         scripts/install.sh python3-venv-is-missing=python3-venv
@@ -23,15 +26,15 @@ if ! cmp -s packaging/tests/requirements.txt "$tools/installed"; then
     "$tools/bin/pip" install --quiet --disable-pip-version-check -r packaging/tests/requirements.txt
     cp packaging/tests/requirements.txt "$tools/installed"
 fi
+exec {lock}>&-
 
 scratch=$(mktemp -d)
-trap 'wait; rm -rf "$scratch"' EXIT
+trap 'rm -rf "$scratch"' EXIT
 fail() {
     echo "FAILED: $*" >&2
     exit 1
 }
-# Helm mentions the link to the alerts at each call.
-helm() { scripts/helm.sh "$1" packaging/helm/codis "${@:2}" 2> >(grep -v 'symbolic link' >&2); }
+helm() { scripts/helm.sh "$1" packaging/helm/codis "${@:2}"; }
 
 manifests() {
     local file wrong all=tls.enabled=true,monitoring.serviceMonitor=true,monitoring.alerts=true
@@ -42,6 +45,8 @@ manifests() {
     for file in "$scratch"/plain/*; do
         diff "packaging/kubernetes/${file##*/}" "$file" || fail "run scripts/render-manifests.sh"
     done
+    diff {docs/monitoring,packaging/helm/codis/files}/alerts.yml ||
+        fail "run scripts/render-manifests.sh"
     helm lint --strict --quiet
     helm lint --strict --quiet --set "$all"
     for wrong in groups=0 group=4 replicas=one server.program=other; do
@@ -63,7 +68,7 @@ scenario() {
         "$tools/bin/python" -B "$PWD/packaging/tests/scenarios.py" "$1" \
         </dev/null >"$scratch/$1.out" 2>&1; then
         tail -v -n 15 "$scratch/$1"/*.log >&2 || true
-        fail "$1:"$'\n'"$(grep -v 'symbolic link' "$scratch/$1.out")"
+        fail "$1:"$'\n'"$(cat "$scratch/$1.out")"
     fi
     echo "ok: $1, after $SECONDS s"
 }
@@ -77,11 +82,4 @@ isolated=(unshare --net --pid --fork --kill-child --mount-proc)
 # The scenarios cannot reach the network to install it.
 scripts/helm.sh version >/dev/null
 
-[ $# -gt 0 ] || set -- restarts_and_scales ipv6_and_tls compose
-started=()
-for name in "$@"; do
-    scenario "$name" &
-    started+=($!)
-done
-manifests
-for one in "${started[@]}"; do wait "$one"; done
+if [ "${1:?name a scenario}" = manifests ]; then manifests; else scenario "$1"; fi

@@ -40,8 +40,8 @@ fi
 
 # The screenshots need a product that has been running for a while.
 seconds=${CODIS_PAGE_PICTURES:+240}
-seconds=${seconds:-${CODIS_PAGE_ALL:+420}}
+seconds=${seconds:-${CODIS_PAGE_ALL:+600}}
 [ -z "${CODIS_PAGE_PICTURES:-}" ] || mkdir -p "$CODIS_PAGE_PICTURES"
 script=${CODIS_PAGE_BENCH:+first-view}
-CODIS_PAGE_MODULES=$folder/node_modules timeout --kill-after=5 "${seconds:-240}" \
+CODIS_PAGE_MODULES=$folder/node_modules timeout --kill-after=5 "${seconds:-420}" \
     node "meta/member/tests/page/${script:-test}.mjs"

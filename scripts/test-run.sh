@@ -46,13 +46,11 @@ eventually() {
     fail "this did not happen: $what"
 }
 
-free_port() {
-    local port
-    for (( ; ; )); do
-        port=$((20000 + RANDOM % 12000))
-        listens "$port" || break
-    done
-    echo "$port"
+read -ra ports <<<"${CODIS_TEST_PORTS:?names free ports; run make test T=make_run}"
+# take_port VARIABLE
+take_port() {
+    export "$1=${ports[0]:?give more free ports}"
+    ports=("${ports[@]:1}")
 }
 
 all_is_printed() { grep -q '^Press Ctrl-C to stop the cluster' "$output"; }
@@ -64,9 +62,10 @@ is_silent() { ! listens "$1"; }
 start() {
     case=$1
     : >"$output"
-    CODIS_RUN_PORT=$(free_port) CODIS_RUN_ADMIN_PORT=$(free_port) CODIS_RUN_META_PORT=$(free_port)
+    take_port CODIS_RUN_PORT
+    take_port CODIS_RUN_ADMIN_PORT
+    take_port CODIS_RUN_META_PORT
     [ -z "${2:-}" ] || CODIS_RUN_PORT=$2
-    export CODIS_RUN_PORT CODIS_RUN_ADMIN_PORT CODIS_RUN_META_PORT
     # Background processes of a shell ignore SIGINT, and their children inherit that.
     env --default-signal=INT make --no-print-directory run <&- >"$output" 2>&1 &
     make_pid=$!
@@ -106,8 +105,12 @@ nothing_is_left() {
 script_pid() { tr -d ' ' <"/proc/$make_pid/task/$make_pid/children"; }
 
 start "Ctrl-C ends all of it"
+redis-benchmark -p "$proxy_port" -n 100 -c 5 -q -t ping,set,get,incr,lpush,mset >/dev/null ||
+    fail "redis-benchmark"
 kill -INT -- "-$make_pid"
 nothing_is_left
+
+[ "${CODIS_TEST_SIZE:-}" != small ] || exit 0
 
 start "a TERM of make ends all of it"
 kill -TERM "$make_pid"
@@ -137,7 +140,8 @@ nothing_is_left
 grep -q "error: proxy 1: it ended" "$output" || fail "the proxy is not named"
 
 case="a port that is taken"
-taken=$(free_port)
+take_port CODIS_RUN_PORT
+taken=$CODIS_RUN_PORT
 redis-server --port "$taken" --save "" --bind 127.0.0.1 >/dev/null 2>&1 &
 occupant=$!
 eventually "the port is taken" listens "$taken"

@@ -30,7 +30,7 @@ mod values;
 mod watchdog;
 
 use clap::Parser;
-use codis_testbed::{Sandbox, beside};
+use codis_testbed::{Sandbox, beside, not_tested};
 use parking_lot::Mutex;
 use releases::Installed;
 use std::fs::{self, File};
@@ -110,12 +110,15 @@ fn sandbox() -> Result<Command, String> {
 }
 
 fn run_all(options: &Options, installed: &Installed) -> bool {
-    let skipped = if options.skip_missing { "skipped" } else { "error" };
+    let lacks = |what: &str| match options.skip_missing {
+        true => not_tested(&format!("the fleet, because {what}")),
+        false => println!("fleet: error: {what}"),
+    };
     for release in installed.missing() {
-        println!("fleet: {skipped}: {release} is not installed; run scripts/servers.sh install");
+        lacks(&format!("{release} is not installed; run scripts/servers.sh install"));
     }
-    if let Err(reason) = sandbox() {
-        println!("fleet: {skipped}: this user may not create a network namespace ({reason})");
+    if let Err(reason) = Sandbox::check() {
+        lacks(&reason);
         return options.skip_missing;
     }
     if installed.releases().is_empty() || !(options.skip_missing || installed.missing().is_empty())

@@ -1,5 +1,6 @@
 //! A few seeds of `make fleet`, with the releases that are installed.
 
+use codis_testbed::sized;
 use std::path::Path;
 use std::process::Command;
 
@@ -10,7 +11,7 @@ fn random_histories_on_real_servers_break_no_rule() {
     let status = Command::new("setpriv")
         .args(["--pdeathsig", "KILL", "--"])
         .arg(program)
-        .args(["--seeds=6", "--jobs=3", "--skip-missing", "--logs"])
+        .args([sized("--seeds=1", "--seeds=6"), "--jobs=3", "--skip-missing", "--logs"])
         .arg(Path::new(env!("CARGO_TARGET_TMPDIR")).join("fleet"))
         .status()
         .expect("setpriv can be run");

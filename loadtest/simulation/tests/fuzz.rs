@@ -11,6 +11,8 @@ mod replies;
 #[path = "../../../proxy/fuzz/src/requests.rs"]
 mod requests;
 
+use codis_testbed::sized;
+
 const GOOD_REQUESTS: &[&[u8]] = &[
     b"\x00*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$5\r\nvalue\r\n*1\r\n$4\r\nPING\r\n",
     b"\x04*0\r\n\r\nGET \"a\\x41\" \
@@ -53,7 +55,7 @@ fn random(rng: &mut fastrand::Rng, len_max: usize) -> Vec<u8> {
 #[test]
 fn requests_read_the_same_however_a_stream_is_cut() {
     let mut rng = fastrand::Rng::with_seed(1);
-    for round in 0..200_000 {
+    for round in 0..sized(10_000, 200_000) {
         let mut bytes = GOOD_REQUESTS[round % GOOD_REQUESTS.len()].to_vec();
         mutate(&mut rng, &mut bytes);
         requests::run(&bytes);
@@ -64,7 +66,7 @@ fn requests_read_the_same_however_a_stream_is_cut() {
 #[test]
 fn replies_end_at_the_same_places_however_a_stream_is_cut() {
     let mut rng = fastrand::Rng::with_seed(2);
-    for round in 0..200_000 {
+    for round in 0..sized(10_000, 200_000) {
         let mut bytes = GOOD_REPLIES[round % GOOD_REPLIES.len()].to_vec();
         mutate(&mut rng, &mut bytes);
         replies::run(&bytes);
@@ -75,7 +77,7 @@ fn replies_end_at_the_same_places_however_a_stream_is_cut() {
 #[test]
 fn any_order_of_events_leaves_the_engine_consistent() {
     let mut rng = fastrand::Rng::with_seed(3);
-    for _ in 0..8_000 {
+    for _ in 0..sized(150, 8_000) {
         engine::run(&random(&mut rng, 600));
     }
 }

@@ -15,6 +15,7 @@ mod admin;
 mod client;
 mod cluster;
 mod codis_server;
+mod extent;
 mod http;
 mod limits;
 mod member;
@@ -30,11 +31,13 @@ mod sandbox;
 mod seeds;
 mod traffic;
 mod value;
+mod wait;
 
 pub use admin::{Admin, Ran};
 pub use client::{Client, encode, split_words};
 pub use cluster::{Cluster, ClusterError, even_slots};
 pub use codis_server::CodisServer;
+pub use extent::{not_applicable, not_tested, sized};
 pub use http::{HttpAnswer, http_get, http_request, metric_by_label, metric_sum};
 pub use limits::{cores, need_open_files, try_open_files};
 pub use member::{Member, MemberGroup, MemberOptions};
@@ -47,25 +50,7 @@ pub use redis::{Redis, RedisOptions};
 pub use relay::Relay;
 pub use releases::{installed_release, release_for};
 pub use sandbox::{Sandbox, SmallDisk};
-pub use seeds::{Seeds, caught, env_number, for_each, is_single_seed, seed_or_clock};
+pub use seeds::{Seeds, caught, env_number, first_seed, for_each, is_single_seed};
 pub use traffic::{Told, Traffic};
 pub use value::Value;
-
-use std::time::{Duration, Instant};
-
-/// The longest wait for anything before a test fails. It is generous because machines that run
-/// tests are busy. No test depends on speed.
-pub const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Polls `condition` until it holds.
-///
-/// # Panics
-/// The condition does not hold within [`PATIENCE`]. `what` completes the sentence "this did not
-/// happen: ...".
-pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "within {PATIENCE:?} this did not happen: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
+pub use wait::{PATIENCE, converges, eventually};

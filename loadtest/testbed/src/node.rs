@@ -1,5 +1,6 @@
 //! A process of a cluster, with its folder and its address.
 
+use crate::wait::holds_within;
 use crate::{ClusterError, Host, PATIENCE, Process};
 use std::io;
 use std::net::TcpStream;
@@ -242,15 +243,4 @@ impl Node {
         holds_within(patience, || self.process.ended().is_some());
         self.kill();
     }
-}
-
-fn holds_within(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + patience;
-    while !condition() {
-        if Instant::now() > deadline {
-            return false;
-        }
-        sleep(POLL_INTERVAL);
-    }
-    true
 }

@@ -268,8 +268,7 @@ pub fn beside(binary: &Path, name: &str) -> PathBuf {
     let program = binary.with_file_name(name);
     assert!(
         program.exists(),
-        "{} is missing: build it with `cargo build --workspace --bins`, or run every test by `make \
-         test`",
+        "{} is missing: `make test T=NAME` builds it, and so does `cargo build --workspace --bins`",
         program.display()
     );
     program

@@ -61,10 +61,12 @@ impl ProxyOptions {
     #[must_use]
     pub fn over(binary: &Path, backends: &[String]) -> Self {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
+        // Each test may be a process of its own.
+        let turn = std::process::id() as usize + NEXT.fetch_add(1, Ordering::Relaxed);
         Self {
             binary: binary.to_owned(),
             ncpu: 1,
-            core: Some(NEXT.fetch_add(1, Ordering::Relaxed) % crate::cores()),
+            core: Some(turn % crate::cores()),
             slots: split_evenly(backends),
             product: PRODUCT.to_owned(),
             config: String::new(),

@@ -1,9 +1,9 @@
 //! Redis servers.
 
+use crate::ports::free_cluster_port;
 use crate::{Client, Process, free_port};
 use std::env;
 use std::fs::File;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -82,11 +82,7 @@ impl Redis {
     #[must_use]
     pub fn start_with(options: RedisOptions) -> Self {
         let folder = TempDir::with_prefix("codis-redis-").expect("a temporary folder can be made");
-        let is_free = |port: u16| TcpListener::bind((options.host, port + 10_000)).is_ok();
-        let mut port = free_port();
-        while options.is_clustered() && !is_free(port) {
-            port = free_port();
-        }
+        let port = if options.is_clustered() { free_cluster_port() } else { free_port() };
         let process = launch(&options, port, folder.path());
         let mut redis = Self { options, port, folder, process };
         redis.wait_until_ready();

@@ -1,6 +1,6 @@
 //! The releases of Redis and Valkey that `scripts/servers.sh` installs.
 
-use std::io::Write;
+use crate::not_tested;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -22,9 +22,7 @@ pub fn installed_release(name: &str) -> Option<PathBuf> {
 pub fn release_for(subject: &str, name: &str) -> Option<PathBuf> {
     let program = installed_release(name);
     if program.is_none() {
-        // The test harness would hide `eprintln!`.
-        let hint = "run scripts/servers.sh install";
-        let _ = writeln!(std::io::stderr(), "NOT TESTED: {subject} on {name}; {hint}");
+        not_tested(&format!("{subject} on {name}; run scripts/servers.sh install"));
     }
     program
 }

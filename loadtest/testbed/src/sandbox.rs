@@ -38,11 +38,19 @@ impl Sandbox {
         match allowed_flags() {
             Ok(flags) => run_again(flags, test),
             Err(reason) => {
-                say_forbidden(test, &reason);
+                crate::not_tested(&format!("faults of networks and disks, because {reason}"));
                 return Self::Forbidden(reason);
             }
         }
         Self::Ran
+    }
+
+    /// Checks that this machine allows a sandbox.
+    ///
+    /// # Errors
+    /// The reason why it does not, and what to do.
+    pub fn check() -> Result<(), String> {
+        allowed_flags().map(drop)
     }
 
     /// The command that runs `program` in a new sandbox, whose loopback interface is down.
@@ -52,15 +60,6 @@ impl Sandbox {
     pub fn command(program: &Path) -> Result<Command, String> {
         allowed_flags().map(|flags| unshare(flags, program))
     }
-}
-
-#[allow(clippy::print_stderr, reason = "what a run could not test must be seen")]
-fn say_forbidden(test: &str, reason: &str) {
-    eprintln!(
-        "{test}: skipped, because this machine does not allow this user a network namespace \
-         ({reason}); run it as root, or allow it with the sysctls kernel.unprivileged_userns_clone \
-         and user.max_user_namespaces"
-    );
 }
 
 /// The flags with which `unshare` can create a sandbox here: as root, or as a normal user if the
@@ -77,7 +76,10 @@ fn allowed_flags() -> Result<&'static [&'static str], String> {
             Err(error) => reason = format!("unshare cannot be run: {error}"),
         }
     }
-    Err(reason)
+    Err(format!(
+        "this user may not create a network namespace ({reason}); run it as root, or allow that \
+         with the sysctls kernel.unprivileged_userns_clone and user.max_user_namespaces"
+    ))
 }
 
 fn unshare(flags: &[&str], program: &Path) -> Command {

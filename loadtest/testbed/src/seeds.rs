@@ -1,10 +1,10 @@
 //! Runs simulations by the thousand on a few threads. Each run is determined by a seed.
 
+use crate::sized;
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::UNIX_EPOCH;
 
 const THREADS: usize = 2;
 
@@ -14,9 +14,9 @@ const THREADS: usize = 2;
 /// place of `all`; other tests are scaled accordingly. `SEED` without `SEEDS` runs one seed.
 #[derive(Debug, Clone, Copy)]
 pub struct Seeds {
-    /// The arguments of `cargo test` that select the program: `-p codis-simulation --test engine`.
-    pub program: &'static str,
-    /// How many seeds its main test runs.
+    /// How many seeds its main test runs in `make test`.
+    pub few: u64,
+    /// The same in `make test-full`.
     pub all: u64,
 }
 
@@ -30,11 +30,10 @@ pub fn env_number(name: &str) -> Option<u64> {
     Some(value.parse().unwrap_or_else(|_| panic!("{name}={value} is not a number")))
 }
 
-/// `SEED`, or else a new seed for each run.
+/// `SEED`, or else 0.
 #[must_use]
-pub fn seed_or_clock() -> u64 {
-    let clock = || UNIX_EPOCH.elapsed().map_or(0, |now| now.as_nanos() as u64);
-    env_number("SEED").unwrap_or_else(clock)
+pub fn first_seed() -> u64 {
+    env_number("SEED").unwrap_or(0)
 }
 
 /// Whether one seed runs alone. A simulation then prints what happens.
@@ -44,14 +43,14 @@ pub fn is_single_seed() -> bool {
 }
 
 impl Seeds {
-    /// The seeds for a test that runs `default` of `all` by default.
+    /// The seeds for a test whose share is `default` of `all`.
     #[must_use]
     pub fn range(&self, default: u64) -> Range<u64> {
-        let first = env_number("SEED").unwrap_or(0);
+        let first = first_seed();
         let count = match env_number("SEEDS") {
             Some(asked) => (asked * default).div_ceil(self.all),
             None if is_single_seed() => 1,
-            None => default,
+            None => (sized(self.few, self.all) * default).div_ceil(self.all),
         };
         first..first + count
     }
@@ -62,7 +61,6 @@ impl Seeds {
     /// A run fails. The message has the lowest seed that failed, and how to run it alone.
     pub fn run<const N: usize>(
         &self,
-        test: &str,
         default: u64,
         one: impl Fn(u64) -> Result<[u64; N], String> + Sync,
     ) -> (u64, [u64; N]) {
@@ -94,11 +92,9 @@ impl Seeds {
         std::thread::scope(|scope| (0..THREADS).for_each(|_| drop(scope.spawn(work))));
         let failures = failures.into_inner();
         if let Some((seed, why)) = failures.into_iter().min() {
-            panic!(
-                "seed {seed}: {why}\nrun it alone: SEED={seed} cargo test {} {test} -- \
-                 --nocapture",
-                self.program
-            );
+            // The test harness names a thread after its test.
+            let test = std::thread::current().name().unwrap_or_default().to_owned();
+            panic!("seed {seed}: {why}\nrun it alone: make test SEED={seed} T={test}");
         }
         (count, sums.map(AtomicU64::into_inner))
     }

@@ -1,6 +1,6 @@
 //! Clients that run commands all the time, and check that no write is lost.
 
-use crate::{Client, Value, encode};
+use crate::{Client, Value, encode, sized};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -11,7 +11,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub struct Traffic {
     shared: Arc<Shared>,
-    clients: Vec<JoinHandle<Result<(), String>>>,
+    clients: Vec<JoinHandle<()>>,
 }
 
 /// How the clients' commands ended.
@@ -73,7 +73,8 @@ impl Traffic {
         let shared = Arc::new(Shared { mishaps, ..Shared::default() });
         let start = |(address, client, keys): (String, Option<Client>, Vec<String>)| {
             let worker = Worker { address, client, shared: Arc::clone(&shared) };
-            std::thread::spawn(move || work(worker, keys))
+            // It panics at once, so that a lost write shows even if the test fails before `stop`.
+            std::thread::spawn(move || work(worker, keys).unwrap_or_else(|wrong| panic!("{wrong}")))
         };
         let clients = clients.into_iter().map(start).collect();
         Self { shared, clients }
@@ -89,13 +90,20 @@ impl Traffic {
     ///
     /// # Panics
     /// A client got a wrong reply, no reply, or an error that is not tolerated.
-    pub fn stop(self) -> Told {
+    pub fn stop(mut self) -> Told {
         self.shared.stop.store(true, SeqCst);
-        for client in self.clients {
-            let result = client.join().expect("a client does not panic");
-            result.unwrap_or_else(|wrong| panic!("{wrong}"));
+        for client in self.clients.drain(..) {
+            client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         }
         Told { done: self.shared.done.load(SeqCst), errors: self.shared.errors.load(SeqCst) }
+    }
+}
+
+impl Drop for Traffic {
+    /// Lets the clients of a failed test check their data, before its servers end.
+    fn drop(&mut self) {
+        self.shared.stop.store(true, SeqCst);
+        self.clients.drain(..).for_each(|client| drop(client.join()));
     }
 }
 
@@ -130,6 +138,7 @@ struct Worker {
 fn work(mut worker: Worker, keys: Vec<String>) -> Result<(), String> {
     let mut keys: Vec<(String, Known)> =
         keys.into_iter().map(|key| (key, Known::default())).collect();
+    let pause = Duration::from_millis(sized(30, 1));
     for at in (0..keys.len()).cycle() {
         if worker.shared.stop.load(SeqCst) {
             break;
@@ -142,7 +151,7 @@ fn work(mut worker: Worker, keys: Vec<String>) -> Result<(), String> {
         worker.set_pair(key, &mut known.pair)?;
         worker.get_pair(key, &mut known.pair)?;
         // Leave some time for the other processes on the machine.
-        std::thread::sleep(Duration::from_millis(1));
+        std::thread::sleep(pause);
     }
     for (key, known) in &mut keys {
         worker.get(key, &mut known.value)?;

@@ -1,7 +1,7 @@
 //! Retries during elections, after lost replies, and with members that are dead, frozen or
 //! unreachable.
 
-use codis_testbed::{Relay, free_port};
+use codis_testbed::{Relay, eventually, free_port};
 
 use crate::at;
 use crate::fake::{Fake, Step};
@@ -36,7 +36,7 @@ fn a_change_is_finished_at_another_member_when_the_connection_is_cut() {
     fake.next([Step::RunAndHang]);
     let watched = fake.clone();
     let cutter = std::thread::spawn(move || {
-        codis_testbed::eventually("the change runs", || watched.held().ran == 1);
+        eventually("the change runs", || watched.held().ran == 1);
         relay.set_refuse(true);
         relay.cut_all();
         relay
@@ -81,11 +81,12 @@ fn an_unreachable_group_is_distinguished_from_one_that_may_have_made_the_change(
         !ended.stderr.contains("may have been made")
             && ended.stderr.contains(&format!("{}: the group has no leader", served.address))
     };
-    assert!((0..10).any(|_| is_told()));
+    eventually("no attempt is interrupted", is_told);
 
     fake.held().without_leader = false;
     fake.next([Step::RunAndForget; 100]);
-    let ended = at(&served.address, "--timeout=0.3 --json group create --gid 1").failed();
+    // An attempt must arrive within the timeout, also on a busy machine.
+    let ended = at(&served.address, "--timeout=3 --json group create --gid 1").failed();
     let error: serde_json::Value = serde_json::from_str(&ended.stderr).expect("JSON");
     assert_eq!(error["code"], "DEADLINE_EXCEEDED");
     assert!(
@@ -147,7 +148,10 @@ fn a_long_call_gives_up_on_an_unreachable_group_as_soon_as_a_short_one() {
     fake.held().without_leader = true;
     // If it retried for as long as a backup may take, there would be thousands of calls.
     let line = format!("--timeout=0.3 meta backup {}", file.display());
-    at(&served.address, &line).failed();
+    eventually("an attempt arrives within the timeout", || {
+        at(&served.address, &line).failed();
+        fake.calls("backup") > 0
+    });
     assert!((1..10).contains(&fake.calls("backup")), "{}", fake.calls("backup"));
     assert!(!file.exists());
 }

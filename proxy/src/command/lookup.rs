@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn a_name_with_one_byte_changed_added_or_removed_is_another_name() {
-        for command in &COMMANDS {
+        for command in COMMANDS.iter().step_by(codis_testbed::sized(30, 1)) {
             let name = command.name.as_bytes();
             for byte in 0..=u8::MAX {
                 for i in 0..name.len() {

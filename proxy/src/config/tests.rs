@@ -338,7 +338,8 @@ fn each_bad_value_has_its_own_message() {
 
 #[test]
 fn a_file_of_another_kind_is_refused_after_its_first_lines() {
-    let log = "2026-11-22 18:53:12 WARN something happened\n".repeat(100_000);
+    let log = "2026-11-22 18:53:12 WARN something happened\n"
+        .repeat(codis_testbed::sized(2_000, 100_000));
     assert_eq!(wrong(&log).lines().count(), 20);
 }
 

@@ -287,7 +287,7 @@ fn a_token_is_not_used_again_before_its_owner_knows_that_it_is_free(driver: &Dri
 fn connections_are_made_and_refused(driver: &Driver) {
     let mut sockets = Sockets::new(driver).expect("sockets");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port");
+    let free = ([127, 0, 0, 1], codis_testbed::free_port()).into();
     for (address, user) in [(listener.local_addr().expect("bound"), FIRST), (free, SECOND)] {
         let socket =
             socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("one");

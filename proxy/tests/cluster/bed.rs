@@ -3,7 +3,7 @@
 use codis_proxy::slots::slot;
 use codis_testbed::{
     Admin, Client, Cluster, MemberGroup, MemberOptions, Proxy, ProxyOptions, Redis, RedisOptions,
-    Traffic, beside, cores,
+    Traffic, beside, cores, sized,
 };
 use serde_json::Value as Json;
 use std::ops::RangeInclusive;
@@ -26,6 +26,26 @@ pub fn meta() -> PathBuf {
 /// The command line tool for the group with these members.
 pub fn operator(members: &[String]) -> Admin {
     Admin::new(&beside(Path::new(PROXY), "codis-admin"), members)
+}
+
+/// Starts a metadata group with long timers. On a machine that is busy with other tests, a slow
+/// process would otherwise be fenced off or replaced.
+pub fn patient(founders: Vec<MemberOptions>, admin: &Path, password: &str) -> Cluster {
+    let founders = founders.into_iter().map(|member| member.set("election_timeout = \"3s\""));
+    let cluster = Cluster::start(founders.collect(), admin, password);
+    cluster.admin.run("config set barrier_deadline=1m failover_after=1m");
+    cluster
+}
+
+/// A server. At the small size, it does not wait for further replicas before a full sync.
+pub fn server(password: &'static str) -> Redis {
+    let args = sized(vec!["--repl-diskless-sync-delay".into(), "0".into()], Vec::new());
+    Redis::start_with(RedisOptions { password, args, ..RedisOptions::default() })
+}
+
+/// Restores the default time after which a master is replaced, for a test that is about that.
+pub fn expect_failovers(admin: &Admin) {
+    admin.run("config set failover_after=");
 }
 
 /// The whole cluster. It ends when dropped.
@@ -52,13 +72,10 @@ impl Bed {
 
     /// The same with these members, and with this program as codis-admin.
     pub fn start_with(founders: Vec<MemberOptions>, admin: &Path, password: &'static str) -> Self {
-        let mut cluster = Cluster::start(founders, admin, password);
-        // On a machine that is busy with other tests, a proxy may be slow, and would be fenced off;
-        // see `impatient`.
-        cluster.admin.run("config set barrier_deadline 1m");
+        let mut cluster = patient(founders, admin, password);
         // By default, small moves do not use a snapshot.
         cluster.admin.run("config set migration_snapshot always");
-        let redis = || Redis::start_with(RedisOptions { password, ..RedisOptions::default() });
+        let redis = || server(password);
         let servers = [[redis(), redis()], [redis(), redis()]];
         for ((gid, [master, _]), half) in (1..).zip(&servers).zip(HALVES) {
             cluster.add_group(gid, &[master.address()], half);
@@ -98,10 +115,10 @@ impl Bed {
 
     /// Clients that run commands all the time, through every proxy, in the slots below [`IDLE`].
     pub fn traffic(&self) -> Traffic {
-        let clients = self.clients().into_iter().enumerate();
+        let clients = self.clients().into_iter().step_by(sized(2, 1)).enumerate();
         let keys = |number: usize| {
             let keys = (0..).map(|n| format!("traffic:{number}:{n}"));
-            keys.filter(|key| u32::from(slot(key.as_bytes())) < IDLE).take(50).collect()
+            keys.filter(|key| u32::from(slot(key.as_bytes())) < IDLE).take(sized(5, 50)).collect()
         };
         Traffic::start(clients.map(|(number, client)| (client, keys(number))).collect())
     }

@@ -1,7 +1,7 @@
 //! Changes groups and slots, from the operator's command to every shard of every proxy.
 
 use crate::bed::{Bed, HALVES, IDLE, info, key_of};
-use codis_testbed::{Redis, Value, eventually};
+use codis_testbed::{Redis, Value, converges, sized};
 
 #[test]
 fn every_slot_is_served_by_its_group_through_every_proxy() {
@@ -26,7 +26,7 @@ fn a_change_that_was_waited_for_is_on_every_shard_of_every_proxy() {
     let bed = Bed::start(3);
     let key = key_of(3);
     let mut clients = bed.clients();
-    for round in 0..5 {
+    for round in 0..sized(2, 5) {
         bed.admin.run("slots offline --beg 0 --end 7 --confirm");
         for client in &mut clients {
             let error = client.call(&["GET", &key]).error();
@@ -44,7 +44,7 @@ fn changes_of_other_slots_disturb_no_client() {
     let bed = Bed::start(1);
     let range = format!("--beg {IDLE} --end 1023");
     let traffic = bed.traffic();
-    for round in 0..10 {
+    for round in 0..sized(2, 10) {
         bed.admin.run(&format!("slots offline {range} --confirm"));
         bed.admin.run(&format!("group create --gid {}", 100 + round));
         bed.admin.run(&format!("slots assign {range} --gid {}", 1 + round % 2));
@@ -65,7 +65,7 @@ fn a_synced_server_has_its_masters_data_and_follows_it() {
     assert_eq!(info(replica, "master_link_status"), "up");
     assert_eq!(replica.client().call(&["GET", &key]), Value::bulk("before"));
     assert_eq!(client.call(&["SET", &key, "after"]), Value::ok());
-    eventually("the replica is told of a later write", || {
+    converges("the replica is told of a later write", || {
         replica.client().call(&["GET", &key]) == Value::bulk("after")
     });
 }

@@ -4,7 +4,7 @@
 use crate::bed::{Bed, key_of};
 use crate::moves::has_all;
 use codis_proxy::slots::slot;
-use codis_testbed::{Client, CodisServer, Traffic, Value, eventually};
+use codis_testbed::{Client, CodisServer, Traffic, Value, eventually, sized};
 
 const PASSWORD: &str = "correct horse";
 
@@ -14,6 +14,7 @@ const GID: u32 = 3;
 
 /// Replaces group 1 with a Codis server.
 fn take_place(bed: &Bed, server: &CodisServer) {
+    bed.admin.run(&format!("config set migration_big_bytes={}", sized("32kb", "")));
     add_group(bed, GID, server);
     bed.admin.run("slots offline --beg 0 --end 511 --confirm");
     bed.admin.run(&format!("slots assign --beg 0 --end 511 --gid {GID}"));
@@ -29,11 +30,16 @@ fn move_all(bed: &Bed, gid: u32) {
     bed.admin.run(&format!("slots migrate --beg 0 --end 511 --gid {gid} --wait"));
 }
 
+/// The size of the big key.
+fn fields() -> i64 {
+    sized(3_000, 30_000)
+}
+
 /// Writes keys in the slots to migrate, in two databases. One of them is big.
 fn fill(server: &CodisServer) -> Vec<(usize, String, Value)> {
     let mut client = server.client();
     let names = (0..).map(|n| format!("data:{n}"));
-    let names = names.filter(|name| MOVED.contains(&slot(name.as_bytes()))).take(600);
+    let names = names.filter(|name| MOVED.contains(&slot(name.as_bytes()))).take(sized(60, 600));
     let mut all = Vec::new();
     for (number, name) in names.enumerate() {
         let database = [0, 9][number % 2];
@@ -45,7 +51,7 @@ fn fill(server: &CodisServer) -> Vec<(usize, String, Value)> {
     client.run("SELECT 0");
     let big = key_of(11);
     let fill = "for i=1,ARGV[1] do redis.call('HSET',KEYS[1],'field'..i,'value'..i) end";
-    assert!(client.call(&["EVAL", fill, "1", &big, "30000"]).error().is_none());
+    assert!(client.call(&["EVAL", fill, "1", &big, &fields().to_string()]).error().is_none());
     all
 }
 
@@ -63,7 +69,7 @@ fn assert_moved(all: &[(usize, String, Value)], mut from: Client, mut to: Client
     to.run("SELECT 0");
     from.run("SELECT 0");
     let big = key_of(11);
-    assert_eq!(to.call(&["HLEN", &big]), Value::Integer(30_000));
+    assert_eq!(to.call(&["HLEN", &big]), Value::Integer(fields()));
     eventually("the old copy is removed", || from.call(&["EXISTS", &big]) == Value::Integer(0));
 }
 

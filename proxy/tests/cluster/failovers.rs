@@ -1,9 +1,9 @@
 //! The master of a group is lost, in ways that need no operator.
 
-use crate::bed::{Bed, info, key_of};
+use crate::bed::{Bed, expect_failovers, info, key_of};
 use crate::dataset::{assert_same, fill, snapshot};
 use crate::moves::{MOVED, count_moved, has_all};
-use codis_testbed::{Client, Redis, RedisOptions, Relay, Value, eventually};
+use codis_testbed::{Client, Redis, RedisOptions, Relay, Value, converges, eventually, sized};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
@@ -22,14 +22,18 @@ fn roles(servers: &[Redis; 2]) -> [usize; 2] {
 #[test]
 fn slots_arrive_whole_though_a_master_is_replaced_while_they_move() {
     let mut bed = Bed::start(1);
+    expect_failovers(&bed.admin);
     // Only a full sync gives a replica the exact times of a stream's consumers.
-    fill(&bed.servers[0][0], MOVED, 2_000);
+    fill(&bed.servers[0][0], MOVED, sized(500, 2_000));
     bed.sync();
     let before = snapshot(&bed.servers[0][0]);
     // So that the moves take a while.
-    bed.admin.run("config set migration_parallel_slots=64 migration_interval=20ms");
-    for (to, lost, by_force) in [(2, 1, false), (1, 1, false), (2, 2, true)] {
+    bed.admin.run("config set migration_parallel_slots=64");
+    let rounds = [(2, 1, false), (1, 1, false), (2, 2, true)];
+    for (to, lost, by_force) in rounds.into_iter().take(sized(1, 3)) {
         let _ = bed.servers.each_ref().map(roles);
+        // The moves must not end before the master is lost.
+        bed.admin.run("config set migration_interval=200ms");
         bed.admin.run(&format!("slots migrate --beg 0 --end 511 --gid {to}"));
         eventually("some slots have moved", || count_moved(&bed, to) > 0);
         assert!(!has_all(&bed, to), "a master must be lost in the middle");
@@ -41,6 +45,7 @@ fn slots_arrive_whole_though_a_master_is_replaced_while_they_move() {
         } else {
             group[master].kill();
         }
+        bed.admin.run("config set migration_interval=20ms");
         let group = &bed.servers[lost - 1];
         eventually("its replica is the master", || info(&group[replica], "role") == "master");
         // Slots move only to a group that has its replica back.
@@ -60,6 +65,7 @@ fn slots_arrive_whole_though_a_master_is_replaced_while_they_move() {
 #[test]
 fn clients_of_a_killed_master_get_errors_only_for_writes_in_flight() {
     let mut bed = Bed::start(1);
+    expect_failovers(&bed.admin);
     bed.sync();
     let _ = bed.servers.each_ref().map(roles);
     let (key, counter, other, list) = (key_of(1), key_of(2), key_of(600), key_of(3));
@@ -129,6 +135,7 @@ fn clients_of_a_killed_master_get_errors_only_for_writes_in_flight() {
 #[test]
 fn an_address_that_leads_to_the_server_of_another_group_is_not_used() {
     let bed = Bed::start(1);
+    expect_failovers(&bed.admin);
     let (mut own, replica) = (Redis::start(), Redis::start());
     let name = Relay::to(&own.address());
     bed.admin.run("group create --gid 3");
@@ -141,10 +148,12 @@ fn an_address_that_leads_to_the_server_of_another_group_is_not_used() {
     let mut client = bed.proxies[0].client();
     assert_eq!(client.call(&["SET", &key, "kept"]), Value::ok());
     assert_eq!(client.call(&["SET", &elsewhere, "kept"]), Value::ok());
-    eventually("the replica has it", || {
+    converges("the replica has it", || {
         replica.client().call(&["GET", &key]) == Value::bulk("kept")
     });
     let stranger = &bed.servers[1][0];
+    // The replica would copy the stranger's data if that sync began before the failover.
+    assert_eq!(stranger.client().run("CONFIG SET repl-diskless-sync-delay 600"), Value::ok());
     own.kill();
     name.set_upstream(&stranger.address());
     name.cut_all();
@@ -164,9 +173,8 @@ fn an_address_that_leads_to_the_server_of_another_group_is_not_used() {
 fn a_master_that_shuts_down_is_replaced_while_it_waits_and_no_read_fails() {
     let bed = Bed::start(1);
     let ([master, replica], hung) = (&bed.servers[0], Redis::start());
-    // Servers before Redis 7.0 exit at once.
     if master.client().run("CONFIG SET shutdown-timeout 3600").error().is_some() {
-        return;
+        return codis_testbed::not_applicable("servers before Redis 7.0 exit at once");
     }
     assert_eq!(master.client().run("CONFIG SET repl-diskless-sync-delay 0"), Value::ok());
     for address in [replica.address(), hung.address()] {
@@ -243,6 +251,7 @@ fn a_replica_with_its_own_login_is_reported_as_unprotected() {
 #[test]
 fn a_replica_that_serves_no_stale_data_replaces_its_master() {
     let mut bed = Bed::start(1);
+    expect_failovers(&bed.admin);
     bed.sync();
     let key = key_of(0);
     let mut client = bed.proxies[0].client();
@@ -250,7 +259,7 @@ fn a_replica_that_serves_no_stale_data_replaces_its_master() {
     let [master, replica] = &mut bed.servers[0];
     let set = ["CONFIG", "SET", "replica-serve-stale-data", "no"];
     assert_eq!(replica.client().call(&set), Value::ok());
-    eventually("the replica has it", || {
+    converges("the replica has it", || {
         replica.client().call(&["GET", &key]) == Value::bulk("kept")
     });
     master.kill();

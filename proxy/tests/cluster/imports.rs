@@ -2,7 +2,9 @@
 
 use crate::authority::{Authority, Identity};
 use crate::bed::{Bed, PROXY};
-use codis_testbed::{Client, Process, Redis, RedisOptions, Value, beside, eventually, free_port};
+use codis_testbed::{
+    Client, Process, Redis, RedisOptions, Value, beside, converges, free_port, sized,
+};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -32,7 +34,7 @@ fn a_redis_is_copied_under_writes_while_slots_move() {
     let mut client = source.client();
     client.run("CONFIG SET repl-diskless-sync-delay 0");
     client.run("SET __codis_fence__ 5");
-    for i in 0..5000 {
+    for i in sized(4000, 0)..5000 {
         client.run(&format!("SET key:{i} value:{i}"));
     }
     let folder = tempfile::tempdir().expect("a folder");
@@ -55,9 +57,9 @@ fn a_redis_is_copied_under_writes_while_slots_move() {
         });
         let mut target = bed.proxies[0].client();
         let mut is_there = |key: &str| target.run(&format!("EXISTS {key}")) == Value::Integer(1);
-        eventually("the snapshot is copied", || is_there("key:4999"));
+        converges("the snapshot is copied", || is_there("key:4999"));
         bed.admin.run("slots migrate --beg 0 --end 99 --gid 2 --wait");
-        eventually("the commands are copied", || is_there("scripted"));
+        converges("the commands are copied", || is_there("scripted"));
         let other = folder.path().join("other").display().to_string();
         let own = bed.servers[0][0].address();
         for (from, why) in [
@@ -136,9 +138,9 @@ fn a_redis_that_speaks_only_tls_is_copied_if_its_certificate_is_trusted() {
     let admin = beside(Path::new(PROXY), "codis-admin");
     let mut import = Process::start(&admin, &args, &folder.path().join("log"));
     let mut target = bed.proxies[0].client();
-    eventually("the snapshot is copied", || target.run("GET key") == Value::bulk("value"));
+    converges("the snapshot is copied", || target.run("GET key") == Value::bulk("value"));
     client.run("SET later 1");
-    eventually("a later write is copied", || target.run("GET later") == Value::bulk("1"));
+    converges("a later write is copied", || target.run("GET later") == Value::bulk("1"));
     import.terminate();
     let ended = import.wait();
     assert!(ended.success(), "{ended}: {}", import.printed());

@@ -3,7 +3,7 @@
 use crate::bed::{Bed, PROXY, has_group, json, meta, operator};
 use codis_testbed::{
     Admin, Member, MemberGroup, MemberOptions, Orphan, Proxy, ProxyOptions, Redis, Value,
-    eventually,
+    converges, eventually,
 };
 use serde_json::Value as Json;
 use std::time::Instant;
@@ -164,7 +164,7 @@ fn a_proxy_with_an_embedded_member_needs_nothing_else() {
     let mut alone = Alone::start();
     alone.proxy.restart();
     let mut client = alone.proxy.client();
-    eventually("it serves after a restart", || client.run("GET a") == Value::bulk("b"));
+    converges("it serves after a restart", || client.run("GET a") == Value::bulk("b"));
     assert!(has_group(&alone.admin, 1));
 }
 

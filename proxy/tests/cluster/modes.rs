@@ -1,7 +1,7 @@
 //! Clients in cluster mode and in Sentinel mode, while proxies come and go.
 
 use crate::bed::Bed;
-use codis_testbed::{Client, Orphan, Proxy, Value, eventually, free_port};
+use codis_testbed::{Client, Orphan, Proxy, Value, converges, eventually, free_port};
 use std::collections::BTreeSet;
 
 /// A proxy with its further ports.
@@ -86,7 +86,7 @@ fn every_master_serves_any_key_and_together_they_have_each_key_once() {
     }
     let once = (60, keys.clone(), keys);
     // A proxy without a list has been its own first node for a moment.
-    eventually("each key is there once", || keys_of(&nodes) == once);
+    converges("each key is there once", || keys_of(&nodes) == once);
     assert_eq!(keys_of(&nodes[..2]), once, "for a client that does not know the newest proxy");
     let ids: BTreeSet<String> =
         clients.iter_mut().map(|one| one.run("CLUSTER MYID").text()).collect();

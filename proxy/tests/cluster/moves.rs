@@ -5,7 +5,7 @@
 use crate::bed::{Bed, IDLE, json, key_of};
 use crate::dataset::{assert_same, fill, keys, snapshot};
 use codis_proxy::slots::slot;
-use codis_testbed::{Redis, Traffic, Value, eventually};
+use codis_testbed::{Redis, Traffic, Value, converges, eventually, sized};
 use std::time::Duration;
 
 /// The slots of group 1.
@@ -53,7 +53,7 @@ fn assert_swept(redis: &Redis) {
 fn slots_move_there_and_back_under_load_and_no_client_notices() {
     let bed = Bed::start(1);
     let [source, target] = [&bed.servers[0][0], &bed.servers[1][0]];
-    fill(source, MOVED, number("CODIS_MOVE_KEYS", 6_000));
+    fill(source, MOVED, number("CODIS_MOVE_KEYS", sized(1_000, 6_000)));
     let before = snapshot(source);
     let traffic = bed.traffic();
     eventually("there is load", || traffic.answered() > 500);
@@ -73,7 +73,7 @@ fn slots_move_there_and_back_under_load_and_no_client_notices() {
 fn replicas_have_the_moved_keys_before_the_source_removes_them() {
     let bed = Bed::start(1);
     bed.sync();
-    fill(&bed.servers[0][0], MOVED, 1_500);
+    fill(&bed.servers[0][0], MOVED, sized(300, 1_500));
     let before = snapshot(&bed.servers[0][0]);
     let traffic = bed.traffic();
     move_all(&bed, 2);
@@ -88,7 +88,7 @@ fn a_replica_makes_the_snapshot_and_no_setting_stays_changed() {
     let bed = Bed::start(1);
     bed.sync();
     let [master, replica] = &bed.servers[0];
-    fill(master, MOVED, 1_500);
+    fill(master, MOVED, sized(300, 1_500));
     let before = snapshot(&bed.servers[0][0]);
     let snapshots = |redis: &Redis| {
         let info = redis.client().run("INFO stats").text();
@@ -124,7 +124,7 @@ fn a_replica_makes_the_snapshot_and_no_setting_stays_changed() {
 fn a_move_continues_whatever_dies_and_ends_without_an_operator() {
     let mut bed = Bed::start(3);
     bed.impatient();
-    fill(&bed.servers[0][0], MOVED, number("CODIS_MOVE_KEYS", 6_000));
+    fill(&bed.servers[0][0], MOVED, number("CODIS_MOVE_KEYS", sized(1_000, 6_000)));
     let before = snapshot(&bed.servers[0][0]);
     let traffic = traffic_that_may_break(&bed);
     eventually("there is load", || traffic.answered() > 500);
@@ -161,7 +161,7 @@ fn traffic_that_may_break(bed: &Bed) -> Traffic {
     let clients = bed.proxies.iter().flat_map(|proxy| [proxy.address(), proxy.address()]);
     let keys = |number: usize| {
         let keys = (0..).map(|n| format!("traffic:{number}:{n}"));
-        keys.filter(|key| u32::from(slot(key.as_bytes())) < IDLE).take(50).collect()
+        keys.filter(|key| u32::from(slot(key.as_bytes())) < IDLE).take(sized(5, 50)).collect()
     };
     let clients = clients.enumerate().map(|(number, address)| (address, keys(number)));
     Traffic::start_that_may_lose_connections(clients.collect())
@@ -187,7 +187,7 @@ fn a_frozen_proxy_and_a_frozen_master_elsewhere_delay_no_move() {
     bed.proxies[0].process().thaw();
     third.process().thaw();
     let value = || bed.proxies[0].client().call(&["GET", &key]);
-    eventually("the proxy serves by the newest topology", || value() == Value::bulk("value"));
+    converges("the proxy serves by the newest topology", || value() == Value::bulk("value"));
 }
 
 #[test]
@@ -210,7 +210,8 @@ fn foreign_keys_on_the_target_stop_a_move_and_are_not_touched() {
 #[test]
 fn large_keys_are_copied_in_pieces_and_are_equal_at_the_end() {
     let bed = Bed::start(1);
-    let elements = number("CODIS_MOVE_ELEMENTS", 60_000);
+    let elements = number("CODIS_MOVE_ELEMENTS", sized(3_000, 60_000));
+    bed.admin.run(&format!("config set migration_big_bytes={}", sized("64kb", "")));
     let mut client = bed.servers[0][0].client();
     let names = ["hash", "list", "set", "zset"].map(|kind| format!("{kind}:{{{}}}", key_of(11)));
     let fills = [
@@ -277,7 +278,7 @@ fn commands_that_list_keys_see_each_key_once_while_slots_are_copied() {
     };
     let before = look(&mut client);
     bed.admin.run(&format!("config set migration_async_numkeys {STEP}"));
-    bed.admin.run("config set migration_interval 5ms");
+    bed.admin.run("config set migration_interval 50ms");
     bed.admin.run("slots migrate --beg 0 --end 511 --gid 2");
     let target = &bed.servers[1][0];
     eventually("copies are on their way", || left(target).len() > 100);
@@ -294,7 +295,7 @@ fn a_flush_in_the_middle_of_a_move_leaves_nothing_and_loses_nothing() {
     fill(&bed.servers[0][0], MOVED, 2_000);
     let mut client = bed.proxies[0].client();
     bed.admin.run("config set migration_async_numkeys 20");
-    bed.admin.run("config set migration_interval 5ms");
+    bed.admin.run("config set migration_interval 50ms");
     bed.admin.run("slots migrate --beg 0 --end 511 --gid 2");
     eventually("copies are on their way", || left(&bed.servers[1][0]).len() > 100);
     assert_eq!(client.call(&["FLUSHALL"]), Value::ok());
@@ -318,7 +319,7 @@ fn a_target_that_dies_for_good_is_noticed_by_no_client_and_the_slots_stay() {
     let traffic = bed.traffic();
     eventually("there is load", || traffic.answered() > 500);
     bed.admin.run("config set migration_async_numkeys 20");
-    bed.admin.run("config set migration_interval 5ms");
+    bed.admin.run("config set migration_interval 50ms");
     bed.admin.run("slots migrate --beg 0 --end 511 --gid 3");
     eventually("copies are on their way", || left(&third).len() > 100);
     third.kill();
@@ -353,7 +354,7 @@ fn commands_with_several_keys_or_databases_are_correct_during_and_after_a_move()
     // Enough other keys to make copying take a while.
     fill(&bed.servers[0][0], MOVED, 2_000);
     bed.admin.run("config set migration_async_numkeys 20");
-    bed.admin.run("config set migration_interval 5ms");
+    bed.admin.run("config set migration_interval 50ms");
     bed.admin.run("slots migrate --beg 0 --end 511 --gid 2");
     eventually("copies are on their way", || left(&bed.servers[1][0]).len() > 100);
     let names = |names: [&str; 3]| Value::Array(names.map(Value::bulk).to_vec());

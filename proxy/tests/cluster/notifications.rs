@@ -1,7 +1,7 @@
 //! Subscribers of keyspace notifications hear what clients do, and nothing of what moves do.
 
 use crate::bed::Bed;
-use codis_testbed::{Client, Value, eventually};
+use codis_testbed::{Client, Value, converges};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -50,7 +50,7 @@ fn each_write_is_announced_once_and_in_order_while_slots_and_rules_move_its_key(
         writing.join().expect("every write is answered")
     });
     let count = |group: usize| bed.servers[group][0].client().run("KEYS app:*").items().len();
-    eventually("the old copies are deleted", || count(0) + count(1) == keys.len());
+    converges("the old copies are deleted", || count(0) + count(1) == keys.len());
     let mut heard: BTreeMap<String, usize> = BTreeMap::new();
     for _ in 0..rounds * keys.len() {
         let [channel, event] = next(&mut subscriber);
@@ -77,7 +77,7 @@ fn a_key_that_has_expired_unnoticed_before_its_move_is_announced_once() {
     assert_eq!(client.run("KEYS brief:*"), Value::Array(Vec::new()));
     (0..200).for_each(|number| drop(client.run(&format!("GET brief:{number}"))));
     client.run("SET end v PX 1");
-    eventually("it expires", || client.run("GET end").is_null());
+    converges("it expires", || client.run("GET end").is_null());
     let keys = std::iter::repeat_with(|| next(&mut subscriber)).map(|[_, key]| key);
     let mut keys: Vec<String> = keys.take_while(|key| key != "end").collect();
     let mut expected: Vec<String> = (0..200).map(|number| format!("brief:{number}")).collect();

@@ -1,12 +1,12 @@
 //! Adds and removes placement rules while clients use the keys.
 
 use crate::bed::Bed;
-use codis_testbed::{Client, Value, eventually};
+use codis_testbed::{Client, Value, converges, eventually, sized};
 
 /// Keys of two queues, in two databases.
 fn keys() -> Vec<(usize, String)> {
     let of_queue = |queue: &'static str| {
-        (0..200).map(move |number| (number % 2, format!("bull:{queue}:{number}")))
+        (0..sized(40, 200)).map(move |number| (number % 2, format!("bull:{queue}:{number}")))
     };
     of_queue("mail").chain(of_queue("films")).collect()
 }
@@ -25,7 +25,7 @@ fn assert_all(bed: &Bed) {
         }
         select(&mut client, 1);
         let known = client.run("KEYS bull:*");
-        assert!(matches!(&known, Value::Array(keys) if keys.len() == 200), "{known:?}");
+        assert!(matches!(&known, Value::Array(all) if all.len() == keys().len() / 2), "{known:?}");
     }
 }
 
@@ -71,7 +71,7 @@ fn keys_move_to_where_rules_place_them_and_back_while_clients_use_them() {
         select(&mut server, 1);
         server.run("KEYS bull:*") != Value::Array(Vec::new())
     };
-    eventually("one server has all", || has_some(0) != has_some(1));
+    converges("one server has all", || has_some(0) != has_some(1));
     bed.admin.run("placement remove --db 1");
     assert_all(&bed);
     eventually("both have some", || has_some(0) && has_some(1));

@@ -1,7 +1,7 @@
 //! Changes the master of a group while clients write.
 
 use crate::bed::{Bed, info, json, key_of};
-use codis_testbed::{Client, Value, encode, eventually};
+use codis_testbed::{Client, Value, converges, encode, eventually};
 
 #[test]
 fn a_promotion_under_load_loses_no_acknowledged_write_and_no_client_gets_an_error() {
@@ -47,7 +47,7 @@ fn keep(bed: &Bed) -> (String, Client) {
     let key = key_of(0);
     let mut client = bed.proxies[0].client();
     assert_eq!(client.call(&["SET", &key, "kept"]), Value::ok());
-    eventually("the replica has it", || {
+    converges("the replica has it", || {
         bed.servers[0][1].client().call(&["GET", &key]) == Value::bulk("kept")
     });
     (key, client)
@@ -68,13 +68,14 @@ fn an_operator_makes_a_replica_the_master_though_the_old_one_is_dead() {
     let (old, new) = (master.address(), replica.address());
     let said = bed.admin.run(&format!("group promote --gid 1 --addr {new} --force"));
     assert!(said.contains(&format!("writes of {old} that {new} has not received are lost")));
-    eventually("it serves", || client.call(&["GET", &key]) == Value::bulk("kept"));
+    converges("it serves", || client.call(&["GET", &key]) == Value::bulk("kept"));
     assert_eq!(client.call(&["SET", &key, "more"]), Value::ok());
 }
 
 #[test]
 fn a_dead_master_without_slots_is_replaced_and_its_group_takes_slots_again() {
     let mut bed = Bed::start(1);
+    crate::bed::expect_failovers(&bed.admin);
     bed.sync();
     let key = key_of(600);
     let mut client = bed.proxies[0].client();
@@ -111,7 +112,7 @@ fn a_replica_of_a_master_that_is_gone_serves_as_a_separate_group() {
     bed.admin.run("slots assign --beg 0 --end 511 --gid 7");
     for proxy in &bed.proxies {
         let mut client = proxy.client();
-        eventually("it serves", || client.call(&["GET", &key]) == Value::bulk("kept"));
+        converges("it serves", || client.call(&["GET", &key]) == Value::bulk("kept"));
     }
 }
 
@@ -168,6 +169,7 @@ fn a_master_that_runs_a_script_for_ever_stays_the_master_until_any_proxy_kills_t
 #[test]
 fn the_leaders_log_says_that_a_master_is_dead_and_why_nothing_replaces_it() {
     let mut bed = Bed::start(1);
+    crate::bed::expect_failovers(&bed.admin);
     bed.servers[0][0].kill();
     let about = format!("the master {} of group 1 is down", bed.servers[0][0].address());
     eventually("it is logged", || {

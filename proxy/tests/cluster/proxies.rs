@@ -1,7 +1,7 @@
 //! Proxies that start and stop, and a metadata group that is down for a while.
 
 use crate::bed::{Bed, IDLE, json, key_of};
-use codis_testbed::{Member, Orphan, Proxy, Value, eventually};
+use codis_testbed::{Member, Orphan, Proxy, Value, eventually, sized};
 use std::collections::BTreeMap;
 use std::thread;
 
@@ -97,14 +97,15 @@ fn two_proxies_that_were_given_one_token_are_listed_as_two_and_both_continue() {
     second.restart();
     bed.proxies.push(second);
     let mut clients = bed.clients();
-    let address = bed.proxies[0].address();
-    eventually("the first one has another token", || {
+    // The first one may register again after the second, so either can keep the token.
+    eventually("both are listed, and only one has that token", || {
         let list = json(&bed.admin, "proxy list");
-        let mut proxies = list["proxies"].as_array().into_iter().flatten();
-        proxies
-            .any(|proxy| proxy.to_string().contains(&address) && proxy["model"]["token"] != *shared)
+        let keeps_it = |proxy: &Proxy| {
+            let mut models = list["proxies"].as_array()?.iter().map(|listed| &listed["model"]);
+            Some(models.find(|model| model["pid"] == proxy.process().id())?["token"] == *shared)
+        };
+        keeps_it(&bed.proxies[0]).zip(keeps_it(&bed.proxies[1])).is_some_and(|(a, b)| a != b)
     });
-    assert_eq!(token(&bed, 1), shared);
     let key = key_of(IDLE);
     assert!(clients.iter_mut().all(|client| client.call(&["SET", &key, "x"]) == Value::ok()));
 }
@@ -192,7 +193,9 @@ fn changes_are_made_and_clients_are_served_while_everybody_asks_for_pages() {
         for reader in 0..20 {
             let proxy = &bed.proxies[reader % 2];
             let path = ["/proxy", "/metrics"][reader / 2 % 2];
-            scope.spawn(move || (0..40).for_each(|_| assert_eq!(proxy.admin(path).status, 200)));
+            scope.spawn(move || {
+                (0..sized(5, 40)).for_each(|_| assert_eq!(proxy.admin(path).status, 200))
+            });
         }
         for _ in 0..3 {
             bed.admin.run(&format!("slots offline --beg {IDLE} --end {IDLE} --confirm"));

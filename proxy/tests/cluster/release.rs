@@ -1,7 +1,7 @@
 //! Servers that leave the product, and run on without it.
 
 use crate::bed::{Bed, has_group, info, json, key_of};
-use codis_testbed::{Redis, RedisOptions, Value, eventually};
+use codis_testbed::{Redis, RedisOptions, Value, converges, eventually};
 
 const PASSWORD: &str = "sesame";
 
@@ -28,7 +28,7 @@ fn product() -> (Bed, Redis, Redis) {
     bed.admin.run("slots assign --beg 0 --end 0 --gid 3");
     let mut client = bed.proxies[0].client();
     eventually("it serves", || client.call(&["SET", &key_of(0), "kept"]) == Value::ok());
-    eventually("the replica has it", || has(&replica, &key_of(0)));
+    converges("the replica has it", || has(&replica, &key_of(0)));
     (bed, master, replica)
 }
 
@@ -49,7 +49,7 @@ fn assert_no_trace(server: &Redis) {
 
 fn assert_replicates(master: &Redis, replica: &Redis, key: &str) {
     assert_eq!(master.client().call(&["SET", key, "value"]), Value::ok());
-    eventually("the replica has the new key", || has(replica, key));
+    converges("the replica has the new key", || has(replica, key));
     assert!(has(replica, &key_of(0)));
 }
 

@@ -1,7 +1,9 @@
 //! Redis Sentinel manages the masters.
 
-use crate::bed::{Bed, info, key_of};
-use codis_testbed::{Client, Process, Redis, RedisOptions, Value, eventually, free_port};
+use crate::bed::{Bed, expect_failovers, info, key_of};
+use codis_testbed::{
+    Client, Process, Redis, RedisOptions, Value, converges, eventually, free_port,
+};
 use tempfile::TempDir;
 
 /// Three sentinels.
@@ -76,6 +78,7 @@ fn sentinels_do_not_bring_back_a_master_that_could_not_follow_its_successor() {
 #[test]
 fn the_group_follows_its_sentinels_and_they_follow_its_operator() {
     let mut bed = Bed::start(1);
+    expect_failovers(&bed.admin);
     bed.sync();
     // With more than one replica, a failover by Sentinel takes a while.
     let third = Redis::start_with(RedisOptions::default());
@@ -120,7 +123,7 @@ fn the_group_follows_its_sentinels_and_they_follow_its_operator() {
     let mut client = bed.proxies[0].client();
     assert_eq!(client.call(&["SET", &key, "before"]), Value::ok());
     for replica in [&bed.servers[0][1], &third] {
-        eventually("the replica has it", || {
+        converges("the replica has it", || {
             replica.client().call(&["GET", &key]) == Value::bulk("before")
         });
     }

@@ -1,7 +1,7 @@
 //! Client-side caching while slots are migrated and connections are lost.
 
 use crate::bed::{Bed, key_of};
-use codis_testbed::{Client, Value, encode, eventually};
+use codis_testbed::{Client, Value, converges, encode};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -138,14 +138,14 @@ fn no_client_keeps_a_stale_value_when_slots_move_and_connections_are_cut() {
     });
     let mut client = bed.proxies[0].client();
     let mut truth = BTreeMap::new();
-    eventually("every key can be read", || {
+    converges("every key can be read", || {
         let values = keys.iter().map(|key| (key.clone(), client.call(&["GET", key])));
         let read = values.filter(|(_, value)| value.error().is_none());
         truth.extend(read.map(|(key, value)| (key, value.text())));
         truth.len() == keys.len()
     });
     for (number, caching) in caching.iter_mut().enumerate() {
-        eventually(&format!("client {number} has nothing that is not true"), || {
+        converges(&format!("client {number} has nothing that is not true"), || {
             caching.listen();
             caching.stale(&truth).is_none()
         });

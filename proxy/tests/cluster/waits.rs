@@ -1,7 +1,7 @@
 //! Clients in blocking commands, and transactions, while slots are migrated back and forth.
 
 use crate::bed::{Bed, key_of};
-use codis_testbed::{Client, Value};
+use codis_testbed::{Client, Value, sized};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,6 +69,11 @@ fn pop(number: usize, lists: u32, mut client: Client, over: &AtomicBool) -> Vec<
     }
 }
 
+/// Lowers the load at the small size.
+fn pause() {
+    std::thread::sleep(std::time::Duration::from_millis(sized(10, 0)));
+}
+
 /// Appends unique elements, and returns them.
 fn push(number: usize, mut client: Client, over: &AtomicBool) -> Vec<String> {
     let mut pushed = Vec::new();
@@ -77,6 +82,7 @@ fn push(number: usize, mut client: Client, over: &AtomicBool) -> Vec<String> {
         let key = list(pushed.len() as u32);
         sound("RPUSH", client.call(&["RPUSH", &key, &element]));
         pushed.push(element);
+        pause();
     }
     pushed
 }
@@ -98,6 +104,7 @@ fn count(number: usize, mut client: Client, over: &AtomicBool) -> i64 {
             other => panic!("EXEC was answered {other:?}"),
         }
         sum += 2;
+        pause();
         sound("WATCH", client.call(&["WATCH", &key]));
         let seen: i64 = client.call(&["GET", &key]).text().parse().expect("a number");
         sound("MULTI", client.call(&["MULTI"]));

@@ -1,10 +1,21 @@
 //! Writes that are acknowledged once replicas have them.
 
-use crate::bed::{Bed, json, key_of};
-use codis_testbed::{Client, Redis, RedisOptions, Value, encode, eventually, free_port};
+use crate::bed::{Bed, expect_failovers, json, key_of};
+use codis_testbed::{Client, Redis, RedisOptions, Value, converges, encode, eventually, free_port};
 use serde_json::Value as Json;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
+
+/// A proxy may get a setting after the command has returned.
+fn wait_for_settings(bed: &Bed) {
+    let epoch = json(&bed.admin, "slots list")["epoch"].as_u64().expect("an epoch");
+    for proxy in &bed.proxies {
+        eventually("the proxy has the setting", || {
+            let health = serde_json::from_str::<Json>(&proxy.admin("/healthz").body);
+            health.is_ok_and(|health| health["topology_epoch"].as_u64() >= Some(epoch))
+        });
+    }
+}
 
 #[test]
 fn writes_are_confirmed_once_a_replica_has_them_and_a_promotion_is_not_noticed() {
@@ -28,10 +39,12 @@ fn a_write_that_no_replica_has_is_an_error_and_later_ones_are_refused_before_the
     let bed = Bed::start(1);
     bed.sync();
     bed.admin.run("config set write_acks=1 write_acks_timeout=500ms");
+    wait_for_settings(&bed);
     let [master, replica] = &bed.servers[0];
     let (key, elsewhere) = (key_of(0), key_of(600));
     let mut client = bed.proxies[0].client();
-    assert_eq!(client.call(&["SET", &key, "first"]), Value::ok());
+    // On a busy machine, a healthy replica may miss the short timeout too.
+    eventually("a write is confirmed", || client.call(&["SET", &key, "first"]) == Value::ok());
     assert_eq!(replica.client().call(&["GET", &key]).text(), "first");
     replica.process().freeze();
     let mut set = |key: &str, value: &str| {
@@ -47,7 +60,7 @@ fn a_write_that_no_replica_has_is_an_error_and_later_ones_are_refused_before_the
     let kept = master.client().call(&["GET", &key]).text();
     assert!(set(&key, "fourth").starts_with("NOREPLICAS Not enough"));
     assert_eq!(master.client().call(&["GET", &key]).text(), kept, "nothing has run");
-    assert_eq!(set(&elsewhere, "other groups go on"), "OK");
+    eventually("other groups go on", || set(&elsewhere, "value") == "OK");
     replica.process().thaw();
     eventually("it takes writes again", || set(&key, "last") == "OK");
 }
@@ -60,12 +73,7 @@ fn a_proxy_without_the_metadata_group_serves_reads_only_while_the_master_has_its
     let (key, elsewhere) = (key_of(0), key_of(600));
     let mut client = bed.proxies[0].client();
     assert_eq!(client.call(&["SET", &key, "old"]), Value::ok());
-    // The proxy may get the setting after the command has returned.
-    let epoch = json(&bed.admin, "slots list")["epoch"].as_u64().expect("an epoch");
-    eventually("the proxy has the setting", || {
-        let health = serde_json::from_str::<Json>(&bed.proxies[0].admin("/healthz").body);
-        health.is_ok_and(|health| health["topology_epoch"].as_u64() >= Some(epoch))
-    });
+    wait_for_settings(&bed);
     bed.group.members[0].kill();
     let health = || bed.proxies[0].admin("/healthz").status;
     // This is longer than the proxy needs to count as cut off.
@@ -79,7 +87,7 @@ fn a_proxy_without_the_metadata_group_serves_reads_only_while_the_master_has_its
     eventually("the proxy is unhealthy", || health() == 503);
     assert_eq!(client.call(&["GET", &elsewhere]), Value::NullBulk, "other groups go on");
     replica.client().run(&format!("REPLICAOF 127.0.0.1 {}", master.port()));
-    eventually("it serves again", || client.call(&["GET", &key]) == Value::bulk("old"));
+    converges("it serves again", || client.call(&["GET", &key]) == Value::bulk("old"));
     eventually("the proxy is healthy", || health() == 200);
     // Its master is nowhere, as that of a replica that has yet to connect.
     replica.client().run(&format!("REPLICAOF 127.0.0.1 {}", free_port()));
@@ -94,11 +102,13 @@ fn a_proxy_without_the_metadata_group_serves_reads_only_while_the_master_has_its
 #[test]
 fn no_confirmed_write_is_lost_with_a_master_that_is_killed_under_load() {
     let mut bed = Bed::start(1);
+    expect_failovers(&bed.admin);
     bed.sync();
     let third = Redis::start_with(RedisOptions::default());
     bed.admin.run(&format!("group add --gid 1 --addr {}", third.address()));
     bed.admin.run(&format!("group sync --addr {} --confirm", third.address()));
     bed.admin.run("config set write_acks=1");
+    wait_for_settings(&bed);
     let addresses = [0, 1].map(|place: usize| bed.proxies[place].address());
     let (ends, count) = (AtomicBool::new(false), AtomicUsize::new(0));
     let write = |writer: usize| {

@@ -8,6 +8,7 @@ use codis_proxy::command::{
     COMMANDS, Command, KeysError, Local, Route, ids, keys, refusal, reply, resolve,
 };
 use codis_proxy::resp::Protocol;
+use codis_testbed::sized;
 use std::collections::BTreeMap;
 
 /// The words that random requests are made of: keys, numbers, and every keyword that affects the
@@ -88,7 +89,7 @@ fn command_getkeys_answers_any_request_as_the_server_does() {
     let mut differences = BTreeMap::new();
     for command in with_keys(&mut redis) {
         // Commands with more variants of key positions get more requests.
-        let rounds = if command.route == Route::Key { 60 } else { 600 };
+        let rounds = sized(6, 60) * if command.route == Route::Key { 1 } else { 10 };
         for _ in 0..rounds {
             let call = random_call(command, &mut rng);
             for (name, local) in [

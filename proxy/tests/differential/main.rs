@@ -22,18 +22,16 @@ mod generate;
 mod grammar;
 mod world;
 
-use codis_testbed::{env_number, seed_or_clock};
-
-/// How many commands `make test` compares.
-const COMMANDS: usize = 50_000;
+use codis_testbed::{env_number, first_seed, sized};
 
 /// The test stops after this many differences.
 const DIFFERENCES_MAX: usize = 10;
 
 #[test]
 fn the_proxy_answers_as_one_redis_does() {
-    let first = seed_or_clock();
-    let commands = env_number("CODIS_DIFFERENTIAL_COMMANDS").map_or(COMMANDS, |n| n as usize);
+    let first = first_seed();
+    let commands =
+        env_number("CODIS_DIFFERENTIAL_COMMANDS").map_or(sized(10_000, 50_000), |n| n as usize);
     println!("{commands} commands with SEED={first}");
 
     let mut world = world::World::start();

@@ -40,6 +40,7 @@ struct Pages {
 /// The size of a journal.
 #[derive(Debug, Clone, Copy)]
 pub struct Extent {
+    pub members: usize,
     pub acknowledged: usize,
     pub commands: usize,
     pub epochs: usize,
@@ -87,7 +88,15 @@ impl Journal {
         }
         assert!(wrong.is_empty(), "{}", wrong.join("\n"));
         assert_eq!(pages.looks.len(), 3, "not every member was looked at: {:?}", pages.looks);
+        drop(pages);
+        self.extent()
+    }
+
+    /// How much has been recorded.
+    pub fn extent(&self) -> Extent {
+        let pages = self.pages();
         Extent {
+            members: pages.looks.len(),
             acknowledged: pages.acknowledged.len(),
             commands: pages.commands.len(),
             epochs: pages.topologies.len(),
@@ -153,7 +162,7 @@ async fn follow_changes(journal: Arc<Journal>, number: usize, mut member: Member
                 }
             }
         }
-        sleep(BETWEEN_LOOKS).await;
+        sleep(BETWEEN_LOOKS * codis_testbed::sized(5, 1)).await;
     }
 }
 
@@ -162,7 +171,7 @@ async fn look_again_and_again(journal: Arc<Journal>, number: usize, mut member: 
         if let Ok(Some(current)) = timeout(LOOK, look(&mut member)).await {
             saw_current(&journal, number, &current);
         }
-        sleep(BETWEEN_LOOKS).await;
+        sleep(BETWEEN_LOOKS * codis_testbed::sized(5, 1)).await;
     }
 }
 

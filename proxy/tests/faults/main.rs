@@ -34,13 +34,9 @@ mod registers;
 mod round;
 mod world;
 
-use codis_testbed::{Sandbox, env_number, seed_or_clock};
+use codis_testbed::{Sandbox, env_number, first_seed, sized};
 use std::time::Duration;
 use world::World;
-
-/// The maximum duration of the faults in one round. Histories are checked by round, and the
-/// checker's time is quadratic in their length.
-const ROUND: Duration = Duration::from_secs(12);
 
 #[test]
 fn acknowledged_changes_survive_kills_freezes_cuts_and_full_disks_and_clients_notice_nothing() {
@@ -50,16 +46,19 @@ fn acknowledged_changes_survive_kills_freezes_cuts_and_full_disks_and_clients_no
     if sandbox == Sandbox::Ran {
         return;
     }
-    let seed = seed_or_clock();
+    let seed = first_seed();
+    // The maximum duration of the faults in one round. Histories are checked by round, and the
+    // checker's time is quadratic in their length.
+    let round = Duration::from_secs(sized(6, 12));
     let mut left =
-        Duration::from_secs(env_number("CODIS_FAULT_SECONDS").unwrap_or(2 * ROUND.as_secs()));
+        Duration::from_secs(env_number("CODIS_FAULT_SECONDS").unwrap_or(2 * round.as_secs()));
     println!("fault run with SEED={seed}, {} s of faults", left.as_secs());
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut world = World::start(sandbox == Sandbox::Entered);
     let mut number = 0;
     while !left.is_zero() {
         number += 1;
-        let length = left.min(ROUND);
+        let length = left.min(round);
         left -= length;
         let report = round::run(&mut world, &mut rng, number, length);
         println!("round {number}: {report}");

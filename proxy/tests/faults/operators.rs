@@ -153,7 +153,7 @@ async fn prepare(caller: &mut Caller, books: &Books) {
 }
 
 async fn pause(caller: &mut Caller) {
-    let ms = caller.rng().u64(5..25);
+    let ms = caller.rng().u64(5..25) * codis_testbed::sized(20, 1);
     tokio::time::sleep(Duration::from_millis(ms)).await;
 }
 

@@ -57,6 +57,12 @@ pub fn run(world: &mut World, rng: &mut fastrand::Rng, number: u32, length: Dura
     nemesis.run(length);
     let faults = std::mem::take(&mut nemesis.dealt);
 
+    // How much gets done during the faults depends on the machine.
+    eventually("operators and clients go on after the faults", || {
+        let Extent { members, acknowledged, commands, epochs } = journal.extent();
+        let has_changes = acknowledged.min(commands) >= 30 && epochs >= 3;
+        operators.is_finished() || members == 3 && has_changes && traffic.answered() > 100
+    });
     books.stop();
     let truth = world.runtime.block_on(operators).expect("no operator failed");
     let told = traffic.stop();

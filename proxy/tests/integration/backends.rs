@@ -1,10 +1,24 @@
 //! Servers that fail, freeze, recover, refuse connections, or have unusual addresses.
 
 use crate::cluster::{BINARY, Cluster};
-use codis_testbed::{Client, ProxyOptions, Redis, RedisOptions, Relay, Value, encode, eventually};
+use codis_testbed::{
+    Client, ProxyOptions, Redis, RedisOptions, Relay, Value, converges, encode, eventually,
+};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
+
+/// The first reply that is not an error. On a busy machine, a healthy server may miss a short
+/// timeout too.
+#[track_caller]
+fn in_time(client: &mut Client, words: &[&str]) -> Value {
+    let mut reply = Value::NullBulk;
+    eventually("the server answers in time", || {
+        reply = client.call(words);
+        reply.error().is_none()
+    });
+    reply
+}
 
 #[test]
 fn requests_in_flight_on_a_server_that_dies_get_an_error_each() {
@@ -100,12 +114,12 @@ fn a_frozen_server_is_given_up_after_its_timeout_and_used_again_when_it_thaws() 
     let cluster = Cluster::with(|options| options.set("backend_recv_timeout = \"500ms\""));
     let frozen = cluster.key_on(0, "frozen");
     let mut client = cluster.client();
-    assert_eq!(client.call(&["SET", &frozen, "1"]), Value::ok());
+    assert_eq!(in_time(&mut client, &["SET", &frozen, "1"]), Value::ok());
     cluster.backends[0].process().freeze();
     let reply = client.call(&["GET", &frozen]);
     assert!(reply.error().is_some(), "{reply:?}");
     cluster.backends[0].process().thaw();
-    eventually("the thawed server serves", || client.call(&["GET", &frozen]) == Value::bulk("1"));
+    converges("the thawed server serves", || client.call(&["GET", &frozen]) == Value::bulk("1"));
 }
 
 #[test]
@@ -177,8 +191,7 @@ fn a_host_name_that_does_not_resolve_gives_an_error_that_names_it() {
 #[test]
 fn a_server_may_listen_on_ipv6() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
-        println!("not tested: this machine has no ::1");
-        return;
+        return codis_testbed::not_applicable("this machine has no address ::1");
     }
     let backend = Redis::start_with(RedisOptions { host: "::1", ..RedisOptions::default() });
     let address = backend.address();
@@ -224,16 +237,16 @@ fn a_server_that_hangs_fails_its_requests_long_before_the_reply_timeout() {
     });
     let (key, other) = (cluster.key_on(0, "k"), cluster.key_on(1, "k"));
     let (mut client, mut waiting) = (cluster.client(), cluster.client());
-    assert_eq!(client.call(&["SET", &key, "1"]), Value::ok());
+    assert_eq!(in_time(&mut client, &["SET", &key, "1"]), Value::ok());
     waiting.send(encode(&["BLPOP", &format!("{{{key}}}list"), "0"]));
     cluster.backends[0].process().freeze();
     for reply in [client.call(&["GET", &key]), client.call(&["GET", &key]), waiting.read()] {
         let text = reply.error().unwrap_or_else(|| panic!("{reply:?}"));
         assert!(text.contains("(backend_ping_timeout)"), "{text}");
     }
-    assert_eq!(client.call(&["SET", &other, "1"]), Value::ok());
+    assert_eq!(in_time(&mut client, &["SET", &other, "1"]), Value::ok());
     cluster.backends[0].process().thaw();
-    eventually("it serves again", || client.call(&["GET", &key]) == Value::bulk("1"));
+    converges("it serves again", || client.call(&["GET", &key]) == Value::bulk("1"));
 }
 
 #[test]
@@ -248,7 +261,7 @@ fn a_locked_out_connection_is_made_again_after_client_kill_on_the_server() {
         "the proxy names its connections"
     );
     assert!(direct.run("CLIENT KILL TYPE normal").integer() >= 1);
-    eventually("a new connection serves", || client.call(&["GET", &key]) == Value::bulk("1"));
+    converges("a new connection serves", || client.call(&["GET", &key]) == Value::bulk("1"));
 }
 
 #[test]
@@ -260,7 +273,7 @@ fn a_write_that_a_relay_delivers_late_does_not_undo_the_next_write() {
     let options = ProxyOptions::over(Path::new(BINARY), &[front.address()]);
     let proxy = codis_testbed::Proxy::start(&options.set("backend_recv_timeout = \"500ms\""));
     let mut client = proxy.client();
-    assert_eq!(client.run("SET k first"), Value::ok());
+    assert_eq!(in_time(&mut client, &["SET", "k", "first"]), Value::ok());
     slow.set_blackhole(true);
     front.set_upstream(&redis.address());
     assert!(client.run("SET k old").error().is_some());
@@ -270,5 +283,5 @@ fn a_write_that_a_relay_delivers_late_does_not_undo_the_next_write() {
     eventually("the lost connection has ended on the server", || {
         direct.run("CLIENT LIST").text().matches("name=codis-proxy:").count() == 1
     });
-    assert_eq!(client.run("GET k"), Value::bulk("new"));
+    assert_eq!(in_time(&mut client, &["GET", "k"]), Value::bulk("new"));
 }

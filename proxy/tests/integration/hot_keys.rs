@@ -1,11 +1,13 @@
 //! The cache for hot keys, with real servers.
 
 use crate::cluster::Cluster;
-use codis_testbed::{Client, Value, eventually};
-use std::time::{Duration, Instant};
+use codis_testbed::{Client, Value, converges, eventually};
+
+/// The cache is bypassed while a server needs longer than this to answer, as on a busy machine.
+const PATIENT: &str = "hot_keys_stale_max = \"1m\"";
 
 fn cached() -> Cluster {
-    Cluster::with(|options| options.set("hot_keys = \"on\""))
+    Cluster::with(|options| options.set("hot_keys = \"on\"").set(PATIENT))
 }
 
 /// How many requests of clients the servers have seen. The cache renews its replies while they are
@@ -30,11 +32,12 @@ fn calls(cluster: &Cluster) -> u64 {
 
 /// Sends these reads again and again, until the servers hardly see them any more.
 fn heat(cluster: &Cluster, client: &mut Client, requests: &[&str]) {
-    let requests = requests.repeat(1_000 / requests.len());
+    // The proxy samples one request per pipeline at most, and needs several samples of each key.
+    let requests = requests.repeat(48 / requests.len());
     eventually("the reads are answered from the cache", || {
         let before = calls(cluster);
-        client.pipeline(&requests);
-        calls(cluster) < before + 100
+        (0..200).for_each(|_| drop(client.pipeline(&requests)));
+        calls(cluster) < before + 500
     });
 }
 
@@ -73,10 +76,13 @@ fn replies_from_the_cache_are_those_of_the_server_in_both_protocols() {
         })
     };
     let from_server = answers();
-    heat(&cluster, &mut client, &requests);
-    let before = calls(&cluster);
-    assert_eq!(answers(), from_server);
-    assert!(calls(&cluster) < before + 12, "they come from the cache");
+    // Replies leave the cache after a second without reads.
+    eventually("they come from the cache", || {
+        heat(&cluster, &mut client, &requests);
+        let before = calls(&cluster);
+        assert_eq!(answers(), from_server);
+        calls(&cluster) < before + 12
+    });
 }
 
 #[test]
@@ -94,32 +100,33 @@ fn a_client_always_sees_its_own_writes_and_soon_those_of_others() {
         };
         writer.run(&write);
         assert_eq!(writer.run("GET k").text(), value);
-        let since = Instant::now();
-        while reader.run("GET k").text() != value {
-            assert!(since.elapsed() < Duration::from_secs(10), "{value} is never seen");
-        }
+        converges("the other client sees it", || reader.run("GET k").text() == value);
     }
     let transaction = ["MULTI", "INCR k", "EXEC", "GET k"];
     assert_eq!(writer.pipeline(&transaction)[3], Value::bulk("301"));
     // A change that does not come through the proxy.
     heat(&cluster, &mut reader, &["GET k"]);
     cluster.backends.iter().for_each(|server| _ = server.client().run("FLUSHALL"));
-    eventually("the key is gone", || reader.run("GET k").is_null());
+    converges("the key is gone", || reader.run("GET k").is_null());
 }
 
 #[test]
 fn the_cache_can_be_switched_while_the_proxy_runs() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::with(|options| options.set(PATIENT));
     let mut client = cluster.client();
     client.run("SET k v");
     for (set, is_cached) in [("on", true), ("off", false)] {
         assert_eq!(client.run(&format!("CONFIG SET hot_keys {set}")), Value::ok());
-        if is_cached {
-            heat(&cluster, &mut client, &["GET k"]);
-        }
-        let before = calls(&cluster);
-        (0..100).for_each(|_| _ = client.run("GET k"));
-        assert_eq!(calls(&cluster) < before + 50, is_cached, "hot_keys {set}");
+        eventually(&format!("hot_keys is {set}"), || {
+            if is_cached {
+                heat(&cluster, &mut client, &["GET k"]);
+            }
+            let before = calls(&cluster);
+            (0..100).for_each(|_| _ = client.run("GET k"));
+            let is_as_set = (calls(&cluster) < before + 50) == is_cached;
+            assert!(is_as_set || is_cached, "the cache is used although it is off");
+            is_as_set
+        });
     }
     let refused = client.run("CONFIG SET hot_keys sometimes").error().expect("refused");
     assert!(refused.contains("neither \"on\" nor \"off\""), "{refused}");

@@ -1,7 +1,7 @@
 //! Large amounts of data and connections, and clients that misbehave.
 
 use crate::cluster::Cluster;
-use codis_testbed::{Client, Redis, Value, encode, eventually, need_open_files};
+use codis_testbed::{Client, Redis, Value, encode, eventually, need_open_files, sized};
 use std::io::Write;
 use std::thread;
 
@@ -86,20 +86,20 @@ fn a_request_of_a_million_arguments_is_answered_redis_too() {
 
 #[test]
 fn a_pipeline_of_a_million_commands_is_answered_in_order_with_bounded_memory() {
-    const COUNT: usize = 1_000_000;
+    let count: usize = sized(50_000, 1_000_000);
     let mut cluster = Cluster::start();
     let mut client = cluster.client();
     let mut writer = client.writer();
     // The client writes everything in a separate thread, regardless of replies.
     let writing = thread::spawn(move || {
-        for start in (0..COUNT).step_by(1000) {
+        for start in (0..count).step_by(1000) {
             let batch: Vec<u8> =
                 (start..start + 1000).flat_map(|i| encode(&["ECHO", &i.to_string()])).collect();
             writer.write_all(&batch).expect("the proxy takes it all in the end");
         }
     });
     let mut most = 0;
-    for i in 0..COUNT {
+    for i in 0..count {
         assert_eq!(client.read(), Value::bulk(i.to_string()));
         if i % 10_000 == 0 {
             most = most.max(cluster.proxy().process().resident_bytes());
@@ -112,13 +112,13 @@ fn a_pipeline_of_a_million_commands_is_answered_in_order_with_bounded_memory() {
 
 #[test]
 fn a_million_sets_sent_at_once_are_answered_with_bounded_memory() {
-    const COUNT: usize = 1_000_000;
+    let count: usize = sized(50_000, 1_000_000);
     let mut cluster = Cluster::start();
     let mut client = cluster.client();
     let mut writer = client.writer();
     let value = "x".repeat(64);
     let writing = thread::spawn(move || {
-        for start in (0..COUNT).step_by(1000) {
+        for start in (0..count).step_by(1000) {
             let set = |i: usize| encode(&["SET", &format!("key:{}", i % 5000), &value]);
             let batch: Vec<u8> = (start..start + 1000).flat_map(set).collect();
             writer.write_all(&batch).expect("the proxy takes it all in the end");
@@ -131,7 +131,7 @@ fn a_million_sets_sent_at_once_are_answered_with_bounded_memory() {
         most = most.max(cluster.proxy().process().resident_bytes());
         thread::sleep(std::time::Duration::from_millis(5));
     }
-    for i in 0..COUNT {
+    for i in 0..count {
         assert_eq!(client.read(), Value::ok(), "reply {i}");
         if i % 10_000 == 0 {
             most = most.max(cluster.proxy().process().resident_bytes());

@@ -127,6 +127,8 @@ fn sigterm_answers_requests_in_flight_and_exits_with_0() {
     assert_eq!(idle.run("PING"), Value::Simple(b"PONG".to_vec()));
     cluster.backends[0].process().freeze();
     client.send(encode(&["GET", &key]).repeat(3));
+    // The shard has read those requests once it has answered a later one.
+    assert_eq!(idle.run("PING"), Value::Simple(b"PONG".to_vec()));
     assert!(
         !client.something_comes_within(Duration::from_millis(100)),
         "a frozen server cannot answer"

@@ -2,7 +2,7 @@
 //! they are split.
 
 use crate::cluster::{Cluster, Pair};
-use codis_testbed::{Client, ProxyOptions, Redis, Relay, Value, encode, eventually};
+use codis_testbed::{Client, ProxyOptions, Redis, Relay, Value, converges, encode, eventually};
 use std::path::Path;
 
 /// Sends the same bytes to both on new connections, and compares everything received until they
@@ -199,7 +199,7 @@ fn a_server_lost_in_the_middle_of_a_reply_gives_an_error_and_never_garbage() {
     let reply_bytes = "*3\r\n$3\r\none\r\n$0\r\n\r\n$5\r\nthree\r\n".len() as u64;
     for cut in 0..reply_bytes {
         let mut client = cluster.client();
-        eventually("the proxy connects again", || client.run("LRANGE l 0 -1") == list);
+        converges("the proxy connects again", || client.run("LRANGE l 0 -1") == list);
         relay.cut_after_reply_bytes(cut);
         client.send(encode(&["LRANGE", "l", "0", "-1"]));
         // If the start of a reply has already been forwarded, the session can only be closed.

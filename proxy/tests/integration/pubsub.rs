@@ -275,7 +275,7 @@ fn a_subscriber_that_does_not_read_is_closed_and_the_others_keep_receiving() {
 
 #[test]
 fn a_subscriber_may_be_silent_for_longer_than_other_sessions() {
-    let cluster = Cluster::with(|options| options.set("session_recv_timeout = \"500ms\""));
+    let cluster = Cluster::with(|options| options.set("session_recv_timeout = \"2s\""));
     let mut client = cluster.client();
     subscribe(&mut client, "SUBSCRIBE", &["news"]);
     assert!(cluster.client().is_closed());

@@ -244,7 +244,7 @@ fn when_a_connection_to_a_server_is_lost_all_keys_are_invalidated() {
         other.run(&format!("SET {a} 1")) == Value::ok()
     });
     for tracker in &mut readers {
-        codis_testbed::eventually("the session reads again", || {
+        codis_testbed::converges("the session reads again", || {
             tracker.run(&format!("GET {a}")) == Value::bulk("1")
         });
         tracker.run(&format!("GET {b}"));

@@ -1,6 +1,6 @@
 //! Unpacks a fixture, and starts today's programs on its files.
 
-use codis_testbed::{Admin, Client, Process, Value, beside, eventually};
+use codis_testbed::{Admin, Client, Process, Value, beside, eventually, sized};
 use parking_lot::Mutex;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
@@ -37,11 +37,12 @@ pub fn connect(address: &str) -> Client {
 }
 
 /// Runs `test` with each fixture, and fails with the names and logs of those that failed.
-pub fn for_each_fixture(test: impl Fn(&Fixture) + Sync) {
+/// At the small size, it takes only those with `few` in their name.
+pub fn for_each_fixture(few: &str, test: impl Fn(&Fixture) + Sync) {
     // The tests take turns, because they need the same addresses.
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock();
-    let wanted = std::env::var("CODIS_FIXTURE").unwrap_or_default();
+    let wanted = std::env::var("CODIS_FIXTURE").unwrap_or_else(|_| sized(few, "").to_owned());
     let releases = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/fixtures"));
     let mut archives: Vec<PathBuf> = releases.iter().flat_map(|path| entries(path)).collect();
     archives.retain(|path| path.to_string_lossy().contains(&wanted));

@@ -14,14 +14,14 @@ mod programs;
 mod report;
 
 use codis_service::release::VERSION;
-use codis_testbed::{Client, Process, Value, eventually, http_get};
+use codis_testbed::{Client, Process, Value, converges, eventually, http_get};
 use fixture::{Fixture, for_each_fixture};
 use report::Report;
 use serde_json::Value as Json;
 
 #[test]
 fn a_member_continues_with_the_data_dir_of_a_release() {
-    for_each_fixture(|fixture| {
+    for_each_fixture("/move.", |fixture| {
         let _servers = fixture.start_servers();
         let _member = fixture.start_member();
         let (then, now) = (Report::of_release(fixture), Report::of_today(fixture));
@@ -55,7 +55,7 @@ fn a_member_continues_with_the_data_dir_of_a_release() {
 
 #[test]
 fn a_new_group_restores_the_backup_of_a_release() {
-    for_each_fixture(|fixture| {
+    for_each_fixture("/killed.", |fixture| {
         let _servers = fixture.start_servers();
         fixture.lose_member();
         let _member = fixture.start_member();
@@ -80,7 +80,7 @@ fn a_new_group_restores_the_backup_of_a_release() {
 
 #[test]
 fn a_proxy_without_its_group_uses_the_topology_that_a_release_persisted() {
-    for_each_fixture(|fixture| {
+    for_each_fixture("", |fixture| {
         let _proxy = fixture.start_proxy();
         let epoch = info(&mut fixture.proxy_client(), "topology_epoch");
         assert_eq!(epoch, fixture.read("expected/proxy-epoch"));
@@ -119,7 +119,7 @@ fn resume_import(fixture: &Fixture) {
     }
     let _import = fixture.resume_import();
     let mut proxy = fixture.proxy_client();
-    eventually("the import copies a new key", || !proxy.run("GET imported:today").is_null());
+    converges("the import copies a new key", || !proxy.run("GET imported:today").is_null());
     assert_eq!(info(&mut source, "sync_full"), "0");
 }
 

@@ -79,7 +79,7 @@ fn run(options: &Options) -> Result<(), Box<dyn Error>> {
         hosts.push(Some(Arc::new(Network::new().host())));
     } else if !options.loopback_only {
         let mut again = Sandbox::command(&std::env::current_exe()?)
-            .map_err(|why| format!("no network namespace ({why}); use --loopback-only"))?;
+            .map_err(|why| format!("{why}; or use --loopback-only"))?;
         return Err(again.args(std::env::args_os().skip(1)).arg("--in-sandbox").exec().into());
     }
     need_open_files(10_000);

@@ -15,7 +15,7 @@
 //! invariants between turns, its limits, and that nothing hangs or is left over.
 //!
 //! A failure prints its seed. To run only this seed:
-//! `SEED=<seed> cargo test -p codis-simulation --test engine -- --nocapture`
+//! `make test SEED=<seed> T=<test>`
 //! More seeds: `SEEDS=1000000`, starting with `SEED`.
 
 #![allow(clippy::print_stdout, reason = "tests print what they did")]
@@ -37,26 +37,25 @@ mod transactions;
 mod waits;
 mod world;
 
-use codis_testbed::{Seeds, caught};
+use codis_testbed::{Seeds, caught, sized};
 use plan::{Bug, Mode};
 use world::{Outcome, run};
 
-const SEEDS: Seeds = Seeds { program: "-p codis-simulation --test engine", all: 2500 };
+const SEEDS: Seeds = Seeds { few: 30, all: 2500 };
 
 /// Runs a seed, and treats a panic of the engine as a failure.
 fn checked(seed: u64, mode: Mode, bug: Bug) -> Result<Outcome, String> {
     caught(|| run(seed, mode, bug))
 }
 
-fn run_all(test: &str, default: u64, one: impl Fn(u64) -> Result<usize, String> + Sync) {
-    let (count, [replies]) = SEEDS.run(test, default, |seed| Ok([one(seed)? as u64]));
+fn run_all(default: u64, one: impl Fn(u64) -> Result<usize, String> + Sync) {
+    let (count, [replies]) = SEEDS.run(default, |seed| Ok([one(seed)? as u64]));
     println!("{count} seeds, {replies} replies checked");
 }
 
 #[test]
 fn every_request_has_exactly_one_answer_whatever_fails() {
-    let test = "every_request_has_exactly_one_answer_whatever_fails";
-    let (count, [replies, spliced]) = SEEDS.run(test, SEEDS.all, |seed| {
+    let (count, [replies, spliced]) = SEEDS.run(SEEDS.all, |seed| {
         let outcome = checked(seed, Mode::Chaos, Bug::None)?;
         Ok([outcome.replies as u64, outcome.spliced])
     });
@@ -66,8 +65,7 @@ fn every_request_has_exactly_one_answer_whatever_fails() {
 
 #[test]
 fn a_failover_fails_only_writes_in_flight() {
-    let test = "a_failover_fails_only_writes_in_flight";
-    let (count, [replies, resent]) = SEEDS.run(test, SEEDS.all / 4, |seed| {
+    let (count, [replies, resent]) = SEEDS.run(SEEDS.all / 4, |seed| {
         let outcome = checked(seed, Mode::Failovers, Bug::None)?;
         Ok([outcome.replies as u64, outcome.resent])
     });
@@ -77,7 +75,7 @@ fn a_failover_fails_only_writes_in_flight() {
 
 #[test]
 fn any_cut_of_the_streams_gives_the_same_bytes_as_no_cut() {
-    run_all("any_cut_of_the_streams_gives_the_same_bytes_as_no_cut", SEEDS.all / 4, |seed| {
+    run_all(SEEDS.all / 4, |seed| {
         let whole = checked(seed, Mode::Calm { cut: false }, Bug::None)?;
         let cut = checked(seed, Mode::Calm { cut: true }, Bug::None)?;
         for (client, (whole, cut)) in whole.received.iter().zip(&cut.received).enumerate() {
@@ -100,7 +98,7 @@ fn any_cut_of_the_streams_gives_the_same_bytes_as_no_cut() {
 
 #[test]
 fn a_seed_runs_the_same_way_each_time() {
-    run_all("a_seed_runs_the_same_way_each_time", SEEDS.all / 100, |seed| {
+    run_all(SEEDS.all / 100, |seed| {
         let [first, second] =
             [checked(seed, Mode::Chaos, Bug::None)?, checked(seed, Mode::Chaos, Bug::None)?];
         if first.trace == second.trace { Ok(first.replies) } else { Err("two runs differ".into()) }
@@ -115,7 +113,7 @@ fn every_injected_bug_is_found() {
         (0..2_000).find_map(why)
     };
     let mut missed = Vec::new();
-    for bug in Bug::ALL {
+    for bug in Bug::ALL.into_iter().take(sized(3, usize::MAX)) {
         match found(bug) {
             None => missed.push(bug),
             Some((seed, why)) => println!("{bug:?}: seed {seed} shows it: {why}"),

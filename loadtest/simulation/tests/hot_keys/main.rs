@@ -11,7 +11,7 @@
 //! checks find it.
 //!
 //! To run one seed:
-//! `SEED=<seed> cargo test -p codis-simulation --test hot_keys -- --nocapture`
+//! `make test SEED=<seed> T=<test>`
 
 #![allow(clippy::print_stdout, reason = "tests print what they did")]
 
@@ -19,17 +19,14 @@ mod history;
 mod server;
 mod world;
 
-use codis_testbed::{Seeds, caught};
+use codis_testbed::{Seeds, caught, sized};
 use world::{Bug, run};
 
-const SEEDS: Seeds = Seeds { program: "-p codis-simulation --test hot_keys", all: 400 };
+const SEEDS: Seeds = Seeds { few: 6, all: 400 };
 
 #[test]
 fn clients_do_not_notice_that_hot_keys_are_cached() {
-    let (count, [reads, hits]) =
-        SEEDS.run("clients_do_not_notice_that_hot_keys_are_cached", SEEDS.all, |seed| {
-            caught(|| run(seed, Bug::None))
-        });
+    let (count, [reads, hits]) = SEEDS.run(SEEDS.all, |seed| caught(|| run(seed, Bug::None)));
     println!("{count} seeds, {reads} reads checked, {hits} requests answered from the cache");
     assert!(hits > reads / 4, "the cache is hardly used");
 }
@@ -38,7 +35,7 @@ fn clients_do_not_notice_that_hot_keys_are_cached() {
 fn every_broken_promise_is_found() {
     std::panic::set_hook(Box::new(|_| {}));
     let mut missed = Vec::new();
-    for bug in Bug::ALL {
+    for bug in Bug::ALL.into_iter().take(sized(1, usize::MAX)) {
         match (0..200).find_map(|seed| Some((seed, caught(|| run(seed, bug)).err()?))) {
             None => missed.push(bug),
             Some((seed, why)) => println!("{bug:?}: seed {seed} shows it: {why}"),

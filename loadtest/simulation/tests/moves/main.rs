@@ -23,7 +23,7 @@
 //! [`outcome`] runs a seed from start to end.
 //!
 //! A failure prints its seed. To run only this seed:
-//! `SEED=<seed> cargo test -p codis-simulation --test moves -- --nocapture`
+//! `make test SEED=<seed> T=<test>`
 //! More seeds: `SEEDS=1000000`, starting with `SEED`.
 
 #![allow(clippy::print_stdout, reason = "tests print what they did")]
@@ -54,7 +54,7 @@ use outcome::{Outcome, run};
 use parking_lot::Mutex;
 use plan::Bug;
 
-const SEEDS: Seeds = Seeds { program: "-p codis-simulation --test moves", all: 2500 };
+const SEEDS: Seeds = Seeds { few: 15, all: 2500 };
 
 /// How many seeds are tried for each injected bug.
 const BUG_SEEDS: u64 = 40_000;
@@ -64,12 +64,12 @@ fn checked(seed: u64, bug: Bug) -> Result<Outcome, String> {
     caught(|| run(seed, bug))
 }
 
-fn run_all(test: &str, default: u64, one: impl Fn(u64) -> Result<Outcome, String> + Sync) {
+fn run_all(default: u64, one: impl Fn(u64) -> Result<Outcome, String> + Sync) {
     let counted = |seed| {
         let Outcome { replies, moved, placed, spread, events, .. } = one(seed)?;
         Ok([replies as u64, moved, placed, spread, events as u64])
     };
-    let (count, [replies, moved, placed, spread, events]) = SEEDS.run(test, default, counted);
+    let (count, [replies, moved, placed, spread, events]) = SEEDS.run(default, counted);
     println!(
         "{count} seeds, {moved} slots moved, rules changed {placed} times, {spread} elements \
          popped over several servers, {replies} replies checked, {events} events"
@@ -78,14 +78,12 @@ fn run_all(test: &str, default: u64, one: impl Fn(u64) -> Result<Outcome, String
 
 #[test]
 fn nothing_is_lost_and_every_move_ends_whatever_fails() {
-    run_all("nothing_is_lost_and_every_move_ends_whatever_fails", SEEDS.all, |seed| {
-        checked(seed, Bug::None)
-    });
+    run_all(SEEDS.all, |seed| checked(seed, Bug::None));
 }
 
 #[test]
 fn a_seed_runs_the_same_way_each_time() {
-    run_all("a_seed_runs_the_same_way_each_time", SEEDS.all / 100, |seed| {
+    run_all(SEEDS.all / 100, |seed| {
         let [first, second] = [checked(seed, Bug::None)?, checked(seed, Bug::None)?];
         if first.trace == second.trace { Ok(first) } else { Err("two runs differ".into()) }
     });

@@ -1,6 +1,8 @@
 //! Runs an observation on each installed release.
 
-use codis_testbed::{Client, Redis, RedisOptions, Value, eventually, release_for, split_words};
+use codis_testbed::{
+    Client, Redis, RedisOptions, Value, converges, eventually, release_for, split_words,
+};
 use std::fmt::Debug;
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -77,7 +79,7 @@ impl Release {
 /// Waits until a replica has everything that its master has now.
 pub(crate) fn catch_up(master: &Redis, replica: &Redis) {
     let mark = master.client().run("INCR mark").integer().to_string();
-    eventually("the replica has caught up", || {
+    converges("the replica has caught up", || {
         replica.client().run("GET mark") == Value::bulk(&mark)
     });
 }

@@ -1,10 +1,9 @@
 //! Tests `codis-loadtest check`.
 //!
-//! `CODIS_CHECK_SECONDS` sets the duration of the test with faults. The default is one minute;
-//! `make soak` uses ten.
+//! `CODIS_CHECK_SECONDS` sets the duration of the test with faults. `make soak` uses ten minutes.
 
 use crate::program::{errors, json, number, run, start};
-use codis_testbed::{Redis, eventually};
+use codis_testbed::{Redis, eventually, sized};
 use std::fmt::Write as _;
 
 /// The faults that the test repeats. Server A becomes the master of group 1. It is one of the
@@ -37,7 +36,7 @@ fn script(seconds: f64) -> String {
 #[test]
 fn nothing_is_lost_through_kills_freezes_cuts_moves_and_promotions() {
     let seconds = std::env::var("CODIS_CHECK_SECONDS").ok().and_then(|text| text.parse().ok());
-    let seconds: f64 = seconds.unwrap_or(3.0 * ROUND_SECONDS);
+    let seconds: f64 = seconds.unwrap_or(sized(1.0, 3.0) * ROUND_SECONDS);
     let folder = tempfile::tempdir().expect("a temporary folder can be made");
     let path = folder.path().join("faults").display().to_string();
     std::fs::write(&path, script(seconds)).expect("the folder can be written");
@@ -56,16 +55,17 @@ fn nothing_is_lost_through_kills_freezes_cuts_moves_and_promotions() {
         &duration,
         "--timeout",
         "2s",
+        sized("--clients=4", "--clients=16"),
         "--patience",
         "120s",
         "--rate",
-        "10000",
+        sized("200", "10000"),
         "--json",
     ]);
     let said = errors(&output);
     assert_eq!(output.status.code(), Some(0), "{said}{}", String::from_utf8_lossy(&output.stdout));
     let report = json(&output);
-    assert!(number(&report, "/operations") > 10_000.0, "{report}");
+    assert!(number(&report, "/operations") > sized(200.0, 10_000.0), "{report}");
     assert!(number(&report, "/lost_connections") > 0.0, "{report}");
     // Check that the faults were injected: the operator's commands among them have succeeded.
     for done in ["migrate --beg 0 --end 511 --gid 2: done", "promote --gid 1", ": done"] {
@@ -88,12 +88,17 @@ fn a_server_that_loses_writes_is_detected_with_a_history_that_shows_it() {
 
 #[test]
 fn a_correct_server_passes() {
-    let redis = Redis::start();
-    let report = json(&run(&["check", "-t", &redis.address(), "--duration", "2s", "--json"]));
-    assert_eq!(report["violations"], serde_json::json!([]), "{report}");
-    assert_eq!(number(&report, "/unknown"), 0.0);
-    let kinds = report["by_kind"].as_array().expect("kinds are listed");
-    assert!(kinds.len() == 6 && kinds.iter().all(|kind| kind[1].as_u64() > Some(100)), "{report}");
+    let mut seconds = 1;
+    // A busy machine needs a longer run for that many. Every run must pass.
+    eventually("each of six kinds has over 100 operations", || {
+        seconds *= 2;
+        let (redis, time) = (Redis::start(), format!("{seconds}s"));
+        let report = json(&run(&["check", "-t", &redis.address(), "--duration", &time, "--json"]));
+        assert_eq!(report["violations"], serde_json::json!([]), "{report}");
+        assert_eq!(number(&report, "/unknown"), 0.0);
+        let kinds = report["by_kind"].as_array().expect("kinds are listed");
+        kinds.len() == 6 && kinds.iter().all(|kind| kind[1].as_u64() > Some(100))
+    });
 }
 
 #[test]

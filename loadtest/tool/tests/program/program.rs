@@ -9,6 +9,9 @@ fn command(args: &[&str]) -> Command {
     // The kernel kills the program if the test is killed.
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--", PROGRAM]).args(args).stdin(Stdio::null());
+    if matches!(args.first(), Some(&("run" | "check"))) && !args.contains(&"--seed") {
+        command.arg(format!("--seed={}", codis_testbed::first_seed()));
+    }
     command
 }
 

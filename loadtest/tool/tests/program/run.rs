@@ -2,6 +2,7 @@
 
 use crate::program::{errors, json, number, run, start};
 use codis_testbed::{Redis, RedisOptions, Relay, Value, eventually, free_port};
+use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -87,11 +88,23 @@ fn lost_connections_are_counted_and_opened_again_or_end_the_run() {
     let relay = Relay::to(&redis.address());
     let target = relay.address();
     let goes_on =
-        start(&["run", "-t", &target, "--duration", "2s", "--warmup", "0s", "--json", "-c", "5"]);
+        start(&["run", "-t", &target, "--duration", "600s", "--warmup", "0s", "--json", "-c", "5"]);
     let stops =
-        start(&["run", "-t", &target, "--duration", "60s", "--on-error", "stop", "-c", "5"]);
-    eventually("there is load", || calls(&redis, "get") > 1000);
+        start(&["run", "-t", &target, "--duration", "600s", "--on-error", "stop", "-c", "5"]);
+    // The ids of the connections that have sent requests.
+    let loaded = || -> Vec<String> {
+        let list = redis.client().run("CLIENT LIST").text();
+        let lines = list.lines().filter(|one| one.contains("cmd=get") || one.contains("cmd=set"));
+        lines.filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
+    };
+    eventually("there is load", || calls(&redis, "get") > 1000 && loaded().len() == 10);
+    let cut = loaded();
     relay.cut_all();
+    eventually("they are opened again", || {
+        loaded().into_iter().filter(|id| !cut.contains(id)).count() >= 5
+    });
+    let sent = Command::new("kill").args(["-INT", &goes_on.id().to_string()]).status();
+    assert!(sent.expect("kill can be run").success());
     let summary = json(&goes_on.wait_with_output().expect("it can be waited for"));
     assert_eq!(number(&summary, "/lost_connections"), 5.0, "{summary}");
     let stopped = stops.wait_with_output().expect("it can be waited for");

@@ -2,7 +2,7 @@
 
 use super::{Bench, DONE, fill};
 use codis_import::{ImportError, OnConflict, Scope};
-use codis_testbed::{Redis, RedisOptions, Value, eventually, release_for};
+use codis_testbed::{Redis, RedisOptions, Value, converges, eventually, release_for};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -99,7 +99,7 @@ fn keys_that_expire_during_a_short_stall_of_the_target_are_not_lost() {
         "SET last 1",
         "EXEC",
     ]);
-    eventually("they are copied", || target.run("EXISTS last") == Value::Integer(1));
+    converges("they are copied", || target.run("EXISTS last") == Value::Integer(1));
     bench.target.process().freeze();
     source.pipeline(&[
         "PEXPIRE text 600000",

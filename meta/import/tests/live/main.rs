@@ -7,7 +7,7 @@ mod sources;
 use codis_import::{
     Compared, ImportError, OnConflict, Outcome, Phase, Progress, Scope, Server, Settings, verify,
 };
-use codis_testbed::{Client, Redis, Relay, Value, eventually};
+use codis_testbed::{Client, Redis, Relay, Value, converges, eventually, sized};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,7 +48,7 @@ impl Running {
         write();
         // In steps, because a busy machine may need longer than `eventually` waits.
         for count in (0..count).step_by(500).chain([count]) {
-            eventually("commands are copied", || {
+            converges("commands are copied", || {
                 self.task.is_finished() || self.progress.seen().commands > seen + count
             });
         }
@@ -219,7 +219,7 @@ fn a_source_under_writes_and_its_copy_are_equal_in_the_end() {
     fill(&mut source);
     let running = while_written(&bench, || {
         let running = bench.start_live();
-        running.copy_commands(10_000);
+        running.copy_commands(sized(2000, 10_000));
         running
     });
     assert_eq!(bench.end(running).expect("nothing failed"), DONE);
@@ -243,7 +243,7 @@ fn existing_keys_stop_the_import_or_are_kept_or_replaced() {
         // Writes of clients must not reach a key that is skipped, either.
         source.run("APPEND a !");
         source.run("APPEND b !");
-        eventually("the commands are copied", || target.run("GET b") == Value::bulk("theirs!"));
+        converges("the commands are copied", || target.run("GET b") == Value::bulk("theirs!"));
         assert_eq!(running.progress.seen().skipped, u64::from(on_conflict == OnConflict::Skip));
         assert_eq!(bench.end(running).expect("nothing failed"), DONE);
         let expected = if on_conflict == OnConflict::Skip { "ours" } else { "theirs!" };
@@ -267,7 +267,7 @@ fn only_the_requested_keys_are_copied_and_databases_are_mapped_as_configured() {
     source.run("DEL other user:9");
     source.run("SET user:end 1");
     target.run("SELECT 5");
-    eventually("the commands are copied", || target.run("EXISTS user:end") == Value::Integer(1));
+    converges("the commands are copied", || target.run("EXISTS user:end") == Value::Integer(1));
     assert_eq!(bench.end(running).expect("nothing failed"), DONE);
     assert_eq!(target.run("MGET user:4 user:1 other"), strings(&[Some("a"), None, None]));
     target.run("SELECT 0");
@@ -283,16 +283,16 @@ fn an_import_resumes_where_it_stopped_however_it_ended() {
     let running = while_written(&bench, || {
         // One import is stopped, and one is killed before it could save its latest progress.
         let running = bench.start_live();
-        running.copy_commands(3000);
+        running.copy_commands(sized(600, 3000));
         assert_eq!(bench.end(running).expect("nothing failed"), Outcome::Writers);
         let running = bench.resume();
-        running.copy_commands(3000);
+        running.copy_commands(sized(600, 3000));
         running.task.abort();
         while !running.task.is_finished() {
             thread::yield_now();
         }
         let running = bench.resume();
-        running.copy_commands(3000);
+        running.copy_commands(sized(600, 3000));
         running
     });
     assert_eq!(bench.end(running).expect("nothing failed"), DONE);
@@ -311,9 +311,9 @@ fn lost_connections_neither_lose_nor_duplicate_data() {
     let running = while_written(&bench, || {
         let running = bench.start_live();
         for _ in 0..5 {
-            running.copy_commands(1000);
+            running.copy_commands(sized(200, 1000));
             to_target.cut_all();
-            running.copy_commands(1000);
+            running.copy_commands(sized(200, 1000));
             to_source.cut_all();
         }
         running
@@ -375,7 +375,7 @@ fn expiring_keys_are_not_mistaken_for_client_writes() {
         source.run(&format!("SET soon:{i} x PX {}", 500 + i * 10));
     }
     source.run("SET last 1");
-    eventually("the commands are copied", || target.run("EXISTS last") == Value::Integer(1));
+    converges("the commands are copied", || target.run("EXISTS last") == Value::Integer(1));
     assert_eq!(bench.end(running).expect("nothing failed"), DONE);
 }
 
@@ -452,7 +452,7 @@ fn a_function_library_that_the_target_has_too_is_no_problem() {
     load_library(&mut target, "late", 1);
     load_library(&mut source, "late", 1);
     source.run("SET end 1");
-    eventually("the commands are copied", || target.run("EXISTS end") == Value::Integer(1));
+    converges("the commands are copied", || target.run("EXISTS end") == Value::Integer(1));
     assert_eq!(bench.end(running).expect("nothing failed"), DONE);
 }
 
@@ -495,7 +495,7 @@ fn a_replicas_data_is_copied_to_the_databases_that_clients_of_its_master_use() {
     let mut write = |key: &str| {
         writer.run(&format!("SET {key} 1"));
         let is_there = format!("EXISTS {key}");
-        eventually("the replica has it", || source.run(&is_there) == Value::Integer(1));
+        converges("the replica has it", || source.run(&is_there) == Value::Integer(1));
     };
     // The master does not select the database again after this.
     write("early");

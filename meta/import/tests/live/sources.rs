@@ -2,7 +2,7 @@
 
 use super::{Bench, DONE, fill, while_written};
 use codis_import::{ImportError, Server};
-use codis_testbed::{Client, Redis, RedisOptions, Value, eventually};
+use codis_testbed::{Client, Redis, RedisOptions, Value, converges, eventually};
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
@@ -22,7 +22,7 @@ fn catch_up(bench: &Bench, replica: &Redis) {
     // No ping may reach the import alone.
     bench.source.client().pipeline(&["CONFIG SET repl-ping-replica-period 3600", "INCR n"]);
     for server in [replica, &bench.target] {
-        eventually("it has the write", || server.client().run("GET n") == Value::bulk("1"));
+        converges("it has the write", || server.client().run("GET n") == Value::bulk("1"));
     }
 }
 

@@ -105,9 +105,7 @@ async fn a_refusal_ends_the_call_with_the_members_message() {
 
 #[tokio::test]
 async fn a_member_that_is_down_is_skipped() {
-    let nobody = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let dead = nobody.local_addr().expect("it is bound").to_string();
-    drop(nobody);
+    let dead = format!("127.0.0.1:{}", codis_testbed::free_port());
     let address = serve(scripted([])).await;
     let mut client = client(vec![dead, address], Duration::from_secs(60));
     assert_eq!(create(&mut client).await.expect("the other one takes it").epoch, 7);
@@ -115,11 +113,14 @@ async fn a_member_that_is_down_is_skipped() {
 
 #[tokio::test]
 async fn when_no_member_answers_each_is_named_with_the_reason() {
-    let nobody = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let dead = nobody.local_addr().expect("it is bound").to_string();
-    drop(nobody);
+    let dead = format!("127.0.0.1:{}", codis_testbed::free_port());
     let mut client = client(vec![dead.clone()], Duration::from_millis(300));
-    let error = create(&mut client).await.expect_err("nobody is there");
+    let mut error = create(&mut client).await.expect_err("nobody is there");
+    // After a stall, the last attempt has no time left to learn the reason.
+    let began = Instant::now();
+    while !error.to_string().contains("refused") && began.elapsed() < codis_testbed::PATIENCE {
+        error = create(&mut client).await.expect_err("nobody is there");
+    }
     let text = error.to_string();
     assert!(text.contains(&dead) && text.contains("refused"), "{text}");
     assert_eq!(error.code(), "UNAVAILABLE");

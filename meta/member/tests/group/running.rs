@@ -73,7 +73,7 @@ impl Group {
             own: Ok((id, address)),
             founders: self.founders.clone(),
             settings: BTreeMap::from([("sentinel_quorum".into(), "3".into())]),
-            times: Times { tick: Duration::from_millis(20), heartbeat: 2, election: 15 },
+            times: Times { tick: Duration::from_millis(20), heartbeat: 2, election: 50 },
             tls: None,
             servers: Default::default(),
             dns: None,

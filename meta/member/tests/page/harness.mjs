@@ -17,7 +17,7 @@ const { source: axe } = load('axe-core');
 export const loadtest = process.env.CODIS_LOADTEST_BINARY;
 
 /** How long to wait for anything to appear on the page. */
-const PATIENCE_MS = 20_000;
+const PATIENCE_MS = 60_000;
 
 export const folder = mkdtempSync(join(tmpdir(), 'codis-page-'));
 export const running = new Set();
@@ -54,7 +54,11 @@ export const firstLine = (child) => new Promise((resolve, reject) => {
   });
 });
 
-export const freePort = () => new Promise((resolve) => {
+// Beside other tests, it gets ports that none of them uses.
+const given = process.env.CODIS_TEST_PORTS?.split(' ') ?? [];
+export const freePort = async () => Number(given.pop() ?? await anyPort());
+
+const anyPort = () => new Promise((resolve) => {
   const server = createServer().listen(0, '127.0.0.1', () => {
     const { port } = server.address();
     server.close(() => resolve(port));

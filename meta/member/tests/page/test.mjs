@@ -18,6 +18,7 @@ import { lifeOfProduct } from './life.mjs';
 
 const pictures = process.env.CODIS_PAGE_PICTURES;
 const all = Boolean(process.env.CODIS_PAGE_ALL);
+const small = process.env.CODIS_TEST_SIZE === 'small';
 const PASSWORD = 'a long password';
 const VIEWS = ['overview', 'slots', 'groups', 'proxies', 'members', 'settings', 'history'];
 
@@ -543,7 +544,7 @@ async function takePictures(browser, cluster) {
 const browser = await launchBrowser();
 try {
   // Both mostly wait for their products, so they run side by side.
-  await Promise.all([test(browser), pictures || lifeOfProduct(browser)]);
+  await Promise.all([test(browser), pictures || small || lifeOfProduct(browser)]);
 } finally {
   await browser.close();
   await endAll();
@@ -564,7 +565,7 @@ async function test(browser) {
     '--json',
   ];
   const starting = start(loadtest, ['cluster', ...parts]);
-  const members = pictures ? [] : await startMembers(3);
+  const members = pictures || small ? [] : await startMembers(3);
   const cluster = JSON.parse(await firstLine(starting));
   if (pictures) {
     await takePictures(browser, cluster);
@@ -575,6 +576,7 @@ async function test(browser) {
     await step('a plan evens the groups out', () => rebalance(page));
     await step('a replica becomes the master', () => promote(page, cluster));
     await step('a setting is saved, and the history names who did it', () => saveSetting(page));
+    if (small) return checkAccess(page, 'light', ['groups']);
     await step('a hot key and a busy client are shown', () => findHotKey(page, cluster));
     await step('problems are translated', () => translate(browser, cluster.members));
     await step('nothing keeps anybody out, in light and dark and on a phone', async () => {

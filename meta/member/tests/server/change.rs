@@ -228,14 +228,22 @@ async fn a_change_waits_until_online_proxies_have_applied_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_callers_deadline_ends_the_wait_for_proxies() {
-    let member = Member::alone().await;
-    member.make_group(1, &["a:1"]).await;
-    member.make(register("p", 0)).await;
-    let call = Some(api::Call { wait_ms: 3_600_000, ..Default::default() });
-    let mut request = Request::new(api::AssignSlotsRequest { call, beg: 0, end: 0, gid: 1 });
-    request.set_timeout(Duration::from_secs(2));
-    let changed = member.admin().assign_slots(request).await.expect("made").into_inner();
-    assert_eq!(changed.proxies_waiting, ["p"]);
+    // The member answers shortly before the call is cancelled, unless the machine is too busy.
+    eventually("the member answers in time", async || {
+        let member = Member::alone().await;
+        member.make_group(1, &["a:1"]).await;
+        member.make(register("p", 0)).await;
+        let call = Some(api::Call { wait_ms: 3_600_000, ..Default::default() });
+        let mut request = Request::new(api::AssignSlotsRequest { call, beg: 0, end: 0, gid: 1 });
+        request.set_timeout(Duration::from_secs(2));
+        let answer = member.admin().assign_slots(request).await;
+        if answer.as_ref().is_err_and(|status| status.code() == Code::Cancelled) {
+            return false;
+        }
+        assert_eq!(answer.expect("made").into_inner().proxies_waiting, ["p"]);
+        true
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -70,10 +70,16 @@ async fn without_a_majority_a_call_is_unavailable() {
         members[0].admin().list_groups(api::ListGroupsRequest {}).await.expect_err("alone");
     assert_eq!(status.code(), Code::Unavailable);
     assert!(status.message().contains("no leader"), "{}", status.message());
-    let create = Change::GroupCreate(pb::GroupCreate { group: 1 });
-    let mut request = Request::new(api::ChangeRequest::new(None, create));
-    request.set_timeout(Duration::from_secs(1));
-    let status = members[0].admin().change(request).await.expect_err("alone");
+    let mut status = Status::cancelled("not asked yet");
+    // The member answers shortly before the call is cancelled, unless the machine is too busy.
+    eventually("the member answers in time", async || {
+        let create = Change::GroupCreate(pb::GroupCreate { group: 1 });
+        let mut request = Request::new(api::ChangeRequest::new(None, create));
+        request.set_timeout(Duration::from_secs(1));
+        status = members[0].admin().change(request).await.expect_err("alone");
+        status.code() != Code::Cancelled
+    })
+    .await;
     assert!(matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded), "{status}");
 }
 
@@ -81,7 +87,8 @@ async fn without_a_majority_a_call_is_unavailable() {
 async fn without_a_majority_a_promotion_fails_before_its_timeout() {
     let mut members = Member::group(3).await;
     members[0].make_group(1, &["a:1", "b:1"]).await;
-    let timeout = Duration::from_secs(1);
+    // The promotion must begin within this time, also on a busy machine.
+    let timeout = Duration::from_secs(3);
     let patience = Duration::from_secs(3600);
     let mut client = Client::new(vec![members[0].address.clone()], Token::default(), None, timeout)
         .expect("a member is named");

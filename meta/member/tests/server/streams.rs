@@ -67,11 +67,19 @@ async fn a_promotion_that_is_given_up_is_an_error_with_the_reason() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promotion_continues_after_its_caller_has_stopped_waiting() {
-    let member = Member::alone().await;
-    member.make_group(1, &["a:1", "b:1"]).await;
-    let mut request = Request::new(promote());
-    request.set_timeout(Duration::from_secs(2));
-    let status = member.admin().promote_server(request).await.expect_err("too late");
+    let mut answered = None;
+    // The member answers shortly before the call is cancelled, unless the machine is too busy.
+    eventually("the member answers in time", async || {
+        let member = Member::alone().await;
+        member.make_group(1, &["a:1", "b:1"]).await;
+        let mut request = Request::new(promote());
+        request.set_timeout(Duration::from_secs(2));
+        let status = member.admin().promote_server(request).await.expect_err("too late");
+        answered = (status.code() != Code::Cancelled).then_some((member, status));
+        answered.is_some()
+    })
+    .await;
+    let (member, status) = answered.expect("it was waited for");
     assert_eq!(status.code(), Code::Aborted);
     assert!(status.message().contains("is not over yet"), "{}", status.message());
     assert!(promotion(&member).await.is_some());

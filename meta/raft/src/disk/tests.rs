@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test whose files cannot be set up has failed")]
 
+use codis_testbed::sized;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
@@ -41,6 +42,11 @@ fn append(store: &mut DiskStore, index: u64, len: usize) -> Result<(), StoreErro
     })
 }
 
+/// The places and bits to change in these bytes.
+fn flips<T: Copy>(bytes: impl Iterator<Item = T>) -> impl Iterator<Item = (T, u8)> {
+    bytes.flat_map(|at| [(at, 0x01), (at, 0x90)]).step_by(sized(23, 1))
+}
+
 /// A copy of the directory as it would be if the process died now.
 fn copy_of(dir: &Path) -> TempDir {
     fn copy(from: &Path, to: &Path) {
@@ -69,7 +75,7 @@ fn last(loaded: &Loaded) -> u64 {
 fn synced_entries_survive_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, _) = open(dir.path()).unwrap();
-    for index in 2..=50 {
+    for index in 2..=sized(6, 50) {
         append(&mut store, index, 100).unwrap();
         let crashed = copy_of(dir.path());
         let (_, loaded) = open(crashed.path()).unwrap();
@@ -157,7 +163,7 @@ fn a_changed_byte_in_the_last_write_cuts_that_write_and_no_other() {
     }
     let begin = content_len(dir.path());
     append(&mut store, 10, 50).unwrap();
-    for (at, bits) in (begin..content_len(dir.path())).flat_map(|at| [(at, 0x01), (at, 0x90)]) {
+    for (at, bits) in flips(begin..content_len(dir.path())) {
         let crashed = copy_of(dir.path());
         flip(&log_file(crashed.path()), at, bits);
         let (_, loaded) = open(crashed.path()).unwrap_or_else(|error| panic!("byte {at}: {error}"));
@@ -174,7 +180,7 @@ fn a_changed_byte_before_the_last_write_prevents_opening() {
     }
     let begin = content_len(dir.path());
     append(&mut store, 10, 50).unwrap();
-    for (at, bits) in (0..begin).flat_map(|at| [(at, 0x01), (at, 0x90)]) {
+    for (at, bits) in flips(0..begin) {
         let crashed = copy_of(dir.path());
         flip(&log_file(crashed.path()), at, bits);
         match open(crashed.path()) {

@@ -1,7 +1,7 @@
 //! Simulates a whole group in one thread, with a seed, in virtual time, and with a faulty network
 //! and faulty disks.
 //!
-//! A seed determines a run completely. `SEED=n cargo test -p codis-raft sim::` repeats a run,
+//! A seed determines a run completely. `make test SEED=n T=sim::` repeats a run,
 //! and `SEEDS=n` sets how many to run.
 
 mod clients;
@@ -399,5 +399,5 @@ fn for_each_seed(count: u64, scenario: impl Fn(u64) + Sync) {
         scenario(seed);
         Ok([])
     };
-    Seeds { program: "-p codis-raft", all: 40 }.run("sim::", count, |seed| caught(|| run(seed)));
+    Seeds { few: 6, all: 40 }.run(count, |seed| caught(|| run(seed)));
 }

@@ -26,7 +26,8 @@ fn following(master: &Redis) -> Redis {
 
 async fn group(servers: &[&Redis]) -> (Meta, DriveHandle) {
     let addresses: Vec<String> = servers.iter().map(|server| server.address()).collect();
-    let meta = Meta::with_group(&addresses.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    let meta =
+        Meta::with_failovers(&addresses.iter().map(String::as_str).collect::<Vec<_>>()).await;
     let drive = meta.drive("");
     (meta, drive)
 }

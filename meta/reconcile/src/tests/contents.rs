@@ -13,9 +13,16 @@ pub(super) fn contents(server: &Redis) -> Contents {
     let mut all = Contents::new();
     for database in 0..16 {
         assert_eq!(client.call(&["SELECT", &database.to_string()]), Value::ok());
-        for key in keys(&mut client) {
-            let value = value(&mut client, &key);
-            all.insert((database, key), value);
+        for keys in keys(&mut client).chunks(1000) {
+            // Most keys are strings. MGET has nil for the others.
+            let strings = client.call(&[&[b"MGET".to_vec()], keys].concat());
+            for (key, string) in keys.iter().zip(strings.items()) {
+                let value = match string.is_null() {
+                    true => value(&mut client, key),
+                    false => vec![string.clone()],
+                };
+                all.insert((database, key.clone()), value);
+            }
         }
     }
     all

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
-use codis_testbed::{Seeds, caught};
+use codis_testbed::{Seeds, caught, sized};
 use parking_lot::Mutex;
 use pb::command::Change;
 use tokio::time::{Instant, sleep};
@@ -18,8 +18,8 @@ use super::model_faults::{
 };
 use super::simulation::{found, start_world};
 
-const SEEDS: Seeds = Seeds { program: "-p codis-reconcile --lib", all: 20 };
-const SHORT: Seeds = Seeds { program: "-p codis-reconcile --lib", all: 500 };
+const SEEDS: Seeds = Seeds { few: 2, all: 20 };
+const SHORT: Seeds = Seeds { few: 30, all: 500 };
 
 /// Runs all histories of a plan, in which no acknowledged write may be lost. Returns how often a
 /// master was replaced, and how often a leader gave up its place.
@@ -34,7 +34,7 @@ fn keeps_all(plan: Plan) -> [u64; 2] {
     };
     // Without faults more is written, so these histories take much longer.
     let share = if plan.trouble.is_calm() { 10 } else { 1 };
-    SEEDS.run("failover", SEEDS.all / share, one).1
+    SEEDS.run(SEEDS.all / share, one).1
 }
 
 /// Whether a defect shows in one of these histories.
@@ -115,7 +115,7 @@ fn in_many_short_histories_no_confirmed_write_is_lost() {
             End { replaced, waits, .. } => Ok([replaced as u64, waits.into()]),
         })
     };
-    let (seeds, [replaced, waits]) = SHORT.run("in_many_short_histories", SHORT.all, one);
+    let (seeds, [replaced, waits]) = SHORT.run(SHORT.all, one);
     assert!(replaced > 0 && waits <= seeds.div_ceil(10), "{replaced} replaced, {waits} wait");
 }
 
@@ -135,7 +135,7 @@ fn full_caches_lose_no_confirmed_write_and_seldom_need_an_operator() {
             End { replaced, waits, .. } => Ok([replaced as u64, waits.into()]),
         })
     };
-    let (seeds, [replaced, waits]) = SHORT.run("full_caches", SHORT.all / 2, one);
+    let (seeds, [replaced, waits]) = SHORT.run(SHORT.all / 2, one);
     assert!(replaced > 0 && waits <= seeds.div_ceil(3), "{replaced} replaced, {waits} wait");
 }
 
@@ -177,7 +177,7 @@ async fn fail_over_mixed(seed: u64, changes_leader: bool) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn the_oldest_release_becomes_the_master_and_gets_the_last_writes_of_a_newer_one() {
-    for seed in 0..2 * SEEDS.all {
+    for seed in 0..sized(8, 40) {
         assert!(fail_over_mixed(seed, seed > 1).await, "seed {seed}");
     }
 }
@@ -220,7 +220,11 @@ fn a_failover_survives_the_loss_of_the_majority() {
 fn a_replaced_master_does_not_return_in_place_of_newer_writes() {
     let plan = Plan::new(3, Trouble::SuccessorRestarts);
     assert!(keeps_all(plan)[0] > 0, "no master was replaced");
-    let blind = Plan { broken: Broken::Successors, ..plan };
+}
+
+#[test]
+fn a_long_search_finds_a_leader_that_forgets_successors() {
+    let blind = Plan { broken: Broken::Successors, ..Plan::new(3, Trouble::SuccessorRestarts) };
     assert!(loses_some(10 * SEEDS.all, blind), "the simulation is blind to it");
 }
 
@@ -241,8 +245,12 @@ fn after_a_power_cut_a_master_without_its_data_waits_for_its_replicas() {
 fn after_a_power_cut_the_replica_with_all_confirmed_writes_is_found() {
     let plan = Plan::new(3, Trouble::PowerCut);
     assert!(keeps_all(plan)[0] > 0, "no master was replaced");
+}
+
+#[test]
+fn a_long_search_finds_a_leader_that_ignores_ticks_or_silence() {
     for broken in [Broken::Ticks, Broken::Silence] {
-        let blind = Plan { broken, ..plan };
+        let blind = Plan { broken, ..Plan::new(3, Trouble::PowerCut) };
         assert!(loses_some(10 * SEEDS.all, blind), "the simulation is blind to {broken:?}");
     }
 }

@@ -86,7 +86,7 @@ async fn an_older_replica_gets_the_last_writes_of_a_newer_one_and_becomes_the_ma
     };
     replicate(&old, &master);
     replicate(&new, &master);
-    let meta = Meta::with_group(&[&master.address(), &old.address()]).await;
+    let meta = Meta::with_failovers(&[&master.address(), &old.address()]).await;
     let drive = meta.drive("");
     let fit = drive.check_new_server(1, &new.address()).await.expect("it can follow");
     assert!(fit.notes.iter().any(|note| note.text.contains("runs a newer release")), "{fit:?}");
@@ -108,7 +108,7 @@ async fn an_older_replica_gets_the_last_writes_of_a_newer_one_and_becomes_the_ma
 async fn a_snapshot_that_is_older_than_the_masters_last_one_is_kept() {
     let (mut master, replica) = (redis(), redis());
     if !master.client().run("INFO persistence").text().contains("rdb_saves:") {
-        return;
+        return codis_testbed::not_applicable("the server does not count its snapshots");
     }
     let (meta, drive) = group(&master, &replica).await;
     write(&master, &replica);

@@ -18,7 +18,7 @@ use crate::server::{Masters, Pulse, Servers};
 /// A master and a protected replica that has caught up, with a running leader.
 pub(super) async fn group(master: &Redis, replica: &Redis) -> (Meta, DriveHandle) {
     replicate(replica, master);
-    let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
+    let meta = Meta::with_failovers(&[&master.address(), &replica.address()]).await;
     let drive = meta.drive("");
     whole(&meta, replica).await;
     (meta, drive)
@@ -63,7 +63,7 @@ pub(super) fn write(master: &Redis, replica: &Redis) -> Vec<String> {
     for key in &keys {
         assert_eq!(client.call(&["SET", key, "value"]), Value::ok());
     }
-    codis_testbed::eventually("the replica has them", || missing(replica, &keys).is_empty());
+    codis_testbed::converges("the replica has them", || missing(replica, &keys).is_empty());
     keys
 }
 
@@ -304,7 +304,7 @@ async fn with_write_acks_the_replicas_leave_a_dead_master_before_one_of_them_tak
     replicate(&one, &master);
     replicate(&other, &master);
     let addresses = [&master, &one, &other].map(Redis::address);
-    let meta = Meta::with_group(&addresses.each_ref().map(String::as_str)).await;
+    let meta = Meta::with_failovers(&addresses.each_ref().map(String::as_str)).await;
     meta.set("write_acks", "1").await;
     let _drive = meta.drive("");
     whole(&meta, &one).await;
@@ -415,7 +415,7 @@ async fn a_replica_is_protected_once_its_own_user_is_removed() {
     let (master, replica) = (redis(), redis());
     replicate(&replica, &master);
     assert_eq!(replica.client().run("CONFIG SET masteruser default"), Value::ok());
-    let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
+    let meta = Meta::with_failovers(&[&master.address(), &replica.address()]).await;
     let drive = meta.drive("");
     let is_told = || drive.troubles().iter().any(|why| why.text.contains("is not protected"));
     until("the reason is told", async || is_told()).await;
@@ -533,7 +533,7 @@ async fn servers_without_config_follow_a_new_master() {
     let (mut master, replica) = (hardened(), hardened());
     let follow = ["REPLICAOF", "127.0.0.1", &master.port().to_string()];
     assert_eq!(replica.client().call(&follow), Value::ok());
-    let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
+    let meta = Meta::with_failovers(&[&master.address(), &replica.address()]).await;
     let _drive = meta.drive("");
     until("the replica is in step", async || meta.group_1().await.servers[1].in_step).await;
     let keys = write(&master, &replica);

@@ -47,6 +47,8 @@ impl Meta {
         let product = pb::ProductCreate {
             name: "demo".to_owned(),
             cluster: 1,
+            // A slow server is not replaced, unless a test is about failovers.
+            settings: [("failover_after".to_owned(), "1m".to_owned())].into(),
             ..pb::ProductCreate::default()
         };
         meta.ok(Change::ProductCreate(product)).await;
@@ -59,6 +61,13 @@ impl Meta {
         meta.group(1, servers).await;
         let slots = Some(pb::SlotRange { first: 0, last: 1023 });
         meta.ok(Change::SlotsAssign(pb::SlotsAssign { slots, group: 1 })).await;
+        meta
+    }
+
+    /// The same, with the default time after which a master is replaced.
+    pub(super) async fn with_failovers(servers: &[&str]) -> Meta {
+        let meta = Meta::with_group(servers).await;
+        meta.set("failover_after", "").await;
         meta
     }
 
@@ -167,10 +176,11 @@ pub(super) fn old_name(token: &str, process: u64) -> String {
 
 /// Waits until `condition` holds.
 pub(super) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
-    let deadline = Instant::now() + codis_testbed::PATIENCE;
+    let began = Instant::now();
     while !condition().await {
-        assert!(Instant::now() < deadline, "this did not happen: {what}");
-        sleep(Duration::from_millis(5)).await;
+        assert!(began.elapsed() < codis_testbed::PATIENCE, "this did not happen: {what}");
+        let pause = began.elapsed() / 8;
+        sleep(pause.clamp(Duration::from_millis(5), Duration::from_millis(50))).await;
     }
 }
 

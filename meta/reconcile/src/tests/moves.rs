@@ -5,7 +5,7 @@ use std::time::Duration;
 use codis_conventions::reserved::{COPY_KEY, FENCE_KEY, MARK_KEY, MOVER_KEY, WAIT_KEY};
 use codis_proto::meta::v1 as pb;
 use codis_state::identity;
-use codis_testbed::{Redis, RedisOptions, Value};
+use codis_testbed::{Redis, RedisOptions, Value, sized};
 use pb::command::Change;
 use pb::slot_action::Phase;
 use tokio::time::sleep;
@@ -191,7 +191,7 @@ async fn foreign_keys_on_the_target_are_not_touched_and_block_only_their_slots()
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_connections_do_not_stop_a_move() {
     let (from, to) = (redis(), redis());
-    fill(&from, 0, 20_000);
+    fill(&from, 0, sized(8_000, 20_000));
     let before = contents(&from);
     let meta = meta_of(&[&from], &[&to]).await;
     meta.set("migration_async_numkeys", "20").await;
@@ -255,10 +255,11 @@ async fn a_client_script_that_writes_reserved_keys_stops_no_move() {
     assert_eq!(contents(&to).len(), 100);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+// On one thread, so that the move cannot end while the test is stalled.
+#[tokio::test]
 async fn another_leader_continues_a_move() {
     let (from, to) = (redis(), redis());
-    fill(&from, 0, 20_000);
+    fill(&from, 0, sized(8_000, 20_000));
     let before = contents(&from);
     let meta = meta_of(&[&from], &[&to]).await;
     meta.set("migration_async_numkeys", "20").await;
@@ -277,9 +278,11 @@ async fn another_leader_continues_a_move() {
 #[tokio::test(flavor = "multi_thread")]
 async fn moves_stop_while_they_are_paused() {
     let (from, to) = (redis(), redis());
-    fill(&from, 0, 20_000);
+    fill(&from, 0, sized(8_000, 20_000));
     let meta = meta_of(&[&from], &[&to]).await;
     meta.set("migration_async_numkeys", "20").await;
+    // The copy must not end before it is paused.
+    meta.set("migration_interval", "30ms").await;
     queue(&meta, 0, 511, 2).await;
     let drive = meta.drive("");
     until("it moves", async || drive.moves().keys_moved > 100).await;
@@ -294,6 +297,7 @@ async fn moves_stop_while_they_are_paused() {
     sleep(Duration::from_millis(300)).await;
     assert_eq!(from.client().run("DBSIZE"), left);
     assert!(is_copying(&meta, 0).await && !is_copying(&meta, 600).await);
+    meta.set("migration_interval", "0s").await;
     meta.set("migration_disabled", "false").await;
     at_rest(&meta).await;
     assert_eq!(contents(&from), Contents::new());
@@ -316,7 +320,7 @@ async fn with_a_replica_keys_leave_once_the_replica_has_them() {
     replica.process().thaw();
     at_rest(&meta).await;
     assert_eq!(contents(&from), Contents::new());
-    codis_testbed::eventually("the replica has all", || contents(&replica) == before);
+    codis_testbed::converges("the replica has all", || contents(&replica) == before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -473,8 +477,7 @@ async fn slots_take_along_the_functions_that_their_new_server_lacks() {
         server.client().call(&["FUNCTION", "LOAD", &code])
     };
     if load(&from, "one", "source").error().is_some() {
-        tracing::info!("not looked at: the server knows no functions");
-        return;
+        return codis_testbed::not_applicable("the server has no functions");
     }
     load(&from, "two", "source");
     load(&to, "two", "target");
@@ -529,9 +532,11 @@ const WRITES: [&str; 14] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_made_while_slots_move_are_moved_too() {
     let (from, to) = (redis(), redis());
-    fill(&from, 0, 20_000);
+    fill(&from, 0, sized(8_000, 20_000));
     let meta = meta_of(&[&from], &[&to]).await;
     meta.set("migration_async_numkeys", "20").await;
+    // The copy must not end before the writes do.
+    meta.set("migration_interval", "10ms").await;
     let drive = meta.drive("");
     queue(&meta, 0, 1023, 2).await;
     until("it moves", async || drive.moves().keys_moved > 100).await;
@@ -586,15 +591,18 @@ async fn a_move_to_a_target_that_dies_for_good_is_abandoned() {
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_of_a_move_that_was_cancelled_are_removed() {
     let (from, to) = (redis(), redis());
-    fill(&from, 0, 20_000);
+    fill(&from, 0, sized(8_000, 20_000));
     let before = contents(&from);
     let meta = meta_of(&[&from], &[&to]).await;
     meta.set("migration_async_numkeys", "20").await;
+    // The copy must not end before it is cancelled.
+    meta.set("migration_interval", "30ms").await;
     queue(&meta, 0, 1023, 2).await;
     let drive = meta.drive("");
     until("it moves", async || drive.moves().keys_moved > 100).await;
     let slots = Some(pb::SlotRange { first: 0, last: 1023 });
     meta.ok(Change::SlotActionCancel(pb::SlotActionCancel { slots })).await;
+    meta.set("migration_interval", "0s").await;
     at_rest(&meta).await;
     assert_eq!((contents(&from), contents(&to)), (before, Contents::new()));
     assert_eq!(to.client().call(&["EXISTS", MARK_KEY]), Value::Integer(0));

@@ -73,8 +73,7 @@ async fn big_keys_of_every_type_are_equal_at_the_end() {
 async fn times_to_live_of_fields_move_with_small_hashes_and_big_ones() {
     let (from, to) = (redis(), redis());
     if from.client().run("HPEXPIRE hash 1 FIELDS 1 field").error().is_some() {
-        tracing::info!("not looked at: the server knows no times to live of fields");
-        return;
+        return codis_testbed::not_applicable("the server has no times to live of fields");
     }
     let fill = "for i = 1, tonumber(ARGV[1]) do redis.call('HSET', KEYS[1], i, 'value') end";
     for (key, elements) in [("small", "20"), ("big", "5000")] {

@@ -1,7 +1,7 @@
 //! Moves from Codis's own servers, and between them.
 
 use codis_state::placement::Placement;
-use codis_testbed::{CodisServer, Redis, Value};
+use codis_testbed::{CodisServer, Redis, Value, sized};
 
 use super::contents::{Contents, contents, difference};
 use super::fixture::{Meta, redis, until};
@@ -76,7 +76,7 @@ async fn keys_of_every_kind_move_from_a_codis_server_to_a_current_one() {
             "" => redis(),
             password => Redis::start_with_password(password),
         };
-        let before = make(&from, 100);
+        let before = make(&from, sized(10, 100));
         let meta = meta_of(&from.address(), &[&to.address()]).await;
         queue(&meta, 0, 1023, 2).await;
         let _drive = meta.drive(password);
@@ -89,7 +89,7 @@ async fn keys_of_every_kind_move_from_a_codis_server_to_a_current_one() {
 async fn keys_move_there_and_back_between_servers_of_codis() {
     for password in ["", SECRET] {
         let [from, to] = [(); 2].map(|()| CodisServer::start_with_password(password));
-        let made = make(&from, 100);
+        let made = make(&from, sized(10, 100));
         let meta = meta_of(&from.address(), &[&to.address()]).await;
         let _drive = meta.drive(password);
         queue(&meta, 0, 1023, 2).await;

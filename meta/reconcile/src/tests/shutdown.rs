@@ -11,7 +11,7 @@ use super::model::{Broken, Shared, World};
 use super::model_faults::{PACE_SHORT, Plan, SERVERS, Trouble, change_leader, rest};
 use super::simulation::{found, start_world};
 
-const SEEDS: Seeds = Seeds { program: "-p codis-reconcile --lib", all: 60 };
+const SEEDS: Seeds = Seeds { few: 12, all: 60 };
 
 /// Shuts the master down beside a replica that hangs. Then it exits, or the shutdown is aborted.
 /// Returns whether the master was replaced before that, and the acknowledged writes that are lost.
@@ -74,7 +74,7 @@ fn a_master_that_shuts_down_is_replaced_without_a_loss() {
             (_, lost) => Err(format!("acknowledged writes were lost: {lost:?}")),
         })
     };
-    let (seeds, [replaced]) = SEEDS.run("shutdown", SEEDS.all, one);
+    let (seeds, [replaced]) = SEEDS.run(SEEDS.all, one);
     assert!(replaced >= seeds / 6, "only {replaced} of {seeds} were replaced before their end");
 }
 

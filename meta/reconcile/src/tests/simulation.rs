@@ -19,7 +19,7 @@ use crate::{Context, Sockets, work};
 const SERVERS: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
 /// The proxies and their process numbers.
 pub(super) const PROXIES: [(&str, u64); 2] = [("a", 1), ("b", 2)];
-const SEEDS: Seeds = Seeds { program: "-p codis-reconcile --lib", all: 30 };
+const SEEDS: Seeds = Seeds { few: 3, all: 30 };
 
 /// How long faults are injected, and how long recovery may take after that, in virtual time.
 const STORM: Duration = Duration::from_secs(40);
@@ -222,7 +222,7 @@ fn no_acknowledged_write_is_lost_whatever_leaders_servers_and_proxies_do() {
             (_, lost) => Err(format!("acknowledged writes were lost: {lost:?}")),
         })
     };
-    let (_, [promoted]) = SEEDS.run("simulation", SEEDS.all, one);
+    let (_, [promoted]) = SEEDS.run(SEEDS.all, one);
     assert!(promoted > 0, "no promotion came to its end");
 }
 

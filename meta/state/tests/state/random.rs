@@ -6,7 +6,7 @@ use crate::leftovers::Leftovers;
 use crate::shadow::Shadow;
 use codis_proto::meta::v1 as pb;
 use codis_state::{State, VERSION, barrier};
-use codis_testbed::Seeds;
+use codis_testbed::{Seeds, sized};
 use fastrand::Rng;
 use pb::RefusalCode as Code;
 use pb::command::Change;
@@ -16,7 +16,7 @@ use pb::{PlacementStep, PromoteStep, SlotStep};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
-const SEEDS: Seeds = Seeds { program: "-p codis-state", all: 200 };
+const SEEDS: Seeds = Seeds { few: 60, all: 200 };
 const COMMANDS: usize = 1000;
 pub(crate) const SLOTS: u32 = 12;
 const TOKENS: [&str; 4] = ["a", "b", "c", "d"];
@@ -463,7 +463,7 @@ fn a_replay_gives_the_same_bytes_whether_or_not_snapshots_are_taken_on_the_way()
 
 #[test]
 fn the_end_of_any_run_can_be_restored_into_a_new_group() {
-    for seed in seeds() {
+    for seed in seeds().step_by(sized(5, 1)) {
         let _guard = Seed(seed);
         let backup = pb::State::decode(run(seed).end.as_slice()).expect("it was just taken");
         let mut cluster = Cluster::bare();

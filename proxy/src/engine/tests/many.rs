@@ -68,7 +68,7 @@ fn instructions_of(test: &str) -> Vec<u64> {
         .args(["--exact", test])
         .env(COUNTED, "yes")
         .output()
-        .expect("valgrind is installed, as `make test` does");
+        .expect("valgrind is installed, as `make test-full` does");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let count = |call: usize| {
         let path = directory.path().join(format!("counts.{call}"));

@@ -3,7 +3,7 @@
 mod stores;
 
 use crate::bed::{Bed, json, key_of};
-use codis_testbed::{Admin, Client, Redis, Value, eventually, http_get, metric_sum};
+use codis_testbed::{Admin, Client, Redis, Value, converges, eventually, http_get, metric_sum};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ fn now_ms() -> u64 {
 /// Waits until the continuous backup has everything so far. Returns that moment, for `--at`.
 fn caught_up(admin: &Admin, url: &str) -> String {
     let wanted = now_ms();
-    eventually("the backup catches up", || {
+    converges("the backup catches up", || {
         let (asked, status) = (now_ms(), json(admin, "backup status"));
         let has_base = !status["stored"]["last_scheduled"].is_null();
         has_base && status["lag_ms"].as_u64().is_some_and(|lag| asked - lag > wanted + 1100)
@@ -293,9 +293,8 @@ fn fields_that_were_renewed_or_made_persistent_outlive_their_first_time() {
     let (bed, store) = (Bed::start(1), Folder::new());
     let (url, mut client) = (store.url(), bed.proxies[0].client());
     client.run("HSET early a 1 b 1 c 1");
-    // Older servers have no such times.
     if client.run("HPEXPIRE early 999999 FIELDS 1 a").error().is_some() {
-        return;
+        return codis_testbed::not_applicable("the server has no times to live of fields");
     }
     bed.admin.run(&format!("backup schedule --to {url} --continuous"));
     caught_up(&bed.admin, &url);

@@ -90,8 +90,7 @@ fn seaweedfs() -> Option<String> {
 #[test]
 fn s3_keeps_a_continuous_backup_through_an_outage_and_refuses_wrong_credentials() {
     let Some(weed) = seaweedfs() else {
-        let hint = b"NOT TESTED: backups on S3; run scripts/servers.sh install\n";
-        return std::io::Write::write_all(&mut std::io::stderr(), hint).expect("it is open");
+        return codis_testbed::not_tested("backups on S3; run scripts/servers.sh install");
     };
     // SeaweedFS uses many ports, and the programs take their settings from the environment.
     let test = "backups::stores::s3_keeps_a_continuous_backup_through_an_outage_and_refuses_wrong_credentials";

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::bed::{info, key_of};
+use codis_testbed::converges;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -55,7 +56,7 @@ fn a_running_codis_is_taken_over_unless_it_moves_slots() {
         assert_eq!(groups(admin), [(100, addresses[..2].to_vec()), (924, addresses[2..].to_vec())]);
     }
     let mut client = cluster.proxies[0].client();
-    eventually("the proxy serves", || client.call(&["GET", &key_of(1000)]) == Value::bulk("kept"));
+    converges("the proxy serves", || client.call(&["GET", &key_of(1000)]) == Value::bulk("kept"));
     assert_eq!(info(&servers[1], "master_link_status"), "up");
     assert!(admin.run("export").contains("failover_after = \"0"));
 }

@@ -179,7 +179,7 @@ fn keys_are_deleted_only_on_a_server_that_is_named_for_it() {
 fn a_new_product_keeps_the_keys_of_its_only_server_with_keys() {
     let (cluster, servers) = (start(1), servers(4));
     let mut client = servers[2].client();
-    for number in 0..KEYS {
+    for number in 0..stock() {
         assert_eq!(client.run(&format!("SET stock:{number} {number}")), Value::ok());
     }
     let create = format!("create {} --confirm", listed(&servers));

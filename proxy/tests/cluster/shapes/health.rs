@@ -70,7 +70,7 @@ fn a_group_that_comes_back_empty_is_a_problem() {
     fill(&cluster);
     eventually("the leader has seen the keys", || {
         let keys = &json(admin, "group list")["groups"][0]["servers"][0]["facts"]["keys"];
-        keys.as_u64() >= Some(KEYS as u64)
+        keys.as_u64() >= Some(stock() as u64)
     });
     server.restart();
     problem(admin, "RestartLostAll");

@@ -7,13 +7,17 @@ mod servers;
 mod spares;
 mod starts;
 
-use crate::bed::{PROXY, json, meta};
-use codis_testbed::{Admin, Cluster, MemberOptions, Redis, Traffic, Value, beside, eventually};
+use crate::bed::{PROXY, json, meta, patient};
+use codis_testbed::{
+    Admin, Cluster, MemberOptions, Redis, Traffic, Value, beside, eventually, sized,
+};
 use serde_json::Value as Json;
 use std::path::{Path, PathBuf};
 
 /// How many keys [`fill`] writes.
-const KEYS: usize = 2000;
+fn stock() -> usize {
+    sized(300, 2000)
+}
 
 fn program(name: &str) -> PathBuf {
     beside(Path::new(PROXY), name)
@@ -22,8 +26,7 @@ fn program(name: &str) -> PathBuf {
 /// Members and a proxy, without groups.
 fn start(members: usize) -> Cluster {
     let founders = MemberOptions::founders(&meta(), members);
-    let mut cluster = Cluster::start(founders, &program("codis-admin"), "");
-    cluster.admin.run("config set barrier_deadline 1m");
+    let mut cluster = patient(founders, &program("codis-admin"), "");
     cluster.add_proxies(1, &cluster.proxy_options(Path::new(PROXY)).shards(1));
     cluster
 }
@@ -37,7 +40,7 @@ fn created(members: usize, count: usize) -> (Cluster, Vec<Redis>) {
 }
 
 fn servers(count: usize) -> Vec<Redis> {
-    (0..count).map(|_| Redis::start()).collect()
+    (0..count).map(|_| crate::bed::server("")).collect()
 }
 
 fn listed(servers: &[Redis]) -> String {
@@ -85,14 +88,14 @@ fn await_health(admin: &Admin) {
 
 fn fill(cluster: &Cluster) {
     let mut client = cluster.proxies[0].client();
-    for number in 0..KEYS {
+    for number in 0..stock() {
         assert_eq!(client.run(&format!("SET stock:{number} {number}")), Value::ok());
     }
 }
 
 fn assert_filled(cluster: &Cluster) {
     let mut client = cluster.proxies[0].client();
-    for number in 0..KEYS {
+    for number in 0..stock() {
         assert_eq!(client.run(&format!("GET stock:{number}")), Value::bulk(number.to_string()));
     }
 }

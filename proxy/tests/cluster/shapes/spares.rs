@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::bed::info;
+use codis_testbed::converges;
 
 fn take<'a>(servers: &'a mut [Redis], address: &str) -> &'a mut Redis {
     servers.iter_mut().find(|server| server.address() == address).expect("it was started")
@@ -15,12 +16,13 @@ fn is_ready(admin: &Admin, address: &str) -> bool {
 #[test]
 fn after_a_failover_a_spare_makes_the_group_whole_and_the_old_master_becomes_a_spare() {
     let (cluster, mut servers) = created(1, 2);
+    crate::bed::expect_failovers(&cluster.admin);
     let (admin, spare) = (&cluster.admin, Redis::start());
     fill(&cluster);
     let [master, replica] = [0, 1].map(|place| groups(admin)[0].1[place].clone());
     assert_eq!(take(&mut servers, &master).client().run("WAIT 1 0"), Value::Integer(1));
     let keys = take(&mut servers, &master).client().run("DBSIZE");
-    eventually("all is replicated", || take(&mut servers, &replica).client().run("DBSIZE") == keys);
+    converges("all is replicated", || take(&mut servers, &replica).client().run("DBSIZE") == keys);
     admin.run(&format!("spare add --addr {}", spare.address()));
     admin.run("config set replace_after=1s");
     let snapshot = take(&mut servers, &master).snapshot();

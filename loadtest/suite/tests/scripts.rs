@@ -1,0 +1,103 @@
+//! The tests that are scripts. Each one says at its top what it checks.
+
+use codis_testbed::{Sandbox, beside, free_port, not_tested, sized};
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+/// A command that runs at the top of the repository, with the programs of this build.
+fn command(line: &str) -> Command {
+    let this = std::env::current_exe().expect("this program has a path");
+    let tool = beside(this.parent().expect("it is in the folder `deps`"), "codis-loadtest");
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "TERM", "--"]).args(line.split(' ')).stdin(Stdio::null());
+    command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+    let ports = Vec::from_iter((0..40).map(|_| free_port().to_string()));
+    command.env("CODIS_LOADTEST_BINARY", tool).env("CODIS_TEST_PORTS", ports.join(" "));
+    command.env("CODIS_TEST_SIZE", sized("small", "full"));
+    command
+}
+
+fn passes(command: &mut Command) {
+    let output = command.stdout(Stdio::inherit()).output().expect("setpriv can be run");
+    assert!(output.status.success(), "{command:?}:\n{}", String::from_utf8_lossy(&output.stderr));
+    // It may name what it has skipped.
+    std::io::stderr().write_all(&output.stderr).expect("it is open");
+}
+
+fn passes_in_namespaces(line: &str) {
+    match Sandbox::check() {
+        Ok(()) => passes(&mut command(line)),
+        Err(why) => not_tested(&format!("{line}, because {why}")),
+    }
+}
+
+#[test]
+fn make_run_serves_clients_and_leaves_nothing_behind() {
+    passes(&mut command("scripts/test-run.sh"));
+}
+
+#[test]
+fn the_web_page_works_in_a_browser() {
+    passes(&mut command("scripts/test-page.sh"));
+}
+
+#[test]
+fn the_start_pages_work_as_written() {
+    passes_in_namespaces("scripts/test-start-pages.sh");
+}
+
+#[test]
+fn the_helm_chart_gives_valid_manifests() {
+    passes(&mut command("scripts/test-chart.sh manifests"));
+}
+
+#[test]
+fn the_helm_chart_restarts_and_scales() {
+    passes_in_namespaces("scripts/test-chart.sh restarts_and_scales");
+}
+
+#[test]
+fn the_helm_chart_works_with_ipv6_and_tls() {
+    passes_in_namespaces("scripts/test-chart.sh ipv6_and_tls");
+}
+
+#[test]
+fn the_compose_file_starts_a_product() {
+    passes_in_namespaces("scripts/test-chart.sh compose");
+}
+
+#[test]
+fn applications_work_unchanged() {
+    passes(command("scripts/clients.sh").args(["", "quick"]));
+}
+
+#[test]
+fn the_page_of_metrics_lists_what_the_programs_export() {
+    passes(&mut command("scripts/test-metrics-page.sh"));
+}
+
+#[test]
+fn alerts_fire_and_use_only_metrics_that_exist() {
+    passes(&mut command("scripts/test-monitoring.sh"));
+}
+
+#[test]
+fn the_lint_finds_faults_in_javascript_and_python() {
+    passes(&mut command("scripts/test-lint-languages.sh"));
+}
+
+#[test]
+fn a_missing_or_old_rust_gets_a_hint() {
+    passes(&mut command("scripts/test-need-rust.sh"));
+}
+
+#[test]
+fn make_soak_ends_at_the_first_failure() {
+    passes(&mut command("scripts/test-soak.sh"));
+}
+
+#[test]
+fn the_runner_selects_tests_and_judges_their_results() {
+    let mut tests = command("python3 -B -m unittest discover -s scripts/runner/tests");
+    passes(tests.env("PYTHONPATH", "scripts/runner"));
+}
