@@ -18,16 +18,26 @@ pub enum ClientError {
     #[error(transparent)]
     Certificate(#[from] codis_service::tls::TlsError),
     /// A member refused the call, and would refuse it again.
-    #[error("{}", .0.message())]
+    #[error("{}", reason(.0))]
     Refused(Box<Status>),
     /// Like `Refused`, for a call that was repeated after a reply was lost. It may have been
     /// refused because the first attempt was successful.
-    #[error("{}", .0.message())]
+    #[error("{}", reason(.0))]
     RefusedAgain(Box<Status>),
     /// No member replied in time. [`Unreachable::may_have_run`] says whether a change may have been
     /// made anyway.
     #[error("{0}")]
     Unreachable(Unreachable),
+}
+
+fn reason(status: &Status) -> &str {
+    match (status.code(), status.message()) {
+        (Code::Unimplemented, "") => {
+            "the member runs an older release, which does not have this call: upgrade all members \
+             first (`codis-admin status` lists them)"
+        }
+        (_, message) => message,
+    }
 }
 
 impl ClientError {

@@ -132,3 +132,9 @@ fn codes_are_spelled_as_grpc_spells_them() {
     assert_eq!(code(Code::FailedPrecondition), "FAILED_PRECONDITION");
     assert_eq!(code(Code::NotFound), "NOT_FOUND");
 }
+
+#[test]
+fn a_call_that_an_older_member_lacks_asks_for_an_upgrade() {
+    let error = ClientError::Refused(Box::new(Status::unimplemented("")));
+    assert!(error.to_string().contains("upgrade all members"), "{error}");
+}
