@@ -54,8 +54,9 @@ export RUST_BACKTRACE=0
 optimised=(--config profile.test.package.codis-proxy.opt-level=2
     --config profile.test.package.codis-proxy.incremental=false
     --config profile.test.package.codis-simulation.opt-level=2)
-options=(--locked --no-tests=pass)
-[ -z "$pattern" ] || options+=(-E "test(~$pattern)")
+options=(--locked)
+# A pattern need not match in every part. The report fails if it matches in none.
+[ -z "$pattern" ] || options+=(--no-tests=pass -E "test(~$pattern)")
 # The report decides whether a test may count as flaky.
 [ "${CI:-}" != true ] || options+=(--retries 1)
 results=$(mktemp -d)

@@ -2,9 +2,9 @@
 //! and with current servers, and are replaced by their replicas, while clients are working.
 
 use crate::bed::{Bed, key_of};
-use crate::moves::has_all;
+use crate::moves::{count_moved, has_all};
 use codis_proxy::slots::slot;
-use codis_testbed::{Client, CodisServer, Traffic, Value, eventually, sized};
+use codis_testbed::{Client, CodisServer, Traffic, Value, converges, eventually, sized};
 
 const PASSWORD: &str = "correct horse";
 
@@ -64,13 +64,13 @@ fn assert_moved(all: &[(usize, String, Value)], mut from: Client, mut to: Client
         }
         assert_eq!(&to.call(&["GET", name]), value, "{name}");
         assert!(to.call(&["TTL", name]).integer() > 90_000, "{name}");
-        eventually("the old copy is removed", || from.call(&["EXISTS", name]) == Value::Integer(0));
+        converges("the old copy is removed", || from.call(&["EXISTS", name]) == Value::Integer(0));
     }
     to.run("SELECT 0");
     from.run("SELECT 0");
     let big = key_of(11);
     assert_eq!(to.call(&["HLEN", &big]), Value::Integer(fields()));
-    eventually("the old copy is removed", || from.call(&["EXISTS", &big]) == Value::Integer(0));
+    converges("the old copy is removed", || from.call(&["EXISTS", &big]) == Value::Integer(0));
 }
 
 /// Migrates all slots from one server to the other while clients are working.
@@ -115,6 +115,10 @@ fn with_a_password_slots_move_among_servers_of_codis_by_their_own_command() {
     for _ in 0..10 {
         other.cut_ways_out();
         std::thread::sleep(std::time::Duration::from_millis(20));
+    }
+    // In steps, because the emulated servers are slow.
+    for count in (0..512).step_by(sized(512, 64)) {
+        eventually("more slots have moved", || count_moved(&bed, u64::from(GID)) > count);
     }
     eventually("all have moved", || has_all(&bed, u64::from(GID)));
     assert_moved(&all, other.client(), one.client());

@@ -100,6 +100,9 @@ fn every_master_serves_any_key_and_together_they_have_each_key_once() {
     eventually("the subscriber is counted once", || sum() == 1);
     let library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
     let has_functions = clients[0].run("FUNCTION LIST").error().is_none();
+    if !has_functions {
+        codis_testbed::not_applicable("the server has no functions");
+    }
     for client in clients.iter_mut().filter(|_| has_functions) {
         assert_eq!(client.call(&["FUNCTION", "LOAD", library]), Value::bulk("lib"));
     }
@@ -109,7 +112,7 @@ fn every_master_serves_any_key_and_together_they_have_each_key_once() {
 
     nodes[0].proxy.process().terminate();
     await_masters(&nodes[1..]);
-    eventually("also for a client that still knows the old proxy", || keys_of(&nodes) == once);
+    converges("also for a client that still knows the old proxy", || keys_of(&nodes) == once);
     assert_eq!(keys_of(&nodes[1..]), once);
 }
 

@@ -46,7 +46,7 @@ fn left(redis: &Redis) -> Vec<String> {
 }
 
 fn assert_swept(redis: &Redis) {
-    eventually("the old copies are removed", || left(redis).is_empty());
+    converges("the old copies are removed", || left(redis).is_empty());
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn large_keys_are_copied_in_pieces_and_are_equal_at_the_end() {
     let ttl = bed.proxies[0].client().call(&["TTL", &names[0]]);
     assert!(matches!(ttl, Value::Integer(1..=10_000)), "{ttl:?}");
     let exist = ["EXISTS", &names[0], &names[1], &names[2], &names[3], &text];
-    eventually("the old copies are removed", || client.call(&exist) == Value::Integer(0));
+    converges("the old copies are removed", || client.call(&exist) == Value::Integer(0));
     traffic.stop();
 }
 

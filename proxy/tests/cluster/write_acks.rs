@@ -60,7 +60,11 @@ fn a_write_that_no_replica_has_is_an_error_and_later_ones_are_refused_before_the
     let kept = master.client().call(&["GET", &key]).text();
     assert!(set(&key, "fourth").starts_with("NOREPLICAS Not enough"));
     assert_eq!(master.client().call(&["GET", &key]).text(), kept, "nothing has run");
-    eventually("other groups go on", || set(&elsewhere, "value") == "OK");
+    eventually("other groups go on", || {
+        let said = set(&elsewhere, "value");
+        assert!(said == "OK" || said.starts_with("NOREPLICAS"), "{said}");
+        said == "OK"
+    });
     replica.process().thaw();
     eventually("it takes writes again", || set(&key, "last") == "OK");
 }

@@ -6,7 +6,7 @@ use crate::nemesis::{Fault, Nemesis};
 use crate::operators::{self, Books, RANGES, Truth};
 use crate::world::World;
 use codis_proxy::slots::slot;
-use codis_testbed::{Client, Proxy, Told, Traffic, eventually};
+use codis_testbed::{Client, Proxy, Told, Traffic, converges, eventually};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -102,7 +102,7 @@ fn traffic(proxies: &[Proxy], round: u32, may_fail: bool) -> Traffic {
 /// Waits until all members have the same topology.
 fn members_agree(world: &World, addresses: &[String]) {
     let members = calls::connect_within(&world.runtime, addresses);
-    eventually("all members come to the same topology", || {
+    converges("all members come to the same topology", || {
         let topologies = members.iter().map(|member| {
             let mut member = member.clone();
             world.runtime.block_on(async move {
@@ -124,7 +124,7 @@ fn proxies_follow(proxies: &[Proxy], truth: &Truth) {
                 let key = key_of(slot);
                 let served = *owner != 0;
                 let what = format!("a proxy serves slot {slot} of group {owner}");
-                eventually(&what, || is_served(&mut client, &key) == served);
+                converges(&what, || is_served(&mut client, &key) == served);
             }
         }
     }

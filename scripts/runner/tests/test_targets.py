@@ -1,5 +1,7 @@
+import re
 import subprocess
 import unittest
+from pathlib import Path
 
 import targets
 
@@ -27,6 +29,11 @@ class Selection(unittest.TestCase):
     def test_only_the_program_with_the_test_is_built(self):
         chosen = targets.matching(ALL, "engine::tests::")
         self.assertEqual([(it.package, it.option()) for it in chosen], [("codis-proxy", "--lib")])
+
+    def test_the_tests_that_the_profiles_name_exist(self):
+        names = re.findall(r"test\(=?([\w:]+)\)", Path(".config/nextest.toml").read_text())
+        self.assertGreater(len(names), 3)
+        self.assertEqual([name for name in names if not targets.matching(ALL, name)], [])
 
     def test_every_selection_has_the_features_of_the_workspace(self):
         other = features(*targets.packages(ALL, [])) - features("--workspace")

@@ -74,6 +74,11 @@ impl Command {
 /// The text put before every script. It makes a current Redis behave like Redis 3.2. `database` is
 /// the selected database, and `way_out` the port through which keys are migrated.
 pub(super) fn prelude(database: u32, way_out: u16) -> String {
+    static SHARED: LazyLock<String> = LazyLock::new(shared_prelude);
+    format!("local OUT, DATABASE = '{way_out}', '{database}' {}", *SHARED)
+}
+
+fn shared_prelude() -> String {
     let entry = |command: Command| {
         let Command { name, arity, flags } = command;
         format!("['{name}']={{{arity},'{flags}'}}")
@@ -83,8 +88,5 @@ pub(super) fn prelude(database: u32, way_out: u16) -> String {
     // On one line, so that errors refer to the right lines of the script.
     let text = include_str!("prelude.lua").lines().filter(|line| !line.starts_with("--"));
     let text: Vec<&str> = text.collect();
-    format!(
-        "local OUT, DATABASE, COMMANDS = '{way_out}', '{database}', {{{table}}} {} ",
-        text.join(" ")
-    )
+    format!("local COMMANDS = {{{table}}} {} ", text.join(" "))
 }

@@ -419,7 +419,7 @@ fn keys_renewed_in_time_are_complete_however_late_the_renewal_arrives() {
     for key in ["first", "second"] {
         source.run(&format!("HSET {key} a 1"));
         source.run(&format!("PEXPIRE {key} 4000"));
-        eventually("it is copied", || target.run(&format!("PTTL {key}")).integer() > 0);
+        converges("it is copied", || target.run(&format!("PTTL {key}")).integer() > 0);
     }
     bench.target.process().freeze();
     // The target gets the first command before it is known to be late, and the others after that.

@@ -133,14 +133,14 @@ impl Group {
     /// Waits until every running member has exactly these groups of servers.
     pub(crate) async fn all_have(&self, gids: &[u32]) {
         for (id, member) in &self.members {
-            eventually(&format!("member {id} has {gids:?}"), async || {
-                member
-                    .node
-                    .read_stale(|state| state.data().groups.keys().copied().collect::<Vec<_>>())
-                    .await
-                    == Ok(gids.to_vec())
-            })
-            .await;
+            let deadline = Instant::now() + PATIENCE;
+            let groups =
+                || member.node.read_stale(|it| Vec::from_iter(it.data().groups.keys().copied()));
+            // Not with `eventually`, because a lost change must fail the run at first sight.
+            while groups().await != Ok(gids.to_vec()) {
+                assert!(Instant::now() < deadline, "member {id} does not have {gids:?}");
+                sleep(Duration::from_millis(10)).await;
+            }
         }
     }
 

@@ -415,7 +415,8 @@ async function chooseReplica({ page, proxy }) {
   await page.locator('#map').waitFor();
   await gone(page.locator('#outages'));
   assert.equal(await page.locator('#map .fails').count(), 0);
-  await eventually('clients are served', () => hasKeys(proxy));
+  await eventually('clients are served', () => hasKeys(proxy))
+    .catch(() => assert.fail('clients do not find their keys'));
 }
 
 async function scaleIn({ page, proxy }) {

@@ -319,7 +319,7 @@ fn start_node(
         DiskStore::open(dir, identity, founding.as_ref()).expect("a directory of its own");
     // Tests expect the leader to stay, so a short stall must not start an election.
     let usual = Config::new(id, GROUP, fastrand::u64(1..));
-    let raft = Config { election_ticks: 50, answer_ticks: 250, ..usual };
+    let raft = Config { seed: id, election_ticks: 50, answer_ticks: 250, ..usual };
     let config = NodeConfig { raft, tick: Duration::from_millis(20) };
     Node::start(config, store, loaded, peers.outbox()).expect("a sound store")
 }

@@ -38,7 +38,7 @@ async fn alone_on<S: LogStore + Send + 'static>(wrap: impl FnOnce(DiskStore) -> 
     };
     let (store, loaded) =
         DiskStore::open(dir.path(), identity, Some(&founding)).expect("an empty directory");
-    let raft = Config::new(1, 7, fastrand::u64(1..));
+    let raft = Config { seed: 1, ..Config::new(1, 7, fastrand::u64(1..)) };
     let config = NodeConfig { raft, tick: Duration::from_millis(10) };
     let (node, stopper) =
         Node::start(config, wrap(store), loaded, Box::new(|_| ())).expect("it starts");

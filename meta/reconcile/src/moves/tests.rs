@@ -206,7 +206,7 @@ async fn groups_that_move_slots_to_the_same_group_keep_each_others_functions() {
         server.client().call(&["FUNCTION", "LOAD", &code])
     };
     if load(&one, "one").error().is_some() {
-        return; // The server knows no functions.
+        return codis_testbed::not_applicable("the server has no functions");
     }
     load(&two, "two");
     load(&to, "old");
