@@ -294,6 +294,11 @@ fn connections_that_end_while_clients_block_leave_no_descriptors_behind() {
         let folder = format!("/proc/{}/fd", cluster.process().id());
         std::fs::read_dir(folder).expect("the proxy is running").count()
     };
+    let disconnect = || {
+        for server in &cluster.backends {
+            server.client().run("CLIENT KILL TYPE normal SKIPME yes");
+        }
+    };
     let round = || {
         let mut clients: Vec<Client> = (0..20).map(|_| cluster.client()).collect();
         for (place, client) in clients.iter_mut().enumerate() {
@@ -306,13 +311,16 @@ fn connections_that_end_while_clients_block_leave_no_descriptors_behind() {
         cluster.backends.iter().for_each(|server| server.process().freeze());
         clients.truncate(10);
         cluster.backends.iter().for_each(|server| server.process().thaw());
-        for server in &cluster.backends {
-            server.client().run("CLIENT KILL TYPE normal SKIPME yes");
-        }
+        disconnect();
     };
     round();
     eventually("the first clients are gone", || open() < 60);
     let before = open();
     (0..10).for_each(|_| round());
-    eventually("as many are open as before", || open() <= before + 5);
+    cluster.backends.iter().for_each(|server| wait_for_blocked(server, 0));
+    eventually("as many are open as before", || {
+        // A connection that the proxy has opened for a client that was leaving stays in its pool.
+        disconnect();
+        open() <= before + 5
+    });
 }
