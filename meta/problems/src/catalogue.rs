@@ -53,6 +53,11 @@ table! { (Severity, Effect, Remedy);
     ReplicaUnsynced { server, group, reason } Risk None CheckServer
         "replica {server} of group {group} could not be synced ({reason})"
         "组 {group} 的从节点 {server} 同步失败（{reason}）";
+    ReplicaIncomplete { server, group, quoted } Risk None CheckServer
+        "replica {server} of group {group} lacks writes, because it could not run commands of its master: see its \
+         log. Give it the master's release, modules and commands, then run `codis-admin group sync --addr {quoted}`"
+        "组 {group} 的从节点 {server} 未能执行主节点的部分命令，因而缺少写入：请查看其日志。\
+         请使其版本、模块和命令与主节点一致，再运行 `codis-admin group sync --addr {quoted}`";
     MoreServers { count } Risk Unknown ListGroups
         "{count} more servers have problems: see codis-admin group list"
         "另有 {count} 台服务器存在问题：请查看组列表";
@@ -106,6 +111,19 @@ table! { (Severity, Effect, Remedy);
         "{server} is a master, but its configuration file could not be rewritten, and may make it follow its former \
          master after a restart: remove `replicaof` there"
         "{server} 是主节点，但其配置文件未能改写，重启后可能跟随原主节点：请删除其中的 `replicaof`";
+    StartsAsReplica { server, group, quoted } Risk None CheckServer
+        "{server} was started with `replicaof`, which Codis cannot change there: after a restart, it may replace its \
+         data with that of a former or empty master. Remove `replicaof` from its arguments and files, because Codis \
+         makes replicas itself. Then, or to accept the risk, run `codis-admin group acknowledge --addr {quoted}`"
+        "{server} 启动时带有 `replicaof`，而 Codis 无法修改它：重启后，它可能用原主节点或空主节点的数据覆盖自己。\
+         Codis 会自行设置从节点，请从其参数和文件中删除 `replicaof`。\
+         删除之后，或愿意接受此风险时，请运行 `codis-admin group acknowledge --addr {quoted}`";
+    MayStartAsReplica { server, group, quoted } Note None CheckServer
+        "{server} was started with `replicaof`. Codis can update at most its main file. If the setting is an \
+         argument or in an included file, remove it: after a restart, the server may copy a former master. \
+         `codis-admin group acknowledge --addr {quoted}` ends this note"
+        "{server} 启动时带有 `replicaof`。Codis 至多只能更新其主配置文件。如果该设置来自参数或被包含的文件，请删除它：\
+         否则重启后它可能复制原主节点。`codis-admin group acknowledge --addr {quoted}` 可关闭此提示";
     FileRewritten { server, group } Note None CheckServer
         "{server} has had its configuration file rewritten by the leader. The line `user default` there overrides \
          requirepass: remove it when you change the password"
@@ -150,6 +168,13 @@ table! { (Severity, Effect, Remedy);
     MasterDown { server, group, reason, obstacle } Risk Errors CheckServer
         "the master {server} of group {group} is down: {reason}; {obstacle}"
         "组 {group} 的主节点 {server} 已宕机：{reason}；{obstacle}";
+    FailoverWaits { server, group, successor, seconds, quoted } Risk Errors CheckServer
+        "the master {server} of group {group} is down, and {successor} lacks more writes than failover_max_lag \
+         allows. It takes over in {seconds} s, unless a server with these writes returns. To continue without them \
+         now, run `codis-admin group promote --gid {group} --addr {quoted} --force`"
+        "组 {group} 的主节点 {server} 已宕机，而 {successor} 缺少的写入超过了 failover_max_lag。\
+         除非拥有这些写入的服务器恢复，它将在 {seconds} 秒后接替。若要放弃这些写入并立即继续，\
+         请运行 `codis-admin group promote --gid {group} --addr {quoted} --force`";
     MasterSuspected { server, group, reason } Risk Unknown CheckServer
         "the master {server} of group {group}: {reason}"
         "组 {group} 的主节点 {server}：{reason}";
@@ -340,6 +365,9 @@ table! { (Severity, Effect, Remedy);
     FailoverOff {} Note None None
         "with failover_after = 0, a master that dies stays down until an operator promotes a replica"
         "failover_after = 0 时，宕机的主节点不会被替换，直到运维人员提升从节点";
+    LagUnlimited {} Note DataLoss None
+        "with failover_max_lag = 0, no failover waits for a master with more data, and that data is discarded"
+        "failover_max_lag = 0 时，故障转移不会等待数据更多的主节点，且这些数据会被丢弃";
     WriteAcksOff {} Note DataLoss None
         "with write_acks = 0, a failover can lose writes that were acknowledged"
         "write_acks = 0 时，故障转移可能丢失已确认的写入";
@@ -369,6 +397,20 @@ table! { (Severity, Effect, Remedy);
     Failover { group, successor, time, steps, reason } Note Unknown CheckGroup
         "the failover of group {group} to {successor} began at {time} ({steps}). Its old master: {reason}"
         "组 {group} 于 {time} 开始故障切换到 {successor}（{steps}）。原主节点：{reason}";
+    FailoverLostSeconds { server, group, time, seconds } Note DataLoss CheckGroup
+        "the failover of group {group} at {time} lost any writes of about {seconds} s, because the replica was that \
+         far behind {server}"
+        "组 {group} 于 {time} 的故障转移丢失了约 {seconds} 秒的写入，因为从节点落后于 {server}";
+    FailoverLostCommands { server, group, time } Note DataLoss CheckGroup
+        "the failover of group {group} at {time} lost the commands of {server} that the replica could not run"
+        "组 {group} 于 {time} 的故障转移丢失了从节点未能执行的、来自 {server} 的命令";
+    FailoverLeftProxy { server, group, time } Note DataLoss CheckGroup
+        "the failover of group {group} at {time} may have lost the writes of a proxy that still reached {server}"
+        "组 {group} 于 {time} 的故障转移可能丢失了仍能连接 {server} 的代理的写入";
+    FailoverLossUnknown { server, group, time } Note DataLoss CheckGroup
+        "the failover of group {group} at {time} may have lost writes: it is unknown how far the replica was behind \
+         {server}"
+        "组 {group} 于 {time} 的故障转移可能丢失了写入：无法得知从节点落后 {server} 多少";
     RestartLostAll { server, group } Risk DataLoss CheckServer
         "the master {server} of group {group} was restarted, and stays the master because no replica has more data: \
          all of the group's data is lost"
@@ -519,6 +561,9 @@ table! { (Severity, Effect, Remedy);
     ReleasedHasNoFile { server, master } Note None None
         "it has no configuration file: start it with --replicaof to make it follow {master} after a restart"
         "它没有配置文件：请以 --replicaof 启动，使其重启后跟随 {master}";
+    FileNotRewritten { server, file, reason } Note None None
+        "Codis does not rewrite {file}, because {reason}: check its `replicaof`, `masteruser` and `masterauth`"
+        "Codis 不会改写 {file}（{reason}）：请检查其中的 `replicaof`、`masteruser` 和 `masterauth`";
     ReleasedFileHasUser { server, file } Note None None
         "Redis has also saved a line `user default` in {file}, unless it has an aclfile. That line overrides \
          requirepass: remove it when you change the password"

@@ -9,6 +9,8 @@ table! { ();
     ServerRemoved { server, group } "{server} was removed from group {group}" "{server} 已移出组 {group}";
     ReadsAllowed { server } "{server} may serve reads as a replica" "{server} 可以作为从节点响应读请求";
     ReadsForbidden { server } "{server} may not serve reads as a replica" "{server} 不响应读请求";
+    RiskAcknowledged { server } "the risk of a restart of {server} is acknowledged" "已确认 {server} 的重启风险";
+    RiskReported { server } "the risk of a restart of {server} is reported again" "恢复报告 {server} 的重启风险";
     AcksOff { group }
         "writes to group {group} are acknowledged as soon as the master has them"
         "组 {group} 的写入在主节点收到后即确认";

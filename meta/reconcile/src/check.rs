@@ -12,6 +12,7 @@ use super::identity::same_run;
 use super::kind;
 use super::member::Member;
 use super::poll;
+use super::redis::config_file;
 use super::redis::servers::RedisServers;
 use super::server::{Marks, Masters, Seen, Servers};
 
@@ -80,15 +81,19 @@ pub(super) async fn new_server<M: Member>(
         Some(master) => further(context, addr, &seen, databases, &master).await?,
     };
     let notes = notes.into_iter().chain(remarks(addr, gid, &seen.facts)).chain(of_commands);
-    let notes = notes.chain(rewrite(addr, &seen)).collect();
+    let notes = notes.chain(rewrite(&context.servers, addr, &seen).await).collect();
     Ok(Fit { notes, run_id: seen.info("run_id").to_owned() })
 }
 
-/// The note for a replica whose file is going to be rewritten, see
-/// [`config_file`](super::redis::config_file).
-fn rewrite(server: &str, seen: &Seen) -> Option<Problem> {
-    let file = seen.info("config_file");
-    (!seen.is_master() && !file.is_empty()).then(|| problem!(FileWillBeRewritten { server, file }))
+/// What is going to happen to the file of a replica, see [`config_file`].
+async fn rewrite(servers: &RedisServers, server: &str, seen: &Seen) -> Option<Problem> {
+    let file = Some(seen.info("config_file")).filter(|it| !it.is_empty() && !seen.is_master())?;
+    let hazard =
+        servers.call(server, "ACL USERS", async |mut it| config_file::hazard(&mut it).await);
+    Some(match hazard.await.ok()? {
+        Some(reason) => problem!(FileNotRewritten { server, file, reason }),
+        None => problem!(FileWillBeRewritten { server, file }),
+    })
 }
 
 /// `None` if the group does not exist, or the server is already in a group.

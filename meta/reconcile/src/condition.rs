@@ -1,23 +1,31 @@
 //! Problems of one server: it is silent, loads its data, refuses writes, lags, or is set up badly.
 
+use codis_conventions::shell::word;
 use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::ServerFacts;
 
+use crate::redis::settings::{READ_ONLY, SYNC_FILES};
 use crate::server::ServerError;
 
 /// A replica with a higher lag than this is reported, in milliseconds. The proxies'
 /// `replica_lag_max` has the same default.
 const LAG_MS_MAX: u64 = 10_000;
 
-/// Settings that decide whether a server refuses writes. Each comes with the INFO field that gives
+/// The settings that matter to the leader. Each comes with the INFO field that gives
 /// a reason to query it. They may stay unknown, because an operator may have renamed CONFIG.
-pub(super) const SETTINGS: [(&str, &str, &str); 5] = [
+pub(super) const SETTINGS: [(&str, &str, &str); 8] = [
     ("stop-writes-on-bgsave-error", "rdb_last_bgsave_status", "err"),
-    ("save", "rdb_last_bgsave_status", "err"),
+    ("save", "run_id", ""),
+    (SYNC_FILES.name, "aof_enabled", "0"),
+    (DISKLESS, "aof_enabled", "0"),
+    (READ_ONLY.name, "role", "master"),
     ("min-replicas-to-write", "min_slaves_good_slaves", ""),
     (REPLIES_MAX, "run_id", ""),
     (CLIENTS_MAX, "run_id", ""),
 ];
+
+/// Without this setting, a master writes the snapshot for a sync to its disk.
+pub(super) const DISKLESS: &str = "repl-diskless-sync";
 
 /// The settings with which a server closes connections that owe it a lot of memory.
 pub(super) const REPLIES_MAX: &str = "client-output-buffer-limit";
@@ -49,6 +57,10 @@ pub(super) enum Finding {
     FileOutdated,
     /// A leader has rewritten its file lately.
     FileRewritten,
+    /// Its arguments or its files have made it a replica in this run.
+    StartedAsReplica,
+    /// It was started without a configuration file. Only set together with the previous one.
+    NoFile,
 }
 
 impl Finding {
@@ -60,10 +72,12 @@ impl Finding {
             Self::PasswordOverridden => "password-overridden",
             Self::FileOutdated => "file-outdated",
             Self::FileRewritten => "file-rewritten",
+            Self::StartedAsReplica => "started-as-replica",
+            Self::NoFile => "no-file",
         }
     }
 
-    fn holds(self, facts: &ServerFacts) -> bool {
+    pub(super) fn holds(self, facts: &ServerFacts) -> bool {
         facts.info.get(FINDINGS).is_some_and(|words| words.split(',').any(|it| it == self.word()))
     }
 }
@@ -79,7 +93,12 @@ pub fn is_serving(master: &ServerFacts) -> bool {
 #[must_use]
 pub fn remarks(server: &str, group: u32, facts: &ServerFacts) -> Vec<Problem> {
     let has = |finding: Finding| finding.holds(facts);
+    let is_fixed = [Finding::NoFile, Finding::NoConfig, Finding::FileOutdated].into_iter().any(has);
     let all = [
+        has(Finding::StartedAsReplica).then(|| match is_fixed {
+            true => problem!(StartsAsReplica { server, group, quoted: word(server) }),
+            false => problem!(MayStartAsReplica { server, group, quoted: word(server) }),
+        }),
         has(Finding::PasswordOverridden).then(|| problem!(PasswordOverridden { server, group })),
         match (has(Finding::NoUsers), has(Finding::NoConfig)) {
             (false, false) => None,

@@ -17,7 +17,9 @@ pub(super) fn parse(text: &str) -> ServerFacts {
     let number = |name: &str| text(name).parse::<u64>().unwrap_or(0);
     let role = text("role").to_owned();
     let follows = role == "slave";
-    let offset = if follows { "slave_repl_offset" } else { "master_repl_offset" };
+    // A replica reports 1 if it cannot resume: before Redis 7.0, from the start of a full sync on.
+    let has_own = follows && text("slave_repl_offset") != "1";
+    let offset = if has_own { "slave_repl_offset" } else { "master_repl_offset" };
     ServerFacts {
         unix_ms: unix_ms(),
         error: String::new(),
@@ -42,6 +44,25 @@ pub(super) fn parse(text: &str) -> ServerFacts {
         // The lag and the other fields need the answers of several servers.
         ..ServerFacts::default()
     }
+}
+
+/// Whether a server may keep its data on disk. One that does not tell its settings may.
+pub(super) fn may_persist(facts: &ServerFacts) -> bool {
+    let is = |name: &str, value: &str| facts.info.get(name).is_some_and(|it| it == value);
+    !(is("aof_enabled", "0") && is("save", "\"\""))
+}
+
+/// Whether a server has no persistence, and nobody has made its current run save either.
+pub(super) fn never_saves(facts: &ServerFacts) -> bool {
+    let number = |name: &str| facts.info.get(name)?.parse::<u64>().ok();
+    // Before Redis 7.0 there is no count. The time of the last save begins as that of the start.
+    let by_time = || {
+        let started =
+            (number("server_time_usec")? / 1_000_000).checked_sub(number("uptime_in_seconds")?)?;
+        Some(number("rdb_last_save_time")? <= started + 1)
+    };
+    !may_persist(facts)
+        && number("rdb_saves").map(|saves| saves == 0).or_else(by_time) == Some(true)
 }
 
 /// Each database with its number of keys, from lines such as `db0:keys=2,expires=0,avg_ttl=0`.

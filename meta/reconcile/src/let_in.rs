@@ -15,12 +15,14 @@
 //!
 //! The group's id stands beside the run id. An address may later lead to a server of another group:
 //! a host name is given to another machine, or a container gets the address of one that is gone.
-//! Proxies and the leader recognize such a server by its own data.
+//! Proxies and the leader recognize such a server by its own data. It refuses the replicas, whose
+//! password has the id of their group.
 //!
 //! Cluster version 1 has none of this: every master counts as let in.
 
 use codis_conventions::info::field;
 use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, TICK_KEY};
+use codis_state::version::V4;
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
@@ -28,15 +30,16 @@ use tokio::time::timeout;
 
 use super::info;
 use super::marks::{FORGET_V1, Held, numbers, raise_marks, write_marks};
-use super::redis::config_file::{self, DUE};
+use super::redis::config_file::{self, DUE, STARTED_AS_REPLICA};
 use super::redis::copies::Copies;
 use super::redis::password::hashed;
 use super::redis::servers::{RedisServers, in_time};
 use super::redis::settings::{
     LOGIN_USER as USER, forget_login_of_master, has_login_user as has_user, set, setting,
+    transact_even_if_full, transact_when_full,
 };
 use super::redis::{CallError, CallResult, Client, Value, request};
-use super::server::{Masters, Pulse, SHUTS_DOWN, Seen, ServerError};
+use super::server::{Masters, Offset, Pulse, SHUTS_DOWN, Seen, ServerError};
 use super::wire::replicaof;
 
 /// The password of a replica that must not reconnect to its master.
@@ -68,21 +71,46 @@ pub(super) struct Process {
     pub(super) shuts_down: bool,
 }
 
+impl Process {
+    fn of(info: &str) -> Process {
+        let run_id = field(info, "run_id").unwrap_or_default().to_owned();
+        Process { run_id, shuts_down: field(info, SHUTS_DOWN).is_some() }
+    }
+}
+
 pub(super) async fn process_of(connection: &mut Client) -> CallResult<Process> {
-    let about = connection.call(&["INFO", "server"]).await?.into_text();
-    let run_id = field(&about, "run_id").unwrap_or_default().to_owned();
-    Ok(Process { run_id, shuts_down: field(&about, SHUTS_DOWN).is_some() })
+    Ok(Process::of(&connection.call(&["INFO", "server"]).await?.into_text()))
+}
+
+/// The position in a master's INFO. Without a backlog, its offset stands still.
+fn offset_in(info: &str) -> Option<Offset> {
+    field(info, "repl_backlog_active").filter(|is_active| *is_active == "1")?;
+    let replication_id = field(info, "master_replid")?.to_owned();
+    Some(Offset { replication_id, bytes: field(info, "master_repl_offset")?.parse().ok()? })
 }
 
 /// Makes a replica follow its master as [`USER`], with this password.
 async fn follow_as_user(connection: &mut Client, password: &str) -> CallResult<()> {
     let change = vec![set("masteruser", USER), set("masterauth", password)];
-    connection.transact(change).await.map(drop)
+    transact_even_if_full(connection, change).await.map(drop)
 }
 
 /// Ends a replica's link to its master, and makes it connect again, to `other_port` if there is
 /// one. This also ends an attempt to connect, and a copy in progress, which CLIENT KILL does not.
 async fn reconnect(connection: &mut Client, other_port: Option<&str>) -> CallResult<()> {
+    match try_reconnect(connection, other_port, false).await {
+        Err(CallError::Refused(why)) if why.starts_with("OOM") => {
+            try_reconnect(connection, other_port, true).await
+        }
+        done => done,
+    }
+}
+
+async fn try_reconnect(
+    connection: &mut Client,
+    other_port: Option<&str>,
+    is_full: bool,
+) -> CallResult<()> {
     let word = replicaof(connection).await?;
     // The order changes when the server becomes the master. Then it must not follow again.
     let questions = [request(&["WATCH", ORDER_KEY]), request(&["INFO", "replication"])];
@@ -97,16 +125,53 @@ async fn reconnect(connection: &mut Client, other_port: Option<&str>) -> CallRes
                 request(&[word, host.as_str(), other_port.unwrap_or(port)]),
             ]
         }
-        _ => vec![request(&["PING"])],
+        _ => return connection.call(&["UNWATCH"]).await.map(drop),
     };
-    let ran = connection.transact(change).await?;
+    let ran = match is_full {
+        true => transact_when_full(connection, change).await?,
+        false => connection.transact(change).await?,
+    };
     ran.map(drop).ok_or_else(|| CallError::Refused("its order has changed just now".to_owned()))
 }
 
+/// How a master accepts replicas.
+enum Access {
+    /// As [`USER`], with this password.
+    Password(String),
+    /// Not before it is admitted.
+    Closed,
+    NoUsers,
+}
+
 impl RedisServers {
-    /// The password of [`USER`], derived from the servers' password alone.
+    /// The password of [`USER`] that all groups accept, and that older releases give to replicas.
     fn replica_password(&self) -> String {
         hashed(format!("replicas of codis {}", self.password))
+    }
+
+    /// The password of [`USER`] that only the masters of one group accept.
+    fn group_password(&self, group: u32) -> String {
+        format!("{}:{group}", self.replica_password())
+    }
+
+    /// How the server at `master` accepts replicas.
+    async fn access(&self, master: &str) -> Result<Access, ServerError> {
+        self.call(master, "ACL GETUSER", async |mut connection| {
+            match has_user(&mut connection).await? {
+                None => return Ok(Access::NoUsers),
+                Some(false) => return Ok(Access::Closed),
+                Some(true) => {}
+            }
+            let group = Copies::read(&mut connection, self.seal()).await?.fence().admitted;
+            let Some(group) = group.filter(|_| self.version() >= V4) else {
+                return Ok(Access::Password(self.replica_password()));
+            };
+            // An older release may have admitted it.
+            let password = self.group_password(group);
+            connection.call(&["ACL", "SETUSER", USER, &format!("#{}", hashed(&password))]).await?;
+            Ok(Access::Password(password))
+        })
+        .await
     }
 
     /// The credentials with which the server behind `replica` is to follow `master`. `None` if one
@@ -118,13 +183,11 @@ impl RedisServers {
     ) -> Result<Option<(&'static str, String)>, ServerError> {
         let user = in_time(master, "CONFIG GET", master_user(replica)).await?;
         let Some(user) = user.filter(|_| !self.is_v1()) else { return Ok(None) };
-        let known = self
-            .call(master, "ACL GETUSER", async |mut connection| has_user(&mut connection).await);
-        match known.await? {
-            Some(true) => Ok(Some((USER, self.replica_password()))),
+        match self.access(master).await? {
+            Access::Password(password) => Ok(Some((USER, password))),
             // It would refuse the user that the replica had at its last master.
-            None => Ok((user == USER).then(|| ("", self.password.clone()))),
-            Some(false) => Err(ServerError::Silent {
+            Access::NoUsers => Ok((user == USER).then(|| ("", self.password.clone()))),
+            Access::Closed => Err(ServerError::Silent {
                 address: master.to_owned(),
                 why:
                     "replicas are not let in yet: it was restarted, and its data is being compared"
@@ -141,24 +204,36 @@ impl RedisServers {
             return Ok(());
         }
         let is_due = config_file::prepare(connection, &mut copies).await?;
-        forget_login_of_master(connection, &self.password).await?;
+        // Its `replicaof` may be an argument. With our login in its file, a former master refuses
+        // it.
+        if copies.get(STARTED_AS_REPLICA) != Some(1) {
+            forget_login_of_master(connection, &self.password).await?;
+        }
         // A rewrite would disconnect replicas that are let in already.
         if is_due && has_user(connection).await? != Some(true) {
             let about = (address, "so that it stays a master after a restart");
             config_file::rewrite(connection, self.seal(), about).await?;
         }
-        Ok(())
+        forget_login_of_master(connection, &self.password).await.map(drop)
     }
 
     async fn pulse_once(&self, address: &str, raise: Option<(&str, u64)>) -> CallResult<Pulse> {
         let mut connection = self.kept(address).await?;
-        let Process { run_id, shuts_down } = process_of(&mut connection).await?;
+        let questions = ["server", "replication"].map(|section| request(&["INFO", section]));
+        let about: String =
+            connection.calls(&questions).await?.into_iter().map(Value::into_text).collect();
+        let Process { run_id, shuts_down } = Process::of(&about);
         if shuts_down {
             return Ok(Pulse::ShutsDown);
         }
+        // A writable replica would accept the tick.
+        if field(&about, "role") != Some("master") {
+            return Ok(Pulse::Beats { run_id: String::new(), tick: None, offset: None });
+        }
+        let offset = offset_in(&about);
         // A connection belongs to one run, so the commands after this reach no other run.
         let Some((_, tick)) = raise.filter(|(run, _)| *run == run_id && !self.is_v1()) else {
-            return Ok(Pulse::Beats { run_id, tick: None });
+            return Ok(Pulse::Beats { run_id, tick: None, offset });
         };
         let raise = raise_marks("", self.seal(), &[(TICK_KEY, tick)]);
         // Usually one round trip does both.
@@ -180,10 +255,10 @@ impl RedisServers {
                 }
                 // A server without copies loses its admission with its keys.
                 let is_marked = held.admitted().is_some();
-                Ok(Pulse::Beats { run_id, tick: Some(if is_marked { tick } else { 0 }) })
+                Ok(Pulse::Beats { run_id, tick: Some(if is_marked { tick } else { 0 }), offset })
             }
             // The server refuses writes, or is busy with a script.
-            Err(CallError::Refused(_)) => Ok(Pulse::Beats { run_id, tick: None }),
+            Err(CallError::Refused(_)) => Ok(Pulse::Beats { run_id, tick: None, offset }),
             Err(lost) => Err(lost),
         }
     }
@@ -209,7 +284,9 @@ impl Masters for RedisServers {
             }
             Ok(Err(CallError::Lost(error))) => Pulse::Silent(error.to_string()),
             // An error is an answer too: the password may differ, or maxclients may be reached.
-            Ok(Err(CallError::Refused(_))) => Pulse::Beats { run_id: String::new(), tick: None },
+            Ok(Err(CallError::Refused(_))) => {
+                Pulse::Beats { run_id: String::new(), tick: None, offset: None }
+            }
             Err(_) => Pulse::Silent(format!("no answer within {PULSE_MAX:?}")),
         };
         self.forget(address);
@@ -278,7 +355,8 @@ impl Masters for RedisServers {
         fence: u64,
     ) -> Result<(), ServerError> {
         let what = "the script that lets replicas and proxies in";
-        let password = hashed(self.replica_password());
+        let [common, own] = [self.replica_password(), self.group_password(group)]
+            .map(|it| format!("#{}", hashed(it)));
         let done = self.call(address, what, async |mut connection| {
             if process_of(&mut connection).await?.run_id != run_id {
                 return Ok(false);
@@ -289,8 +367,7 @@ impl Masters for RedisServers {
             self.stop_being_replica(&mut connection, address).await?;
             // The user comes first, because a master may refuse writes until it has replicas.
             // Before Redis 6.0 there are no users.
-            let password = format!("#{password}");
-            let user = ["ACL", "SETUSER", USER, "reset", "on", &password];
+            let user = ["ACL", "SETUSER", USER, "reset", "on", &common, &own];
             let made = connection.call(&[&user[..], &RIGHTS].concat()).await;
             if let Err(CallError::Lost(error)) = made {
                 return Err(error.into());
@@ -333,6 +410,10 @@ impl Masters for RedisServers {
         .await
     }
 
+    async fn reconnect(&self, replica: &str) -> Result<(), ServerError> {
+        self.call(replica, "REPLICAOF", async |mut it| reconnect(&mut it, None).await).await
+    }
+
     async fn is_cut_off(&self, replica: &str) -> Result<Option<bool>, ServerError> {
         let own = self.replica_password();
         self.call(replica, "CONFIG GET masterauth", async |mut connection| {
@@ -344,7 +425,7 @@ impl Masters for RedisServers {
                 // Another password is CUT_OFF, or that of a former `product_auth`.
                 Some("" | USER) => {
                     user.as_deref() == Some(USER)
-                        && password.is_some_and(|password| password != own)
+                        && password.is_some_and(|password| !password.starts_with(&own))
                         && !facts.master_link_up
                 }
                 _ => facts.info.get("master_port").is_none_or(|port| port == NO_PORT),
@@ -355,14 +436,11 @@ impl Masters for RedisServers {
     }
 
     async fn protect(&self, replica: &str, master: &str) -> Result<Option<String>, ServerError> {
-        let known = self
-            .call(master, "ACL GETUSER", async |mut connection| has_user(&mut connection).await);
-        if known.await? != Some(true) {
+        let Access::Password(password) = self.access(master).await? else {
             return Ok(Some(format!(
                 "{master} does not support users, which need Redis 6.0 or newer and the command ACL"
             )));
-        }
-        let password = self.replica_password();
+        };
         let user = self.call(replica, "CONFIG SET masteruser", async |mut connection| {
             let user = master_user(&mut connection).await?;
             if !matches!(user.as_deref(), Some("" | USER)) {
@@ -373,6 +451,13 @@ impl Masters for RedisServers {
             if user.as_deref() == Some("") {
                 is_due = config_file::prepare(&mut connection, &mut copies).await?;
                 follow_as_user(&mut connection, &password).await?;
+            } else {
+                // An older release may have set it, or the replica was in another group.
+                let is_outdated =
+                    |it: String| it != password && it.starts_with(&self.replica_password());
+                if setting(&mut connection, "masterauth").await?.is_some_and(is_outdated) {
+                    follow_as_user(&mut connection, &password).await?;
+                }
             }
             // A former master may have it.
             connection.ask(&[request(&["ACL", "DELUSER", USER])]).await?;
@@ -389,8 +474,10 @@ impl Masters for RedisServers {
         Ok(match user {
             Some(user) if user == USER => unsaved.map(|why| {
                 format!(
-                    "after a restart of its own, because it cannot write its configuration file: \
-                     {why}"
+                    "after a restart of its own, because its configuration file was not rewritten: \
+                     {why}. Remove `replicaof` there, and run `codis-admin group acknowledge \
+                     --addr {}`",
+                    codis_conventions::shell::word(replica)
                 )
             }),
             Some(user) => Some(format!("it follows as the user {user:?} of its own configuration")),

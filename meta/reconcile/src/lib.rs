@@ -38,6 +38,7 @@ mod member;
 pub mod moves;
 mod outsider;
 mod promotion;
+mod recency;
 mod redis;
 mod release;
 mod sentinels;
@@ -77,7 +78,7 @@ pub use member::{Lost, Member};
 pub use outsider::{Outsider, Reset};
 pub use redis::{ServerDialer, TlsSettings};
 pub use sentinels::{SentinelSeen, masters_named_by};
-pub use server::{Guard, Marks, Masters, Processes, Pulse, Seen, ServerError, Servers};
+pub use server::{Guard, Marks, Masters, Offset, Processes, Pulse, Seen, ServerError, Servers};
 
 /// State that all parts of the driver share.
 struct Context<M, S> {

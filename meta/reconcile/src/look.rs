@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, RESERVED_KEYS, TICK_KEY};
 use codis_proto::admin::v1::ServerFacts;
 
-use super::condition::{FINDINGS, Finding, REPLIES_MAX, SETTINGS, SUBSCRIBERS_DEFAULT};
+use super::condition::{DISKLESS, FINDINGS, Finding, REPLIES_MAX, SETTINGS, SUBSCRIBERS_DEFAULT};
 use super::let_in::process_of;
 use super::marks::{COPIED, Held, V1_KEYS, numbers, raise_marks};
-use super::redis::config_file::{DUE, REWRITTEN};
+use super::redis::config_file::{self, DUE, REWRITTEN, STARTED_AS_REPLICA};
 use super::redis::copies::Copies;
 use super::redis::password::Logins;
 use super::redis::servers::RedisServers;
-use super::redis::settings::{STALE_DATA, SUBSCRIBERS, forget_login_of_master};
+use super::redis::settings::{
+    READ_ONLY, STALE_DATA, SUBSCRIBERS, SYNC_FILES, forget_login_of_master,
+};
 use super::redis::{CallError, CallResult, Client, Request, Value, request};
 use super::server::{Marks, Seen, ServerError};
 use super::wire::knows_all;
@@ -73,14 +75,17 @@ impl RedisServers {
         {
             facts.info.insert(kind::FORMAT.to_owned(), format.to_string());
         }
-        let marks = numbers(marks);
-        let (keys, [tick]) = (marks.unwrap_or_default(), numbers(tick).unwrap_or_default());
+        // A server may begin or finish loading between two replies. Its data is then unknown.
+        let has_loaded = facts.info.get("loading").is_none_or(|loading| loading == "0");
+        let marks = numbers(marks).zip(numbers(tick)).filter(|_| has_loaded);
+        let (keys, [tick]) = marks.unwrap_or_default();
         let mut held = Held::of(Copies::of(users, &info, self.seal()), keys, fence, &self.secret);
         // Only its keys show what data a replica has received.
         let [fence, order, _] = if held.copies.is_master { held.numbers() } else { keys };
         let (let_in, group) = (self.is_v1() || held.admitted().is_some(), held.fence().group);
         if marks.is_some() {
             held.copy_keys(connection).await?;
+            config_file::note_start(connection, &mut held.copies).await?;
         }
         self.add_settings(connection, address, &mut held, &mut facts).await?;
         let count = |reply: Value| reply.integer().and_then(|count| u64::try_from(count).ok());
@@ -127,11 +132,22 @@ impl RedisServers {
             SUBSCRIBERS.apply(connection, self.seal(), address).await?;
         }
         facts.info.extend(values);
+        let (is_admitted, can_undo) = (held.admitted().is_some(), held.copies.are_kept());
+        for (one, is_due) in
+            [(READ_ONLY, is_admitted), (SYNC_FILES, can_undo && needs_no_file(facts))]
+        {
+            if is_due && facts.info.get(one.name).is_some_and(|value| value == one.found) {
+                one.apply(connection, self.seal(), address).await?;
+            }
+        }
+        if !info::never_saves(facts) {
+            // Somebody wants a snapshot after all.
+            SYNC_FILES.undo(connection, &mut held.copies).await?;
+        }
         if logins.enforce(connection, (&self.password, self.seal()), address).await? {
             // This connection would hide that new ones are refused.
             return Err(CallError::Refused("NOAUTH it requires its password now".to_owned()));
         }
-        let is_admitted = held.admitted().is_some();
         let copies = &mut held.copies;
         let may_have_login = logins.has_leaders_login && copies.is_master && is_admitted;
         if may_have_login && forget_login_of_master(connection, &self.password).await? {
@@ -140,7 +156,10 @@ impl RedisServers {
             copies.write(connection, rewritten).await?;
         }
         let is_recent = |at: u64| at > 0 && copies.uptime_s < at + REWRITE_SHOWN_S;
+        let started_as_replica = copies.get(STARTED_AS_REPLICA) == Some(1);
         let findings = [
+            (Finding::StartedAsReplica, started_as_replica),
+            (Finding::NoFile, started_as_replica && !copies.has_file),
             (Finding::NotAdmitted, copies.is_master && !is_admitted && !self.is_v1()),
             (Finding::NoUsers, !copies.are_kept() && !self.is_v1()),
             (Finding::NoConfig, !logins.has_config()),
@@ -155,4 +174,12 @@ impl RedisServers {
         }
         Ok(())
     }
+}
+
+/// Whether nobody would miss a server's snapshot file after a sync. A master that syncs through its
+/// disk would also remove the file from which it may have loaded its data.
+fn needs_no_file(facts: &ServerFacts) -> bool {
+    let is = |name: &str, value: &str| facts.info.get(name).is_some_and(|it| it == value);
+    let has_loaded_none = facts.keys == 0 || is("rdb_last_load_keys_loaded", "0");
+    info::never_saves(facts) && (facts.role != "master" || is(DISKLESS, "yes") || has_loaded_none)
 }

@@ -10,6 +10,7 @@ use codis_conventions::reserved::{FENCE_KEY, MOVER_KEY, ORDER_KEY};
 
 use super::redis::copies::Copies;
 use super::redis::servers::RedisServers;
+use super::redis::settings::transact_even_if_full;
 use super::redis::{CallError, CallResult, Client, Request, Value, request};
 
 /// Raises each key to at least its argument, and returns the resulting numbers. All have the
@@ -192,13 +193,19 @@ pub(super) async fn raise<const N: usize>(
     mut marks: [(&str, u64); N],
 ) -> CallResult<[u64; N]> {
     let mut copies = Copies::read(connection, secret).await?;
-    // A replica has only the marks of its master, and refuses the script.
-    if copies.is_master {
-        let requests = marks.iter().flat_map(|(name, least)| copies.raise(name, *least)).collect();
-        copies.write(connection, requests).await?;
-        for (name, least) in &mut marks {
-            *least = copies.get(name).unwrap_or(0).max(*least);
-        }
+    // A replica must have only the marks of its master, even if it is writable.
+    if !copies.is_master {
+        let read = raise_marks("", secret, &marks.map(|(name, _)| (name, 0)));
+        let held: [u64; N] = numbers(connection.call(&read).await?).ok_or_else(CallError::odd)?;
+        return match held.iter().zip(marks).all(|(held, (_, least))| *held >= least) {
+            true => Ok(held),
+            false => Err(CallError::Refused("READONLY it is a replica".to_owned())),
+        };
+    }
+    let requests = marks.iter().flat_map(|(name, least)| copies.raise(name, *least)).collect();
+    copies.write(connection, requests).await?;
+    for (name, least) in &mut marks {
+        *least = copies.get(name).unwrap_or(0).max(*least);
     }
     let held = write_marks(connection, &raise_marks("", secret, &marks)).await?;
     numbers(held).ok_or_else(CallError::odd)
@@ -264,7 +271,7 @@ pub(super) async fn write_marks(connection: &mut Client, script: &Request) -> Ca
     }
     all.push(script.clone());
     all.extend(again);
-    let replies = connection.transact(all).await?;
+    let replies = transact_even_if_full(connection, all).await?;
     replies.and_then(|replies| replies.into_iter().nth(OFF.len())).ok_or_else(CallError::odd)
 }
 

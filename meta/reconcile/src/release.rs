@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use codis_conventions::reserved::{KEPT_KEYS, PREFIX, RESERVED_KEYS};
+use codis_conventions::reserved::{KEPT_KEYS, RESERVED_KEYS};
 use codis_conventions::text::count;
 use codis_problems::{Notes as _, problem};
 use codis_proto::admin::v1::{self as api, ReleasedServer, ServerFacts};
@@ -16,10 +16,12 @@ use tokio::time::{Instant, sleep};
 
 use super::marks::{FORGET_V1, write_marks};
 use super::member::Member;
-use super::redis::config_file::{DUE, NO_MASTER, REWRITTEN};
+use super::redis::config_file::{DUE, NO_MASTER, REWRITTEN, STARTED_AS_REPLICA, hazard};
 use super::redis::copies::{Copies, delete};
 use super::redis::servers::{CALL_MAX, Kept, RedisServers};
-use super::redis::settings::{LOGIN_USER, REPLACED, SUBSCRIBERS, forget_login, set, setting};
+use super::redis::settings::{
+    LOGIN_USER, REPLACED, SUBSCRIBERS, forget_login, is_our_user, set, setting,
+};
 use super::redis::{CallError, CallResult, Client, request};
 use super::server::ServerError;
 use super::{Context, info, take_over};
@@ -28,9 +30,6 @@ use codis_raft::node::Node;
 /// How long a replica may take to reconnect with its new login, and how often that is checked.
 const RECONNECT_MAX: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-
-/// The prefix of the users that proxies create for the scripts of restricted users.
-const SCRIPT_USERS: &str = "codis:";
 
 /// Deletes its arguments in every database, and returns how many there were.
 const DELETE_KEYS: &str = "\
@@ -184,8 +183,9 @@ async fn reset_login(
     let mut copies = Copies::read(connection, servers.seal()).await?;
     let has_login = setting(connection, "masteruser").await?.as_deref() == Some(LOGIN_USER);
     let has = |name: &str| copies.get(name).is_some();
-    // A master's file has the login only if release 91a07b94 wrote it.
-    let is_marked = has(DUE) || copies.get(REWRITTEN) == Some(0);
+    // A master's file has the login only if it was started as a replica, or by release 91a07b94.
+    let is_marked =
+        has(DUE) || copies.get(REWRITTEN) == Some(0) || copies.get(STARTED_AS_REPLICA) == Some(1);
     let is_unsaved = !copies.is_master && has(NO_MASTER);
     server.rewrites = copies.has_file && (has_login || is_marked || is_unsaved);
     // For the next attempt, if this one fails.
@@ -228,11 +228,9 @@ async fn clean(
         }
     }
     let users = connection.ask(&[Copies::question()]).await?.pop().ok_or_else(CallError::odd)?;
-    let is_ours = |user: &&str| {
-        *user == LOGIN_USER || user.starts_with(PREFIX) || user.starts_with(SCRIPT_USERS)
-    };
     let users = users.into_texts();
-    if let Some(delete) = delete(users.iter().map(String::as_str).filter(is_ours)) {
+    if let Some(delete) = delete(users.iter().map(String::as_str).filter(|user| is_our_user(user)))
+    {
         report.changes.push(format!("deleted {}", count(delete.len() - 2, "ACL user")));
         connection.calls(&[delete]).await?;
     }
@@ -257,6 +255,10 @@ async fn rewrite(
     server: &mut Server,
 ) -> CallResult<()> {
     let file = server.info("config_file").to_owned();
+    if let Some(reason) = hazard(connection).await? {
+        server.report.note(problem!(FileNotRewritten { server: server.report.addr, file, reason }));
+        return Ok(());
+    }
     if let Err(error) = connection.call(&["CONFIG", "REWRITE"]).await {
         let CallError::Refused(why) = error else { return Err(error) };
         let mut copies = Copies::read(connection, servers.seal()).await?;

@@ -9,6 +9,8 @@ use std::future::Future;
 use codis_conventions::connection;
 use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::ServerFacts;
+use codis_proto::meta::v1 as pb;
+use codis_state::identity::is_new_error;
 
 /// The numbers under the reserved keys of a server. They never decrease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -142,7 +144,7 @@ impl Seen {
         self.facts.info.iter().filter(is_replica).count()
     }
 
-    /// Whether it is copying its master's data, and does not have all of it yet.
+    /// Whether it receives a snapshot of its master. It keeps its old data until that has arrived.
     pub(super) fn is_copying(&self) -> bool {
         self.facts.sync_in_progress
     }
@@ -150,12 +152,18 @@ impl Seen {
     /// Whether it has keys of clients, but no tick. A full cache evicts the tick like any other
     /// key, and a script may delete it. The age of the data is then unknown, not zero.
     pub(super) fn has_lost_tick(&self) -> bool {
-        self.tick == 0 && self.marks.is_some() && !self.is_copying() && self.keys_of_clients() > 0
+        self.tick == 0 && self.marks.is_some() && self.keys_of_clients() > 0
     }
 
-    /// How much of the group's data it has at least: the tick, then `acks`.
-    pub(super) fn data(&self) -> (u64, u64) {
-        (self.tick.max(self.has_lost_tick().into()), self.acks)
+    /// How many commands of a master or of its append-only file have failed in this run. Redis
+    /// skips them, and confirms them all the same. It counts them from 6.0 on.
+    pub(super) fn errors(&self) -> u64 {
+        self.info(ERRORS).parse().unwrap_or(0)
+    }
+
+    /// Whether it is a replica that has skipped commands. `record` is what the state has about it.
+    pub(super) fn is_incomplete(&self, record: &pb::Server) -> bool {
+        record.incomplete || !self.is_master() && is_new_error(record, self.errors())
     }
 
     /// The order under its reserved key; 0 if it is unknown.
@@ -168,6 +176,9 @@ impl Seen {
         self.facts.keys.saturating_sub(self.reserved_keys)
     }
 }
+
+/// The field of INFO for [`Seen::errors`], in the section `stats`.
+pub(super) const ERRORS: &str = "unexpected_error_replies";
 
 /// The field of INFO for [`Seen::shuts_down`], in the section `server`.
 pub(super) const SHUTS_DOWN: &str = "shutdown_in_milliseconds";
@@ -218,15 +229,26 @@ impl Processes {
     }
 }
 
+/// A position in the replication stream of a master.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Offset {
+    /// The stream.
+    pub replication_id: String,
+    /// The position in it.
+    pub bytes: u64,
+}
+
 /// The result of a short check of a master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Pulse {
     /// It answers.
     Beats {
-        /// The run id of its process; empty if it does not report one.
+        /// The run id of its process; empty if it does not report one, or is no master.
         run_id: String,
         /// The tick that it holds, if it was to be raised and could be; 0 if its marks are gone.
         tick: Option<u64>,
+        /// How far its writes had come before that.
+        offset: Option<Offset>,
     },
     /// It answers, but is about to exit, and has paused writes.
     ShutsDown,
@@ -370,6 +392,9 @@ pub trait Masters: Servers {
     /// Ends a replica's link to its master, and prevents it from reconnecting until it is made to
     /// follow again. The replica keeps its data.
     fn cut_off(&self, replica: &str) -> impl Future<Output = Result<(), ServerError>> + Send;
+
+    /// Makes a replica connect to its master anew.
+    fn reconnect(&self, replica: &str) -> impl Future<Output = Result<(), ServerError>> + Send;
 
     /// Whether a replica is cut off. `None` if that is impossible, as with [`Masters::cut_off`].
     fn is_cut_off(

@@ -164,6 +164,11 @@ async fn turn<M: Member, S: Masters>(
             attempt.told |= followed.is_ok();
             followed.err()
         }
+        (Ok(Step::Detach), _) => {
+            let detached =
+                context.servers.follow(&server.address, None, Guard::AtMost(group.epoch));
+            detached.await.as_ref().err().map(Objection::from)
+        }
         (step, _) => step.err(),
     };
     match objection {

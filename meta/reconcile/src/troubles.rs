@@ -69,7 +69,7 @@ impl Troubles {
     pub(super) fn announce(&self, group: u32, problem: Problem) {
         tracing::warn!("{}", problem.text);
         let mut news = self.news.lock();
-        news.insert(group, (Instant::now(), problem));
+        news.insert(group, (Instant::now(), Problem { since_unix_ms: unix_ms(), ..problem }));
     }
 
     pub(super) fn news(&self) -> Vec<Problem> {

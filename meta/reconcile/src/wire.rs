@@ -18,7 +18,7 @@ use super::redis::config_file;
 use super::redis::copies::Copies;
 use super::redis::needed;
 use super::redis::servers::{CALL_MAX, RedisServers, in_time};
-use super::redis::settings::{LOGIN_USER, set, setting};
+use super::redis::settings::{LOGIN_USER, set, setting, transact_when_full};
 use super::redis::{CallError, CallResult, Client, Request, Value, request};
 use super::server::{Guard, Marks, Processes, Seen, ServerError, Servers};
 
@@ -275,7 +275,7 @@ impl Servers for RedisServers {
 }
 
 /// Host and port of an address. An IPv6 host is returned without its brackets.
-fn host_and_port(address: &str) -> Option<(&str, u16)> {
+pub(super) fn host_and_port(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     Some((host, port.parse().ok()?))
@@ -343,17 +343,6 @@ fn change_of_master(
     })?;
     login.push(request(&[word, host, &port.to_string()]));
     Ok(login)
-}
-
-/// Runs a transaction on a server that is out of memory, and so queues no commands. Its limit is
-/// off meanwhile. All requests are sent together, so the limit returns even if the leader dies.
-async fn transact_when_full(
-    connection: &mut Client,
-    requests: Vec<Request>,
-) -> CallResult<Option<Vec<Value>>> {
-    let limit = connection.call(&["CONFIG", "GET", "maxmemory"]).await?.into_texts().pop();
-    let set = |value: &str| vec![set("maxmemory", value)];
-    connection.transact_between(set("0"), requests, set(&limit.ok_or_else(CallError::odd)?)).await
 }
 
 /// Closes connections by their ids. Returns how many there were.

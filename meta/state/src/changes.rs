@@ -65,6 +65,7 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::SpareUse(change) => spares::take(data, change),
         Change::SpareReturn(change) => spares::take_back(data, change, now),
         Change::ServerRetire(change) => spares::retire(data, change),
+        Change::ServerAcknowledge(change) => groups::acknowledge(data, change),
         Change::ServerSetAddress(change) => groups::set_address(data, change),
         Change::FenceAdvance(change) => barrier::advance_fence(data, change),
         Change::MemberStarted(change) => members::started(data, change),
@@ -106,6 +107,7 @@ pub fn is_for_operators(change: &Change) -> bool {
         Change::GroupCreate(_)
             | Change::GroupRemove(_)
             | Change::ServerRemove(_)
+            | Change::ServerAcknowledge(_)
             | Change::ServerSetReplicaReads(_)
             | Change::GroupSetWriteAcks(_)
             | Change::SlotsOffline(_)
@@ -125,6 +127,10 @@ pub fn describe(change: &Change) -> Phrase {
         Change::GroupRemove(it) => phrase!(GroupRemoved { group: it.group }),
         Change::ServerAdd(it) => phrase!(ServerAdded { server: it.address, group: it.group }),
         Change::ServerRemove(it) => phrase!(ServerRemoved { server: it.address, group: it.group }),
+        Change::ServerAcknowledge(it) => match it.acknowledged {
+            true => phrase!(RiskAcknowledged { server: it.address }),
+            false => phrase!(RiskReported { server: it.address }),
+        },
         Change::ServerSetReplicaReads(it) => match it.enabled {
             true => phrase!(ReadsAllowed { server: it.address }),
             false => phrase!(ReadsForbidden { server: it.address }),

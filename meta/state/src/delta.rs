@@ -27,25 +27,27 @@ pub enum DeltaError {
 /// The change that turns `from` into `to`.
 #[must_use]
 pub fn diff(from: &pb::Topology, to: &pb::Topology) -> TopologyChange {
+    // Without `..`, so that a new field does not compile until a change carries it.
+    let pb::Topology { epoch, groups, slots, moves, removals, placement, rules } = to;
     let known = |group: &&pb::TopologyGroup| {
         let place = from.groups.binary_search_by_key(&group.id, |group| group.id);
         place.is_ok_and(|place| from.groups[place] == **group)
     };
     let is_gone = |group: &&pb::TopologyGroup| {
-        to.groups.binary_search_by_key(&group.id, |group| group.id).is_err()
+        groups.binary_search_by_key(&group.id, |group| group.id).is_err()
     };
     TopologyChange {
         from_epoch: from.epoch,
-        epoch: to.epoch,
-        slots: slot_runs(&from.slots, &to.slots),
-        groups: to.groups.iter().filter(|group| !known(group)).cloned().collect(),
+        epoch: *epoch,
+        slots: slot_runs(&from.slots, slots),
+        groups: groups.iter().filter(|group| !known(group)).cloned().collect(),
         groups_gone: from.groups.iter().filter(is_gone).map(|group| group.id).collect(),
-        moves: to.moves.filter(|_| from.moves != to.moves),
-        moves_gone: from.moves.is_some() && to.moves.is_none(),
-        removals: to.removals,
-        rules: to.rules,
-        placement: (from.placement != to.placement)
-            .then(|| PlacementRules { rules: to.placement.clone() }),
+        moves: moves.filter(|_| from.moves != *moves),
+        moves_gone: from.moves.is_some() && moves.is_none(),
+        removals: *removals,
+        rules: *rules,
+        placement: (from.placement != *placement)
+            .then(|| PlacementRules { rules: placement.clone() }),
     }
 }
 
@@ -78,22 +80,23 @@ pub fn apply(topology: &mut pb::Topology, change: &TopologyChange) -> Result<(),
     if let Some(run) = change.slots.iter().find(wrong) {
         return Err(DeltaError::Slots { first: run.first, last: run.last });
     }
+    let pb::Topology { epoch, groups, slots, moves, removals, placement, rules } = topology;
     for run in &change.slots {
-        topology.slots[run.first as usize..=run.last as usize].fill(run.slot.unwrap_or_default());
+        slots[run.first as usize..=run.last as usize].fill(run.slot.unwrap_or_default());
     }
-    topology.groups.retain(|group| !change.groups_gone.contains(&group.id));
+    groups.retain(|group| !change.groups_gone.contains(&group.id));
     for group in &change.groups {
-        match topology.groups.binary_search_by_key(&group.id, |group| group.id) {
-            Ok(place) => topology.groups[place] = group.clone(),
-            Err(place) => topology.groups.insert(place, group.clone()),
+        match groups.binary_search_by_key(&group.id, |group| group.id) {
+            Ok(place) => groups[place] = group.clone(),
+            Err(place) => groups.insert(place, group.clone()),
         }
     }
-    if let Some(placement) = &change.placement {
-        topology.placement.clone_from(&placement.rules);
+    if let Some(new) = &change.placement {
+        placement.clone_from(&new.rules);
     }
-    topology.moves = change.moves.or(topology.moves).filter(|_| !change.moves_gone);
-    topology.removals = change.removals;
-    topology.rules = change.rules;
-    topology.epoch = change.epoch;
+    *moves = change.moves.or(*moves).filter(|_| !change.moves_gone);
+    *removals = change.removals;
+    *rules = change.rules;
+    *epoch = change.epoch;
     Ok(())
 }

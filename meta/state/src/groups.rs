@@ -213,6 +213,16 @@ pub(super) fn set_write_acks(
     Ok(())
 }
 
+pub(super) fn acknowledge(
+    data: &mut pb::State,
+    change: &pb::ServerAcknowledge,
+) -> Result<(), Refusal> {
+    version::need_v4(data, "a risk cannot be acknowledged")?;
+    let (group, position) = sync::place(data, &change.address)?;
+    get_mut(data, group).servers[position].acknowledged = change.acknowledged;
+    Ok(())
+}
+
 pub(super) fn set_replica_reads(
     data: &mut pb::State,
     change: &pb::ServerSetReplicaReads,

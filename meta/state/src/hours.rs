@@ -13,5 +13,6 @@ pub(super) fn passed(data: &mut pb::State, change: &pb::HourPassed) -> Result<()
     for group in data.groups.values_mut().filter(is_old) {
         group.promotion_failure.clear();
     }
+    super::losses::forget_old(data);
     Ok(())
 }

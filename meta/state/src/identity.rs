@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::limits::NAME_BYTES_MAX;
 use super::refusal::Refusal;
+use super::version::V4;
 use super::{groups, text};
 use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
@@ -116,8 +117,14 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
         if let Some((group, place)) = groups::find(data, address) {
             let server = &mut groups::get_mut(data, group).servers[place];
             server.restarted |= !server.run_id.is_empty() && server.run_id != *run_id;
+            if server.run_id != *run_id {
+                server.errors = 0;
+            }
             server.run_id.clone_from(run_id);
         }
+    }
+    if data.version >= V4 {
+        note_contents(data, change);
     }
     for (address, in_step) in &change.in_step {
         let run = change.in_step_runs.get(address);
@@ -137,6 +144,36 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
         }
     }
     Ok(())
+}
+
+/// Records what offsets and ticks do not show about the data of servers.
+fn note_contents(data: &mut pb::State, change: &pb::ServersSeen) {
+    for (address, errors) in &change.errors {
+        if let Some((group, place)) = groups::find(data, address) {
+            let server = &mut groups::get_mut(data, group).servers[place];
+            server.incomplete |= place > 0 && is_new_error(server, *errors);
+            server.errors = *errors;
+        }
+    }
+    for (address, tick) in &change.awaited_ticks {
+        if let Some(server) = replica_mut(data, address) {
+            server.awaited_tick = *tick;
+        }
+    }
+    let is_short =
+        |it: &pb::Receipt| it.run_id.len().max(it.replication_id.len()) <= NAME_BYTES_MAX;
+    for (address, position) in change.unsaved.iter().filter(|(_, it)| is_short(it)) {
+        if let Some(server) = replica_mut(data, address) {
+            server.unsaved = Some(position.clone());
+        }
+    }
+}
+
+/// Whether a server that reports this many `errors` has had one that its record lacks. CONFIG
+/// RESETSTAT starts the count again.
+#[must_use]
+pub fn is_new_error(server: &pb::Server, errors: u64) -> bool {
+    ![0, server.errors].contains(&errors)
 }
 
 /// The server at that address, if it is a replica. `None` if it was removed or has become the

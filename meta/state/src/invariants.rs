@@ -229,7 +229,7 @@ fn check_members(data: &pb::State) -> Result<(), String> {
 
 fn check_settings(data: &pb::State) -> Result<(), String> {
     for (name, value) in &data.settings {
-        let spec = settings::find(name).filter(|spec| spec.since() <= data.version);
+        let spec = settings::find(name).filter(|spec| spec.since <= data.version);
         let spec = spec.ok_or_else(|| format!("the setting {name:?} is unknown"))?;
         let canonical = spec.values.canonical(value);
         let good = canonical.as_ref() == Some(value) && value != spec.default_in(data.version);

@@ -26,6 +26,7 @@ mod hours;
 pub mod identity;
 pub mod invariants;
 pub mod limits;
+mod losses;
 mod members;
 mod old_versions;
 pub mod placement;

@@ -15,7 +15,7 @@
 use super::address::{self, Kind};
 use super::refusal::Refusal;
 use super::version::{V3, V4};
-use super::{actions, barrier, groups, identity, placement_rules, sync, text};
+use super::{actions, barrier, groups, identity, losses, placement_rules, sync, text};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::promotion::{Failover, Finished, Phase, Prepared};
@@ -94,6 +94,7 @@ pub(super) fn begin_failover(
     placement_rules::yield_to_failover(data, change.group);
     let epoch = data.epoch + 1;
     let shutdown = change.shutdown && data.version >= V4;
+    let loss = change.loss.filter(|_| data.version >= V4);
     let group = groups::get_mut(data, change.group);
     // Nothing can be copied from a master that is gone. Running syncs wait for the new one.
     for sync in group.servers.iter_mut().filter_map(|server| server.sync.as_mut()) {
@@ -112,6 +113,7 @@ pub(super) fn begin_failover(
             acks: change.acks,
             donor,
             shutdown,
+            loss,
         }),
     });
     group.promotion_failure.clear();
@@ -153,6 +155,9 @@ pub(super) fn advance(
         (pb::PromoteStep::Prepared, _) => Err(wrong_phase(id, "preparing")),
         (pb::PromoteStep::Finished, Phase::Prepared(_)) => {
             name_new_master(groups::get_mut(data, id), now);
+            if data.version >= V4 {
+                losses::record(data, change, now);
+            }
             set_phase(data, id, Phase::Finished(Finished {}));
             Ok(())
         }
@@ -247,6 +252,9 @@ pub(super) fn finish(
     let group = groups::get_mut(data, change.group);
     let promotion = group.promotion.take().unwrap_or_default();
     group.promotion_failure.clear();
+    let previous = group.servers.iter().find(|server| server.address == promotion.previous);
+    let replaced = previous.and_then(|server| server.deposed.as_ref());
+    let (loss, successor_tick) = replaced.map_or((None, 0), |it| (it.loss, it.successor_tick));
     for server in &mut group.servers {
         let is_absent = change.absent.contains(&server.address) && server.deposed.is_none();
         let reason = "it did not answer when the group got a new master".to_owned();
@@ -255,8 +263,17 @@ pub(super) fn finish(
         } else if is_absent && (server.has_followed || server.address == promotion.previous) {
             let tick = promotion.failover.as_ref().map_or(0, |failover| failover.tick);
             let (epoch, unix_ms, spare, absent) = (change.epoch, now, true, true);
-            let deposed =
-                pb::Deposed { epoch, tick, reason, unix_ms, spare, absent, ..Default::default() };
+            let deposed = pb::Deposed {
+                epoch,
+                tick,
+                reason,
+                unix_ms,
+                spare,
+                absent,
+                kept: false,
+                loss,
+                successor_tick,
+            };
             server.deposed = Some(deposed);
         } else if is_absent {
             // It may have data of its own, which only an operator may give up.

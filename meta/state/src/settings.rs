@@ -19,6 +19,8 @@ pub enum Setting {
     BarrierDeadline,
     FailoverAfter,
     FailoverKeepDiverged,
+    FailoverLagWait,
+    FailoverMaxLag,
     MaintNotifications,
     MigrationMethod,
     MigrationParallelSlots,
@@ -71,6 +73,8 @@ pub struct Spec {
     pub setting: Setting,
     /// Its name; the same as in Codis if Codis has it.
     pub name: &'static str,
+    /// The first cluster version that has it. Members of an older release would refuse it.
+    pub since: u32,
     /// The valid values.
     pub values: Values,
     /// Its default, in canonical spelling.
@@ -80,23 +84,6 @@ pub struct Spec {
 }
 
 impl Spec {
-    /// The first cluster version that has the setting.
-    #[must_use]
-    pub fn since(&self) -> u32 {
-        match self.setting {
-            Setting::FailoverAfter
-            | Setting::FailoverKeepDiverged
-            | Setting::MigrationSnapshot
-            | Setting::WriteAcks
-            | Setting::WriteAcksTimeout => version::V2,
-            Setting::MigrationMbPerSecond => version::V3,
-            Setting::MaintNotifications | Setting::ReplaceAfter | Setting::ScriptKeys => {
-                version::V4
-            }
-            _ => version::V1,
-        }
-    }
-
     /// Its default under a cluster version.
     #[must_use]
     pub fn default_in(&self, version: u32) -> &'static str {
@@ -113,10 +100,12 @@ const HOUR: u64 = 3_600 * SECOND;
 const GB: u64 = 1 << 30;
 
 macro_rules! specs {
-    ($($setting:ident $name:literal $values:expr, $default:literal, $about:literal;)*) => {
+    ($($setting:ident $name:literal $since:ident $values:expr, $default:literal,
+        $about:literal;)*) => {
         [$(Spec {
             setting: Setting::$setting,
             name: $name,
+            since: version::$since,
             values: $values,
             default: $default,
             about: $about,
@@ -129,65 +118,69 @@ pub const OF_NEW_PRODUCTS: [(&str, &str); 2] =
     [("maint_notifications", "true"), ("script_keys", "refuse")];
 
 /// Every setting, sorted by name within its family.
-pub const SPECS: [Spec; 29] = specs! {
-    BarrierDeadline "barrier_deadline" Values::Time(100 * MS, 60 * SECOND), "2s",
+pub const SPECS: [Spec; 31] = specs! {
+    BarrierDeadline "barrier_deadline" V1 Values::Time(100 * MS, 60 * SECOND), "2s",
         "How long clients of a slot wait at a barrier before the change is rolled back";
-    FailoverAfter "failover_after" Values::Time(0, HOUR), "2s",
+    FailoverAfter "failover_after" V2 Values::Time(0, HOUR), "2s",
         "How long a master must be silent before a replica replaces it; 0 leaves that to operators";
-    FailoverKeepDiverged "failover_keep_diverged" Values::Flag, "false",
+    FailoverKeepDiverged "failover_keep_diverged" V2 Values::Flag, "false",
         "Leave a replaced master alone if it has writes that the new master lacks";
-    MaintNotifications "maint_notifications" Values::Flag, "false",
+    FailoverLagWait "failover_lag_wait" V4 Values::Time(0, HOUR), "30s",
+        "How long a failover waits if it would lose more than `failover_max_lag`";
+    FailoverMaxLag "failover_max_lag" V4 Values::Time(0, HOUR), "1s",
+        "Beyond this lag, a failover waits, and keeps the old master's data; 0 means no limit";
+    MaintNotifications "maint_notifications" V4 Values::Flag, "false",
         "A proxy that stops names another one to clients that ask; new products start with `true`";
-    MigrationMethod "migration_method" Values::Choice(&["sync", "semi-async"]), "semi-async",
+    MigrationMethod "migration_method" V1 Values::Choice(&["sync", "semi-async"]), "semi-async",
         "No effect: accepted for compatibility with Codis";
-    MigrationParallelSlots "migration_parallel_slots" Values::Number(1, 1024), "1024",
+    MigrationParallelSlots "migration_parallel_slots" V1 Values::Number(1, 1024), "1024",
         "How many slots may move at a time";
-    MigrationAsyncMaxbulks "migration_async_maxbulks" Values::Number(1, 1_000_000), "200",
+    MigrationAsyncMaxbulks "migration_async_maxbulks" V1 Values::Number(1, 1_000_000), "200",
         "No effect: accepted for compatibility with Codis";
-    MigrationAsyncMaxbytes "migration_async_maxbytes" Values::Size(1, GB), "32mb",
+    MigrationAsyncMaxbytes "migration_async_maxbytes" V1 Values::Size(1, GB), "32mb",
         "The most bytes in one step";
-    MigrationAsyncNumkeys "migration_async_numkeys" Values::Number(1, 1_000_000), "1000",
+    MigrationAsyncNumkeys "migration_async_numkeys" V1 Values::Number(1, 1_000_000), "1000",
         "The most keys in one step";
-    MigrationTimeout "migration_timeout" Values::Time(MS, HOUR), "30s",
+    MigrationTimeout "migration_timeout" V1 Values::Time(MS, HOUR), "30s",
         "How long the target may be out of reach before its moves are given up";
-    MigrationInterval "migration_interval" Values::Time(0, SECOND), "0s",
+    MigrationInterval "migration_interval" V1 Values::Time(0, SECOND), "0s",
         "The pause between steps";
-    MigrationDisabled "migration_disabled" Values::Flag, "false",
+    MigrationDisabled "migration_disabled" V1 Values::Flag, "false",
         "Pauses all moves of slots and discards unfinished copies";
-    MigrationDurability "migration_durability"
+    MigrationDurability "migration_durability" V1
         Values::Choice(&["replica", "aof", "none"]), "replica",
         "Where copies must be stored before slots are handed over";
-    MigrationSnapshot "migration_snapshot" Values::Choice(&["auto", "always", "never"]), "auto",
+    MigrationSnapshot "migration_snapshot" V2 Values::Choice(&["auto", "always", "never"]), "auto",
         "Whether keys are copied from a snapshot of the source, for which it forks";
-    MigrationMbPerSecond "migration_mb_per_second" Values::Number(0, 1_000_000), "0",
+    MigrationMbPerSecond "migration_mb_per_second" V3 Values::Number(0, 1_000_000), "0",
         "The most megabytes per second that all moves together copy; 0 means no limit";
-    MigrationBatchTime "migration_batch_time" Values::Time(MS / 10, SECOND), "225us",
+    MigrationBatchTime "migration_batch_time" V1 Values::Time(MS / 10, SECOND), "225us",
         "No longer has an effect: see `migration_async_numkeys`";
-    MigrationBigBytes "migration_big_bytes" Values::Size(1 << 10, GB), "1mb",
+    MigrationBigBytes "migration_big_bytes" V1 Values::Size(1 << 10, GB), "1mb",
         "Larger keys are copied in pieces";
-    MigrationBigElements "migration_big_elements" Values::Number(100, 1_000_000_000), "10000",
+    MigrationBigElements "migration_big_elements" V1 Values::Number(100, 1_000_000_000), "10000",
         "No longer has an effect: see `migration_big_bytes`";
-    ReplaceAfter "replace_after" Values::Time(0, 720 * HOUR), "10m",
+    ReplaceAfter "replace_after" V4 Values::Time(0, 720 * HOUR), "10m",
         "How long a replica must be down before a spare takes its place; 0 turns that off";
-    ScriptKeys "script_keys" Values::Choice(&["refuse", "report", "off"]), "report",
+    ScriptKeys "script_keys" V4 Values::Choice(&["refuse", "report", "off"]), "report",
         "What happens if a script uses a key of another server; new products start with `refuse`";
-    SentinelClientTimeout "sentinel_client_timeout" Values::Time(MS, HOUR), "10s",
+    SentinelClientTimeout "sentinel_client_timeout" V1 Values::Time(MS, HOUR), "10s",
         "How long a sentinel may take to answer";
-    SentinelQuorum "sentinel_quorum" Values::Number(1, 1000), "2",
+    SentinelQuorum "sentinel_quorum" V1 Values::Number(1, 1000), "2",
         "How many sentinels must find a master down";
-    SentinelParallelSyncs "sentinel_parallel_syncs" Values::Number(1, 1000), "1",
+    SentinelParallelSyncs "sentinel_parallel_syncs" V1 Values::Number(1, 1000), "1",
         "How many replicas follow a new master at a time";
-    SentinelDownAfter "sentinel_down_after" Values::Time(MS, 24 * HOUR), "30s",
+    SentinelDownAfter "sentinel_down_after" V1 Values::Time(MS, 24 * HOUR), "30s",
         "How long a server must be silent to be down";
-    SentinelFailoverTimeout "sentinel_failover_timeout" Values::Time(MS, 24 * HOUR), "5m",
+    SentinelFailoverTimeout "sentinel_failover_timeout" V1 Values::Time(MS, 24 * HOUR), "5m",
         "How long a failover may take";
-    SentinelNotificationScript "sentinel_notification_script" Values::Text, "",
+    SentinelNotificationScript "sentinel_notification_script" V1 Values::Text, "",
         "Passed on to the sentinels";
-    SentinelClientReconfigScript "sentinel_client_reconfig_script" Values::Text, "",
+    SentinelClientReconfigScript "sentinel_client_reconfig_script" V1 Values::Text, "",
         "Passed on to the sentinels";
-    WriteAcks "write_acks" Values::Number(0, WRITE_ACKS_MAX as u64), "0",
+    WriteAcks "write_acks" V2 Values::Number(0, WRITE_ACKS_MAX as u64), "0",
         "How many replicas must confirm a write before the client gets its reply";
-    WriteAcksTimeout "write_acks_timeout" Values::Time(10 * MS, 60 * SECOND), "1s",
+    WriteAcksTimeout "write_acks_timeout" V2 Values::Time(10 * MS, 60 * SECOND), "1s",
         "How long the replicas may take to confirm it; then the client gets an error";
 };
 
@@ -335,7 +328,7 @@ pub fn set_values(data: &mut pb::State, values: &BTreeMap<String, String>) -> Re
             );
             Refusal::new(Code::SettingUnknown, message)
         })?;
-        Refusal::unless(spec.since() <= data.version, Code::SettingUnknown, || {
+        Refusal::unless(spec.since <= data.version, Code::SettingUnknown, || {
             format!("{name} cannot be set yet: {}", version::FINISH_UPGRADE)
         })?;
         let value = if value.is_empty() { spec.default_in(data.version) } else { value };

@@ -66,7 +66,8 @@ fn group(data: &pb::State, group: &pb::Group) -> Option<pb::TopologyGroup> {
 /// A replica that is being filled, or could not be, has old data or none.
 fn may_serve_reads(server: &pb::Server) -> bool {
     let filling = server.sync.as_ref().is_some_and(|sync| sync.running);
-    server.replica_reads && !filling && server.sync_failure.is_empty() && server.deposed.is_none()
+    let is_sound = server.sync_failure.is_empty() && server.deposed.is_none() && !server.incomplete;
+    server.replica_reads && !filling && is_sound
 }
 
 fn replica(server: &pb::Server) -> pb::TopologyReplica {

@@ -495,6 +495,12 @@ pub struct Server {
     /// A spare has taken its place.
     #[prost(bool, tag = "9")]
     pub replaced: bool,
+    /// It has skipped commands of its master since its last sync.
+    #[prost(bool, tag = "10")]
+    pub incomplete: bool,
+    /// An operator has acknowledged that its configuration may lose data after a restart.
+    #[prost(bool, tag = "11")]
+    pub acknowledged: bool,
 }
 /// What a server reports about itself.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -506,6 +506,37 @@ pub struct Group {
     /// How often a sync of one of its servers has begun, was started or has ended.
     #[prost(uint64, tag = "10")]
     pub sync_steps: u64,
+    /// The latest failovers of about a day that may have lost writes. Since cluster version 4.
+    #[prost(message, repeated, tag = "11")]
+    pub losses: ::prost::alloc::vec::Vec<PastLoss>,
+}
+/// Why a failover may lose more than a second of acknowledged writes. Since cluster version 4.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Loss {
+    /// How far the new master was behind the previous one. Not set if that is unknown.
+    #[prost(uint64, optional, tag = "1")]
+    pub lag_ms: ::core::option::Option<u64>,
+    /// The new master has skipped commands of the previous one.
+    #[prost(bool, tag = "2")]
+    pub skipped: bool,
+    /// A proxy may still reach the previous master, and write there.
+    #[prost(bool, tag = "3")]
+    pub in_use: bool,
+}
+/// A failover that is over.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PastLoss {
+    #[prost(message, optional, tag = "1")]
+    pub loss: ::core::option::Option<Loss>,
+    /// The master that was replaced.
+    #[prost(string, tag = "2")]
+    pub previous: ::prost::alloc::string::String,
+    /// By the clock of the leader at that time. It is only shown.
+    #[prost(uint64, tag = "3")]
+    pub unix_ms: u64,
+    /// See `State.hours`.
+    #[prost(uint64, tag = "4")]
+    pub hour: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Server {
@@ -544,6 +575,26 @@ pub struct Server {
     /// step. Since cluster version 4.
     #[prost(uint32, tag = "11")]
     pub replaced_by: u32,
+    /// The following exist since cluster version 4.
+    ///
+    /// The `unexpected_error_replies` that its current run has last reported. A replica counts there
+    /// each command of its master that it could not run.
+    #[prost(uint64, tag = "12")]
+    pub errors: u64,
+    /// It has skipped such commands since its last sync, so it lacks writes whatever its offset says.
+    #[prost(bool, tag = "13")]
+    pub incomplete: bool,
+    /// Its position as a replica without persistence that had not saved. A snapshot up to there is the
+    /// file of a sync, which nobody has asked for.
+    #[prost(message, optional, tag = "14")]
+    pub unsaved: ::core::option::Option<Receipt>,
+    /// An operator has acknowledged that its configuration may lose data after a restart.
+    #[prost(bool, tag = "15")]
+    pub acknowledged: bool,
+    /// While it is in step but lags: the tick of its master. A new leader could not find that out once
+    /// the master is down. Otherwise 0.
+    #[prost(uint64, tag = "16")]
+    pub awaited_tick: u64,
 }
 /// A master that was replaced while it did not answer. When it answers again, it is fenced and then
 /// synced.
@@ -566,13 +617,19 @@ pub struct Deposed {
     #[prost(bool, tag = "5")]
     pub spare: bool,
     /// It has writes that its successor lacks, and is not synced until an operator asks for it
-    /// (`failover_keep_diverged`).
+    /// (`failover_max_lag`, `failover_keep_diverged`).
     #[prost(bool, tag = "6")]
     pub kept: bool,
     /// It did not answer when the group got a new master. Unlike other spare servers, it may lack much
     /// of the data since then.
     #[prost(bool, tag = "7")]
     pub absent: bool,
+    /// Since cluster version 4: what the failover may have lost, and the tick of the new master, also
+    /// if an operator chose it. 0 if that is unknown.
+    #[prost(message, optional, tag = "8")]
+    pub loss: ::core::option::Option<Loss>,
+    #[prost(uint64, tag = "9")]
+    pub successor_tick: u64,
 }
 /// A running or waiting sync, which makes a server a replica of its group's master.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -628,6 +685,9 @@ pub mod promotion {
         /// promotion is prepared only if the target has all its writes.
         #[prost(bool, tag = "12")]
         pub shutdown: bool,
+        /// Not set if at most a second of writes is lost.
+        #[prost(message, optional, tag = "13")]
+        pub loss: ::core::option::Option<super::Loss>,
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Prepared {
@@ -1004,7 +1064,7 @@ pub struct Command {
     pub proposer_version: u32,
     #[prost(
         oneof = "command::Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66"
     )]
     pub change: ::core::option::Option<command::Change>,
 }
@@ -1119,6 +1179,8 @@ pub mod command {
         ServerRetire(super::ServerRetire),
         #[prost(message, tag = "65")]
         ServerSetAddress(super::ServerSetAddress),
+        #[prost(message, tag = "66")]
+        ServerAcknowledge(super::ServerAcknowledge),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1195,6 +1257,30 @@ pub struct ServersSeen {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// As in Server, by address. Since cluster version 4.
+    #[prost(btree_map = "string, uint64", tag = "6")]
+    pub errors: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+    #[prost(btree_map = "string, message", tag = "7")]
+    pub unsaved: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        Receipt,
+    >,
+    #[prost(btree_map = "string, uint64", tag = "8")]
+    pub awaited_ticks: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+}
+/// Sets `Server.acknowledged`. Since cluster version 4.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServerAcknowledge {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub acknowledged: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ServerRemove {
@@ -1524,6 +1610,8 @@ pub struct GroupFailover {
     /// As in Promotion.Failover.
     #[prost(bool, tag = "15")]
     pub shutdown: bool,
+    #[prost(message, optional, tag = "16")]
+    pub loss: ::core::option::Option<Loss>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupPromoteAdvance {
@@ -1534,6 +1622,10 @@ pub struct GroupPromoteAdvance {
     pub epoch: u64,
     #[prost(enumeration = "PromoteStep", tag = "3")]
     pub step: i32,
+    /// With the last step of a failover that compared no data, and did not get the last write of the
+    /// previous master: the tick of the target. Since cluster version 4.
+    #[prost(uint64, optional, tag = "4")]
+    pub unchecked_tick: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupPromoteAbort {

@@ -152,8 +152,6 @@ fn an_address_that_leads_to_the_server_of_another_group_is_not_used() {
         replica.client().call(&["GET", &key]) == Value::bulk("kept")
     });
     let stranger = &bed.servers[1][0];
-    // The replica would copy the stranger's data if that sync began before the failover.
-    assert_eq!(stranger.client().run("CONFIG SET repl-diskless-sync-delay 600"), Value::ok());
     own.kill();
     name.set_upstream(&stranger.address());
     name.cut_all();

@@ -152,7 +152,12 @@ impl World {
         let group = self.servers[server].group;
         let advance = |step: pb::PromoteStep| {
             let step = step.into();
-            Change::GroupPromoteAdvance(pb::GroupPromoteAdvance { group, epoch, step })
+            Change::GroupPromoteAdvance(pb::GroupPromoteAdvance {
+                group,
+                epoch,
+                step,
+                unchecked_tick: None,
+            })
         };
         self.must_apply(advance(pb::PromoteStep::Prepared));
         let fence = (0, FENCE_KEY.as_bytes().to_vec());

@@ -103,6 +103,18 @@ pub(crate) enum GroupCommand {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Stop reporting that a server's configuration may lose data after a restart
+    #[command(after_help = "Example:\n  codis-admin group acknowledge --addr 10.0.1.2:6379")]
+    Acknowledge {
+        /// The server
+        #[arg(long, value_parser = codis_service::address::plain)]
+        addr: String,
+        /// Report it again
+        #[arg(long)]
+        undo: bool,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Make a replica the master of its group; no acknowledged write is lost
     #[command(
         after_help = "Examples:\n  codis-admin group promote --gid 1 --addr 10.0.1.2:6379\n  \
@@ -274,6 +286,10 @@ impl Session {
             GroupCommand::WriteAcks { gid: group, replicas, default: _, wait } => {
                 let change = meta::GroupSetWriteAcks { group, replicas };
                 self.make(Change::GroupSetWriteAcks(change), wait).await
+            }
+            GroupCommand::Acknowledge { addr: address, undo, wait } => {
+                let change = meta::ServerAcknowledge { address, acknowledged: !undo };
+                self.make(Change::ServerAcknowledge(change), wait).await
             }
             GroupCommand::ReplicaReads { gid: group, addr: address, enabled, wait } => {
                 let change = meta::ServerSetReplicaReads { group, address, enabled };

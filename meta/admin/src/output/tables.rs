@@ -225,7 +225,7 @@ fn server_state(server: &api::Server, master: Option<&str>, advice: &str) -> (St
         );
     }
     if !server.sync_failure.is_empty() {
-        // No sync of a kept server has failed. Its text says that it is not synced, and why.
+        // No sync of a kept server has failed. Its text says that it is kept, and why.
         let is_kept = server.deposed.as_ref().is_some_and(|deposed| deposed.kept);
         let lead = if is_kept { "" } else { "not synced: " };
         return (format!("{lead}{}", server.sync_failure), false);

@@ -137,6 +137,9 @@ pub(crate) fn at_stake(group: Option<&api::Group>, addr: &str) -> String {
     let name = master.map_or("the current master", |master| master.addr.as_str());
     let answers = |facts: api::ServerFacts| facts.error.is_empty() && !facts.role.is_empty();
     let lacks = match (master.map(facts).is_some_and(answers), target.role.as_str()) {
+        _ if servers.iter().any(|server| server.addr == addr && server.incomplete) => {
+            format!("{addr} could not run some commands of {name}: these writes are lost")
+        }
         (true, "slave") if target.master_link_up => {
             format!("{name} responds: its last writes are copied first, so none should be lost")
         }

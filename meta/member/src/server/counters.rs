@@ -139,7 +139,12 @@ mod tests {
         let (target, reason) = ("b:2".to_owned(), "it is down".to_owned());
         let step = |step: pb::PromoteStep| {
             let step = step.into();
-            Change::GroupPromoteAdvance(pb::GroupPromoteAdvance { group: 7, step, epoch: 1 })
+            Change::GroupPromoteAdvance(pb::GroupPromoteAdvance {
+                group: 7,
+                step,
+                epoch: 1,
+                unchecked_tick: None,
+            })
         };
         happens(500, step(pb::PromoteStep::Prepared));
         assert!(counters.news().is_empty(), "a planned promotion");

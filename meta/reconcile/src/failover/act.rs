@@ -28,7 +28,6 @@ const STEP_DOWN_EVERY: Duration = Duration::from_secs(60);
 
 /// Something to do in a group. Actions that can destroy data carry the evidence of the gate.
 #[derive(Debug, Clone)]
-#[expect(clippy::large_enum_variant, reason = "a look at a group makes a few, and keeps none")]
 pub(crate) enum Action {
     /// Sets or clears a problem that `status` shows.
     Report(About, Option<Problem>),
@@ -50,6 +49,8 @@ pub(crate) enum Action {
     },
     /// Begins a failover that loses no write, because the master shuts down and still answers.
     HandOver(Successor),
+    /// Stops a restarted master from following another server. Its data is compared next.
+    Detach,
     /// Lets another member lead.
     StepDown,
     /// Makes proxies check that the master's run is admitted.
@@ -60,6 +61,8 @@ pub(crate) enum Action {
         then: Vec<Action>,
     },
     Sync(Superseded),
+    /// Makes a replica give up its connection to a former run of its master.
+    Reconnect(String),
     /// Records that a former master keeps its data until an operator decides.
     Keep {
         address: String,
@@ -121,6 +124,7 @@ pub(crate) async fn run<M: Member, S: Masters>(
                 let how = pb::GroupFailover { reason, shutdown: true, ..Default::default() };
                 fail_over(context, group, successor, how).await?;
             }
+            Action::Detach => detach(context, group).await?,
             Action::StepDown => step_down(context).await,
             Action::Guard => {
                 let seen = pb::ServersSeen { guarded: vec![group.id], ..Default::default() };
@@ -139,6 +143,10 @@ pub(crate) async fn run<M: Member, S: Masters>(
                 outcome.notes.push(Note::Synced(superseded.address().to_owned()));
                 begin_sync(context, &superseded).await?;
             }
+            Action::Reconnect(address) => match context.servers.reconnect(&address).await {
+                Ok(()) => tracing::info!("{address} waited for a snapshot that cannot arrive"),
+                Err(error) => tracing::debug!("a replica cannot be reconnected: {error}"),
+            },
             Action::Keep { address, why } => {
                 let seen = pb::ServersSeen { kept: [(address, why)].into(), ..Default::default() };
                 record(context, Change::ServersSeen(seen)).await?;
@@ -229,6 +237,15 @@ async fn admit_master<M: Member, S: Masters>(
     Ok(admitted.ok().map(|()| Note::Admitted(Box::new(admission.seen().clone()))))
 }
 
+async fn detach<M: Member, S: Masters>(context: &Context<M, S>, group: &Group) -> Result<(), Lost> {
+    let Some(now) = unchanged(context, group).await? else { return Ok(()) };
+    let (server, group) = (&group.master.address, group.id);
+    let error = context.servers.follow(server, None, Guard::AtMost(now.epoch)).await.err();
+    let problem = error.map(|reason| problem!(MasterNotAdmitted { server, group, reason }));
+    context.troubles.set(About::Master(group), problem);
+    Ok(())
+}
+
 async fn fail_over<M: Member, S: Masters>(
     context: &Context<M, S>,
     group: &Group,
@@ -236,14 +253,22 @@ async fn fail_over<M: Member, S: Masters>(
     how: pb::GroupFailover,
 ) -> Result<(), Lost> {
     let Some(now) = unchanged(context, group).await? else { return Ok(()) };
-    let Successor { address: target, data: (tick, acks), donor } = successor;
+    let Successor { address: target, data, donor, loss } = successor;
+    let (tick, acks) = data.stored();
     let (id, master, reason) = (group.id, &group.master.address, &how.reason);
-    let said = format!("group {id}: {target} replaces its master {master}: {reason}");
+    let lag_ms = loss.and_then(|loss| loss.lag_ms).filter(|ms| *ms > 0);
+    let lacks = lag_ms.map(|ms| format!("; any writes of about {} s are lost", ms.div_ceil(1000)));
+    let lacks = lacks.unwrap_or_default();
+    let said = format!("group {id}: {target} replaces its master {master}: {reason}{lacks}");
     let twice = problem!(SuccessorTwice { server: master, group: id, successor: target, reason });
     let (sync_steps, donor) = (group.sync_steps, donor.unwrap_or_default());
-    let change = pb::GroupFailover { group: id, target, tick, acks, sync_steps, donor, ..how };
+    let change =
+        pb::GroupFailover { group: id, target, tick, acks, sync_steps, donor, loss, ..how };
     match context.member.step(Change::GroupFailover(change), now.epoch).await? {
-        Ok(_) => tracing::warn!("{said}"),
+        Ok(_) => {
+            tracing::warn!("{said}");
+            context.troubles.set(About::Master(id), None);
+        }
         Err(pb::RefusalCode::ServerTwice) => context.troubles.set(About::Master(id), Some(twice)),
         // The group has changed meanwhile, and is checked again.
         Err(_) => {}

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_state::settings::{self, Setting};
+
+use crate::server::Seen;
 
 /// Who replaces a master that is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +34,9 @@ pub(crate) struct Group {
     /// The setting `failover_after`; zero if only operators change masters.
     pub(crate) after: Duration,
     pub(crate) keep_diverged: bool,
+    /// The settings `failover_max_lag`, which may have no limit, and `failover_lag_wait`.
+    pub(crate) lag_max: Option<Duration>,
+    pub(crate) lag_wait: Duration,
     /// How many replicas must confirm a write before the client gets its reply.
     pub(crate) acks: u32,
     /// See `Group.sync_steps`.
@@ -46,6 +52,7 @@ impl Group {
         let group = state.groups.get(&id)?;
         let (master, replicas) = group.servers.split_first()?;
         let runs = |proxy: &&pb::Proxy| proxy.presence() != pb::Presence::Stopped;
+        let time = |setting| Duration::from_micros(settings::number(state, setting));
         Some(Group {
             id,
             master: master.clone(),
@@ -55,7 +62,9 @@ impl Group {
             fence: state.fence_epoch,
             epoch: state.epoch,
             version: state.version,
-            after: Duration::from_micros(settings::number(state, Setting::FailoverAfter)),
+            after: time(Setting::FailoverAfter),
+            lag_max: Some(time(Setting::FailoverMaxLag)).filter(|lag| !lag.is_zero()),
+            lag_wait: time(Setting::FailoverLagWait),
             keep_diverged: settings::flag(state, Setting::FailoverKeepDiverged),
             acks: settings::write_acks(state, group),
             sync_steps: group.sync_steps,
@@ -75,6 +84,16 @@ impl Group {
             (false, true) => Authority::Operator,
             (false, false) => Authority::Leader,
         }
+    }
+
+    /// Whether the master has been restarted since it got that role.
+    pub(crate) fn has_restarted(&self, master: &Seen) -> bool {
+        self.master.restarted || !["", master.info("run_id")].contains(&&*self.master.run_id)
+    }
+
+    /// Whether a server follows one of the group's replicas instead of its master.
+    pub(crate) fn is_chained(&self, server: &ServerFacts) -> bool {
+        self.replicas.iter().any(|other| other.address.eq_ignore_ascii_case(&server.master_addr))
     }
 
     pub(crate) fn replica(&self, address: &str) -> Option<&pb::Server> {

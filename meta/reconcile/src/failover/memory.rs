@@ -26,6 +26,8 @@ pub(crate) struct Master {
     pub(crate) address: String,
     /// When it last answered. Before its first answer, when this leader began to watch it.
     pub(crate) answered: Instant,
+    /// The same, but only in the run that is admitted.
+    pub(crate) served: Instant,
     /// Since when it has refused every connection.
     pub(crate) refuses: Option<Instant>,
     /// The run id in which it is admitted; empty until this is known.
@@ -89,6 +91,7 @@ impl Master {
         Master {
             address: address.to_owned(),
             answered: now,
+            served: now,
             refuses: None,
             run_id: String::new(),
             last: Last::default(),
@@ -155,7 +158,7 @@ impl Memory {
                 if master.last.tick == 0 {
                     master.tick_min = master.tick_min.max(first_tick(&seen));
                 }
-                (master.changed, master.waits) = (None, None);
+                (master.changed, master.waits, master.served) = (None, None, now);
             }
             Note::Readmitted => master.readmitted = Some(now),
             Note::Waits => master.waits = master.waits.or(Some(now)),

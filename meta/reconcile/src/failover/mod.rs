@@ -35,6 +35,8 @@
 
 pub(crate) mod act;
 pub(crate) mod decide;
+#[cfg(test)]
+mod enumeration;
 pub(crate) mod gate;
 pub(crate) mod group;
 mod memory;

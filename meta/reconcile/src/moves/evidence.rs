@@ -1,8 +1,9 @@
 //! The gate before old copies are deleted: evidence that the keys survive at their owner.
 //!
 //! 1. The owner's data includes the handover: its master is the process of the receipt, or
-//!    continues that history. Otherwise it must have every key that is to be deleted.
-//! 2. The data survives the owner's master: a replica confirms a write, if the group has any.
+//!    continues that history. Otherwise it must have every key that is to be deleted, and not from
+//!    a snapshot that may be older.
+//! 2. The data survives the owner's master: a replica of its group has it, if there are any.
 //! 3. It survives a power cut, if the old copies would: the master has saved since.
 //!
 //! Without evidence the copies stay, and `status` says why. `migration_durability=none` waives it.
@@ -111,10 +112,15 @@ impl Owner {
 /// A search for evidence at one run of an owner, which may take several attempts.
 #[derive(Debug, Clone)]
 struct Inquiry {
-    /// The run ids of both masters, the order of the newest move, the slots and their receipts.
-    subject: ([String; 2], u64, Vec<u32>, Vec<pb::Receipt>),
+    /// The run ids of both masters and the owner's replication id, the order of the newest move,
+    /// the slots and their receipts.
+    subject: ([String; 3], u64, Vec<u32>, Vec<pb::Receipt>),
     began: Duration,
-    /// A key that the owner lacks, although its data may be older than the handover.
+    /// The position of the owner then.
+    position: pb::Receipt,
+    /// The keys have been on the owner's disk, in this run or an earlier one.
+    was_saved: bool,
+    /// What the owner lacks, if its data may be older than the handover.
     missing: Option<String>,
 }
 
@@ -148,7 +154,10 @@ pub(super) async fn receipt<C: Connection>(
 /// snapshot, since Redis 7.0.
 fn includes(receipt: &pb::Receipt, run_id: &str, info: &str) -> bool {
     let left_at = field(info, "second_repl_offset").parse::<u64>();
-    receipt.run_id == run_id
+    // The same process may have been a replica meanwhile. A new backlog also changes the id, but
+    // leaves no former history.
+    let is_unbroken = field(info, "master_replid") == receipt.replication_id || left_at.is_err();
+    receipt.run_id == run_id && is_unbroken
         || (field(info, "master_replid2") == receipt.replication_id
             && left_at.is_ok_and(|offset| offset > receipt.offset))
 }
@@ -273,58 +282,70 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let (mut old, mut new) = (self.open(holder).await?, self.open(place).await?);
         old.refuse_same_server(&mut new).await?;
         let pair = (holder.group, place.group);
-        let runs = [old.run_id.clone(), new.run_id.clone()];
+        let position = receipt(&mut new, place.group).await?;
+        let runs = [old.run_id.clone(), new.run_id.clone(), position.replication_id.clone()];
         let subject = (runs, plan.order_last, owner.slots.clone(), owner.receipts.clone());
-        let known = self.inquiries.0.lock().get(&pair).filter(|it| it.subject == subject).cloned();
+        let known = self.inquiries.0.lock().get(&pair).cloned();
         let inquiry = match known {
-            Some(inquiry) => inquiry,
-            None => {
-                let info = new.info(&["replication"]).await?;
+            Some(inquiry) if inquiry.subject == subject => inquiry,
+            earlier => {
+                let was_saved = earlier.is_some_and(|it| it.was_saved && it.subject.3 == subject.3);
+                let info = new.info(&["replication", "persistence"]).await?;
+                let may_be_stale = !was_saved && field(&info, "aof_enabled") != "1";
                 let missing = match owner.receipts.iter().all(|it| includes(it, &new.run_id, &info))
                 {
                     true => None,
-                    false => self.find_missing(plan, owner, &mut old, &mut new).await?,
+                    false => {
+                        self.find_missing(plan, owner, (&mut old, &mut new), may_be_stale).await?
+                    }
                 };
-                let inquiry = Inquiry { subject, began: self.net.now(), missing };
+                let inquiry =
+                    Inquiry { subject, began: self.net.now(), position, was_saved, missing };
                 self.inquiries.0.lock().insert(pair, inquiry.clone());
                 inquiry
             }
         };
-        if let Some(key) = inquiry.missing {
+        if let Some(what) = inquiry.missing {
             return Ok(Answer::Lost(format!(
-                "{} may have lost keys in a restart or failover since the move: it lacks {key}. {}",
+                "{} may have lost keys in a restart or failover since the move: {what}. {}",
                 place.address,
                 owner.remedy(holder)
             )));
         }
-        if self.group_persists(&mut old, holder.group).await?
-            && self.save(&mut new, inquiry.began).await? != Disk::Saved
-        {
-            return Ok(Answer::Soon(format!("{} is writing them to its disk", place.address)));
+        if self.group_persists(&mut old, holder.group).await? {
+            if self.save(&mut new, inquiry.began).await? != Disk::Saved {
+                return Ok(Answer::Soon(format!("{} is writing them to its disk", place.address)));
+            }
+            self.inquiries.0.lock().entry(pair).and_modify(|inquiry| inquiry.was_saved = true);
         }
         self.settle_on_replicas(&mut new, &plan.rules, place).await?;
+        if !self.is_on_own_replicas(&new, place, &inquiry.position).await? {
+            return Ok(Answer::Soon(format!("the replicas of group {} copy them", place.group)));
+        }
         Ok(Answer::Safe(place.clone(), new.run_id.clone()))
     }
 
-    /// Names a key of the owner that `old` has and `new` lacks. A client may have deleted it.
+    /// Names a key of the owner that `old` has and `new` lacks. A client may have deleted it. If
+    /// `new` may have a snapshot from before the handover, a key that it has proves nothing.
     async fn find_missing(
         &self,
         plan: &Plan,
         owner: &Owner,
-        old: &mut Link<N::Connection>,
-        new: &mut Link<N::Connection>,
+        (old, new): (&mut Link<N::Connection>, &mut Link<N::Connection>),
+        may_be_stale: bool,
     ) -> Result<Option<String>, Trouble> {
-        let mut walk = Walk::begin(old).await?;
+        let (mut walk, mut has_keys) = (Walk::begin(old).await?, false);
         while let Some(Page { database, mut keys }) = walk.next(old).await? {
             keys.retain(|key| owner.has(plan, database, key));
+            has_keys |= !keys.is_empty();
             let ask = keys.iter().map(|key| vec![b"EXISTS".to_vec(), key.clone()]).collect();
             let answers = new.all_well_in(database, ask, CALL_MAX).await?;
             if let Some(place) = answers.iter().position(|answer| *answer != Value::Integer(1)) {
-                return Ok(Some(format!("{} (db {database})", shown(&keys[place]))));
+                return Ok(Some(format!("it lacks {} (db {database})", shown(&keys[place]))));
             }
             self.net.sleep(plan.rules.scan_pause()).await;
         }
-        Ok(None)
+        Ok((has_keys && may_be_stale).then(|| "it may have older values".to_owned()))
     }
 
     /// Fails if a master that has given evidence is gone.
@@ -348,6 +369,7 @@ mod tests {
             pb::Receipt { group: 2, run_id: "run".into(), replication_id: "a".into(), offset: 70 };
         let info = |id, offset| format!("master_replid2:{id}\r\nsecond_repl_offset:{offset}\r\n");
         assert!(includes(&receipt, "run", ""));
+        assert!(!includes(&receipt, "run", &info("b", 900)), "it has copied another server since");
         assert!(includes(&receipt, "other", &info("a", 71)));
         for (id, offset) in [("a", 70), ("a", -1), ("b", 71)] {
             assert!(!includes(&receipt, "other", &info(id, offset)), "{id} {offset}");

@@ -403,10 +403,14 @@ fn all_moves(state: &pb::State) -> Vec<SlotMove> {
     all
 }
 
-pub(super) fn replicas(state: &pb::State, group: u32) -> Vec<String> {
+fn replicas(state: &pb::State, group: u32) -> Vec<String> {
+    replica_records(state, group).into_iter().map(|server| server.address).collect()
+}
+
+pub(super) fn replica_records(state: &pb::State, group: u32) -> Vec<pb::Server> {
     let servers =
         state.groups.get(&group).into_iter().flat_map(|group| group.servers.iter().skip(1));
-    servers.map(|server| server.address.clone()).collect()
+    servers.cloned().collect()
 }
 
 pub(super) fn place(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
@@ -82,12 +83,19 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         if persists(master).await? {
             return Ok(true);
         }
-        let replicas = self.member.read_stale(move |state| plan::replicas(state, group)).await?;
-        let asked = replicas.iter().map(|address| async {
-            persists(&mut link::visit_replica(self.net, address, self.password).await?).await
-        });
-        // A replica that is down keeps its files, whatever is deleted at its master.
-        Ok(join_all(asked).await.contains(&Ok(true)))
+        let replicas =
+            self.member.read_stale(move |state| plan::replica_records(state, group)).await?;
+        let may_persist = async |server: &pb::Server| {
+            let asked = async {
+                persists(&mut link::visit_replica(self.net, &server.address, self.password).await?)
+                    .await
+            };
+            // A replica that does not answer now applies the deletions later.
+            asked
+                .await
+                .unwrap_or(server.unsaved.as_ref().is_none_or(|it| it.run_id != server.run_id))
+        };
+        Ok(join_all(replicas.iter().map(may_persist)).await.contains(&true))
     }
 
     /// Whether a server has on disk what it had in memory at `since`. Starts a snapshot if one is

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use codis_conventions::reserved::{ACKS_KEY, COUNT_ACKS, WAIT_KEY};
 use codis_proto::meta::v1 as pb;
+use futures_util::future::join_all;
 
-use super::link::{CALL_MAX, Link};
-use super::plan::{Durability, GroupMaster, Rules};
+use super::link::{CALL_MAX, Link, visit_replica};
+use super::plan::{self, Durability, GroupMaster, Rules};
 use super::trouble::Trouble;
 use super::{Member, Mover, Servers};
+use crate::info::parse;
 use crate::redis::{Connection, Net, Request, Value, request};
+use crate::server::Seen;
 
 /// The timeout of one WAIT on the target, and the limit for all of them.
 const WAIT_MS: &str = "100";
@@ -29,13 +32,14 @@ enum Safe {
 
 /// What a move to the group has to wait for.
 fn needed(rules: &Rules, target: &GroupMaster) -> impl Iterator<Item = Safe> {
-    let by_setting = match rules.durability {
-        Durability::Replica => (target.has_replicas && target.acks == 0).then_some(Safe::AtReplica),
-        Durability::Aof => Some(Safe::InAof),
-        Durability::None => None,
+    // A stronger level includes the weaker ones: a failover does not read the file.
+    let in_aof = (rules.durability == Durability::Aof).then_some(Safe::InAof);
+    let by_setting = rules.durability != Durability::None && target.has_replicas;
+    let at_replicas = match target.acks {
+        0 => by_setting.then_some(Safe::AtReplica),
+        acks => Some(Safe::AtReplicas(acks)),
     };
-    let by_acks = (target.acks > 0).then_some(Safe::AtReplicas(target.acks));
-    by_setting.into_iter().chain(by_acks)
+    in_aof.into_iter().chain(at_replicas)
 }
 
 /// Whether a move to the group has to wait for anything.
@@ -68,6 +72,46 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             self.settle_there(link, rules, target, safe).await?;
         }
         Ok(())
+    }
+
+    /// Whether enough of a group's own replicas have run everything up to `receipt`. WAIT also
+    /// counts replicas outside the group, and those that skip commands.
+    pub(super) async fn is_on_own_replicas(
+        &self,
+        master: &Link<N::Connection>,
+        target: &GroupMaster,
+        receipt: &pb::Receipt,
+    ) -> Result<bool, Trouble> {
+        let group = target.group;
+        if !self.expects_replica(group).await? {
+            return Ok(true);
+        }
+        let servers =
+            self.member.read_stale(move |state| plan::replica_records(state, group)).await?;
+        let has_all = async |server: &pb::Server| {
+            let mut link = visit_replica(self.net, &server.address, self.password).await?;
+            let seen = Seen {
+                facts: parse(&link.info(&["replication", "stats"]).await?),
+                ..Seen::default()
+            };
+            // Before Redis 4.0 there is no replication id.
+            let is_same = ["", seen.info("master_replid")].contains(&&*receipt.replication_id);
+            match seen.is_incomplete(server) {
+                true => Err(link.unfit("has skipped commands of its master: upgrade and sync it")),
+                false if is_same && seen.facts.replication_offset >= receipt.offset => Ok(true),
+                false if seen.facts.master_link_up => Ok(false),
+                false => Err(link.unfit("has no link to its master, and lacks the moved keys")),
+            }
+        };
+        let answers = join_all(servers.iter().map(has_all)).await;
+        let wanted = target.acks.max(1) as usize;
+        if answers.iter().flatten().count() < wanted {
+            let failure = answers.into_iter().find_map(Result::err);
+            return Err(
+                failure.unwrap_or_else(|| master.unfit("has fewer replicas than write_acks"))
+            );
+        }
+        Ok(answers.iter().filter(|answer| **answer == Ok(true)).count() >= wanted)
     }
 
     /// Whether a group should have a replica online. A server that was only added, and has never

@@ -58,7 +58,9 @@ use super::failover::decide::lineage::first_tick;
 use super::failover::gate::{Admission, Superseded};
 use super::member::{AttemptError, Lost, Member};
 use super::moves::Shut;
+use super::recency::Recency;
 use super::server::{Guard, Marks, Masters, Seen, ServerError, Servers};
+use super::troubles::About;
 use super::{Context, barriers, poll};
 use view::View;
 
@@ -184,7 +186,7 @@ async fn preparing<M: Member, S: Masters>(
         attempt.checked = true;
     }
     if view.barrier.is_over() {
-        advance(context, view, pb::PromoteStep::Prepared, 0).await?;
+        advance(context, view, pb::PromoteStep::Prepared, 0, None).await?;
         return Ok(None);
     }
     let left = attempt.deadline.saturating_duration_since(Instant::now());
@@ -209,6 +211,10 @@ async fn look_at_both<M: Member, S: Servers>(
             "{master} is not a master, it follows {of}: make it a master, or find out why"
         ));
     }
+    // A replica that is not protected may have copied it. The loss must not pass unnoticed.
+    if !view.is_failover && !previous.let_in && view.servers.has_restarted(&previous) {
+        return Err(format!("{master} was restarted, and its data is compared first"));
+    }
     if target.is_master() {
         let keys = target.keys_of_clients();
         return Err(format!(
@@ -223,6 +229,7 @@ async fn look_at_both<M: Member, S: Servers>(
             target.facts.master_addr
         ));
     }
+    view.refuse_incomplete(&target)?;
     Ok((previous, target))
 }
 
@@ -273,7 +280,10 @@ async fn hand_over<M: Member, S: Masters>(
     if !view.is_detached(&seen) {
         keep_movers_off(context, view, attempt, shut).await?;
         let caught_up = match view.donor {
-            Some(_) => Ok(()),
+            Some(_) => {
+                view.refuse_incomplete(&seen)?;
+                Ok(())
+            }
             None => catch_up(context, view, attempt).await,
         };
         let guard = match caught_up {
@@ -281,7 +291,10 @@ async fn hand_over<M: Member, S: Masters>(
             Err(reason) if !view.is_failover || attempt.waits_for_last_write() => {
                 return Err(reason.into());
             }
-            Err(_) => Guard::AtMost(view.epoch),
+            Err(_) => {
+                attempt.has_previous = false;
+                Guard::AtMost(view.epoch)
+            }
         };
         let Some(view) = still_prepared(context, view).await? else { return Ok(()) };
         attempt.told = true;
@@ -370,8 +383,12 @@ async fn name_target<M: Member, S: Masters>(
     attempt.in_time(act::admit(context, admission, view.group, view.state_epoch)).await?;
     let marks = Marks { fence: view.state_epoch, order: view.seal() };
     raise_order(context, attempt, &view.target, marks).await?;
-    if advance(context, &view, pb::PromoteStep::Finished, view.state_epoch).await? {
+    // An operator or a sentinel has chosen it, and nobody knows what the previous master had.
+    let is_unchecked = view.data == Recency::Empty && !attempt.has_previous;
+    let tick = is_unchecked.then_some(admission.seen().tick);
+    if advance(context, &view, pb::PromoteStep::Finished, view.state_epoch, tick).await? {
         let View { group, target, previous, .. } = view;
+        context.troubles.set(About::Unprotected(target.clone()), None);
         let ms = attempt.began.elapsed().as_millis();
         tracing::info!("{target} serves group {group} in place of {previous}, after {ms} ms");
     }
@@ -385,9 +402,14 @@ async fn advance<M: Member, S: Servers>(
     view: &View,
     step: pb::PromoteStep,
     expect_epoch: u64,
+    unchecked_tick: Option<u64>,
 ) -> Result<bool, Lost> {
-    let change =
-        pb::GroupPromoteAdvance { group: view.group, epoch: view.epoch, step: step.into() };
+    let change = pb::GroupPromoteAdvance {
+        group: view.group,
+        epoch: view.epoch,
+        step: step.into(),
+        unchecked_tick,
+    };
     // Refused if the state has moved on meanwhile: the caller checks again.
     Ok(context.member.step(Change::GroupPromoteAdvance(change), expect_epoch).await?.is_ok())
 }

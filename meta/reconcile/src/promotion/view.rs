@@ -6,6 +6,7 @@ use pb::promotion::Phase;
 
 use crate::barriers;
 use crate::failover::group::Group;
+use crate::recency::Recency;
 use crate::server::Seen;
 
 /// A promotion as recorded in the state, with everything needed to drive it.
@@ -26,9 +27,8 @@ pub(super) struct View {
     pub(super) barrier: barriers::Barrier,
     /// The previous master is gone, or has lost data.
     pub(super) is_failover: bool,
-    /// The tick and the `acks` of a failover's target when it was chosen; 0 if an operator chose
-    /// it.
-    pub(super) data: (u64, u64),
+    /// The data of a failover's target when it was chosen; empty if an operator chose it.
+    pub(super) data: Recency,
     /// The replicas were cut off from the previous master beforehand.
     pub(super) cut_off: bool,
     /// The previous master of a failover is shutting down, and still answers.
@@ -56,7 +56,10 @@ impl View {
             donor: promotion.failover.iter().map(|it| it.donor.clone()).find(|it| !it.is_empty()),
             barrier: barriers::Barrier::of(state, promotion.epoch, &fenced_groups(id, promotion)),
             is_failover: promotion.failover.is_some(),
-            data: promotion.failover.as_ref().map_or((0, 0), |chosen| (chosen.tick, chosen.acks)),
+            data: promotion
+                .failover
+                .as_ref()
+                .map_or(Recency::Empty, |it| Recency::from_stored(it.tick, it.acks)),
             cut_off: promotion.failover.as_ref().is_some_and(|failover| failover.cut_off),
             shutdown: promotion.failover.as_ref().is_some_and(|failover| failover.shutdown),
             state_epoch: state.epoch,
@@ -73,6 +76,22 @@ impl View {
     pub(super) fn is_detached(&self, target: &Seen) -> bool {
         let has_all = [self.epoch, self.seal()].contains(&target.order());
         target.is_master() && (has_all || self.is_failover && self.donor.is_none())
+    }
+
+    /// Refuses a target that has skipped commands, unless the failover has accepted that. Neither
+    /// its offset nor the order shows it.
+    pub(super) fn refuse_incomplete(&self, target: &Seen) -> Result<(), String> {
+        let record = self.servers.replica(&self.target);
+        if self.is_failover && self.donor.is_none()
+            || !record.is_some_and(|it| target.is_incomplete(it))
+        {
+            return Ok(());
+        }
+        Err(format!(
+            "{} lacks writes, because it could not run commands of its master: see its log, and \
+             sync it first",
+            self.target
+        ))
     }
 
     /// The server whose last write the target waits for.

@@ -8,11 +8,15 @@
 //! gets the leader's login, when it gets another master, and when it becomes the master. The last
 //! of these removes `replicaof`, after which the file is left alone.
 //!
+//! A rewrite reaches neither arguments nor included files. It repeats their users and modules in
+//! the main file, and Redis does not start with either twice. So such servers are left alone.
+//!
 //! No command shows a file. It is assumed to name a master if the server follows one, or has the
 //! leader's login, without a leader having told it so in this run. What leaders know is kept in
 //! [`Copies`], so that it outlives them and ends with the run.
 
 use super::copies::Copies;
+use super::password::Logins;
 use super::settings::{self, LOGIN_USER, setting};
 use super::{CallError, CallResult, Client, Request, Value, request};
 use codis_conventions::info::{field, part};
@@ -27,6 +31,10 @@ pub(crate) const DUE: &str = "__codis_file_due__";
 /// A leader has rewritten the file. The number is the server's uptime then, plus one; 0 if that is
 /// unknown.
 pub(crate) const REWRITTEN: &str = "__codis_file_rewritten__";
+
+/// 1 if the server was a replica from its start, by an argument or a file. 0 if a command made it
+/// one.
+pub(crate) const STARTED_AS_REPLICA: &str = "__codis_file_replicaof__";
 
 /// What is known about the file before the server's role or login changes.
 #[derive(Debug, Clone, Copy)]
@@ -71,6 +79,41 @@ fn rewrites(stats: &str) -> Option<u64> {
     stats.contains("cmdstat_acl|users:").then_some(calls.unwrap_or(0))
 }
 
+/// Records [`STARTED_AS_REPLICA`] on a server that is found following for the first time in its
+/// run.
+pub(crate) async fn note_start(connection: &mut Client, copies: &mut Copies) -> CallResult<()> {
+    if copies.is_master || !copies.are_kept() || copies.get(STARTED_AS_REPLICA).is_some() {
+        return Ok(());
+    }
+    let stats = command_stats(connection).await?;
+    let has_run = |command| field(&stats, command).is_some_and(|it| part(it, "calls") != Some("0"));
+    let was_told =
+        ["cmdstat_replicaof", "cmdstat_slaveof", "cmdstat_failover"].into_iter().any(has_run);
+    let mark = copies.set(STARTED_AS_REPLICA, Some((!was_told).into()));
+    copies.write(connection, mark).await
+}
+
+/// Why the server might not start after a rewrite of its file.
+pub(crate) async fn hazard(connection: &mut Client) -> CallResult<Option<String>> {
+    let questions = [Copies::question(), request(&["MODULE", "LIST"])];
+    let mut replies = connection.ask(&[&questions[..], &Logins::questions()].concat()).await?;
+    let logins = Logins::of(replies.split_off(questions.len()))?;
+    let [users, modules] = <[Value; 2]>::try_from(replies).map_err(|_| CallError::odd())?;
+    let is_declared = |user: &String| match user.as_str() {
+        "default" => !logins.is_default_plain(),
+        user => !settings::is_our_user(user),
+    };
+    let user = users.into_texts().into_iter().find(is_declared).filter(|_| !logins.has_acl_file);
+    // Built-in modules have no file.
+    let is_file = |word: &String| word.contains('/') || word.contains(".so");
+    let module =
+        modules.into_items().into_iter().flatten().flat_map(Value::into_texts).find(is_file);
+    let what = user.map(|it| format!("user {it:?}")).or(module.map(|it| format!("module {it:?}")));
+    Ok(what.map(|what| {
+        format!("it would no longer start if the {what} comes from an included file or an argument")
+    }))
+}
+
 /// Must be called before the server's role or login is changed. Returns whether its file is to be
 /// rewritten afterwards, and records that on the server, for the next leader.
 pub(crate) async fn prepare(connection: &mut Client, copies: &mut Copies) -> CallResult<bool> {
@@ -98,8 +141,8 @@ pub(crate) async fn prepare(connection: &mut Client, copies: &mut Copies) -> Cal
     Ok(is_due)
 }
 
-/// Rewrites the file of the server at `address`, for a reason that the log gives. Returns the
-/// server's error if it cannot.
+/// Rewrites the file of the server at `address`, for a reason that the log gives. Returns why
+/// that is unsafe or has failed.
 ///
 /// Only the role and the login are to be saved. So the leader's users and settings are set aside
 /// meanwhile. All requests are sent together, so that they return even if the leader dies.
@@ -111,6 +154,9 @@ pub(crate) async fn rewrite(
     let copies = Copies::read(connection, secret).await?;
     if !copies.has_file {
         return Ok(None);
+    }
+    if let Some(why) = hazard(connection).await? {
+        return Ok(Some(why));
     }
     let rewrites = rewrites(&command_stats(connection).await?).map_or(0, |before| before + 1);
     let (remove, restore) = copies.set_aside();

@@ -25,7 +25,9 @@ pub(crate) struct Logins {
     /// The hashes of its passwords. `None` if the server does not answer ACL.
     passwords: Option<Vec<String>>,
     /// Its users come from a file of their own, which no leader writes.
-    has_acl_file: bool,
+    pub(crate) has_acl_file: bool,
+    /// The default user may not run every command.
+    is_restricted: bool,
     /// It follows, or would follow, as [`LOGIN_USER`].
     pub(crate) has_leaders_login: bool,
 }
@@ -54,6 +56,9 @@ impl Logins {
         Ok(Self {
             requirepass: value(requirepass),
             is_open: field("flags").is_some_and(|flags| flags.iter().any(|flag| flag == "nopass")),
+            is_restricted: user
+                .chunks_exact(2)
+                .any(|pair| pair[0].text() == Some("commands") && pair[1].text() != Some("+@all")),
             passwords: field("passwords"),
             has_acl_file: value(acl_file).is_some_and(|path| !path.is_empty()),
             has_leaders_login: value(login).is_some_and(|user| user == LOGIN_USER.as_bytes()),
@@ -63,6 +68,12 @@ impl Logins {
     /// Whether the server answers CONFIG.
     pub(crate) fn has_config(&self) -> bool {
         self.requirepass.is_some()
+    }
+
+    /// Whether `requirepass` alone explains the default user, so that no line has to declare it.
+    pub(crate) fn is_default_plain(&self) -> bool {
+        let required = self.requirepass.iter().filter(|password| !password.is_empty()).map(hashed);
+        !self.is_restricted && self.passwords.iter().flatten().cloned().eq(required)
     }
 
     /// The hash of `requirepass`, if it is set but is no password of the default user.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_conventions::fence::secret_of;
-use codis_state::version::V1;
+use codis_state::version::{V1, VERSION};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
 use tokio::time::timeout;
@@ -51,9 +51,14 @@ impl RedisServers {
         Self { standing: Some(standing), ..self }
     }
 
+    /// The cluster version.
+    pub(crate) fn version(&self) -> u32 {
+        self.standing.as_ref().map_or(VERSION, |standing| standing.borrow().version)
+    }
+
     /// Whether the cluster version is 1.
     pub(crate) fn is_v1(&self) -> bool {
-        self.standing.as_ref().is_some_and(|standing| standing.borrow().version == V1)
+        self.version() == V1
     }
 
     /// The secret with which marks are written; `None` if they have no seal.

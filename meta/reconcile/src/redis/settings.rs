@@ -1,11 +1,19 @@
 //! The settings that the leader changes on servers at run time, and how to undo that.
 
+use codis_conventions::reserved::PREFIX;
+
 use super::copies::Copies;
-use super::{CallError, CallResult, Client, Request, request};
+use super::{CallError, CallResult, Client, Request, Value, request};
 use crate::condition::{REPLIES_MAX, SUBSCRIBERS_DEFAULT, SUBSCRIBERS_MAX};
 
 /// The user that replicas follow as, see [`crate::let_in`].
 pub(crate) const LOGIN_USER: &str = "codis-replica";
+
+/// Whether the leader or a proxy has made a user. Proxies do so for the scripts of restricted
+/// users.
+pub(crate) fn is_our_user(user: &str) -> bool {
+    user == LOGIN_USER || user.starts_with(PREFIX) || user.starts_with("codis:")
+}
 
 /// A value of a setting that the leader replaces.
 pub(crate) struct Replaced {
@@ -37,8 +45,27 @@ pub(crate) const STALE_DATA: Replaced = Replaced {
     reason: "a replica that does not answer cannot replace its master",
 };
 
+/// Set on masters, where it has no effect until someone demotes them.
+pub(crate) const READ_ONLY: Replaced = Replaced {
+    name: "slave-read-only",
+    found: "no",
+    wanted: "yes",
+    mark: "__codis_set_read_only__",
+    reason: "as a replica, it would acknowledge writes of proxies that its master never gets",
+};
+
+/// A server loads `dump.rdb` at its start even if it never saves. Redis removes the file only while
+/// all persistence is off.
+pub(crate) const SYNC_FILES: Replaced = Replaced {
+    name: "rdb-del-sync-files",
+    found: "no",
+    wanted: "yes",
+    mark: "__codis_set_sync_files__",
+    reason: "after a restart, the file of its last sync would bring deleted keys back",
+};
+
 /// All of them.
-pub(crate) const REPLACED: [Replaced; 2] = [SUBSCRIBERS, STALE_DATA];
+pub(crate) const REPLACED: [Replaced; 4] = [SUBSCRIBERS, STALE_DATA, READ_ONLY, SYNC_FILES];
 
 impl Replaced {
     /// Sets the wanted value, unless the server refuses.
@@ -57,6 +84,19 @@ impl Replaced {
         }
         let mark = copies.set(self.mark, Some(1));
         copies.write(connection, mark).await
+    }
+
+    /// Gives the server its own value back, if the leader has replaced it.
+    pub(crate) async fn undo(
+        &self,
+        connection: &mut Client,
+        copies: &mut Copies,
+    ) -> CallResult<()> {
+        if copies.get(self.mark).is_none() {
+            return Ok(());
+        }
+        let requests = [vec![set(self.name, self.found)], copies.set(self.mark, None)].concat();
+        copies.write(connection, requests).await
     }
 
     /// Whether the setting has the wanted value.
@@ -89,6 +129,31 @@ pub(crate) fn set(name: &str, value: &str) -> Request {
 pub(crate) async fn setting(connection: &mut Client, name: &str) -> CallResult<Option<String>> {
     let pair = connection.ask(&[request(&["CONFIG", "GET", name])]).await?.pop();
     Ok(pair.and_then(|pair| pair.into_texts().into_iter().nth(1)))
+}
+
+/// Runs a transaction on a server that is out of memory, and so queues no commands. Its limit is
+/// off meanwhile. All requests are sent together, so the limit returns even if the leader dies.
+pub(crate) async fn transact_when_full(
+    connection: &mut Client,
+    requests: Vec<Request>,
+) -> CallResult<Option<Vec<Value>>> {
+    let limit = connection.call(&["CONFIG", "GET", "maxmemory"]).await?.into_texts().pop();
+    let set = |value: &str| vec![set("maxmemory", value)];
+    connection.transact_between(set("0"), requests, set(&limit.ok_or_else(CallError::odd)?)).await
+}
+
+/// Runs a transaction, also if the server is out of memory. It must watch no key, because a refused
+/// attempt ends the watch.
+pub(crate) async fn transact_even_if_full(
+    connection: &mut Client,
+    requests: Vec<Request>,
+) -> CallResult<Option<Vec<Value>>> {
+    match connection.transact(requests.clone()).await {
+        Err(CallError::Refused(why)) if why.starts_with("OOM") => {
+            transact_when_full(connection, requests).await
+        }
+        ran => ran,
+    }
 }
 
 /// Gives a server the ordinary login back, if it has the leader's. Returns whether it had.
@@ -127,7 +192,7 @@ async fn set_ordinary_login(connection: &mut Client, password: &str) -> CallResu
 /// Whether a server has [`LOGIN_USER`]. `None` if it does not support users, or does not say.
 pub(crate) async fn has_login_user(connection: &mut Client) -> CallResult<Option<bool>> {
     match connection.call(&["ACL", "GETUSER", LOGIN_USER]).await {
-        Ok(user) => Ok(Some(user != super::Value::Nil)),
+        Ok(user) => Ok(Some(user != Value::Nil)),
         Err(CallError::Refused(_)) => Ok(None),
         Err(lost) => Err(lost),
     }

@@ -82,7 +82,9 @@ async fn a_file_that_names_a_master_is_kept_up_to_date_until_it_names_none() {
     promote(&meta, &two, &[&one, &three]).await;
     assert!(three.config().contains(&format!("replicaof 127.0.0.1 {}", two.port())));
     let file = two.config();
-    assert!(!file.contains("replicaof") && !file.contains("codis-replica"), "{file}");
+    assert!(!file.contains("replicaof") && !file.contains("user codis-replica"), "{file}");
+    assert!(file.contains("masteruser \"codis-replica"), "`replicaof` may be an argument too");
+    assert_eq!(two.client().run("CONFIG GET masteruser").items()[1].text(), "");
     for file in [&file, &three.config()] {
         assert!(!file.contains("user __codis") && !file.contains("1gb"), "{file}");
     }
@@ -197,4 +199,20 @@ async fn a_replica_keeps_the_login_that_a_master_would_lose() {
     assert!(!forget_login_of_master(&mut connection, "").await.expect("it answers"));
     assert_eq!(replica.client().run("REPLICAOF NO ONE"), Value::ok());
     assert!(forget_login_of_master(&mut connection, "").await.expect("it answers"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_with_a_user_from_an_included_file_still_starts() {
+    let (master, users) = (with_file(""), tempfile::NamedTempFile::new().expect("it can be made"));
+    std::fs::write(&users, "user exporter on >secret +info\n").expect("it can be written");
+    let (users, port) = (users.path().display(), master.port());
+    let mut replica = with_file(&format!("include {users}\nreplicaof 127.0.0.1 {port}"));
+    let file = replica.config();
+    let (_meta, drive) = group(&[&master, &replica]).await;
+    until("the operator is told", async || {
+        drive.troubles().iter().any(|problem| problem.text.contains("the user \"exporter\""))
+    })
+    .await;
+    assert_eq!(replica.config(), file);
+    replica.restart();
 }

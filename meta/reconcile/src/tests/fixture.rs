@@ -101,7 +101,8 @@ impl Meta {
         let masters = [(1, self.group_1().await.servers[0].address.clone())].into();
         let fence = pb::FenceAdvance { epoch, masters, ..Default::default() };
         self.ok(Change::FenceAdvance(fence)).await;
-        let change = pb::GroupPromoteAdvance { group: 1, epoch, step: step.into() };
+        let change =
+            pb::GroupPromoteAdvance { group: 1, epoch, step: step.into(), unchecked_tick: None };
         self.ok(Change::GroupPromoteAdvance(change)).await;
     }
 

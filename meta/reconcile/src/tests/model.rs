@@ -15,15 +15,13 @@ use codis_conventions::connection;
 use codis_proto::meta::v1 as pb;
 use codis_state::{State, VERSION};
 use parking_lot::Mutex;
-use pb::RefusalCode;
 use pb::command::Change;
 use pb::outcome::Result as Answer;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::model_history::Write;
 use super::model_server::{Kept, Server};
-use crate::member::{Lost, Member};
 use crate::server::{Guard, Marks, Masters, Processes, Pulse, Seen, ServerError, Servers};
 
 /// The processes of copied proxies have numbers above this.
@@ -31,9 +29,6 @@ pub(super) const COPIES_FROM: u64 = 1 << 32;
 
 /// How far a late replica is behind.
 const LATE_S: usize = 10;
-
-/// How long a step waits for a majority.
-const STEP_MAX: Duration = Duration::from_secs(2);
 
 /// A deliberate defect, to prove that the simulation detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -156,7 +151,7 @@ impl World {
     }
 
     /// The state as leaders see it.
-    fn seen_state(&self) -> Cow<'_, pb::State> {
+    pub(super) fn seen_state(&self) -> Cow<'_, pb::State> {
         if self.broken != Broken::Successors {
             return Cow::Borrowed(self.state.data());
         }
@@ -532,12 +527,14 @@ impl Masters for ModelServers {
             if server.shuts_down {
                 return Ok(Pulse::ShutsDown);
             }
-            let run_id = server.run.to_string();
+            let (run_id, offset) = (server.run.to_string(), server.offset());
             let raise = raise.filter(|(run, _)| *run == run_id && server.follows.is_none());
-            let Some((_, tick)) = raise else { return Ok(Pulse::Beats { run_id, tick: None }) };
+            let Some((_, tick)) = raise else {
+                return Ok(Pulse::Beats { run_id, tick: None, offset });
+            };
             let tick = tick.max(server.history.reserved().tick);
             server.history.push(Write::Tick(tick));
-            Ok(Pulse::Beats { run_id, tick: Some(tick) })
+            Ok(Pulse::Beats { run_id, tick: Some(tick), offset })
         });
         match timeout(Duration::from_millis(500), pulse).await {
             Ok(Ok(pulse)) => pulse,
@@ -603,6 +600,10 @@ impl Masters for ModelServers {
         .await
     }
 
+    async fn reconnect(&self, _: &str) -> Result<(), ServerError> {
+        Ok(())
+    }
+
     async fn is_cut_off(&self, replica: &str) -> Result<Option<bool>, ServerError> {
         let cuts = self.world.lock().broken != Broken::CutOff;
         self.send(replica, move |server, _| Ok(cuts.then_some(server.cut_off))).await
@@ -614,83 +615,5 @@ impl Masters for ModelServers {
             Ok(None)
         })
         .await
-    }
-}
-
-/// A member that believes it is the leader until it checks.
-#[derive(Clone)]
-pub(super) struct ModelMember {
-    pub(super) world: Shared,
-    pub(super) id: u64,
-}
-
-impl Member for ModelMember {
-    async fn read_linearizable<T: Send + 'static>(
-        &self,
-        look: impl FnOnce(&pb::State) -> T + Send + 'static,
-    ) -> Result<T, Lost> {
-        pause(&self.world).await;
-        let seen = {
-            let world = self.world.lock();
-            let leads = world.leader == self.id && !world.has_no_majority;
-            if leads { Ok(look(&world.seen_state())) } else { Err(Lost) }
-        };
-        // A leader may freeze here, with the state that it has read.
-        pause(&self.world).await;
-        seen
-    }
-
-    async fn read_stale<T: Send + 'static>(
-        &self,
-        look: impl FnOnce(&pb::State) -> T + Send + 'static,
-    ) -> Result<T, Lost> {
-        Ok(look(&self.world.lock().seen_state()))
-    }
-
-    async fn step(
-        &self,
-        change: Change,
-        expect_epoch: u64,
-    ) -> Result<Result<pb::Outcome, RefusalCode>, Lost> {
-        pause(&self.world).await;
-        if self.world.lock().has_no_majority {
-            // The step is in the log, and may be committed when there is a majority again.
-            let (world, commits) = (Arc::clone(&self.world), self.world.lock().random.bool());
-            tokio::spawn(async move {
-                majority(&world).await;
-                if commits {
-                    world.lock().apply(change, expect_epoch);
-                }
-            });
-            sleep(STEP_MAX).await;
-            return Err(Lost);
-        }
-        let outcome = self.world.lock().apply(change, expect_epoch);
-        pause(&self.world).await;
-        match &outcome.result {
-            Some(Answer::Refused(refused)) => Ok(Err(refused.code())),
-            _ => Ok(Ok(outcome)),
-        }
-    }
-
-    async fn step_down(&self) {
-        let mut world = self.world.lock();
-        world.resigned += usize::from(world.leader == self.id);
-    }
-
-    fn applied(&self) -> u64 {
-        self.world.lock().applied
-    }
-
-    async fn applied_beyond(&self, index: u64, patience: Duration) {
-        let until = Instant::now() + patience;
-        let changed = Arc::clone(&self.world.lock().changed);
-        loop {
-            // Made before the check, so that no change is missed.
-            let next = changed.notified();
-            if self.world.lock().applied > index || timeout_at(until, next).await.is_err() {
-                return;
-            }
-        }
     }
 }

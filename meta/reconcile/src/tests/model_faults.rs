@@ -10,7 +10,8 @@ use pb::command::Change;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::model::{Broken, ModelMember, ModelServers, Shared, World};
+use super::model::{Broken, ModelServers, Shared, World};
+use super::model_member::ModelMember;
 use super::model_server::Kept;
 use super::simulation::{PROXIES, at_rest, found, start_world};
 use crate::{Context, Sockets, work};

@@ -5,7 +5,7 @@ use codis_proto::admin::v1::ServerFacts;
 use tokio::time::Instant;
 
 use super::model_history::{History, Reserved};
-use crate::server::Seen;
+use crate::server::{Offset, Seen};
 
 const YEAR_2027_MS: u64 = 1_798_761_600_000;
 
@@ -119,6 +119,11 @@ impl Server {
     /// Whether it has the data of `master`, directly or through another replica.
     pub(super) fn is_linked_to(&self, master: &Server) -> bool {
         self.follows.is_some() && self.linked && self.replication_id == master.replication_id
+    }
+
+    pub(super) fn offset(&self) -> Option<Offset> {
+        let (replication_id, bytes) = (self.replication_id.to_string(), self.history.len() as u64);
+        self.follows.is_none().then_some(Offset { replication_id, bytes })
     }
 
     pub(super) fn seen(&self) -> Seen {

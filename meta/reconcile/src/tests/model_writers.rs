@@ -7,8 +7,9 @@ use codis_proto::meta::v1 as pb;
 use pb::command::Change;
 use tokio::time::{Instant, sleep};
 
-use super::model::{Broken, COPIES_FROM, ModelMember, Shared, majority, pause, say, thawed};
+use super::model::{Broken, COPIES_FROM, Shared, majority, pause, say, thawed};
 use super::model_history::Write;
+use super::model_member::ModelMember;
 use super::model_server::Server;
 use crate::member::Member;
 use crate::moves::{Exclusion, Moment};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
-use codis_testbed::Redis;
+use codis_testbed::{Redis, RedisOptions};
 use pb::command::Change;
 use tokio::time::sleep;
 
@@ -100,7 +100,10 @@ async fn saved_keys_survive_a_power_cut_right_after_the_handover() {
     cut_power(&mut to);
     assert_eq!(contents(&to), before);
     assert_eq!(contents(&from), before, "the target has not saved since the handover");
-    let _drive = meta.drive("");
+    let drive = meta.drive("");
+    // Clients may have changed keys between that snapshot and the handover.
+    until_kept(&drive, "it may have older values").await;
+    meta.set("migration_durability", "none").await;
     at_rest(&meta).await;
     assert_eq!((contents(&from), contents(&to)), (Contents::new(), before));
     assert_eq!(meta.state().await.slots[0].receipt, None);
@@ -306,4 +309,22 @@ async fn a_copy_keeps_to_its_limit_in_megabytes_per_second() {
     at_rest(&meta).await;
     assert!(began.elapsed() > Duration::from_millis(1700), "{:?}", began.elapsed());
     assert_eq!(count(&to), 4 * 16);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_skips_the_keys_confirms_nothing_at_any_durability() {
+    let args = ["--rename-command", "HSET", "other"].map(str::to_owned).to_vec();
+    let older = Redis::start_with(RedisOptions { args, ..RedisOptions::default() });
+    let (from, to) = (redis(), redis());
+    replicate(&older, &to);
+    run_all(&to, &["HSET hash field value"]);
+    let meta = handed_over(&from, &[&to, &older]).await;
+    let in_step = [(older.address(), true)].into();
+    meta.ok(Change::ServersSeen(pb::ServersSeen { in_step, ..Default::default() })).await;
+    meta.set("migration_durability", "aof").await;
+    let drive = meta.drive("");
+    until_kept(&drive, "has skipped commands").await;
+    drop(older);
+    until_kept(&drive, "has no replica online").await;
+    assert_eq!(count(&from), KEYS as usize);
 }

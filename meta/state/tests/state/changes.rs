@@ -118,7 +118,12 @@ pub(crate) fn failover(group: u32, target: &str) -> Change {
 }
 
 pub(crate) fn promote_step(group: u32, epoch: u64, step: PromoteStep) -> Change {
-    Change::GroupPromoteAdvance(pb::GroupPromoteAdvance { group, epoch, step: step.into() })
+    Change::GroupPromoteAdvance(pb::GroupPromoteAdvance {
+        group,
+        epoch,
+        step: step.into(),
+        unchecked_tick: None,
+    })
 }
 
 pub(crate) fn promote_abort(group: u32, epoch: u64, reason: &str) -> Change {

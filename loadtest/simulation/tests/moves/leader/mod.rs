@@ -55,6 +55,9 @@ pub(crate) struct Line {
     received: Vec<u8>,
     replies: Vec<Value>,
     lost: bool,
+    /// It is to a replica, and has sent nothing yet. The model has no separate processes for
+    /// replicas: the master answers visitors in their place, and all others are refused.
+    to_replica: bool,
 }
 
 fn value(reply: Reply) -> Value {
@@ -140,11 +143,7 @@ impl World {
     fn take_order(&mut self, id: u64, leader: usize, order: Order) {
         match order {
             Order::Connect { address } => {
-                let Some(server) = self.find_server(&address) else {
-                    // The model has no separate processes for replicas.
-                    let error = NetError("connection refused".into());
-                    return self.reply_to(id, Answer::Connected(Err(error)));
-                };
+                let (server, to_replica) = self.server_at(&address);
                 let wire = self.connect(Wire::new(server, Near::Leader { call: id }));
                 let line = Line {
                     wire,
@@ -154,12 +153,15 @@ impl World {
                     received: Vec::new(),
                     replies: Vec::new(),
                     lost: false,
+                    to_replica,
                 };
                 self.lines.insert(id, line);
             }
             Order::Ask { connection, bytes, replies, patience } => {
                 let due = self.now + patience.as_micros() as u64;
                 let Some(line) = self.lines.get_mut(&connection) else { return };
+                line.lost |= std::mem::take(&mut line.to_replica)
+                    && !String::from_utf8_lossy(&bytes).contains("codis-replica-visitor");
                 if line.lost || line.waiting.is_some() {
                     let error = NetError("the connection is lost".into());
                     return self.reply_to(id, Answer::Replies(Err(error)));

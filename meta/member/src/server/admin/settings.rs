@@ -50,6 +50,7 @@ pub(in crate::server) fn protections_lost(before: &pb::State, after: &pb::State)
     let lacks_quorum = (number(before, Setting::SentinelQuorum)..quorum).contains(&sentinels);
     [
         (ends(Setting::FailoverAfter), problem!(FailoverOff {})),
+        (ends(Setting::FailoverMaxLag), problem!(LagUnlimited {})),
         (ends(Setting::WriteAcks), problem!(WriteAcksOff {})),
         (ends(Setting::ReplaceAfter), problem!(SparesOff {})),
         (becomes(Setting::MigrationDurability, "none"), problem!(DurabilityOff {})),

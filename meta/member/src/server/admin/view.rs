@@ -54,6 +54,8 @@ fn server(server: &pb::Server, facts: &Facts) -> api::Server {
         deposed: server.deposed.clone(),
         problem: None,
         replaced: server.replaced_by > 0,
+        incomplete: server.incomplete,
+        acknowledged: server.acknowledged,
     }
 }
 

@@ -151,7 +151,9 @@ fn take(
 /// Whether a server came from the pool and has never finished a sync. The reconciler leaves such a
 /// server to whoever has added it.
 pub(super) fn is_unsynced(server: &pb::Server) -> bool {
-    !server.has_followed && server.sync.is_none() && !server.sync_failure.is_empty()
+    // A group's first master has never followed either, and may be kept after a failover.
+    let is_new = !server.has_followed && server.deposed.is_none();
+    is_new && server.sync.is_none() && !server.sync_failure.is_empty()
 }
 
 fn await_replica(

@@ -5,6 +5,7 @@ use codis_proto::meta::v1 as pb;
 use super::lineage::{Age, Last, compare};
 use crate::failover::group::Group;
 use crate::failover::observe::{Answer, Decided, Facts};
+use crate::recency::Recency;
 use crate::server::Seen;
 
 /// The default priority of a replica, as in Redis.
@@ -16,8 +17,9 @@ pub(crate) enum Data {
     /// It may have anything. With the reason.
     Unknown(String),
     Loading,
-    /// It is empty, or is copying its master's data.
-    Partial(Box<Seen>),
+    /// It has nothing of the group's data.
+    Empty(Box<Seen>),
+    /// The data of one moment. A replica keeps it while it receives a newer snapshot.
     Whole(Box<Seen>),
 }
 
@@ -104,6 +106,8 @@ pub(crate) struct Candidate {
     pub(crate) syncing: Syncing,
     pub(crate) run: Run,
     pub(crate) link: Link,
+    /// It has skipped commands, so it lacks writes that its tick and its offset include.
+    pub(crate) is_incomplete: bool,
 }
 
 /// The replicas of a group, as candidates.
@@ -118,8 +122,8 @@ impl Data {
     pub(crate) fn of(seen: &Seen) -> Data {
         if seen.marks.is_none() {
             Data::Loading
-        } else if seen.is_copying() || seen.tick == 0 && !seen.has_lost_tick() {
-            Data::Partial(Box::new(seen.clone()))
+        } else if Recency::of(seen) == Recency::Empty {
+            Data::Empty(Box::new(seen.clone()))
         } else {
             Data::Whole(Box::new(seen.clone()))
         }
@@ -131,7 +135,14 @@ impl Candidate {
     fn new(group: &Group, history: Option<&String>, server: &pb::Server, answer: &Answer) -> Self {
         // A new server has the data of its former group until it is synced.
         let seen = answer.as_ref().ok().filter(|seen| !seen.is_of_another(group.id));
+        // A sync removes the tick of a new server first.
+        let has_marks = |seen: &Seen| seen.group == group.id && seen.tick > 0;
+        let awaits_first_data = |seen: &Seen| {
+            let is_new = !server.has_followed && server.deposed.is_none();
+            is_new && seen.is_copying() && seen.marks.is_some() && !has_marks(seen)
+        };
         let data = match (seen, answer) {
+            (Some(seen), _) if awaits_first_data(seen) => Data::Empty(Box::new(seen.clone())),
             (Some(seen), _) => Data::of(seen),
             (None, Ok(other)) => {
                 Data::Unknown(format!("it holds the data of group {}", other.group))
@@ -163,7 +174,8 @@ impl Candidate {
         let is_new_run =
             |seen: &Seen| !server.run_id.is_empty() && seen.info("run_id") != server.run_id;
         let follows = |seen: &Seen| {
-            let has_copied = history.is_some_and(|id| seen.info("master_replid") == id);
+            let has_copied =
+                has_marks(seen) || history.is_some_and(|id| seen.info("master_replid") == id);
             seen.is_told_to_follow(&group.master.address) && (server.has_followed || has_copied)
         };
         let restarted = server.restarted || seen.is_some_and(is_new_run);
@@ -176,13 +188,14 @@ impl Candidate {
             syncing,
             run: if restarted { Run::Restarted } else { Run::Same },
             link: if seen.is_some_and(follows) { Link::Master } else { Link::Other },
+            is_incomplete: seen.is_some_and(|seen| seen.is_incomplete(server)),
         }
     }
 
     /// Its answer, unless it is loading.
     pub(crate) fn seen(&self) -> Option<&Seen> {
         match &self.data {
-            Data::Partial(seen) | Data::Whole(seen) => Some(seen),
+            Data::Empty(seen) | Data::Whole(seen) => Some(seen),
             Data::Unknown(_) | Data::Loading => None,
         }
     }
@@ -193,16 +206,24 @@ impl Candidate {
             Data::Whole(seen) => Ok(seen),
             Data::Unknown(why) => Err(why),
             Data::Loading => Err("it is loading its data"),
-            Data::Partial(_) => {
-                Err("it was copying its master's data, and does not have all of it")
-            }
+            Data::Empty(_) => Err("it has none of the group's data"),
         }
     }
 
-    /// The same, if its configuration lets it become a master.
+    /// The same, if it can become a master.
     pub(crate) fn promotable(&self) -> Result<&Seen, &str> {
         let seen = self.whole()?;
-        if priority(seen) == 0 { Err("its replica-priority is 0") } else { Ok(seen) }
+        match seen.info("aof_enabled") == "1" && seen.info("aof_last_write_status") == "err" {
+            true => Err("it cannot write its append-only file"),
+            false if priority(seen) == 0 => Err("its replica-priority is 0"),
+            false => Ok(seen),
+        }
+    }
+
+    /// The same, if it has also run every command that it has received.
+    pub(crate) fn sound(&self) -> Result<&Seen, &str> {
+        let seen = self.promotable()?;
+        if self.is_incomplete { Err("it has skipped commands of its master") } else { Ok(seen) }
     }
 
     pub(crate) fn standing(&self, seen: &Seen) -> Standing {
@@ -223,11 +244,11 @@ impl Candidate {
         }
     }
 
-    /// Its answer if it may replace a master that is down, or else why it may not.
+    /// Its answer if its data is recent enough to replace a master that is down, or else why not.
     pub(crate) fn eligible(&self, last: &Last) -> Result<&Seen, &str> {
         use Age::{Current, Old, Second, Undated};
         use Standing::{Chosen, Deposed, Detached, InStep, Lagging, Restarted, Unrelated};
-        let seen = self.promotable()?;
+        let seen = self.whole()?;
         match (self.standing(seen), last.age_of(seen)) {
             (Deposed, _) => Err("it was the master before, and has yet to be synced"),
             (Chosen, _) => Ok(seen),
@@ -265,8 +286,10 @@ impl Candidate {
         let receives = self.tenure == Tenure::InStep || self.link == Link::Master;
         match self.data {
             Data::Unknown(_) => receives && !self.is_deposed() || self.syncing == Syncing::Running,
-            Data::Loading => self.tenure != Tenure::New && !self.is_deposed(),
-            Data::Partial(_) | Data::Whole(_) => false,
+            Data::Loading => {
+                self.tenure != Tenure::New && !self.is_deposed() || self.syncing == Syncing::Running
+            }
+            Data::Empty(_) | Data::Whole(_) => false,
         }
     }
 
@@ -278,7 +301,7 @@ impl Candidate {
             _ if self.is_deposed() => return None,
             Data::Whole(seen) => seen,
             // A replica confirms no write before it has all data.
-            Data::Loading | Data::Partial(_) => {
+            Data::Loading | Data::Empty(_) => {
                 return self.whole().err().filter(|_| in_step).map(str::to_owned);
             }
         };
@@ -293,7 +316,7 @@ impl Candidate {
         let Some(order) = compare(seen, best) else {
             return Some("reserved keys are lost, so its data cannot be compared".to_owned());
         };
-        order.is_gt().then(|| match self.eligible(last) {
+        order.is_gt().then(|| match self.sound().and(self.eligible(last)) {
             Ok(_) => "it has more data".to_owned(),
             Err(why) => format!("it has more data, but {why}"),
         })

@@ -4,19 +4,24 @@
 //! |---|---|
 //! | 1 | A replica with the newest writes that someone else has promoted stays the master. |
 //! | 2 | Only [eligible](Candidate::eligible) replicas count. |
-//! | 3 | The most data wins. Ties: the oldest release, the same data center, the priority. |
-//! | 4 | With `write_acks`, fewer than that many servers may have more data than the winner. |
-//! | 5 | A replica of an older release takes the winner's place if it can copy the rest from it. |
+//! | 3 | The most data wins. Ties: no flaw, the oldest release, the data center, the priority. |
+//! | 4 | A fitter replica takes the winner's place if it can copy the rest from it. |
+//! | 5 | Otherwise a winner with a [flaw](Candidate::sound) yields to the best one without. |
+//! | 6 | With `write_acks`, fewer than that many servers may have more data than the result. |
 
 use std::cmp::{Ordering, Reverse};
+use std::time::Duration;
 
 use codis_proto::admin::v1::ServerFacts;
+use codis_proto::meta::v1 as pb;
 use codis_state::version::V3;
 
-use super::candidate::{Candidate, Link, Past, Syncing, priority};
+use super::candidate::{Candidate, Link, Past, Standing, Syncing, priority};
 use super::lineage::{Age, Last, can_resume, compare};
+use super::loss;
 use crate::failover::group::Group;
 use crate::kind::can_follow;
+use crate::recency::Recency;
 use crate::server::Seen;
 
 /// A candidate with data that can be compared.
@@ -26,16 +31,12 @@ pub(crate) type Entry<'a> = (&'a Candidate, &'a Seen);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Successor {
     pub(crate) address: String,
-    /// The tick and `acks` that it must have; zeros if its data was not compared.
-    pub(crate) data: (u64, u64),
+    /// The data that it must have; empty if its data was not compared.
+    pub(crate) data: Recency,
+    /// What it lacks, unless that is at most a second of writes.
+    pub(crate) loss: Option<pb::Loss>,
     /// A replica from which it must copy the last writes first.
     pub(crate) donor: Option<String>,
-}
-
-impl Successor {
-    pub(crate) fn of((candidate, seen): Entry<'_>) -> Successor {
-        Successor { address: candidate.address.clone(), data: seen.data(), donor: None }
-    }
 }
 
 /// Everything that the choice depends on.
@@ -54,19 +55,27 @@ impl<'a> Election<'a> {
     pub(crate) fn choose(&self) -> Result<Successor, String> {
         let outside = self.promoted_outside();
         if let Some(entry) = outside.filter(|(_, seen)| self.has_confirmed(seen).is_ok()) {
-            return Ok(Successor::of(entry));
+            return Ok(self.successor(entry, entry));
         }
         if self.group.after.is_zero() {
             return Err("automatic failovers are off (failover_after is 0)".to_owned());
         }
-        let eligible = self.eligible();
-        let best = self.best(eligible.iter().copied()).ok_or_else(|| self.why_none())?;
-        self.has_confirmed(best.1)?;
-        Ok(self.successor(best, &eligible))
+        let (successor, data) = self.select(&self.eligible()).ok_or_else(|| self.why_none())?;
+        self.has_confirmed(data).map(|()| successor)
     }
 
     fn eligible(&self) -> Vec<Entry<'a>> {
-        let eligible = |one: &'a Candidate| Some((one, one.eligible(self.last).ok()?));
+        // `failover_max_lag` may allow more than a replica lacks that has fallen out of step.
+        let is_allowed = |one: &Candidate, seen: &Seen| {
+            matches!(one.standing(seen), Standing::InStep | Standing::Lagging)
+                && self.group.acks == 0
+                && self.last.lag_of(seen).is_some_and(|lag| Some(lag) <= self.group.lag_max)
+                && !seen.has_lost_tick()
+        };
+        let eligible = |one: &'a Candidate| {
+            let seen = one.whole().ok()?;
+            (one.eligible(self.last).is_ok() || is_allowed(one, seen)).then_some((one, seen))
+        };
         self.candidates.iter().filter_map(eligible).collect()
     }
 
@@ -78,16 +87,17 @@ impl<'a> Election<'a> {
         let (_, best) = self.best(self.eligible().into_iter())?;
         let is_clear = answers.all(|seen| !seen.facts.master_link_up)
             && self.last.age_of(best) == Age::Current;
-        self.choose().ok().filter(|_| is_clear)
+        self.choose().ok().filter(|it| is_clear && it.loss.is_none())
     }
 
-    /// The successor of a master that shuts down, once it has all writes of that master. Step 4 is
+    /// The successor of a master that shuts down, once it has all writes of that master. Step 6 is
     /// not needed, because no other replica can have more.
     pub(crate) fn choose_complete(&self, master: &Seen) -> Option<Successor> {
-        let eligible = self.eligible();
-        let best = self.best(eligible.iter().copied()).filter(|it| it.1.has_all_of(master))?;
+        let (successor, data) = self.select(&self.eligible())?;
         // A replica that would need a donor is still catching up with the master.
-        Some(self.successor(best, &eligible)).filter(|successor| successor.donor.is_none())
+        let has_all = data.has_all_of(master) && successor.donor.is_none();
+        let has_skipped = successor.loss.is_some_and(|loss| loss.skipped);
+        (has_all && !has_skipped).then_some(Successor { loss: None, ..successor })
     }
 
     /// The replica that someone else has made the master, if there is exactly one. A restarted
@@ -111,48 +121,75 @@ impl<'a> Election<'a> {
                     && !known.into_iter().any(|(_, other)| has_more(other))
             }
         };
-        has_newest.then_some((one, seen))
+        (has_newest && one.sound().is_ok()).then_some((one, seen))
     }
 
     /// The entry that wins by step 3. If nothing distinguishes two, the first one wins.
-    pub(crate) fn best(&self, entries: impl Iterator<Item = Entry<'a>>) -> Option<Entry<'a>> {
-        let trust = |one: &Candidate| (one.has_kept_up(), one.link == Link::Master);
+    fn best(&self, entries: impl Iterator<Item = Entry<'a>>) -> Option<Entry<'a>> {
+        let trust = |(one, seen): Entry<'_>| {
+            let is_current = self.last.lag_of(seen) == Some(Duration::ZERO);
+            (one.has_kept_up(), is_current, one.link == Link::Master)
+        };
         let preference = |(one, seen): Entry<'_>| {
             let is_near = one.datacenter == self.group.master.datacenter;
-            (self.followers(seen), is_near, Reverse(priority(seen)))
+            (self.fitness((one, seen)), is_near, Reverse(priority(seen)))
         };
         entries.reduce(|one, other| {
-            let by_data = compare(one.1, other.1).unwrap_or(trust(one.0).cmp(&trust(other.0)));
+            let by_data =
+                self.last.compare(one.1, other.1).unwrap_or_else(|| trust(one).cmp(&trust(other)));
             let order = by_data.then_with(|| preference(one).cmp(&preference(other)));
             if order.is_ge() { one } else { other }
         })
     }
 
-    /// Step 5: the winner, or one of `others` with the winner as its donor.
-    pub(crate) fn successor(&self, best: Entry<'a>, others: &[Entry<'a>]) -> Successor {
-        let is_heir = |(_, seen): &Entry<'_>| {
-            self.followers(seen) > self.followers(best.1) && can_resume(seen, best.1)
+    /// Steps 3 to 5. Returns the successor, and the answer of the server whose data it gets.
+    pub(crate) fn select(&self, entries: &[Entry<'a>]) -> Option<(Successor, &'a Seen)> {
+        let among = |counts: fn(&Candidate) -> bool| {
+            let entries = entries.iter().copied().filter(|(one, _)| counts(one));
+            let winner = self.best(entries.clone())?;
+            Some((self.heir(winner, entries).unwrap_or(winner), winner))
         };
+        let (target, winner) = among(|_| true)
+            .filter(|((target, _), _)| target.sound().is_ok())
+            .or_else(|| among(|one| one.sound().is_ok()))
+            // It has confirmed the writes that it has skipped.
+            .or_else(|| among(|one| one.promotable().is_ok()).filter(|_| self.group.acks == 0))?;
+        Some((self.successor(target, winner), winner.1))
+    }
+
+    /// Step 4. The backlog of the winner also has the commands that it has skipped.
+    fn heir(
+        &self,
+        winner: Entry<'a>,
+        others: impl Iterator<Item = Entry<'a>> + Clone,
+    ) -> Option<Entry<'a>> {
         // A winner that is a master already has failed as a donor before.
-        let may_donate = self.group.version >= V3 && !best.1.is_master();
-        let heirs = others.iter().copied().filter(|one| may_donate && is_heir(one));
-        let most = heirs.clone().map(|(_, seen)| self.followers(seen)).max();
-        match self.best(heirs.filter(|(_, seen)| Some(self.followers(seen)) == most)) {
-            Some((heir, _)) => Successor {
-                address: heir.address.clone(),
-                data: best.1.data(),
-                donor: Some(best.0.address.clone()),
-            },
-            None => Successor::of(best),
+        let may_donate = self.group.version >= V3 && !winner.1.is_master();
+        let heirs = others.filter(|one| {
+            let is_fitter = one.0.sound().is_ok() && self.fitness(*one) > self.fitness(winner);
+            may_donate && is_fitter && can_resume(one.1, winner.1)
+        });
+        let most = heirs.clone().map(|one| self.fitness(one)).max();
+        self.best(heirs.filter(|one| Some(self.fitness(*one)) == most))
+    }
+
+    /// `target` as the master, with the data of `winner`.
+    pub(crate) fn successor(&self, (target, _): Entry<'_>, (winner, data): Entry<'_>) -> Successor {
+        Successor {
+            address: target.address.clone(),
+            data: Recency::of(data),
+            loss: loss::of(self, target, data),
+            donor: (winner.address != target.address).then(|| winner.address.clone()),
         }
     }
 
-    /// How many servers of the group can read the snapshots of this one.
-    fn followers(&self, master: &Seen) -> usize {
-        self.releases.iter().filter(|replica| can_follow(replica, &master.facts)).count()
+    /// Whether it has no flaw, and how many servers of the group can read its snapshots.
+    fn fitness(&self, (one, seen): Entry<'_>) -> (bool, usize) {
+        let followers = self.releases.iter().filter(|replica| can_follow(replica, &seen.facts));
+        (one.sound().is_ok(), followers.count())
     }
 
-    /// Step 4: checks that `best` has every write that `write_acks` replicas have confirmed.
+    /// Step 6: checks that `best` has every write that `write_acks` replicas have confirmed.
     pub(crate) fn has_confirmed(&self, best: &Seen) -> Result<(), String> {
         let doubt = |one: &Candidate| {
             Some(format!("{}: {}", one.address, one.may_have_more(best, self.last)?))
@@ -178,8 +215,9 @@ impl<'a> Election<'a> {
                     slots offline`, then `slots assign`"
                 .to_owned();
         }
-        let why =
-            |one: &Candidate| Some(format!("{}: {}", one.address, one.eligible(self.last).err()?));
+        let why = |one: &Candidate| {
+            Some(format!("{}: {}", one.address, one.sound().and(one.eligible(self.last)).err()?))
+        };
         let why: Vec<String> = self.candidates.iter().filter_map(why).collect();
         let advice = match self.candidates.iter().any(|one| one.seen().is_some()) {
             true => {

@@ -6,13 +6,22 @@
 //! byte if one has followed the other's history. Offsets in unrelated histories cannot be compared.
 
 use std::cmp::Ordering;
+use std::time::Duration;
 
 use codis_proto::admin::v1::ServerFacts;
+use codis_proto::meta::v1 as pb;
+use codis_service::lag::Offsets;
+use tokio::time::Instant;
 
-use crate::server::Seen;
+use crate::info::may_persist;
+use crate::recency::Recency;
+use crate::server::{Offset, Seen};
 
 /// How many ticks a replica may lag and still be in step. Ticks are about a second apart.
 pub(crate) const BEHIND_MAX: u64 = 30;
+
+/// For how long the offset of every health check is kept. Ticks measure a longer lag.
+const OFFSETS_KEPT: Duration = Duration::from_secs(60);
 
 /// How far a master's data had come when this leader last saw it.
 #[derive(Debug, Clone, Default)]
@@ -21,6 +30,9 @@ pub(crate) struct Last {
     pub(crate) tick: u64,
     /// Its replication id and offset, which cannot be evicted.
     place: Option<(String, u64)>,
+    /// Its offsets at the health checks, by the time since the first of them.
+    offsets: Offsets,
+    began: Option<Instant>,
 }
 
 /// The age of a server's data, compared with [`Last`].
@@ -41,13 +53,49 @@ pub(crate) enum Age {
 impl Last {
     #[cfg(test)]
     pub(crate) fn at(tick: u64) -> Last {
-        Last { tick, place: None }
+        Last { tick, ..Last::default() }
     }
 
     /// Records the position that the master has reported.
     pub(crate) fn reach(&mut self, master: &ServerFacts) {
         let id = master.info.get("master_replid");
         self.place = id.map(|id| (id.clone(), master.replication_offset));
+    }
+
+    /// Records the position of a health check.
+    pub(crate) fn pass(&mut self, at: Instant, offset: &Offset) {
+        let at = at - *self.began.get_or_insert(at);
+        self.offsets.note(at, &offset.replication_id, offset.bytes, OFFSETS_KEPT);
+    }
+
+    /// The time of the writes that a server lacks, up to the master's last health check. `None` if
+    /// that is unknown.
+    pub(crate) fn lag_of(&self, seen: &Seen) -> Option<Duration> {
+        // A tick can be up to a second old at that check.
+        let by_ticks =
+            (self.tick > 0 && seen.tick > 0).then(|| match self.tick.saturating_sub(seen.tick) {
+                0 => Duration::ZERO,
+                ticks => Duration::from_secs(ticks) + Duration::from_millis(500),
+            });
+        let by_offsets = || {
+            let mut places = [present(seen), before(seen)].into_iter().flatten();
+            let place = places.find(|place| !self.offsets.is_of_another(place.id))?;
+            let (oldest, newest) = self.offsets.oldest().zip(self.offsets.reached(u64::MAX))?;
+            match self.offsets.reached(u64::try_from(place.offset).ok()?) {
+                Some(reached) => Some(newest - reached),
+                // It lacks all of them, so this is only a lower bound.
+                None => by_ticks.max(Some(newest - oldest).filter(|it| it.as_secs() > 0)),
+            }
+        };
+        by_offsets().or(by_ticks)
+    }
+
+    /// Like [`compare`]. Their lags may also decide, if only one of the servers has a tick.
+    pub(crate) fn compare(&self, one: &Seen, other: &Seen) -> Option<Ordering> {
+        compare(one, other).or_else(|| {
+            let (one, other) = self.lag_of(one).zip(self.lag_of(other))?;
+            (one.abs_diff(other) > Duration::from_secs(1)).then(|| other.cmp(&one))
+        })
     }
 
     pub(crate) fn age_of(&self, seen: &Seen) -> Age {
@@ -121,7 +169,7 @@ pub(crate) fn lead(one: &Seen, other: &Seen) -> Option<i128> {
 /// Ticks come before offsets in a former history, because a server that has left it may have newer
 /// writes than one that has continued it on its own.
 pub(crate) fn compare(one: &Seen, other: &Seen) -> Option<Ordering> {
-    let has_data = |seen: &Seen| seen.tick > 0 || seen.has_lost_tick();
+    let has_data = |seen: &Seen| Recency::of(seen) != Recency::Empty;
     let by_offsets = lead(one, other).map(|bytes| bytes.cmp(&0));
     let is_same = present(one).zip(present(other)).is_some_and(|(one, other)| one.id == other.id);
     if has_data(one) != has_data(other) {
@@ -131,7 +179,11 @@ pub(crate) fn compare(one: &Seen, other: &Seen) -> Option<Ordering> {
     } else if one.has_lost_tick() || other.has_lost_tick() || is_close_call(one, other) {
         compare_undated(one, other, by_offsets?)
     } else {
-        Some(one.data().cmp(&other.data()).then(by_offsets.unwrap_or(Ordering::Equal)))
+        Some(
+            Recency::of(one)
+                .compare(Recency::of(other))?
+                .then(by_offsets.unwrap_or(Ordering::Equal)),
+        )
     }
 }
 
@@ -177,6 +229,20 @@ pub(crate) fn can_resume(replica: &Seen, master: &Seen) -> bool {
     let has_passed = |place: Position<'_>| place.id == at.id && place.offset >= at.offset;
     (1..=at.offset + 1).contains(&first)
         && [present(master), before(master)].into_iter().flatten().any(has_passed)
+}
+
+/// Whether a restarted replica has only the file of an earlier sync, in a group without
+/// persistence. Redis loads that file, although it has keys that clients have deleted long ago.
+pub(crate) fn has_sync_file(record: &pb::Server, seen: &Seen, master: &Seen) -> bool {
+    let Some(unsaved) = record.unsaved.as_ref().filter(|it| it.run_id != seen.info("run_id"))
+    else {
+        return false;
+    };
+    let loaded =
+        if seen.is_master() { before(seen).filter(|_| !seen.let_in) } else { present(seen) };
+    loaded.is_some_and(|it| it.id == unsaved.replication_id && it.offset <= unsaved.offset.into())
+        && !may_persist(&seen.facts)
+        && !may_persist(&master.facts)
 }
 
 /// Whether a server can evict keys that have no time to live, such as the tick.

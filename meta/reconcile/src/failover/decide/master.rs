@@ -3,20 +3,24 @@
 use std::time::Duration;
 
 use codis_conventions::shell::word;
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Severity, problem};
 use codis_proto::admin::v1::ServerFacts;
+use codis_proto::meta::v1 as pb;
 use codis_state::version::V4;
 
 use super::candidate::{Candidate, Data, candidates};
 use super::choice::{Election, Successor};
 use super::judge::{Liveness, SilentMaster, judge};
 use super::lineage::Age;
-use super::{Inputs, replicas};
+use super::{Inputs, loss, replicas};
+use crate::condition::Finding;
 use crate::failover::act::Action;
 use crate::failover::gate::{self, Admission, Restart};
 use crate::failover::group::{Authority, Group};
 use crate::failover::memory::{Master, Note, elapsed};
 use crate::failover::observe::{Decided, Health, Votes};
+use crate::info::may_persist;
+use crate::recency::Recency;
 use crate::server::Seen;
 use crate::troubles::About;
 
@@ -92,6 +96,12 @@ fn unreachable(inputs: Inputs<'_>, refused: bool) -> Decided<Vec<Action>> {
         true => (facts.votes(&group.master.address)?.clone(), group.proxies),
         false => (Votes::default(), 0),
     };
+    // Without `write_acks`, a proxy that has not reported it as silent may still write there.
+    let has_users = votes.against(Duration::ZERO) + votes.idle < users;
+    let state = match has_users && !refused && group.acks == 0 {
+        true => Previous::InUse,
+        false => Previous::Away,
+    };
     match judge(&SilentMaster {
         silent,
         refused: refused.then(|| elapsed(memory.master.refuses, facts.now)),
@@ -105,7 +115,7 @@ fn unreachable(inputs: Inputs<'_>, refused: bool) -> Decided<Vec<Action>> {
             let successor = elect(inputs, &electable(inputs)?, |election| election.choose_early());
             Ok(Vec::from_iter(successor.map(|successor| replace(inputs, successor, reason))))
         }
-        Liveness::Down(reason) => fail_over(inputs, reason),
+        Liveness::Down(reason) => fail_over(inputs, state, reason),
         Liveness::Busy(reason) | Liveness::NoWord(reason) => {
             Ok(vec![report!(inputs, MasterSuspected { reason })])
         }
@@ -121,7 +131,11 @@ fn follow_outside(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     let candidates = candidates(inputs.group, inputs.facts)?;
     let outside = |election: Election<'_>| Some(election.promoted_outside()?.0.address.clone());
     let Some(address) = elect(inputs, &candidates, outside) else { return Ok(Vec::new()) };
-    fail_over(inputs, format!("it does not answer, and someone has made {address} the master"))
+    fail_over(
+        inputs,
+        Previous::Useless,
+        format!("it does not answer, and someone has made {address} the master"),
+    )
 }
 
 /// The master has paused writes, and will exit. Proxies are not asked, because it says so itself.
@@ -147,12 +161,47 @@ fn electable(inputs: Inputs<'_>) -> Decided<Vec<Candidate>> {
     Ok(candidates)
 }
 
-/// Replaces a master that serves no clients with the best replica.
-fn fail_over(inputs: Inputs<'_>, reason: String) -> Decided<Vec<Action>> {
-    Ok(vec![match elect(inputs, &electable(inputs)?, |election| election.choose()) {
-        Ok(successor) => replace(inputs, successor, reason),
-        Err(obstacle) => report!(inputs, MasterDown { reason, obstacle }),
-    }])
+/// What can be expected of a master that is to be replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Previous {
+    /// It may return with its data.
+    Away,
+    /// The same, and some proxy may reach it now.
+    InUse,
+    /// It will answer when it has loaded its data.
+    Loading,
+    /// Waiting for it gains nothing.
+    Useless,
+}
+
+/// Replaces a master that serves no clients with the best replica. One that lacks too much waits.
+fn fail_over(inputs: Inputs<'_>, previous: Previous, reason: String) -> Decided<Vec<Action>> {
+    let Inputs { group, memory, facts } = inputs;
+    let candidates = electable(inputs)?;
+    let mut successor = match elect(inputs, &candidates, |election| election.choose()) {
+        Ok(successor) => successor,
+        Err(obstacle) => return Ok(vec![report!(inputs, MasterDown { reason, obstacle })]),
+    };
+    let waits = successor.loss.is_some_and(|it| loss::exceeds_limit(group, &it))
+        && loss::may_return(inputs, &candidates);
+    let left = (memory.master.served + group.lag_wait).saturating_duration_since(facts.now);
+    match previous {
+        // The poll reports its progress.
+        Previous::Loading if waits && !group.lag_wait.is_zero() => {
+            return Ok(vec![Action::Report(About::Master(group.id), None)]);
+        }
+        Previous::Away | Previous::InUse if waits && !left.is_zero() => {
+            let (successor, seconds) = (&successor.address, left.as_secs() + 1);
+            let quoted = word(successor);
+            return Ok(vec![report!(inputs, FailoverWaits { successor, seconds, quoted })]);
+        }
+        Previous::InUse => {
+            let none = pb::Loss { lag_ms: Some(0), ..pb::Loss::default() };
+            successor.loss.get_or_insert(none).in_use = true;
+        }
+        Previous::Away | Previous::Loading | Previous::Useless => {}
+    }
+    Ok(vec![replace(inputs, successor, reason)])
 }
 
 /// With `write_acks`, the replicas are cut off first, so that no more writes are confirmed at the
@@ -171,7 +220,7 @@ fn changed(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     // If it is silent again, the next pass handles that.
     let Ok(master) = facts.server(&group.master.address)? else { return Ok(Vec::new()) };
     if let Some(reason) = leads_elsewhere(inputs, master)? {
-        return unusable(inputs, reason);
+        return unusable(inputs, Previous::Away, reason);
     }
     if !master.is_master() {
         return demoted(inputs, master);
@@ -186,17 +235,17 @@ fn changed(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     if master.marks.is_none() {
         let seconds = elapsed(memory.master.changed, facts.now).as_secs_f64();
         let loads = format!("it was restarted, and has been loading its data for {seconds:.1} s");
-        return unusable(inputs, loads);
+        return unusable(inputs, Previous::Loading, loads);
     }
     restarted(inputs, master)
 }
 
 /// Replaces a master that answers, but has been unable to serve the group for `failover_after`.
-fn unusable(inputs: Inputs<'_>, reason: String) -> Decided<Vec<Action>> {
+fn unusable(inputs: Inputs<'_>, previous: Previous, reason: String) -> Decided<Vec<Action>> {
     let Inputs { group, memory, facts } = inputs;
     let is_due = elapsed(memory.master.changed, facts.now) >= group.after;
     match group.authority() == Authority::Leader && is_due {
-        true => fail_over(inputs, reason),
+        true => fail_over(inputs, previous, reason),
         false => Ok(Vec::new()),
     }
 }
@@ -214,11 +263,9 @@ fn restarted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
             return Ok(vec![Action::Remember(Note::Waits), report]);
         }
     };
-    let (best, (tick, acks)) = (&successor.address, successor.data);
+    let (best, tick, holder_tick) = (&successor.address, Recency::of(master), successor.data);
     let holder = successor.donor.as_ref().unwrap_or(best);
-    let outdated = Action::Remember(Note::Outdated(tick));
-    let (tick, holder_tick) =
-        (format!("{}.{}", master.tick, master.acks), format!("{tick}.{acks}"));
+    let outdated = Action::Remember(Note::Outdated(holder_tick.tick().unwrap_or(0)));
     if group.after.is_zero() {
         let quoted = word(holder);
         let report = report!(inputs, MasterOutdated { holder, tick, holder_tick, quoted });
@@ -231,14 +278,22 @@ fn restarted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
     Ok(vec![outdated, replace(inputs, successor, less)])
 }
 
-/// What a master that is admitted has lost. `None` unless it was restarted since it was `known`.
+/// What a master that is admitted has lost. `None` unless it was restarted.
 pub(crate) fn describe_restart(group: &Group, known: &Master, seen: &Seen) -> Option<Problem> {
-    if ["", seen.info("run_id")].contains(&known.run_id.as_str()) {
+    let is_other_run = !["", seen.info("run_id")].contains(&&*known.run_id);
+    // A new leader has only the state.
+    let is_new = known.run_id.is_empty() && !seen.let_in;
+    if !(is_other_run || is_new && group.has_restarted(seen)) {
         return None;
     }
     let (server, group) = (&group.master.address, group.id);
     Some(match known.last.age_of(seen) {
-        _ if seen.tick == 0 && !seen.has_lost_tick() => problem!(RestartLostAll { server, group }),
+        _ if Recency::of(seen) == Recency::Empty => {
+            // After a restart of everything, an empty cache is no surprise.
+            let severity =
+                if is_new && !may_persist(&seen.facts) { Severity::Note } else { Severity::Risk };
+            Problem { severity: severity.into(), ..problem!(RestartLostAll { server, group }) }
+        }
         Age::Current => problem!(RestartLostLastSecond { server, group }),
         Age::Unknown | Age::Undated => problem!(RestartLossUnknown { server, group }),
         Age::Second | Age::Recent | Age::Old => {
@@ -265,6 +320,16 @@ fn leads_elsewhere(inputs: Inputs<'_>, master: &Seen) -> Decided<Option<String>>
 /// someone has changed the master, and the group follows.
 fn demoted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
     let mut others = candidates(inputs.group, inputs.facts)?;
+    // It has its own data until a snapshot has arrived, so there is still something to save.
+    let is_misled = Finding::StartedAsReplica.holds(&master.facts)
+        && master.info("run_id") != inputs.memory.master.run_id
+        && !(master.let_in || master.facts.master_link_up || master.marks.is_none())
+        && !inputs.group.has_sentinels;
+    if is_misled && elect(inputs, &others, |it| it.promoted_outside().is_none()) {
+        let (address, of) = (&inputs.group.master.address, &master.facts.master_addr);
+        let log = format!("the master {address} was started as a replica of {of}: detaching it");
+        return Ok(vec![Action::Log(log), Action::Detach]);
+    }
     let leads =
         |one: &Candidate| one.seen().is_some_and(|it| it.is_master() && master.is_linked_to(it));
     let Some(place) = others.iter().position(leads) else {
@@ -272,16 +337,24 @@ fn demoted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
         let of = &master.facts.master_addr;
         return match master.facts.master_link_up || master.is_copying() {
             true => Ok(Vec::new()),
-            false => unusable(inputs, format!("it follows {of}, and has no link to it")),
+            false => {
+                let loads = master.marks.is_none();
+                let previous = if loads { Previous::Loading } else { Previous::Useless };
+                unusable(inputs, previous, format!("it follows {of}, and has no link to it"))
+            }
         };
     };
     let leader = others.swap_remove(place);
     let Some(seen) = leader.seen() else { return Ok(Vec::new()) };
     let address = &leader.address;
-    if leader.is_deposed() || !elect(inputs, &others, |it| gate::has_most(it, seen)) {
+    // It has copied a former master, so its own data is gone. Only an operator gives up confirmed
+    // writes.
+    let lacks_confirmed = leader.is_deposed() && inputs.group.acks > 0;
+    if lacks_confirmed || !elect(inputs, &others, |it| gate::has_most(it, seen)) {
         let reason = format!("it follows {address}, which lacks data that another server has");
-        return unusable(inputs, reason);
+        return unusable(inputs, Previous::Useless, reason);
     }
     let reason = format!("someone has made {address} the master, and the old one follows it");
-    Ok(vec![Action::FailOver { successor: Successor::of((&leader, seen)), cut_off: false, reason }])
+    let successor = elect(inputs, &others, |it| it.successor((&leader, seen), (&leader, seen)));
+    Ok(vec![Action::FailOver { successor, cut_off: false, reason }])
 }

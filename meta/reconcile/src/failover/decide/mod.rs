@@ -9,6 +9,7 @@
 //! | [`judge`] | whether a master is down: the leader *and* most proxies must get no answer |
 //! | [`choice`] | which [`candidate`] replaces it |
 //! | [`lineage`] | which of two servers has more data |
+//! | [`loss`] | what a failover would lose, and whether it waits for a server with more |
 //! | [`replicas`] | what to do about the other servers while the master is healthy |
 //! | [`roles`] | what is wrong with a polled server, and which marks a master lacks |
 //! | [`sync`] | the next step of a sync |
@@ -17,6 +18,7 @@ pub(crate) mod candidate;
 pub(crate) mod choice;
 mod judge;
 pub(crate) mod lineage;
+pub(crate) mod loss;
 pub(crate) mod master;
 mod replicas;
 pub(crate) mod roles;

@@ -7,16 +7,19 @@
 
 use std::time::Duration;
 
+use codis_conventions::shell::word;
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 
 use super::Inputs;
+use crate::condition::Finding;
 use crate::failover::act::Action;
 use crate::failover::gate::{self, Admission, Return, Snapshot};
 use crate::failover::memory::{Note, is_within};
 use crate::failover::observe::Decided;
-use crate::server::ServerError;
+use crate::server::{Seen, ServerError};
 use crate::troubles::About;
+use crate::wire::host_and_port;
 
 /// How long to leave a server alone after its sync has failed.
 const BACKOFF: Duration = Duration::from_secs(60);
@@ -42,6 +45,12 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
         let admission = master.and_then(|seen| Admission::of_same_run(&memory.master, seen));
         actions.push(Action::Remember(Note::Readmitted));
         actions.extend(admission.map(Action::Readmit));
+        for server in &group.replicas {
+            let both = facts.polled(&server.address).zip(master);
+            if both.is_some_and(|(polled, master)| awaits_former_run(inputs, polled, master)) {
+                actions.push(Action::Reconnect(server.address.clone()));
+            }
+        }
     }
     if !group.guarded && !group.replicas.is_empty() {
         actions.push(Action::Guard);
@@ -57,7 +66,11 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
         let is_linked = polled.is_some_and(|polled| polled.master_link_up);
         actions.extend(match (&server.deposed, polled) {
             _ if backs_off => Vec::new(),
-            (Some(deposed), _) if deposed.kept && !is_linked => Vec::new(),
+            (Some(deposed), _)
+                if deposed.kept && !is_linked && polled.is_none_or(|it| it.keys > 0) =>
+            {
+                Vec::new()
+            }
             // Someone else has made it follow, with the ordinary login.
             (Some(deposed), Some(polled)) if is_linked => {
                 [protect(inputs, server, polled), take_back(inputs, server, deposed)?].concat()
@@ -66,12 +79,30 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
             (None, None) => Vec::new(),
             (None, Some(_)) if may_be_promoted => Vec::new(),
             (None, Some(polled)) if polled.role == "master" => sync(inputs, server, "no master")?,
+            // Its configuration names a former master.
+            (None, Some(polled))
+                if group.is_chained(polled) && Finding::StartedAsReplica.holds(polled) =>
+            {
+                sync(inputs, server, "another replica")?
+            }
             (None, Some(polled)) if is_linked => protect(inputs, server, polled),
             (None, Some(polled)) if retries => reconnect(inputs, server, polled)?,
             (None, Some(_)) => Vec::new(),
         });
     }
     Ok(actions)
+}
+
+/// Whether a replica has received nothing of its snapshot since its master started. A power cut
+/// closes no connection, so it would wait for its `repl-timeout`.
+fn awaits_former_run(inputs: Inputs<'_>, replica: &ServerFacts, master: &Seen) -> bool {
+    let seconds = |of: &ServerFacts, name: &str| of.info.get(name)?.parse::<u64>().ok();
+    let silent = seconds(replica, "master_sync_last_io_seconds_ago");
+    // A master sends a line per second even while it prepares the snapshot. The poll is older than
+    // the master's answer.
+    let both = silent.filter(|silent| *silent > 2).zip(seconds(&master.facts, "uptime_in_seconds"));
+    both.is_some_and(|(silent, uptime)| silent + 2 >= uptime)
+        && replica.master_addr.eq_ignore_ascii_case(&inputs.group.master.address)
 }
 
 /// Syncs a server that follows `whom`, if it has no data of its own.
@@ -81,7 +112,8 @@ fn sync(inputs: Inputs<'_>, server: &pb::Server, whom: &str) -> Decided<Vec<Acti
     let Ok(master) = facts.server(&group.master.address)? else { return Ok(Vec::new()) };
     // The poll may be older than a sync that has just ended.
     let superseded = gate::superseded(group, server, seen, master);
-    let Some(superseded) = superseded.filter(|_| !seen.is_linked_to(master)) else {
+    let follows = seen.is_linked_to(master) && !group.is_chained(&seen.facts);
+    let Some(superseded) = superseded.filter(|_| !follows) else {
         return Ok(Vec::new());
     };
     let (address, id) = (&server.address, group.id);
@@ -98,8 +130,7 @@ fn reconnect(
     server: &pb::Server,
     polled: &ServerFacts,
 ) -> Decided<Vec<Action>> {
-    let is_followed = |other: &pb::Server| other.address.eq_ignore_ascii_case(&polled.master_addr);
-    if inputs.group.replicas.iter().any(is_followed) {
+    if inputs.group.is_chained(polled) {
         return sync(inputs, server, "another replica");
     }
     match inputs.facts.is_cut_off(&server.address)? {
@@ -137,6 +168,9 @@ fn take_back(
         return Ok(actions);
     };
     let Return { extra, superseded } = back;
+    if deposed.kept && superseded.is_none() {
+        return Ok(actions);
+    }
     let has = extra.map(|extra| extra.describe(deposed, facts.unix_ms));
     let has = has.as_deref().unwrap_or("nothing that its successor lacks");
     let log =
@@ -144,9 +178,13 @@ fn take_back(
     let then = superseded.map(Action::Sync).unwrap_or_else(|| {
         let setting = if group.keep_diverged { " (failover_keep_diverged)" } else { "" };
         let why = format!(
-            "it is not synced{setting}: it has {has}. `codis-admin group sync --addr {typed}` \
-             replaces its data, and `group promote --force` that of the group",
-            typed = codis_conventions::shell::word(address)
+            "it is kept{setting}, because it has {has}. To save its data, set REDISCLI_AUTH to its \
+             password and run {}. To discard it, run `codis-admin group sync --addr {quoted}`. To \
+             give up the group's data for it, run `codis-admin group promote --gid {} --addr \
+             {quoted} --force`",
+            save_command(address, seen),
+            group.id,
+            quoted = word(address),
         );
         Action::Keep { address: address.clone(), why }
     });
@@ -157,6 +195,16 @@ fn take_back(
         false => actions.extend(then),
     }
     Ok(actions)
+}
+
+/// The command that writes a server's data to a file. A replica without a link sends no snapshot.
+fn save_command(address: &str, seen: &Seen) -> String {
+    let (what, then) =
+        if seen.is_master() { ("--rdb kept.rdb", "") } else { ("SAVE", ", then copy its file") };
+    match host_and_port(address) {
+        Some((host, port)) => format!("`redis-cli -h {} -p {port} {what}`{then}", word(host)),
+        None => format!("`redis-cli -s {} {what}`{then}", word(address)),
+    }
 }
 
 /// Makes a replica follow as the user that a restarted master lacks.

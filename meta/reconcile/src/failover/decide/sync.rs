@@ -13,6 +13,9 @@ pub(crate) enum Step {
     Done,
     /// It has been told to follow, and is on its way.
     Copying,
+    /// It lacks writes that its offset includes. It must leave its history, or it would resume
+    /// there.
+    Detach,
     /// It must be told to follow.
     Follow(Expendable),
 }
@@ -30,7 +33,11 @@ pub(crate) fn decide(
         && of.is_master()
     {
         let link = gate::replication_address(master, &of.facts);
-        if seen.is_linked_to(of) {
+        if server.incomplete && !told && !seen.is_master() {
+            let allowed = gate::expendable(group, server, master, Ground::Sync, facts)?;
+            return Ok(allowed.map(|_| Step::Detach));
+        }
+        if seen.is_linked_to(of) && !group.is_chained(&seen.facts) {
             return Ok(Ok(Step::Done));
         }
         if told && of.let_in && !seen.is_master() && link.as_ref() == Ok(&seen.facts.master_addr) {

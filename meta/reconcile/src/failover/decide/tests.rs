@@ -30,6 +30,7 @@ fn with(seen: &Seen, address: &str) -> Candidate {
         syncing: Syncing::No,
         run: Run::Same,
         link: Link::Other,
+        is_incomplete: false,
     }
 }
 
@@ -212,8 +213,8 @@ fn a_replica_that_is_not_eligible_is_never_chosen_and_the_reason_is_given() {
         (Candidate { tenure: Tenure::New, ..good.clone() }, "never caught up"),
         (Candidate { past, ..good.clone() }, "has yet to be synced"),
         (away(good), "a: away"),
-        (replica("a", 0, ""), "does not have all of it"),
-        (replica("a", 7, "master_sync_in_progress:1"), "does not have all of it"),
+        (replica("a", 0, ""), "none of the group's data"),
+        (replica("a", 7, "aof_enabled:1 aof_last_write_status:err"), "append-only file"),
         (replica("a", 7, "slave_priority:0"), "replica-priority is 0"),
     ] {
         let advice = if candidate.seen().is_some() { "--force" } else { "Start one of these" };

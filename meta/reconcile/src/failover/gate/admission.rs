@@ -7,12 +7,15 @@
 use std::cmp::Ordering;
 use std::time::Duration;
 
+use codis_proto::meta::v1 as pb;
+
 use crate::failover::decide::candidate::{Candidate, Data, Past, Tenure};
 use crate::failover::decide::choice::{Election, Entry, Successor};
 use crate::failover::decide::lineage::{
-    Age, BEHIND_MAX, compare, has_started_empty, is_close_call, lead,
+    Age, BEHIND_MAX, compare, has_started_empty, has_sync_file, is_close_call, lead,
 };
 use crate::failover::memory::Master;
+use crate::recency::Recency;
 use crate::server::Seen;
 
 /// The shortest wait for a replica that does not answer.
@@ -44,12 +47,11 @@ impl Admission {
     pub(crate) fn of_chosen(
         address: &str,
         seen: &Seen,
-        (run_id, data): (&str, (u64, u64)),
+        (run_id, data): (&str, Recency),
     ) -> Result<Admission, String> {
         let is_same_run = seen.info("run_id") == run_id;
-        // Without a tick at the time of the choice, only the run vouches for the data.
-        let is_vouched = data.0 != 1 || is_same_run;
-        match seen.data() >= data && is_vouched || is_same_run && seen.has_lost_tick() {
+        // Without a tick, then or now, only the run vouches for the data.
+        match Recency::of(seen).compare(data).map_or(is_same_run, Ordering::is_ge) {
             true => Ok(Admission::new(address, seen)),
             false => Err(format!("{address} has lost data since it was chosen")),
         }
@@ -112,16 +114,12 @@ pub(crate) fn restart(election: Election<'_>, master: &Seen, waited: Duration) -
         Ok(richer) => richer,
         Err(why) => return Restart::Wait(why),
     };
-    let promotable: Vec<Entry<'_>> =
-        richer.iter().copied().filter(|(one, _)| one.promotable().is_ok()).collect();
-    let best = election.best(promotable.iter().copied());
-    if let (None, Some((one, _))) = (best, richer.first()) {
-        return Restart::Wait(format!(
-            "{}: it has more, but its replica-priority is 0",
-            one.address
-        ));
+    let best = election.select(&richer);
+    if let (None, Some((one, _))) = (&best, richer.first()) {
+        let flaw = one.sound().err().unwrap_or_default();
+        return Restart::Wait(format!("{}: it has more, but {flaw}", one.address));
     }
-    let winner = best.map_or(master, |(_, seen)| seen);
+    let winner = best.as_ref().map_or(master, |(_, seen)| seen);
     let is_rival = |(_, seen): &&Entry<'_>| compare(seen, winner).is_none_or(Ordering::is_gt);
     if let Some((one, _)) = richer.iter().find(is_rival).filter(|_| election.group.acks > 0) {
         return Restart::Wait(format!("{}: it may have other confirmed writes", one.address));
@@ -129,7 +127,7 @@ pub(crate) fn restart(election: Election<'_>, master: &Seen, waited: Duration) -
     let blocking = blocking(election, master, winner, waited);
     match best {
         _ if !blocking.is_empty() => Restart::Wait(blocking.join("; ")),
-        Some(best) => Restart::Replace(election.successor(best, &promotable)),
+        Some((successor, _)) => Restart::Replace(successor),
         None => Restart::Admit(Admission::new(&election.group.master.address, master)),
     }
 }
@@ -145,7 +143,7 @@ fn blocking(election: Election<'_>, master: &Seen, winner: &Seen, waited: Durati
     let may_miss_acks = may_miss_acks(election, master);
     let blocks = |one: &&Candidate| {
         let Some(absence) = absence(one, master, candidates) else { return false };
-        let proof = proof(election, master, winner, absence);
+        let proof = proof(election, (master, winner), absence, waited);
         // A server that loads its data will answer, and a confirmed write must never be lost.
         let is_needed = matches!(one.data, Data::Loading) || group.acks > 0;
         may_miss_acks && absence == Absence::Awaited
@@ -175,12 +173,27 @@ fn absence(one: &Candidate, master: &Seen, candidates: &[Candidate]) -> Option<A
     }
 }
 
-fn proof(election: Election<'_>, master: &Seen, winner: &Seen, absence: Absence) -> Proof {
+fn proof(
+    election: Election<'_>,
+    (master, winner): (&Seen, &Seen),
+    absence: Absence,
+    waited: Duration,
+) -> Proof {
     let Election { group, candidates, last, .. } = election;
     let chosen = group.replicas.iter().filter_map(|server| server.deposed.as_ref());
-    let has_chosen = chosen.into_iter().all(|deposed| winner.data().0 >= deposed.tick);
+    // An append-only file is outdated from a full sync until its rewrite has ended.
+    let lacks = |it: &pb::Deposed| Recency::of(winner).compare(Recency::from_stored(it.tick, 0));
+    let has_chosen = chosen.map(lacks).all(|order| order != Some(Ordering::Less));
+    // After a failover, a replica with more data is kept. It would copy a master that is admitted.
+    let is_replaced = !std::ptr::eq(master, winner);
+    let has_last_second = |seen: &Seen| match last.lag_of(seen) {
+        _ if is_replaced && (group.acks > 0 || waited >= group.lag_wait) => true,
+        Some(lag) => group.lag_max.is_none_or(|max| lag <= max),
+        None => is_replaced || compare(seen, master) == Some(Ordering::Equal),
+    };
     let is_witness = |one: &Candidate| {
-        one.has_kept_up() && one.eligible(last).is_ok_and(|seen| !seen.is_linked_to(master))
+        let shows = |seen| has_last_second(seen) && !seen.is_linked_to(master);
+        one.has_kept_up() && one.eligible(last).is_ok_and(shows)
     };
     let has_data = matches!(Data::of(winner), Data::Whole(_));
     let was_restarted = group.master.restarted || group.master.run_id != master.info("run_id");
@@ -189,7 +202,9 @@ fn proof(election: Election<'_>, master: &Seen, winner: &Seen, absence: Absence)
         _ if candidates.iter().any(is_witness) => Proof::Current,
         Age::Current if has_chosen => Proof::Current,
         Age::Second | Age::Recent if absence == Absence::Outdated => Proof::Recent,
-        Age::Current | Age::Second | Age::Unknown | Age::Undated if is_durable => Proof::Durable,
+        Age::Current | Age::Second | Age::Unknown | Age::Undated if is_durable && has_chosen => {
+            Proof::Durable
+        }
         _ => Proof::None,
     }
 }
@@ -207,7 +222,7 @@ fn has_successor(one: &Candidate, master: &Seen, candidates: &[Candidate]) -> bo
 /// The candidates that have more data than the master, or why one cannot be compared. The master's
 /// data is known, so any of them is better, however much it lacks.
 fn richer<'a>(election: Election<'a>, master: &Seen) -> Result<Vec<Entry<'a>>, String> {
-    let mut richer = Vec::new();
+    let (mut richer, mut others) = (Vec::new(), Vec::new());
     for one in election.candidates {
         // A replaced master may have written more to the history that it has in common with the
         // others. But it lacks everything since.
@@ -216,17 +231,28 @@ fn richer<'a>(election: Election<'a>, master: &Seen) -> Result<Vec<Entry<'a>>, S
             false => one.has_own_data(),
         };
         let Some(seen) = one.whole().ok().filter(|_| counts) else { continue };
-        match has_more((one, seen), master, election.group.acks) {
+        let record = election.group.replica(&one.address);
+        // Less than a second is no reason to wait for an operator, or to accept skipped commands.
+        let is_close = Recency::of(seen).ticks_after(Recency::of(master)) == Some(0);
+        if record.is_some_and(|record| has_sync_file(record, seen, master))
+            || one.sound().is_err() && is_close && election.group.acks == 0
+        {
+            continue;
+        }
+        match has_more((one, seen), master, election) {
             Some(true) => richer.push((one, seen)),
-            Some(false) => {}
+            Some(false) => others.push(seen),
             None => return Err(format!("{}: the age of its data cannot be compared", one.address)),
         }
     }
+    // A third server may settle what a direct comparison cannot.
+    let is_overtaken = |seen| others.iter().any(|it| compare(it, seen) == Some(Ordering::Greater));
+    richer.retain(|(_, seen)| election.last.compare(seen, master).is_some() || !is_overtaken(seen));
     Ok(richer)
 }
 
 /// Whether a replica has more data than a restarted master. `None` if that is unknown.
-fn has_more((one, replica): Entry<'_>, master: &Seen, write_acks: u32) -> Option<bool> {
+fn has_more((one, replica): Entry<'_>, master: &Seen, election: Election<'_>) -> Option<bool> {
     // The replica has already copied the master's data, so there is nothing left to save.
     if replica.is_linked_to(master) {
         return Some(false);
@@ -235,8 +261,8 @@ fn has_more((one, replica): Entry<'_>, master: &Seen, write_acks: u32) -> Option
     // No master is that far ahead of a replica that is in step, so its snapshot is from elsewhere.
     let is_foreign = one.has_kept_up() && master.tick > replica.tick + 2 * BEHIND_MAX;
     // Without `write_acks`, nothing is promised about the last second.
-    let is_equal = write_acks == 0 && is_close_call(replica, master);
-    match compare(replica, master).or(is_equal.then_some(Ordering::Equal)) {
+    let is_equal = election.group.acks == 0 && is_close_call(replica, master);
+    match election.last.compare(replica, master).or(is_equal.then_some(Ordering::Equal)) {
         Some(Ordering::Greater) => Some(true),
         Some(Ordering::Less) => (!(is_unrelated && is_foreign)).then_some(false),
         // Both are within the same second, and have the same confirmed writes. An append-only file

@@ -1,13 +1,20 @@
 //! Decides what a replaced master has that its successor lacks, and whether a sync may discard it.
 
+use std::time::Duration;
+
 use codis_proto::meta::v1 as pb;
 
 use crate::failover::decide::lineage::{explains_lost_tick, lead};
+use crate::failover::decide::loss::exceeds_limit;
+use crate::failover::group::Group;
+use crate::recency::Recency;
 use crate::server::Seen;
 
 /// Data that only a replaced master has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extra {
+    /// More writes than `failover_max_lag` allows to lose; with their time, if that is known.
+    Unreplicated(Option<Duration>),
     /// Writes beyond the common history, in bytes.
     Writes(i128),
     /// It was restarted with data from the time of the failover, and may have some more writes.
@@ -29,6 +36,39 @@ pub(crate) struct Snapshot {
     pub(crate) saved_tick: u64,
     /// About how many of its keys have moved to other groups since.
     pub(crate) moved_keys: u64,
+}
+
+/// Finds more writes than a failover may lose, on the master that it replaced or on a replica that
+/// it passed over.
+pub(super) fn unreplicated(
+    group: &Group,
+    seen: &Seen,
+    master: &Seen,
+    deposed: &pb::Deposed,
+) -> Option<Extra> {
+    let max = group.lag_max?;
+    // With `write_acks`, no client was told of writes that the successor lacks.
+    let loss = deposed.loss.or((group.acks == 0).then(pb::Loss::default))?;
+    if seen.keys_of_clients() == 0 || seen.order() > deposed.epoch {
+        return None;
+    }
+    if loss.skipped {
+        return Some(Extra::Unreplicated(None));
+    }
+    let bytes = lead(seen, master);
+    let chosen = if deposed.successor_tick > 0 { deposed.successor_tick } else { deposed.tick };
+    let ticks = Recency::of(seen).ticks_after(Recency::from_stored(chosen, 0));
+    let by_ticks = ticks.map(Duration::from_secs);
+    if bytes.map_or(ticks == Some(0), |bytes| bytes <= 0) {
+        None
+    } else if by_ticks > Some(max) {
+        Some(Extra::Unreplicated(by_ticks))
+    } else if exceeds_limit(group, &loss) && (!deposed.spare || ticks != Some(0)) {
+        Some(Extra::Unreplicated(loss.lag_ms.map(Duration::from_millis)))
+    } else {
+        // Ticks stand still on a master that only a proxy reaches.
+        (loss.in_use && seen.let_in).then_some(Extra::Unreplicated(None))
+    }
 }
 
 /// What a replaced master has that its successor lacks; `None` if there is nothing.
@@ -58,7 +98,11 @@ impl Extra {
     /// Whether the server is left alone until an operator decides. The writes of a failover's last
     /// moment are lost as in Redis itself, unless `failover_keep_diverged` is set.
     pub(super) fn is_kept(self, keep_diverged: bool) -> bool {
-        keep_diverged || matches!(self, Extra::Restored { .. } | Extra::Foreign { .. })
+        keep_diverged
+            || matches!(
+                self,
+                Extra::Unreplicated(_) | Extra::Restored { .. } | Extra::Foreign { .. }
+            )
     }
 
     /// As part of a sentence. Proxies that were cut off with the server may have written until now.
@@ -66,6 +110,13 @@ impl Extra {
         let seconds = now_unix_ms.saturating_sub(deposed.unix_ms).div_ceil(1000);
         let when = format!("from just before the failover or the {seconds} s since");
         match self {
+            Extra::Unreplicated(Some(time)) => {
+                format!(
+                    "about {:.0} s of writes that the failover has lost",
+                    time.as_secs_f64().ceil()
+                )
+            }
+            Extra::Unreplicated(None) => "writes that the failover may have lost".to_owned(),
             Extra::Writes(bytes) => {
                 format!("{bytes} bytes of writes that its successor lacks, {when}")
             }

@@ -11,8 +11,8 @@
 //! | delete the old copies of moved keys | these copies | `Evidence`, in `moves/evidence.rs` |
 //!
 //! The first row keeps an invariant on which the others rely: **an admitted master has the data of
-//! every replica of its group**, except for the last moment before a failure. Only an operator can
-//! break it, by a forced promotion.
+//! every replica of its group**, except for `failover_max_lag`. A server with more is *kept*: it
+//! is no replica until an operator syncs it.
 
 mod admission;
 mod diverged;

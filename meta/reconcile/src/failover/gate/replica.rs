@@ -3,8 +3,10 @@
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 
-use super::diverged::{Extra, Snapshot, extra};
-use crate::failover::decide::lineage::{can_resume, explains_lost_tick, is_spare, lead};
+use super::diverged::{Extra, Snapshot, extra, unreplicated};
+use crate::failover::decide::lineage::{
+    can_resume, explains_lost_tick, has_sync_file, is_spare, lead,
+};
 use crate::failover::group::Group;
 use crate::failover::observe::{Decided, Facts};
 use crate::identity::Doubt;
@@ -42,7 +44,7 @@ pub(crate) fn superseded(
         true
     } else if seen.is_of_another(group.id) {
         false
-    } else if is_spare(seen, master) {
+    } else if is_spare(seen, master) || has_sync_file(server, seen, master) {
         true
     } else if !server.has_followed || !server.restarted {
         // It has never had the group's data, or someone has promoted it.
@@ -76,10 +78,15 @@ pub(crate) fn returned(
     if seen.marks.is_none() || seen.is_of_another(group.id) || !master.let_in {
         return None;
     }
-    let follows = seen.facts.master_link_up || seen.is_copying();
+    // A link to a machine that has lost power stays up for a minute.
+    let follows = seen.is_linked_to(master)
+        || seen.is_copying() && seen.is_told_to_follow(&group.master.address);
     // A planned promotion loses nothing.
-    let may_have_more = !follows && (!deposed.spare || deposed.absent && deposed.tick > 0);
-    let extra = extra(seen, master, deposed, snapshot).filter(|_| may_have_more);
+    let may_have_more = !follows
+        && (!deposed.spare || deposed.absent && (deposed.tick > 0 || deposed.loss.is_some()));
+    let extra = unreplicated(group, seen, master, deposed)
+        .or_else(|| extra(seen, master, deposed, snapshot))
+        .filter(|_| may_have_more);
     let is_kept = extra.is_some_and(|extra| extra.is_kept(group.keep_diverged));
     let superseded = (!is_kept).then(|| Superseded { address: address.to_owned() });
     Some(Return { extra, superseded })
@@ -146,7 +153,7 @@ pub(crate) fn expendable(
         Err(error) => return Ok(Err(error.into())),
     };
     let link = facts.server(master)?.as_ref().map_err(Objection::from).and_then(|of| {
-        may_lose_data(group, (server, seen), ground)?;
+        may_lose_data(group, (server, seen), of, ground)?;
         can_replace((address, seen), (master, of), ground)
     });
     let link = match link {
@@ -165,6 +172,7 @@ pub(crate) fn expendable(
 fn may_lose_data(
     group: &Group,
     (server, seen): (&pb::Server, &Seen),
+    master: &Seen,
     ground: Ground<'_>,
 ) -> Result<(), Objection> {
     let (address, keys) = (&server.address, seen.keys_of_clients());
@@ -185,6 +193,14 @@ fn may_lose_data(
     // without that order is another one, or was started from an old snapshot.
     let source = promotion.failover.as_ref().map_or(&promotion.previous, |it| &it.donor);
     let has_handed_over = address == source && seen.order() == promotion.epoch;
+    // A replica that was passed over may have more. It is then treated like one that was absent.
+    let replaced = group.replica(&promotion.previous).and_then(|it| it.deposed.as_ref());
+    let as_absent = replaced.map(|it| pb::Deposed { spare: true, ..it.clone() });
+    let has_more = |it: &pb::Deposed| it.kept || unreplicated(group, seen, master, it).is_some();
+    let earlier = server.deposed.iter().filter(|it| it.absent || !it.spare);
+    if !has_handed_over && earlier.chain(&as_absent).any(has_more) {
+        return Err(Objection::Wait(format!("{address} has writes that the new master lacks")));
+    }
     if !seen.is_master() || keys == 0 || has_handed_over {
         return Ok(());
     }

@@ -64,7 +64,7 @@ pub(crate) struct Facts {
     pub(super) servers: BTreeMap<String, Answer>,
     pub(super) info: Option<Answer>,
     pub(super) votes: Option<Votes>,
-    pub(super) reach: Option<Reach>,
+    pub(crate) reach: Option<Reach>,
     pub(super) identities: BTreeMap<String, Result<Option<pb::Server>, Doubt>>,
     pub(super) twins: BTreeMap<String, bool>,
     pub(super) cut_off: BTreeMap<String, Option<bool>>,

@@ -3,6 +3,7 @@
 //! [`poll`] asks every server in rounds, and [`pulse`] checks a master more often. Every other
 //! fact is gathered only when a rule asks for it, so a healthy group costs nothing more.
 
+mod contents;
 mod facts;
 mod lags;
 mod moved;
@@ -72,8 +73,10 @@ pub(crate) async fn pulse<M, S: Masters>(
     };
     let is_refused = matches!(pulse, Some(Pulse::Refused(_)));
     master.refuses = is_refused.then(|| master.refuses.unwrap_or_else(Instant::now));
-    let (run_id, tick) = match pulse {
-        Some(Pulse::Beats { run_id, tick }) => (run_id, tick.filter(|tick| *tick > 0)),
+    let (run_id, tick, offset) = match pulse {
+        Some(Pulse::Beats { run_id, tick, offset }) => {
+            (run_id, tick.filter(|tick| *tick > 0), offset)
+        }
         Some(Pulse::ShutsDown) => {
             master.answered = Instant::now();
             return Health::ShutsDown;
@@ -82,11 +85,14 @@ pub(crate) async fn pulse<M, S: Masters>(
         Some(Pulse::Silent(_)) | None => return Health::Silent,
     };
     master.answered = Instant::now();
+    if let Some(offset) = offset.filter(|_| run_id == master.run_id) {
+        master.last.pass(master.answered, &offset);
+    }
     if run_id != master.run_id || run_id.is_empty() || is_due && tick.is_none() {
         master.changed.get_or_insert(master.answered);
         return Health::Changed;
     }
-    master.changed = None;
+    (master.changed, master.served) = (None, master.answered);
     let Some(tick) = tick else { return Health::Healthy };
     (master.last.tick, master.ticked) = (tick, master.answered);
     Health::Ticked

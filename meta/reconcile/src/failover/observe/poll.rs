@@ -1,7 +1,7 @@
 //! Polls every server in rounds, and records in the state what a later leader cannot find out.
 //!
 //! These are the run ids of the server processes, by which any leader can tell servers apart
-//! (`codis_state::identity`), and which replicas are in step ([`super::steps`]).
+//! (`codis_state::identity`), which replicas are in step ([`super::steps`]), and [`contents`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::lags::Lags;
 use super::steps::{Step, Steps};
-use super::{Answer, look_within};
+use super::{Answer, contents, look_within};
 use crate::failover::act::{self, Outcome};
 use crate::failover::decide::roles;
 use crate::failover::group::Group;
@@ -158,10 +158,14 @@ async fn round<M: Member, S: Masters>(
     if facts.values().all(is_well) && steps.iter().all(Step::is_settled) {
         rounds.calm = facts.len();
     }
+    let change = pb::ServersSeen {
+        run_ids,
+        in_step,
+        in_step_runs,
+        ..contents::news(&groups, &facts, &steps)
+    };
     context.publish(facts);
-    if !run_ids.is_empty() || !in_step.is_empty() {
-        let change =
-            pb::ServersSeen { run_ids, in_step, in_step_runs, ..pb::ServersSeen::default() };
+    if change != pb::ServersSeen::default() {
         // Refused only if a run id is malformed.
         let _ = context.member.step(Change::ServersSeen(change), 0).await?;
     }
@@ -236,9 +240,10 @@ fn step(group: &Group, server: &pb::Server, answer: &Answer) -> Step {
     };
     let Ok(seen) = answer else { return step };
     let is_usable = if is_master { seen.let_in } else { !seen.is_of_another(group.id) };
-    let is_filled = !seen.facts.sync_in_progress && is_usable;
-    // A replica without its tick shows as little as one that does not answer.
-    let is_unknown = is_filled && !is_master && seen.has_lost_tick();
+    // A replica keeps its old data during a full sync, and falls behind like one without a link.
+    let is_filled = (server.in_step || !seen.is_copying()) && is_usable;
+    // A replica that loads its data, or lacks its tick, shows as little as a silent one.
+    let is_unknown = is_filled && !is_master && (seen.marks.is_none() || seen.has_lost_tick());
     step.tick = (!is_unknown).then_some(if is_filled { seen.tick } else { 0 });
     step.restarted |= !server.run_id.is_empty() && seen.info("run_id") != server.run_id;
     step.links = match is_master {

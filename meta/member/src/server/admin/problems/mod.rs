@@ -1,10 +1,12 @@
 //! The rules that find the problems of `status` in the state and in the facts of servers.
 //! `meta/problems` has their severities and texts.
 
+mod losses;
 mod outage;
 
 use std::collections::HashSet;
 
+use codis_conventions::shell::word;
 use codis_problems::{Code, Effect, Problem, Severity, problem, role};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
@@ -33,6 +35,10 @@ const REDUNDANT: [Code; 7] = [
     Code::ReplicaUnprotected,
 ];
 
+/// The problems of a server that `group acknowledge` ends.
+const OF_RESTARTS: [Code; 4] =
+    [Code::StartsAsReplica, Code::MayStartAsReplica, Code::FileOutdated, Code::ReplicaUnprotected];
+
 /// All problems of a status, the most severe first. `found` are those that are known already, and
 /// `troubles` those of the leader with servers.
 pub(super) fn of(
@@ -44,8 +50,14 @@ pub(super) fn of(
     let diagnosed = servers().filter_map(|(_, server)| server.problem.as_ref());
     let remarks =
         servers().filter_map(|(gid, it)| Some(remarks(&it.addr, gid, it.facts.as_ref()?)));
+    let acknowledged = servers().filter(|(_, server)| server.acknowledged);
+    let acknowledged: HashSet<&str> = acknowledged.map(|(_, it)| it.addr.as_str()).collect();
+    let is_open = |one: &Problem| {
+        !(acknowledged.contains(server_of(one)) && OF_RESTARTS.iter().any(|code| code.is_of(one)))
+    };
+    troubles.retain(is_open);
     let (mut of_servers, mut of_groups) =
-        (diagnosed.clone().cloned().chain(remarks.flatten()).collect(), Vec::new());
+        (diagnosed.clone().cloned().chain(remarks.flatten().filter(is_open)).collect(), Vec::new());
     groups(status).for_each(|one| group(one, &mut of_groups));
 
     // This finding is from the time when the master still answered the leader.
@@ -87,7 +99,8 @@ pub(super) fn of_state(state: &State) -> Vec<Problem> {
     let is_open = |undone: &&UndoneMove| data.slots[undone.slot as usize].group != undone.moved_to;
     let slots = ranges(state.undone_moves().iter().filter(is_open).map(|undone| undone.slot));
     let undone = (!slots.is_empty()).then(|| problem!(MovesUndone { slots }));
-    rules.into_iter().chain(twins).chain(undone).collect()
+    let losses = shortened(data.groups.values().flat_map(losses::of).collect());
+    rules.into_iter().chain(twins).chain(undone).chain(losses).collect()
 }
 
 fn groups(status: &api::Status) -> impl Iterator<Item = &api::Group> + Clone {
@@ -167,6 +180,9 @@ fn server(group: u32, it: &api::Server, wanted: Option<&api::Server>) -> Option<
         _ if is_master && !reason.is_empty() => {
             problem!(ReplicaIsMasterAndUnsynced { server, group, master, reason })
         }
+        _ if it.deposed.as_ref().is_some_and(|deposed| deposed.kept) => {
+            problem!(ReplicaUnsynced { server, group, reason })
+        }
         Some(true) if is_master => problem!(ReplicaIsMaster { server, group, master }),
         Some(_) if is_master => problem!(ReplicaIsMasterWhileMasterWaits { server, group, master }),
         None if is_master => problem!(ReplicaIsMasterWhileMasterSilent { server, group, master }),
@@ -179,6 +195,7 @@ fn server(group: u32, it: &api::Server, wanted: Option<&api::Server>) -> Option<
         }
         _ if !facts.master_link_up => problem!(ReplicaDisconnected { server, group }),
         _ if !reason.is_empty() => problem!(ReplicaUnsynced { server, group, reason }),
+        _ if it.incomplete => problem!(ReplicaIncomplete { server, group, quoted: word(server) }),
         _ => facts.problem.clone()?,
     })
 }

@@ -16,6 +16,9 @@ const UNCERTAIN: [Code; 4] = [
     Code::MasterCutOffFromProxies,
 ];
 
+/// Problems with a master that need no summary.
+const COMPLETE: [Code; 2] = [Code::MasterOutdated, Code::FailoverWaits];
+
 /// Takes the findings about failing groups out of `lists`, and returns one problem for each group.
 pub(super) fn sum_up(status: &api::Status, mut lists: [&mut Vec<Problem>; 3]) -> Vec<Problem> {
     let gid = |problem: &Problem| problem.subject.as_ref().map_or(0, |subject| subject.gid);
@@ -32,7 +35,7 @@ pub(super) fn sum_up(status: &api::Status, mut lists: [&mut Vec<Problem>; 3]) ->
         }
         let has = |code: Code| of_group().any(|it| code.is_of(it) && server_of(it) == master.addr);
         let summary = summary(status, group, has);
-        let needs_choice = summary.is_some() || has(Code::MasterOutdated);
+        let needs_choice = summary.is_some() || COMPLETE.into_iter().any(has);
         // While the master is away, the problems of its replicas are only consequences.
         let is_part = |it: &mut Problem| {
             let is_about_servers = it.severity() == Severity::Risk && it.effect() == Effect::None;
@@ -46,7 +49,8 @@ pub(super) fn sum_up(status: &api::Status, mut lists: [&mut Vec<Problem>; 3]) ->
             causes.iter().filter(|it| it.severity() == Severity::Outage).map(|it| it.since_unix_ms);
         let since = since.filter(|ms| *ms > 0).min();
         let worst = |it: &Problem| {
-            (it.severity(), !Code::MasterOutdated.is_of(it), it.effect() != Effect::Errors)
+            let is_complete = COMPLETE.iter().any(|code| code.is_of(it));
+            (it.severity(), !is_complete, it.effect() != Effect::Errors)
         };
         causes.sort_by_key(worst);
         let mut problem = summary.unwrap_or_else(|| causes.remove(0));
@@ -80,6 +84,7 @@ fn summary(status: &api::Status, of: &api::Group, has: impl Fn(Code) -> bool) ->
         _ if of.promotion.is_some() => problem!(MasterBeingReplaced { server, group }),
         _ if !status.sentinels.is_empty() => problem!(MasterLeftToSentinels { server, group }),
         _ if status.manual_failover => problem!(MasterLeftToOperator { server, group }),
+        _ if has(Code::FailoverWaits) => return None,
         _ if has(Code::MasterDown) => problem!(MasterLacksSuccessor { server, group }),
         _ => problem!(MasterBeingReplaced { server, group }),
     })
@@ -94,6 +99,7 @@ fn offers_choice(problem: &Problem) -> bool {
         MasterLacksSuccessor,
         RestartedMasterWaits,
         MasterOutdated,
+        FailoverWaits,
     ]
     .iter()
     .any(|code| code.is_of(problem))

@@ -231,3 +231,42 @@ fn a_sync_is_advised_only_while_the_master_serves() {
         }
     }
 }
+
+#[test]
+fn the_risk_of_a_restart_is_reported_until_it_is_acknowledged() {
+    for (findings, acknowledged, expected) in [
+        ("started-as-replica,no-file", false, Some(Severity::Risk)),
+        ("started-as-replica", false, Some(Severity::Note)),
+        ("started-as-replica,no-file", true, None),
+        ("password-overridden", true, Some(Severity::Risk)),
+    ] {
+        let mut status = sound();
+        let server = &mut status.groups.as_mut().expect("it has one").groups[0].servers[0];
+        let info = &mut server.facts.as_mut().expect("it was polled").info;
+        info.insert(codis_reconcile::FINDINGS.to_owned(), findings.to_owned());
+        server.acknowledged = acknowledged;
+        let problems = of(status, Vec::new(), Vec::new());
+        assert_eq!(problems.first().map(Problem::severity), expected, "{findings}");
+    }
+}
+
+#[test]
+fn a_certain_loss_is_a_risk_until_the_old_master_follows_again() {
+    let lag = |ms| pb::Loss { lag_ms: Some(ms), ..pb::Loss::default() };
+    for (loss, is_deposed, severity, words) in [
+        (lag(19_500), true, Severity::Risk, "lost any writes of about 20 s"),
+        (lag(19_500), false, Severity::Note, "lost any writes of about 20 s"),
+        (pb::Loss { skipped: true, ..lag(0) }, true, Severity::Risk, "could not run"),
+        (pb::Loss { in_use: true, ..lag(0) }, true, Severity::Note, "writes of a proxy"),
+        (pb::Loss::default(), true, Severity::Note, "it is unknown"),
+    ] {
+        let deposed = is_deposed.then(pb::Deposed::default);
+        let group = pb::Group {
+            servers: vec![pb::Server { deposed, ..Default::default() }],
+            losses: vec![pb::PastLoss { loss: Some(loss), ..Default::default() }],
+            ..Default::default()
+        };
+        let problem = losses::of(&group).next().expect("it is named");
+        assert!(problem.severity() == severity && problem.text.contains(words), "{problem:?}");
+    }
+}

@@ -1,0 +1,239 @@
+//! Runs the rules on every combination of states of two and three servers, and compares what they
+//! decide with what each server really has.
+
+mod model;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use codis_proto::meta::v1 as pb;
+use codis_state::VERSION;
+use codis_testbed::sized;
+use tokio::time::Instant;
+
+use super::act::Action;
+use super::decide::Inputs;
+use super::decide::choice::Successor;
+use super::decide::master::{decide, describe_restart};
+use super::decide::tests::seen;
+use super::gate::{self, Ground, Objection, Snapshot};
+use super::group::Group;
+use super::memory::Memory;
+use super::observe::{Facts, Health, Question, Reach};
+use crate::server::{Offset, Seen};
+use model::{BYTES_PER_S, END_S, Server, State, Writes};
+
+const ADDRESSES: [&str; 3] = ["m:1", "a:1", "b:1"];
+
+#[derive(Debug, Clone)]
+struct Case {
+    /// The master first.
+    servers: Vec<Server>,
+    write_acks: u32,
+    /// The leader was elected after the failure.
+    is_leader_new: bool,
+    /// Every bounded wait is over.
+    has_waited: bool,
+}
+
+/// A group that serves again.
+#[derive(Debug)]
+struct Outcome {
+    served: Writes,
+    is_loss_named: bool,
+    /// The data of the servers that are not overwritten when they answer again.
+    kept: Vec<Writes>,
+}
+
+fn place_of(address: &str) -> usize {
+    ADDRESSES.iter().position(|one| *one == address).expect("it is in the group")
+}
+
+impl Case {
+    fn group(&self) -> Group {
+        let mut records = self.servers.iter().zip(ADDRESSES).map(|(one, at)| one.record(at));
+        Group {
+            id: 1,
+            master: records.next().expect("it has a master"),
+            replicas: records.collect(),
+            version: VERSION,
+            acks: self.write_acks,
+            after: Duration::from_secs(2),
+            lag_max: Some(Duration::from_secs(1)),
+            lag_wait: Duration::from_secs(30),
+            ..Group::default()
+        }
+    }
+
+    fn memory(&self, group: &Group, failed: Instant) -> Memory {
+        let mut memory = Memory::new(failed);
+        memory.adapt(group, failed);
+        let master = &mut memory.master;
+        (master.changed, master.waits) = (Some(failed), Some(failed));
+        if !self.is_leader_new {
+            (master.run_id, master.last.tick) = ("first".to_owned(), END_S);
+            for second in END_S - 10..=END_S {
+                let offset = Offset { replication_id: "x".to_owned(), bytes: second * BYTES_PER_S };
+                master.last.pass(failed - Duration::from_secs(END_S - second), &offset);
+            }
+        }
+        memory
+    }
+
+    /// What the leader makes of it; `None` if the group waits.
+    fn run(&self) -> Option<Outcome> {
+        let (group, failed) = (&self.group(), Instant::now() + Duration::from_secs(END_S));
+        let (memory, master) = (&self.memory(group, failed), self.servers[0]);
+        let is_cache = master.writes == Writes::None && !self.is_leader_new;
+        let poll =
+            is_cache.then(|| (ADDRESSES[0].to_owned(), seen(0, "aof_enabled:0 save:\"\"").facts));
+        let now = failed + Duration::from_secs(if self.has_waited { 3600 } else { 3 });
+        let mut facts = Facts::new(Arc::new(poll.into_iter().collect()), now, 0);
+        facts.add_cut(group, [].into());
+        facts.reach = Some(Reach::default());
+        self.servers.iter().zip(ADDRESSES).for_each(|(one, at)| facts.add(at, one.answer(at)));
+        let health = if master.state == State::Silent { Health::Silent } else { Health::Changed };
+        match decide(Inputs { group, memory, facts: &facts }, health)
+            .expect("it has all facts")
+            .pop()?
+        {
+            Action::Admit(admission) => Some(Outcome {
+                served: master.writes,
+                is_loss_named: describe_restart(group, &memory.master, admission.seen()).is_some(),
+                kept: Vec::new(),
+            }),
+            Action::FailOver { successor, .. } => Some(self.fail_over(&successor, facts)),
+            _ => None,
+        }
+    }
+
+    /// Promotes the successor, and takes all other servers through the gate.
+    fn fail_over(&self, successor: &Successor, mut facts: Facts) -> Outcome {
+        let target = place_of(&successor.address);
+        let source = successor.donor.as_deref().map_or(target, place_of);
+        let served = match self.servers[target].writes {
+            Writes::All(_) => Writes::All(self.servers[source].writes.until_s()),
+            writes => writes,
+        };
+        let data = self.servers[source];
+        let state = if data.is_restarted() { data.state } else { State::FromSnapshot };
+        let master = Server { state, ..data }.answer("new").expect("it answers");
+        let master = Seen { let_in: true, ..master };
+        facts.add(&successor.address, Ok(master.clone()));
+        let (tick, _) = successor.data.stored();
+        let replaced = pb::Deposed { epoch: 5, tick, loss: successor.loss, ..Default::default() };
+        let absent = pb::Deposed { spare: true, absent: true, ..replaced.clone() };
+        let mut group = self.group();
+        group.master.deposed = Some(replaced.clone());
+        std::mem::swap(&mut group.master, &mut group.replicas[target - 1]);
+        let promotion =
+            pb::Promotion { previous: ADDRESSES[0].to_owned(), epoch: 5, ..Default::default() };
+        let is_kept = |record: &&pb::Server| {
+            let (address, place) = (&record.address, place_of(&record.address));
+            let server = self.servers[place];
+            let state = match server.state {
+                State::Silent if place > 0 => State::Linked,
+                State::Silent | State::Loading => State::FromAppendOnlyFile,
+                state => state,
+            };
+            let back = Server { state, ..server }.answer(address).expect("it answers");
+            let ground = Ground::Promotion(&promotion);
+            let deposed = match gate::expendable(&group, record, &successor.address, ground, &facts)
+            {
+                _ if place == 0 => &replaced,
+                Ok(Err(Objection::Wait(_))) => &absent,
+                // It is synced at the latest when the new master has passed its tick.
+                Ok(Ok(_) | Err(Objection::Refuse(_))) | Err(Question::Identity { .. }) => {
+                    return false;
+                }
+                Err(question) => panic!("{question:?}"),
+            };
+            let snapshot = Snapshot { saved_tick: 0, moved_keys: 0 };
+            let back = gate::returned(&group, (address, deposed), (&back, &master), snapshot);
+            back.expect("it has its data").superseded.is_none()
+        };
+        let kept = group.replicas.iter().filter(is_kept);
+        let kept = kept.map(|record| self.servers[place_of(&record.address)].writes).collect();
+        Outcome { served, is_loss_named: successor.loss.is_some(), kept }
+    }
+
+    /// The rule that the leader breaks, if any.
+    fn check(&self, outcome: Option<&Outcome>) -> Option<&'static str> {
+        let (master, replicas) = (self.servers[0], &self.servers[1..]);
+        let is_plain = |one: &Server| {
+            matches!(one.state, State::Linked | State::Disconnected) && one.priority > 0
+        };
+        let all_have =
+            |second| replicas.iter().all(|it| is_plain(it) && it.writes == Writes::All(second));
+        let is_cache = master.writes == Writes::None;
+        let Some(Outcome { served, is_loss_named, kept }) = outcome else {
+            let is_due = master.state == State::Silent && (self.has_waited || is_cache);
+            return (all_have(END_S) || all_have(END_S - 5) && is_due)
+                .then_some("the group serves again");
+        };
+        let is_stale = |one: &Server| is_cache && one.state == State::FromSyncFile;
+        let owed = || self.servers.iter().filter(|one| !is_stale(one)).map(|one| one.writes);
+        // A replica that has fallen out of step has confirmed nothing that others lack.
+        let confirmed =
+            replicas.iter().map(|one| one.writes.until_s()).filter(|it| it + 30 >= END_S);
+        let acknowledged_s = if self.write_acks > 0 { confirmed.max().unwrap_or(0) } else { END_S };
+        let existing_s = owed().map(Writes::whole_s).max().unwrap_or(0).min(acknowledged_s);
+        let surviving_s = kept.iter().chain([served]).map(|it| it.whole_s()).max().unwrap_or(0);
+        // Without a tick, only an offset dates data, and only for a leader that has seen the
+        // master.
+        let has_offset =
+            |one: &Server| !matches!(one.state, State::FromAppendOnlyFile | State::Loading);
+        let is_datable = self.servers.iter().all(|one| one.has_tick)
+            || !self.is_leader_new && replicas.iter().all(|one| one.has_tick || has_offset(one));
+        let loses = served.whole_s() < acknowledged_s;
+        let could_wait = !(self.has_waited || self.is_leader_new || master.answers() || is_cache);
+        let rules = [
+            ("the last copy survives", surviving_s < existing_s && is_datable),
+            ("a loss is named", loses && !is_loss_named),
+            ("a confirmed write is served", self.write_acks > 0 && served.whole_s() < existing_s),
+            ("a master that persists is awaited", loses && could_wait),
+            ("deleted keys stay deleted", owed().all(|it| it.until_s() < served.until_s())),
+            (
+                "an ordinary failure needs no operator",
+                all_have(END_S) && (loses || !kept.is_empty()),
+            ),
+        ];
+        rules.into_iter().find(|(_, is_broken)| *is_broken).map(|(rule, _)| rule)
+    }
+}
+
+/// Checks every `step`th case of groups with these replicas.
+fn enumerate(groups: &[Vec<Server>], step: usize) {
+    let masters = model::masters();
+    let (mut broken, mut served) = (std::collections::BTreeMap::new(), 0);
+    for number in (0..groups.len() * masters.len() * 8).step_by(step) {
+        let (group, master) = (number / 8 / masters.len(), number / 8 % masters.len());
+        let case = Case {
+            servers: [&masters[master..=master], &groups[group][..]].concat(),
+            write_acks: (number & 1) as u32,
+            is_leader_new: number & 2 != 0,
+            has_waited: number & 4 != 0,
+        };
+        let outcome = case.run();
+        served += usize::from(outcome.is_some());
+        if let Some(rule) = case.check(outcome.as_ref()) {
+            let example = || (0, format!("{case:?} gives {outcome:?}"));
+            broken.entry((rule, master)).or_insert_with(example).0 += 1;
+        }
+    }
+    let line = |((rule, _), (count, first))| format!("{rule}: {count} cases, such as {first}\n");
+    assert!(broken.is_empty(), "{}", broken.into_iter().map(line).collect::<String>());
+    assert!(served > 0, "every group waits");
+}
+
+#[test]
+fn no_combination_of_two_servers_breaks_a_rule() {
+    enumerate(&Vec::from_iter(model::replicas().into_iter().map(|one| vec![one])), 1);
+}
+
+#[test]
+fn no_combination_of_three_servers_breaks_a_rule() {
+    let all = model::replicas();
+    let pairs = all.iter().flat_map(|one| all.iter().map(|other| vec![*one, *other]));
+    enumerate(&pairs.collect::<Vec<_>>(), sized(151, 1));
+}

@@ -1,0 +1,69 @@
+//! Finds what the state must store about the data of servers, because a failure or a restart erases
+//! the evidence.
+
+use std::collections::BTreeMap;
+
+use codis_proto::admin::v1::ServerFacts;
+use codis_proto::meta::v1 as pb;
+use codis_state::version::V4;
+
+use super::steps::Step;
+use crate::failover::group::Group;
+use crate::info::never_saves;
+use crate::server::ERRORS;
+
+/// A smaller lag may only be the time between two answers of a poll.
+const LAG_TICKS_MIN: u64 = 3;
+
+/// What the state lacks of a poll.
+pub(super) fn news(
+    groups: &[Group],
+    poll: &BTreeMap<String, ServerFacts>,
+    steps: &[Step],
+) -> pb::ServersSeen {
+    let steps: BTreeMap<&String, &Step> = steps.iter().map(|step| (&step.address, step)).collect();
+    let mut news = pb::ServersSeen::default();
+    for group in groups.iter().filter(|group| group.version >= V4) {
+        let answer = |it: &pb::Server| poll.get(&it.address).filter(|facts| facts.error.is_empty());
+        for server in group.replicas.iter().chain([&group.master]) {
+            let errors = answer(server).and_then(|facts| errors(server, facts));
+            news.errors.extend(errors.map(|errors| (server.address.clone(), errors)));
+        }
+        for server in &group.replicas {
+            let both = steps.get(&server.address).zip(steps.get(&group.master.address));
+            let tick = both.and_then(|(replica, master)| awaited_tick(replica, master));
+            let tick = tick.filter(|tick| *tick != server.awaited_tick);
+            news.awaited_ticks.extend(tick.map(|tick| (server.address.clone(), tick)));
+            let position = answer(server).and_then(|facts| unsaved(group.id, server, facts));
+            news.unsaved.extend(position.map(|position| (server.address.clone(), position)));
+        }
+    }
+    news
+}
+
+/// See `Server.awaited_tick`. `None` while the master does not serve.
+fn awaited_tick(replica: &Step, master: &Step) -> Option<u64> {
+    let reached = master.tick.filter(|tick| *tick > 0)?;
+    let lags = replica.tick.map_or(replica.links == 0, |tick| tick + LAG_TICKS_MIN <= reached);
+    Some(if lags && replica.in_step { reached } else { 0 })
+}
+
+/// The new count of commands that a server could not run. Once a replica is known to be incomplete,
+/// the count matters again only when a sync has detached it. The end of a sync clears the finding,
+/// so newer errors wait for that.
+fn errors(server: &pb::Server, facts: &ServerFacts) -> Option<u64> {
+    let matters = facts.role == "master" || !server.incomplete && server.sync.is_none();
+    facts.info.get(ERRORS)?.parse().ok().filter(|errors| matters && *errors != server.errors)
+}
+
+/// The position of a replica that has no snapshot but that of a sync, once per run.
+fn unsaved(group: u32, server: &pb::Server, facts: &ServerFacts) -> Option<pb::Receipt> {
+    let (run_id, history) = facts.info.get("run_id").zip(facts.info.get("master_replid"))?;
+    let is_known = server.unsaved.as_ref().is_some_and(|known| known.run_id == *run_id);
+    (!is_known && facts.master_link_up && never_saves(facts)).then(|| pb::Receipt {
+        group,
+        run_id: run_id.clone(),
+        replication_id: history.clone(),
+        offset: facts.replication_offset,
+    })
+}

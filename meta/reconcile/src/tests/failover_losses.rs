@@ -1,0 +1,136 @@
+//! Failovers of real servers that lack writes, or whose own configuration is in the way.
+
+use codis_conventions::reserved::TICK_KEY;
+use codis_problems::Code;
+use codis_testbed::{Redis, RedisOptions, Value, split_words};
+
+use super::failover_servers::{group, is_replaced, whole, write};
+use super::fixture::{
+    Meta, is_linked, is_master, mark, missing, number_at, redis, replicate, until,
+};
+use super::moves::run_all;
+use super::sync::sync;
+use crate::redis::servers::RedisServers;
+use crate::remarks;
+use crate::server::{Marks, Masters, Pulse, Servers};
+
+fn redis_with(args: &str) -> Redis {
+    let args = split_words(&format!("--repl-diskless-sync-delay 0 {args}"));
+    Redis::start_with(RedisOptions { args, ..RedisOptions::default() })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lagging_replica_waits_for_a_master_that_persists_whose_data_is_then_kept() {
+    let (mut master, replica) = (redis(), redis());
+    run_all(&master, &["CONFIG SET save \"3600 1\""]);
+    let (meta, drive) = group(&master, &replica).await;
+    meta.set("failover_lag_wait", "1h").await;
+    until("its data is dated", async || number_at(&replica, TICK_KEY) > 1).await;
+    run_all(&replica, &["CONFIG SET masteruser nobody", "CLIENT KILL TYPE master"]);
+    let (keys, reached) = (write(&master, &master), number_at(&replica, TICK_KEY));
+    until("it lags", async || number_at(&master, TICK_KEY) > reached + 2).await;
+    drive.ask_all().await.expect("it leads");
+    let snapshot = master.snapshot();
+    master.kill();
+    // A new leader knows the lag too.
+    drop(drive);
+    let drive = meta.drive("");
+    until("it waits", async || drive.troubles().iter().any(|it| Code::FailoverWaits.is_of(it)))
+        .await;
+    meta.set("failover_lag_wait", "0").await;
+    until("the loss is named", async || !meta.group_1().await.losses.is_empty()).await;
+    master.restart_with(Some(&snapshot));
+    until("it is kept", async || {
+        meta.group_1().await.servers[1]
+            .sync_failure
+            .contains("s of writes that the failover has lost")
+    })
+    .await;
+    assert_eq!(missing(&master, &keys), Vec::<String>::new());
+    sync(&meta, &master.address()).await;
+    is_replaced(&meta, (&master, &replica), &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_has_skipped_commands_is_promoted_only_after_a_full_sync() {
+    let (master, replica) = (redis(), redis_with("--rename-command LPUSH other"));
+    replicate(&replica, &master);
+    run_all(&master, &["LPUSH list element"]);
+    let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
+    let drive = meta.drive("");
+    until("it is noticed", async || meta.group_1().await.servers[1].incomplete).await;
+    meta.promote(&replica.address()).await;
+    assert!(meta.settled().await.promotion_failure.contains("could not run commands"));
+    sync(&meta, &replica.address()).await;
+    meta.settled().await;
+    drive.ask_all().await.expect("it leads");
+    assert!(!meta.group_1().await.servers[1].incomplete);
+    assert_eq!(replica.client().run("LLEN list"), Value::Integer(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_master_that_restarts_with_replicaof_keeps_its_data() {
+    let mut old = redis();
+    let mut new = redis_with(&format!("--replicaof 127.0.0.1 {}", old.port()));
+    let meta = Meta::with_group(&[&old.address(), &new.address()]).await;
+    let drive = meta.drive("");
+    whole(&meta, &new).await;
+    meta.promote(&new.address()).await;
+    is_replaced(&meta, (&old, &new), &[]).await;
+    let warnings = remarks("", 1, &drive.facts()[&new.address()]);
+    assert!(warnings.iter().any(|it| Code::StartsAsReplica.is_of(it)), "{warnings:?}");
+    old.kill();
+    let keys = write(&new, &new);
+    let snapshot = new.snapshot();
+    new.restart_with(Some(&snapshot));
+    until("it is detached", async || is_master(&new)).await;
+    old.restart();
+    is_replaced(&meta, (&old, &new), &keys).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sync_leaves_no_file_on_servers_without_persistence() {
+    let (master, replica) = (redis_with("--repl-diskless-sync no"), redis());
+    let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
+    let _drive = meta.drive("");
+    sync(&meta, &replica.address()).await;
+    until("it follows", async || is_linked(&replica, &master)).await;
+    let folder = replica.client().run("CONFIG GET dir").items()[1].text();
+    assert!(!std::path::Path::new(&folder).join("dump.rdb").exists());
+    until("its position is stored", async || meta.group_1().await.servers[1].unsaved.is_some())
+        .await;
+    until("a snapshot that somebody wants is safe", async || {
+        // Before Redis 7.0, a save in the first second goes unnoticed.
+        run_all(&master, &["SAVE"]);
+        master.client().run("CONFIG GET rdb-del-sync-files").items()[1].text() == "no"
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_demoted_master_takes_no_writes_even_if_replicas_are_writable() {
+    let (server, servers) =
+        (redis_with("--replica-read-only no"), RedisServers::new(String::new()));
+    let address = server.address();
+    let seen = servers.look(&address).await.expect("it answers");
+    servers.let_in(&address, (seen.info("run_id"), 1), 1).await.expect("it is in that run");
+    servers.look(&address).await.expect("it answers");
+    run_all(&server, &["REPLICAOF 127.0.0.1 0"]);
+    assert!(server.client().run("SET a b").error().is_some_and(|why| why.starts_with("READONLY")));
+    run_all(&server, &["CONFIG SET replica-read-only no"]);
+    let pulse = servers.pulse(&address, Some((seen.info("run_id"), 9))).await;
+    assert_eq!(pulse, Pulse::Beats { run_id: String::new(), tick: None, offset: None });
+    assert!(servers.raise(&address, Marks { fence: 9, order: 9 }).await.is_err());
+}
+
+#[tokio::test]
+async fn a_full_server_without_enough_replicas_can_be_marked_and_cut_off() {
+    let server =
+        redis_with("--maxmemory 1 --min-replicas-to-write 1 --replica-ignore-maxmemory no");
+    mark(&server, Marks { fence: 9, order: 9 }).await;
+    run_all(&server, &["REPLICAOF 127.0.0.1 0"]);
+    RedisServers::new(String::new()).cut_off(&server.address()).await.expect("it is cut off");
+    for name in ["maxmemory", "min-replicas-to-write"] {
+        assert_eq!(server.client().call(&["CONFIG", "GET", name]).items()[1].text(), "1");
+    }
+}
