@@ -1,12 +1,13 @@
 //! The servers, members and proxies of one seed, each on its own host.
 
-use crate::draw::Setup;
+use crate::draw::{Place, Replication, Setup};
 use crate::releases::{Installed, Release};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::{PASSWORD, Server};
 use crate::status::Status;
 use codis_testbed::{Admin, ClusterError, Host, MemberOptions, Network, Node, Process};
 use codis_testbed::{ProxyOptions, Ran, Site, even_slots};
+use parking_lot::Mutex;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,6 +28,8 @@ pub(crate) struct Cluster {
     pub(crate) proxies: Vec<Node>,
     pub(crate) admin: Admin,
     pub(crate) folder: PathBuf,
+    /// The groups in which the operator has given up a server's data since the last check.
+    pub(crate) discarded: Mutex<Vec<u64>>,
     network: Network,
 }
 
@@ -83,11 +86,20 @@ impl Cluster {
             proxies: Vec::new(),
             admin: product.admin.clone(),
             folder: folder.to_owned(),
+            discarded: Mutex::default(),
             network,
         };
         for (gid, releases) in (1..).zip(&setup.groups) {
-            for release in releases {
-                cluster.start_server(gid, *release);
+            let master = cluster.start_server(gid, releases[0]).replace(':', " ");
+            for (release, priority) in releases[1..].iter().zip([10, 0]) {
+                let mut server = cluster.new_server(gid, *release);
+                if let Some(place) = setup.replication.replicaof {
+                    server.configure(place, &format!("replicaof {master}"));
+                }
+                if setup.replication.priorities {
+                    server.configure(Place::Argument, &format!("replica-priority {priority}"));
+                }
+                cluster.launch(server);
             }
         }
         cluster.form_groups(&product)?;
@@ -106,11 +118,18 @@ impl Cluster {
 
     /// Starts an empty server that is meant for a group, and returns its address.
     pub(crate) fn start_server(&mut self, gid: u64, release: Release) -> String {
+        self.launch(self.new_server(gid, release))
+    }
+
+    fn new_server(&self, gid: u64, release: Release) -> Server {
         let program = (release, self.installed.program(release));
-        let mut server = Server::new(&self.setup, gid, program, self.network.host(), &self.folder);
+        Server::new(&self.setup, gid, program, self.network.host(), &self.folder)
+    }
+
+    fn launch(&mut self, mut server: Server) -> String {
         server.start();
         let address = server.address();
-        say(&format!("{address} is {release}, for group {gid}"));
+        say(&format!("{address} is {}, for group {}", server.release, server.gid));
         self.servers.push(server);
         address
     }
@@ -118,21 +137,24 @@ impl Cluster {
     /// Starts a server that is not part of the product.
     pub(crate) fn start_outside(&mut self, setup: &Setup, release: Release) -> Server {
         let program = (release, self.installed.program(release));
-        let mut server = Server::new(setup, 0, program, self.network.host(), &self.folder);
+        let setup = Setup { replication: Replication::default(), ..setup.clone() };
+        let mut server = Server::new(&setup, 0, program, self.network.host(), &self.folder);
         server.start();
         server
     }
 
     fn form_groups(&self, product: &codis_testbed::Cluster) -> Checked {
-        let Setup { keep_diverged, migration_snapshot, .. } = self.setup;
+        let Setup { keep_diverged, migration_snapshot, migration_durability, .. } = self.setup;
         let mut settings = format!(
             "config set migration_big_bytes=32kb failover_keep_diverged={keep_diverged} \
-             migration_snapshot={migration_snapshot}"
+             migration_snapshot={migration_snapshot} migration_durability={migration_durability}"
         );
         if self.setup.gentle_moves {
             settings += " migration_async_numkeys=64 migration_interval=50ms";
         }
         self.must(&settings)?;
+        // Faults last for about as long. Older releases lack the setting.
+        self.run("config set failover_lag_wait=4s");
         let count = self.setup.groups.len();
         std::thread::scope(|scope| {
             let form = |gid: u32| {
@@ -193,11 +215,28 @@ impl Cluster {
     }
 
     /// The host of each address.
-    pub(crate) fn hosts(&self) -> Vec<(String, &Host)> {
+    fn hosts(&self) -> Vec<(String, &Host)> {
         let programs = self.members.iter().chain(&self.proxies);
         let servers = self.servers.iter().map(|server| (server.address(), &server.host));
         let programs = programs.filter_map(|one| Some((one.address.clone(), one.host()?)));
         servers.chain(programs).collect()
+    }
+
+    /// Cuts or restores the paths from some hosts to another one, or to all others. Clients and the
+    /// operator always reach every host.
+    pub(crate) fn set_cut(&self, some: &[&str], other: Option<&str>, is_cut: bool) {
+        let hosts = self.hosts();
+        let (inside, outside): (Vec<_>, Vec<_>) =
+            hosts.iter().partition(|(address, _)| some.contains(&address.as_str()));
+        let set = if is_cut { Host::lose_what_goes_to } else { Host::reach };
+        for (_, far) in outside.iter().filter(|(at, _)| other.is_none_or(|other| other == at)) {
+            for (_, near) in &inside {
+                set(near, far);
+                set(far, near);
+            }
+        }
+        let verb = if is_cut { "cannot reach" } else { "can reach" };
+        say(&format!("{} {verb} {}", some.join(" and "), other.unwrap_or("the others")));
     }
 
     /// How many keys all servers have evicted so far.

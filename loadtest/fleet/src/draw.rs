@@ -81,6 +81,29 @@ pub(crate) struct Setup {
     /// Moves are throttled so that they take seconds.
     pub(crate) gentle_moves: bool,
     pub(crate) migration_snapshot: &'static str,
+    pub(crate) migration_durability: &'static str,
+    pub(crate) replication: Replication,
+}
+
+/// What the servers' own configuration says about replication.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Replication {
+    /// Where the first replicas have `replicaof`; `None` if the product makes them follow.
+    pub(crate) replicaof: Option<Place>,
+    /// Each file includes another one, which defines a user.
+    pub(crate) includes_user: bool,
+    /// `min-replicas-to-write 1`
+    pub(crate) min_replicas: bool,
+    /// `replica-read-only no`
+    pub(crate) writable: bool,
+    /// The second server of a group is preferred, and the third must never be promoted.
+    pub(crate) priorities: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Place {
+    File,
+    Argument,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,10 +128,25 @@ pub(crate) enum Persistence {
 pub(crate) struct Episode {
     pub(crate) operation: Option<Operation>,
     pub(crate) fault: Option<Fault>,
+    /// What the group is in the middle of when the operation begins and the fault strikes.
+    pub(crate) during: Option<Transition>,
     /// When the fault strikes, from the start of the operation; `None` for right after its end.
     pub(crate) fault_after: Option<Duration>,
     /// Seeds the choices that depend on the state: groups, servers and durations.
     pub(crate) choices: u64,
+}
+
+/// A state of a group that passes by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Transition {
+    /// Replicas have not reached their master for seconds.
+    BrokenLink,
+    /// Replicas receive a snapshot, and still have their old keys.
+    FullSync,
+    /// Replicas load that snapshot.
+    Load,
+    /// The master writes a snapshot.
+    Save,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -132,6 +170,8 @@ pub(crate) enum Fault {
     Kill(Victim, Disk),
     /// The process is killed, and is started again at once.
     Restart(Victim, Disk),
+    /// The machine of a master loses power, which closes no connection, and starts again later.
+    Reboot(Disk),
     Freeze(Victim),
     /// The host is cut off from all others.
     Isolate(Victim),
@@ -139,7 +179,7 @@ pub(crate) enum Fault {
     IsolateMasterWithProxy,
     /// One proxy cannot reach one master.
     CutProxyFromMaster,
-    /// All processes are killed at one moment.
+    /// All machines lose power at one moment.
     PowerCut,
 }
 
@@ -165,6 +205,12 @@ impl Setup {
             && (self.policy.starts_with("allkeys") || (expires && self.policy != "noeviction"))
     }
 
+    /// Whether servers start with a `replicaof` that the product cannot change.
+    pub(crate) fn has_fixed_replicaof(&self) -> bool {
+        let Replication { replicaof, includes_user, .. } = self.replication;
+        replicaof.is_some_and(|place| place == Place::Argument || includes_user)
+    }
+
     /// Whether a server may refuse a write for lack of memory.
     pub(crate) fn may_run_out_of_memory(&self) -> bool {
         self.memory != Memory::Roomy && !self.may_evict(false)
@@ -181,12 +227,13 @@ impl Operation {
 pub(crate) fn plan(seed: u64, installed: &[Release]) -> Plan {
     let rng = &mut Rng::with_seed(seed);
     let mut setup = setup(rng);
-    let episodes = (0..EPISODES).map(|_| episode(rng, &setup)).collect();
     for group in &mut setup.groups {
         if !group.iter().all(|release| installed.contains(release)) {
             group.fill(installed[0]);
         }
     }
+    configure(&mut Rng::with_seed(!seed), &mut setup);
+    let episodes = (0..EPISODES).map(|_| episode(rng, &setup)).collect();
     let import = percent(rng, if setup.memory == Memory::Roomy { 80 } else { 30 })
         .then(|| import(rng, installed));
     // It would only wait for room.
@@ -197,6 +244,9 @@ pub(crate) fn plan(seed: u64, installed: &[Release]) -> Plan {
     let backups = (setup.memory == Memory::Roomy && has_one_release).then(|| rng.u64(..));
     // Slots must be able to move in both directions.
     let can_reshape = has_one_release && !setup.may_run_out_of_memory() && percent(rng, 60);
+    // With these, a fault beside a new or a dead server may need an operator.
+    let Replication { replicaof, min_replicas, priorities, .. } = setup.replication;
+    let can_reshape = can_reshape && replicaof.is_none() && !min_replicas && !priorities;
     let changes = [Reshape::Grow, Reshape::Replace, Reshape::Shrink].into_iter();
     let rounds = changes.filter(|_| can_reshape).map(|it| round(rng, &setup, it)).collect();
     Plan { seed, setup, episodes, rounds, import, backups }
@@ -276,7 +326,31 @@ fn setup(rng: &mut Rng) -> Setup {
         keep_diverged: percent(rng, 20),
         gentle_moves: percent(rng, 25),
         migration_snapshot: weighted(rng, &[(2, "auto"), (1, "always")]),
+        migration_durability: "replica",
+        replication: Replication::default(),
     }
+}
+
+/// Draws the settings that fit only some setups.
+fn configure(rng: &mut Rng, setup: &mut Setup) {
+    let has_waitaof = setup.groups.iter().flatten().all(|release| *release > Release::Redis70);
+    let durabilities = [(5, "replica"), (1, "none"), (3 * u32::from(has_waitaof), "aof")];
+    setup.migration_durability = weighted(rng, &durabilities);
+    if setup.migration_durability == "aof" {
+        setup.persistence = Persistence::AppendOnly;
+    }
+    let in_file = 2 * u32::from(setup.config_files);
+    let places = [(6, None), (in_file, Some(Place::File)), (2, Some(Place::Argument))];
+    // Without CONFIG, the product can do nothing about these settings.
+    let (has_config, has_replicas) =
+        (!setup.config_renamed, setup.groups.iter().all(|group| group.len() > 1));
+    setup.replication = Replication {
+        replicaof: weighted(rng, &places).filter(|_| has_config),
+        includes_user: percent(rng, 40) && setup.config_files,
+        min_replicas: percent(rng, 30) && has_config && has_replicas,
+        writable: percent(rng, 30) && has_config,
+        priorities: percent(rng, 25),
+    };
 }
 
 fn groups(rng: &mut Rng, write_acks: bool) -> Vec<Vec<Release>> {
@@ -333,7 +407,36 @@ fn episode(rng: &mut Rng, setup: &Setup) -> Episode {
     let delay = Duration::from_millis(rng.u64(..if setup.gentle_moves { 4000 } else { 600 }));
     let fault_after = (operation.is_some() && rng.bool()).then_some(delay);
     let fault = has_fault.then(|| fault(rng, setup));
-    Episode { operation, fault, fault_after, choices: rng.u64(..) }
+    let episode = Episode { operation, fault, during: None, fault_after, choices: rng.u64(..) };
+    let rng = &mut Rng::with_seed(!episode.choices);
+    let chance = match operation {
+        None => 65,
+        Some(Migrate | Drain) => 25,
+        Some(_) => 0,
+    };
+    if percent(rng, chance) { with_transition(rng, setup, episode) } else { episode }
+}
+
+/// Lets the master fail while its group is between two states.
+fn with_transition(rng: &mut Rng, setup: &Setup, episode: Episode) -> Episode {
+    use Transition::{BrokenLink, FullSync, Load, Save};
+    // CONFIG SET makes these last.
+    let slowed = u32::from(!setup.config_renamed);
+    let transitions = [(4, BrokenLink), (3 * slowed, FullSync), (2 * slowed, Load), (slowed, Save)];
+    let disk = if rng.bool() { Disk::Kept } else { Disk::Lost };
+    let faults = [
+        (3, Fault::Reboot(disk)),
+        (2, Fault::Kill(Victim::Master, disk)),
+        (1, Fault::Restart(Victim::Master, disk)),
+        (1, Fault::Freeze(Victim::Master)),
+    ];
+    Episode {
+        during: Some(weighted(rng, &transitions)),
+        fault: Some(weighted(rng, &faults)),
+        // The move may wait for the replicas.
+        fault_after: episode.operation.map(|_| Duration::from_secs(6)),
+        ..episode
+    }
 }
 
 fn fault(rng: &mut Rng, setup: &Setup) -> Fault {
@@ -341,7 +444,8 @@ fn fault(rng: &mut Rng, setup: &Setup) -> Fault {
     let victim = weighted(rng, &[(12, Master), (3, Replica), (2, Leader), (1, Proxy)]);
     let disk = if rng.bool() { Disk::Kept } else { Disk::Lost };
     let faults = [
-        (6, Fault::Kill(victim, disk)),
+        (4, Fault::Kill(victim, disk)),
+        (2, Fault::Reboot(disk)),
         (6, Fault::Restart(victim, disk)),
         (2, Fault::Freeze(victim)),
         (2, Fault::Isolate(victim)),
@@ -364,6 +468,7 @@ impl fmt::Display for Plan {
 
 impl fmt::Display for Episode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.during.iter().try_for_each(|during| write!(f, "during {during:?}: "))?;
         match (self.operation, self.fault, self.fault_after) {
             (Some(operation), Some(fault), Some(after)) => {
                 write!(f, "{operation:?}, and {after:?} after its start {fault:?}")

@@ -6,7 +6,7 @@ use crate::draw::{Disk, Fault, Persistence, Victim};
 use crate::operator::{POLL_INTERVAL, follows};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::status::Status;
-use codis_testbed::{Host, Node, http_get};
+use codis_testbed::{Node, http_get};
 use fastrand::Rng;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -21,6 +21,23 @@ pub(crate) struct Damage {
     pub(crate) survives: Survives,
     /// Writes that were sent after this are safe; `None` for the end of the episode.
     pub(crate) until: Option<Instant>,
+    /// The fault itself has destroyed writes that were older than a second.
+    pub(crate) destroys: bool,
+}
+
+impl Damage {
+    /// The group has a new master, and the old one still had its data.
+    pub(crate) fn of_failover(gid: u64) -> Self {
+        Self { gid, survives: Survives::Replicated, until: None, destroys: false }
+    }
+}
+
+/// How a process ends and returns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Crash {
+    Restart,
+    Kill,
+    Reboot,
 }
 
 /// Which of a group's writes survive for certain.
@@ -41,7 +58,7 @@ pub(crate) struct Strike<'a> {
     /// The status at the start of the episode, or after its operation.
     pub(crate) status: &'a Status,
     pub(crate) gid: u64,
-    /// No operation is running.
+    /// No operation is running, and the group is in no transition.
     pub(crate) is_alone: bool,
     pub(crate) rng: &'a mut Rng,
 }
@@ -51,8 +68,9 @@ impl Strike<'_> {
     pub(crate) fn run(mut self, fault: Fault) -> Checked<Vec<Damage>> {
         let master = self.status.master(self.gid).to_owned();
         match fault {
-            Fault::Kill(victim, disk) => return self.crash(victim, disk, true),
-            Fault::Restart(victim, disk) => return self.crash(victim, disk, false),
+            Fault::Kill(victim, disk) => return self.crash(victim, disk, Crash::Kill),
+            Fault::Restart(victim, disk) => return self.crash(victim, disk, Crash::Restart),
+            Fault::Reboot(disk) => return self.crash(Victim::Master, disk, Crash::Reboot),
             Fault::PowerCut => return Ok(self.cut_power()),
             Fault::Freeze(victim) => {
                 let address = self.address(victim);
@@ -64,27 +82,27 @@ impl Strike<'_> {
             Fault::Isolate(victim) => {
                 let address = self.address(victim);
                 let must_fail_over = self.must_fail_over(&address);
-                self.set_cut(&[&address], None, true);
+                self.cluster.set_cut(&[&address], None, true);
                 self.last(must_fail_over)?;
-                self.set_cut(&[&address], None, false);
+                self.cluster.set_cut(&[&address], None, false);
             }
             Fault::IsolateMasterWithProxy => {
                 let (proxy, must_fail_over) =
                     (self.address(Victim::Proxy), self.must_fail_over(&master));
-                self.set_cut(&[&master, &proxy], None, true);
+                self.cluster.set_cut(&[&master, &proxy], None, true);
                 self.last(must_fail_over)?;
                 if must_fail_over {
                     self.wait_until_proxy_notices(&proxy)?;
                 }
-                self.set_cut(&[&master, &proxy], None, false);
+                self.cluster.set_cut(&[&master, &proxy], None, false);
             }
             Fault::CutProxyFromMaster => {
                 let proxy = self.address(Victim::Proxy);
-                self.set_cut(&[&proxy], Some(&master), true);
+                self.cluster.set_cut(&[&proxy], Some(&master), true);
                 // Around the time after which a proxy gives up a connection, or much longer.
                 let ms = if self.rng.u8(..4) == 0 { 20_000 } else { self.rng.u64(3000..5000) };
                 sleep(Duration::from_millis(ms));
-                self.set_cut(&[&proxy], Some(&master), false);
+                self.cluster.set_cut(&[&proxy], Some(&master), false);
                 // TCP may still deliver what the proxy has given up.
                 sleep(Duration::from_secs(3));
             }
@@ -122,14 +140,14 @@ impl Strike<'_> {
         };
         self.is_alone
             && address == servers[0]
-            && servers.len() > 1
+            && servers[1..].iter().any(|replica| self.cluster.server(replica).is_promotable())
             && servers[1..].iter().all(is_linked)
     }
 
     /// Lets the fault last until the master is replaced, or else for a random time.
     fn last(&mut self, must_fail_over: bool) -> Checked {
         if !must_fail_over {
-            sleep(Duration::from_millis(self.rng.u64(300..3500)));
+            sleep(Duration::from_millis(self.rng.u64(300..5500)));
             return Ok(());
         }
         let (began, master) = (Instant::now(), self.status.master(self.gid));
@@ -137,7 +155,8 @@ impl Strike<'_> {
         let offset = |address: &String| {
             let info = self.cluster.server(address).info().ok()?;
             let is_unchanged = info.text("master_host") == self.cluster.server(master).host.ip();
-            is_unchanged.then(|| (address.clone(), info.number("master_repl_offset")))
+            (is_unchanged && info.number("slave_priority") > 0)
+                .then(|| (address.clone(), info.number("master_repl_offset")))
         };
         let offsets: Vec<_> =
             self.status.group(self.gid).servers[1..].iter().filter_map(offset).collect();
@@ -177,13 +196,17 @@ impl Strike<'_> {
     fn on_disk(&self, disk: Disk) -> Survives {
         match (disk, self.cluster.setup.persistence) {
             (Disk::Lost, _) | (_, Persistence::None) => Survives::Nothing,
+            // Moved keys may be in no snapshot of their new group.
+            (_, Persistence::Snapshots) if self.cluster.setup.migration_durability == "none" => {
+                Survives::Nothing
+            }
             (_, Persistence::Snapshots) => Survives::Saved,
             (_, Persistence::AppendOnly) => Survives::Appended(Instant::now() - APPEND_DELAY_MAX),
         }
     }
 
-    fn crash(mut self, victim: Victim, disk: Disk, stays_down: bool) -> Checked<Vec<Damage>> {
-        let address = self.address(victim);
+    fn crash(mut self, victim: Victim, disk: Disk, how: Crash) -> Checked<Vec<Damage>> {
+        let (address, stays_down) = (self.address(victim), how != Crash::Restart);
         let must_fail_over = stays_down && self.must_fail_over(&address);
         let on_disk = self.on_disk(disk);
         if let Some(program) = self.program(&address) {
@@ -191,7 +214,10 @@ impl Strike<'_> {
         } else {
             let server = self.cluster.server_mut(&address);
             server.note_evictions();
-            server.kill();
+            match how {
+                Crash::Reboot => server.power_off(),
+                Crash::Kill | Crash::Restart => server.kill(),
+            }
             if disk == Disk::Lost {
                 server.lose_data_files();
             }
@@ -206,21 +232,25 @@ impl Strike<'_> {
             relaunch(program);
             return Ok(Vec::new());
         }
-        self.cluster.server_mut(&address).start();
+        let server = self.cluster.server_mut(&address);
+        if how == Crash::Reboot {
+            server.host.power_on();
+        }
+        server.start();
 
         let (gid, servers) = (self.gid, &self.status.group(self.gid).servers);
         // During a promotion, any server may be the master.
         let may_be_master = address == servers[0] || !self.is_alone;
         // Without CONFIG, nothing can keep replicas from copying a master that has restarted.
         let is_copied = self.cluster.setup.config_renamed && !must_fail_over;
-        Ok(match may_be_master {
-            false => Vec::new(),
-            true if servers.len() == 1 => {
-                vec![Damage { gid, survives: on_disk, until: Some(killed) }]
-            }
-            true if is_copied => vec![Damage { gid, survives: on_disk, until: None }],
-            true => vec![Damage { gid, survives: Survives::Replicated, until: Some(killed) }],
-        })
+        let (survives, until) = match may_be_master {
+            false => return Ok(Vec::new()),
+            true if servers.len() == 1 => (on_disk, Some(killed)),
+            true if is_copied => (on_disk, None),
+            true => (Survives::Replicated, Some(killed)),
+        };
+        let destroys = !matches!(on_disk, Survives::Appended(_));
+        Ok(vec![Damage { gid, survives, until, destroys }])
     }
 
     fn cut_power(self) -> Vec<Damage> {
@@ -248,7 +278,8 @@ impl Strike<'_> {
         if servers_first {
             cluster.programs().for_each(relaunch);
         }
-        status.groups.iter().map(|group| Damage { gid: group.gid, survives, until }).collect()
+        let destroys = !matches!(survives, Survives::Appended(_));
+        status.groups.iter().map(|it| Damage { gid: it.gid, survives, until, destroys }).collect()
     }
 
     fn set_frozen(&mut self, address: &str, frozen: bool) {
@@ -259,23 +290,6 @@ impl Strike<'_> {
             None if frozen => self.cluster.server(address).freeze(),
             None => self.cluster.server(address).thaw(),
         }
-    }
-
-    /// Cuts or restores the paths from some hosts to another one, or to all others. Clients and the
-    /// operator always reach every host.
-    fn set_cut(&self, some: &[&str], other: Option<&str>, is_cut: bool) {
-        let hosts = self.cluster.hosts();
-        let (inside, outside): (Vec<_>, Vec<_>) =
-            hosts.iter().partition(|(address, _)| some.contains(&address.as_str()));
-        let set = if is_cut { Host::lose_what_goes_to } else { Host::reach };
-        for (_, far) in outside.iter().filter(|(at, _)| other.is_none_or(|other| other == at)) {
-            for (_, near) in &inside {
-                set(near, far);
-                set(far, near);
-            }
-        }
-        let verb = if is_cut { "cannot reach" } else { "can reach" };
-        say(&format!("{} {verb} {}", some.join(" and "), other.unwrap_or("the others")));
     }
 
     /// With `write_acks`, the proxy must stop reading from the replaced master. Without, it must at

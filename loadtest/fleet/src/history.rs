@@ -7,6 +7,7 @@ use crate::draw::{Episode, Operation, Persistence, Plan, Reshape, Round};
 use crate::faults::{Damage, Strike, Survives};
 use crate::imports;
 use crate::ledger::{Allowance, Exposure};
+use crate::losses::Loss;
 use crate::operations::{self, Groups};
 use crate::operator::{self, Healed};
 use crate::releases::Installed;
@@ -15,6 +16,7 @@ use crate::server::PASSWORD;
 use crate::shapes;
 use crate::status::{Group, Status};
 use crate::traits::{self, Traits};
+use crate::transitions;
 use crate::watchdog::Watchdog;
 use fastrand::Rng;
 use std::fs;
@@ -117,6 +119,10 @@ impl History {
             items_checked: 0,
             remedies: 0,
         };
+        if setup.has_fixed_replicaof() {
+            let warned = operator::acknowledge_restarts(&history.cluster, &history.healed.status);
+            history.minor.extend(warned.err());
+        }
         // Keys that were evicted while they were loaded must not excuse a later loss.
         if setup.may_evict(true) {
             history.check(Vec::new(), 0, 0)?;
@@ -175,11 +181,47 @@ impl History {
         let healed = operator::heal(&mut self.cluster, &self.clients)?;
         self.remedies += healed.remedies;
         let exposures = self.exposures(events, &healed);
-        self.healed = healed;
+        let before = std::mem::replace(&mut self.healed, healed).status;
         // A server takes its last evictions with it when it is killed.
         let uncounted = if events.damages.is_empty() { 0 } else { 100 };
         self.check(exposures, uncounted, rng.usize(..2))?;
+        self.check_losses(events, &before)?;
         self.release_old_copies()
+    }
+
+    /// Judges the writes that the last check has put down to a fault.
+    fn check_losses(&self, events: &Events, before: &Status) -> Checked {
+        let (after, setup) = (&self.healed.status, &self.cluster.setup);
+        let discarded = std::mem::take(&mut *self.cluster.discarded.lock());
+        // The operator has chosen these losses.
+        if events.restored.is_some() {
+            return Ok(());
+        }
+        let is_waived = |slot: usize| {
+            setup.migration_durability == "none" && before.slots[slot].gid != after.slots[slot].gid
+        };
+        for gid in after.groups.iter().map(|group| group.gid) {
+            let ledger = self.clients.ledger();
+            let own = ledger.exposed.iter().filter(|it| after.slots[it.0].gid == gid);
+            let own: Vec<_> = own.filter(|(slot, _)| !is_waived(*slot)).collect();
+            // Keys may have been lost before they moved here.
+            let concerns = |of: u64| of == gid || own.iter().any(|it| before.slots[it.0].gid == of);
+            let damages = || events.damages.iter().filter(|damage| concerns(damage.gid));
+            // `status` has warned that these servers copy whatever they find after a restart.
+            let is_unprotected = setup.config_renamed || setup.has_fixed_replicaof();
+            let loss = Loss {
+                gid,
+                writes: own.iter().map(|(_, at)| *at).collect(),
+                is_named: after
+                    .losses
+                    .iter()
+                    .any(|it| concerns(it.0) && !before.losses.contains(it)),
+                is_destroyed: damages().any(|damage| damage.destroys || is_unprotected)
+                    || discarded.iter().any(|of| concerns(*of)),
+            };
+            loss.check()?;
+        }
+        Ok(())
     }
 
     /// Runs the operation and the fault.
@@ -189,6 +231,8 @@ impl History {
         let moves = episode.operation.is_some_and(Operation::moves_slots);
         let traits = moves.then(|| Traits::measure(cluster, &self.clients));
         let (mut events, mut running) = (Events::default(), None);
+        let begin = |during| transitions::begin(during, cluster, status.group(groups.target), rng);
+        let held = episode.during.map(begin);
         match episode.operation {
             Some(Operation::RestoreDump) => {
                 events.restored = Some(operations::restore_dump(cluster, &self.clients)?);
@@ -213,10 +257,12 @@ impl History {
             }
         }
         if let Some(fault) = episode.fault {
-            let gid = if moves && rng.u8(..3) == 0 { groups.source } else { groups.target };
-            let is_alone = running.is_none();
+            let at_source = moves && held.is_none() && rng.u8(..3) == 0;
+            let gid = if at_source { groups.source } else { groups.target };
+            let is_alone = running.is_none() && held.is_none();
             events.damages = Strike { cluster, status: &status, gid, is_alone, rng }.run(fault)?;
             sleep(Duration::from_millis(rng.u64(200..1000)));
+            held.into_iter().for_each(|held| held.end(cluster));
         } else if matches!(episode.operation, Some(Operation::Promote | Operation::RedisFailover)) {
             events.handed_over = Some(groups.target);
         }
@@ -224,8 +270,7 @@ impl History {
             // The command may be waiting for the operator. After a fault, it may also fail.
             let healed = operator::heal(cluster, &self.clients)?;
             self.remedies += healed.remedies;
-            let forced = |&gid| Damage { gid, survives: Survives::Replicated, until: None };
-            events.damages.extend(healed.forced.iter().map(forced));
+            events.damages.extend(healed.forced.into_iter().map(Damage::of_failover));
             running.wait(cluster)?;
         }
         Ok(events)
@@ -241,11 +286,18 @@ impl History {
                 || events.damages.iter().any(|damage| damage.gid == gid);
             let has_changed = self.healed.replication_ids.get(&gid).is_some_and(|old| old != id);
             if (has_changed && !is_explained) || now.forced.contains(&gid) {
-                damages.push(Damage { gid, survives: Survives::Replicated, until: None });
+                damages.push(Damage::of_failover(gid));
             }
         }
         let (replicated, write_acks) = (self.healed.at, self.cluster.setup.write_acks);
-        let exposure = |Damage { gid, survives, until }| {
+        let owners = || before.slots.iter().zip(&after.slots);
+        let moved_to = |damage: &Damage| {
+            let slots = owners().map(|(old, new)| old.gid != new.gid && new.gid == damage.gid);
+            Exposure { slots: slots.collect(), from: None, until: damage.until }
+        };
+        let is_waived = self.cluster.setup.migration_durability == "none";
+        let waived: Vec<Exposure> = damages.iter().filter(|_| is_waived).map(moved_to).collect();
+        let exposure = |Damage { gid, survives, until, .. }| {
             let from = match survives {
                 Survives::Replicated if write_acks => return None,
                 Survives::Replicated => Some(replicated),
@@ -254,13 +306,13 @@ impl History {
                 Survives::Appended(moment) => Some(moment.min(replicated)),
                 Survives::Nothing => None,
             };
-            let owners = before.slots.iter().zip(&after.slots);
-            let slots = owners.map(|(before, after)| before.gid == gid || after.gid == gid);
+            let slots = owners().map(|(before, after)| before.gid == gid || after.gid == gid);
             Some(Exposure { slots: slots.collect(), from, until })
         };
         let since_backup =
             |moment| Exposure { slots: vec![true; 1024], from: Some(moment), until: None };
-        damages.into_iter().filter_map(exposure).chain(events.restored.map(since_backup)).collect()
+        let exposed = damages.into_iter().filter_map(exposure);
+        exposed.chain(waived).chain(events.restored.map(since_backup)).collect()
     }
 
     /// Reads everything through one proxy, and compares it with the ledger.
@@ -292,7 +344,8 @@ impl History {
             }
             sleep(operator::POLL_INTERVAL);
         }
-        self.cluster.must("config set migration_durability=replica")?;
+        let durability = self.cluster.setup.migration_durability;
+        self.cluster.must(&format!("config set migration_durability={durability}"))?;
         self.healed = operator::heal(&mut self.cluster, &self.clients)?;
         Ok(())
     }
@@ -319,6 +372,14 @@ fn check_passwords(cluster: &mut Cluster) -> Checked {
             let how = format!("the password is in {}", log.display());
             return Err(Rule::Passwords.broken(how));
         }
+    }
+    // A file with `replicaof` is rewritten. It must still start its server.
+    if cluster.setup.replication.replicaof.is_some() {
+        for server in cluster.servers_in_use() {
+            server.kill();
+            server.start();
+        }
+        return Ok(());
     }
     if cluster.setup.password || !cluster.setup.config_files {
         return Ok(());

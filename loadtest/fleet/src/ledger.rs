@@ -9,6 +9,9 @@ use std::time::Instant;
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     pub(crate) entries: Vec<Entry>,
+    /// The writes that the last check has put down to a fault: their slots, and when they were
+    /// acknowledged.
+    pub(crate) exposed: Vec<(usize, Instant)>,
 }
 
 /// An item and its writes. The version of a write is its index.
@@ -94,6 +97,7 @@ impl Ledger {
         allowance: &Allowance,
     ) -> Checked<Tally> {
         let (mut tally, mut lost) = (Tally::default(), Vec::new());
+        self.exposed.clear();
         for (index, seen) in read {
             let entry = &mut self.entries[*index];
             let Item { key, shape, expires } = entry.item.clone();
@@ -102,17 +106,20 @@ impl Ledger {
             }
             let (slot, last) = (slot_of(&key), entry.writes.len() - 1);
             let (mut is_missing, mut unexposed) = (false, None);
+            let may_be_evicted = *seen == Seen::Absent && setup.may_evict(expires);
             for write in entry.missing(seen) {
                 is_missing = true;
                 if !allowance.exposures.iter().any(|exposure| exposure.covers(slot, write)) {
                     unexposed = write.acknowledged;
+                } else if !may_be_evicted {
+                    self.exposed.extend(write.acknowledged.map(|at| (slot, at)));
                 }
                 write.acknowledged = None;
             }
             match unexposed {
                 None if is_missing => tally.exposed += 1,
                 None => tally.intact += 1,
-                Some(_) if *seen == Seen::Absent && setup.may_evict(expires) => tally.evicted += 1,
+                Some(_) if may_be_evicted => tally.evicted += 1,
                 Some(at) => lost.push(format!(
                     "{key} ({shape:?}, slot {slot}) is {seen:?} and its last version is {last}; \
                      the lost write was acknowledged {:.1?} ago",

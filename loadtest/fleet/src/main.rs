@@ -17,6 +17,7 @@ mod faults;
 mod history;
 mod imports;
 mod ledger;
+mod losses;
 mod operations;
 mod operator;
 mod releases;
@@ -26,6 +27,7 @@ mod shapes;
 mod status;
 mod traits;
 mod transfers;
+mod transitions;
 mod values;
 mod watchdog;
 

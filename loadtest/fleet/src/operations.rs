@@ -77,7 +77,8 @@ pub(crate) fn begin(
         }
         (Operation::Sync, Some(address)) => sync(address),
         (Operation::RemoveReplica, Some(address))
-            if servers.len() > 2 || !cluster.setup.write_acks =>
+            if servers.len() > 2
+                || !(cluster.setup.write_acks || cluster.setup.replication.min_replicas) =>
         {
             cluster.must(&format!("group del --gid {gid} --addr {address} --confirm"))?;
             let server = cluster.server_mut(&address);

@@ -151,6 +151,7 @@ fn upgrade_replicas(cluster: &mut Cluster, status: &Status) {
                 && !has_much_more(cluster, address, &group.servers[0])
             {
                 say(&format!("the operator upgrades {address} to {release}"));
+                cluster.discarded.lock().push(group.gid);
                 cluster.server_mut(address).upgrade(release, &program);
             }
         }
@@ -170,9 +171,35 @@ fn has_much_more(cluster: &Cluster, one: &str, other: &str) -> bool {
     matches!((keys(one), keys(other)), (Ok(one), Ok(other)) if one > 2 * other + 4)
 }
 
+/// The server with the newest data, as far as ticks show that.
+fn newest<'a>(cluster: &Cluster, group: &'a Group) -> &'a String {
+    let servers = group.servers.iter().rev();
+    servers.max_by_key(|address| cluster.server(address).tick()).expect("it has a master")
+}
+
+/// Checks that `status` warns of each replica that would follow its first master after a restart,
+/// and accepts that risk.
+pub(crate) fn acknowledge_restarts(cluster: &Cluster, status: &Status) -> Checked {
+    for address in status.groups.iter().flat_map(|group| &group.servers[1..]) {
+        let warns = |it: &String| it.contains(address) && it.contains("after a restart");
+        if !status.problems.iter().any(warns) {
+            let how = format!("{address} starts as a replica; status says {:?}", status.problems);
+            return Err(Rule::Restarts.broken(how));
+        }
+        cluster.must(&format!("group acknowledge --addr {address}"))?;
+    }
+    Ok(())
+}
+
 /// Syncs or promotes a server if `status` asks for a decision. Returns whether it did.
 fn repair(cluster: &Cluster, status: &Status, group: &Group, forced: &mut Vec<u64>) -> bool {
     let (gid, master) = (group.gid, &group.servers[0]);
+    // Nobody can choose between servers before they have loaded their data.
+    let is_ready =
+        |it: &String| cluster.server(it).info().is_ok_and(|it| it.number("loading") == 0);
+    if !group.servers.iter().all(is_ready) {
+        return false;
+    }
     let fuller = group.servers.iter().find(|one| has_much_more(cluster, one, master));
     let is_asked = |address: &String| status.reports(&[address, "promote"]);
     // No read can show this for a group without slots.
@@ -182,7 +209,7 @@ fn repair(cluster: &Cluster, status: &Status, group: &Group, forced: &mut Vec<u6
         Some(fuller) => {
             status.reports(&[fuller]).then_some(fuller).or(is_asked(master).then_some(fuller))
         }
-        None => (is_asked(master) && is_stuck()).then_some(master),
+        None => (is_asked(master) && is_stuck()).then(|| newest(cluster, group)),
     };
     if let Some(address) = chosen {
         if address == master {
@@ -194,6 +221,7 @@ fn repair(cluster: &Cluster, status: &Status, group: &Group, forced: &mut Vec<u6
         } else {
             cluster.run(&format!("group promote --gid {gid} --addr {address} --force"));
         }
+        cluster.discarded.lock().push(gid);
         forced.push(gid);
         return true;
     }
@@ -202,12 +230,14 @@ fn repair(cluster: &Cluster, status: &Status, group: &Group, forced: &mut Vec<u6
 
 /// Syncs the servers that `status` leaves to the operator. Returns whether there were any.
 pub(crate) fn sync_left_alone(cluster: &Cluster, status: &Status, group: &Group) -> bool {
+    let master = cluster.server(&group.servers[0]);
     let is_left_alone = |address: &&String| {
-        status.reports(&[address, "sync"])
-            && cluster.server(address).info().is_ok_and(|info| info.text("role") == "master")
+        let strays = |info: Info| info.text("master_host") != master.host.ip();
+        status.reports(&[address, "sync"]) && cluster.server(address).info().is_ok_and(strays)
     };
     let left_alone: Vec<&String> = group.servers[1..].iter().filter(is_left_alone).collect();
     for address in &left_alone {
+        cluster.discarded.lock().push(group.gid);
         cluster.run(&format!("group sync --addr {address} --confirm"));
     }
     !left_alone.is_empty()

@@ -10,6 +10,9 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(45);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
     NoLoss,
+    NamedLoss,
+    LastCopy,
+    Restarts,
     WholeValues,
     Traits,
     HonestExit,
@@ -27,6 +30,9 @@ impl Rule {
     fn text(self) -> &'static str {
         match self {
             Self::NoLoss => "nothing is lost beyond what Redis itself loses",
+            Self::NamedLoss => "status names a loss of more than a second",
+            Self::LastCopy => "only an operator gives up the last copy of more than a second",
+            Self::Restarts => "status warns of a restart that can lose data",
             Self::WholeValues => "no value is partial or changed",
             Self::Traits => "a move preserves what a server knows about a key",
             Self::HonestExit => "a command that exits with 0 has done its work, and names losses",

@@ -1,6 +1,7 @@
 //! A Redis server on its own host, with files that outlive its process.
 
-use crate::draw::{Memory, Persistence, Setup};
+use crate::cluster::last_lines;
+use crate::draw::{Memory, Persistence, Place, Setup};
 use crate::releases::Release;
 use codis_testbed::{Client, Host, Process, Value, encode, eventually};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -70,6 +71,9 @@ fn settings(setup: &Setup, folder: &Path) -> Vec<String> {
     add(setup.short_repl_timeout, "repl-timeout 3");
     add(setup.short_repl_timeout, "repl-ping-replica-period 1");
     add(setup.small_replica_buffers, "client-output-buffer-limit replica 1536kb 0 0");
+    add(setup.replication.min_replicas, "min-replicas-to-write 1");
+    add(setup.replication.writable, "replica-read-only no");
+    add(setup.replication.includes_user, &format!("include {}/users.conf", folder.display()));
     lines
 }
 
@@ -84,6 +88,8 @@ impl Server {
     ) -> Self {
         let folder = logs.join(format!("server-{}", host.ip()));
         fs::create_dir(&folder).expect("the folder of the seed can be written");
+        let user = "user exporter on >metrics +info +ping\n";
+        fs::write(folder.join("users.conf"), user).expect("its folder can be written");
         let settings = settings(setup, &folder);
         let args = if setup.config_files {
             let file = folder.join("redis.conf");
@@ -107,6 +113,29 @@ impl Server {
         }
     }
 
+    /// Adds a setting for its next start.
+    pub(crate) fn configure(&mut self, place: Place, line: &str) {
+        let file = self.file("redis.conf");
+        match place {
+            Place::Argument => self.args.extend(codis_testbed::split_words(&format!("--{line}"))),
+            Place::File => {
+                let lines = fs::read_to_string(&file).expect("it starts from a file");
+                fs::write(file, format!("{lines}{line}\n")).expect("it can be written");
+            }
+        }
+    }
+
+    /// Whether it is a replica that its configuration allows to be promoted.
+    pub(crate) fn is_promotable(&self) -> bool {
+        self.info().is_ok_and(|info| info.number("slave_priority") > 0)
+    }
+
+    /// The number that dates its data; `None` if it has none, or does not answer.
+    pub(crate) fn tick(&self) -> Option<u64> {
+        let value = self.call(&["GET", "__codis_tick__"]).ok().filter(|it| !it.is_null())?;
+        value.text().split(':').next()?.parse().ok()
+    }
+
     pub(crate) fn address(&self) -> String {
         format!("{}:6379", self.host.ip())
     }
@@ -122,7 +151,13 @@ impl Server {
         let (program, args) = self.host.command("setsid".as_ref(), &args);
         let mut process = Process::start(&program, &args, &self.file("log"));
         eventually("a server starts", || {
-            assert!(process.ended().is_none(), "the server {} has ended", self.address());
+            let has_ended = process.ended().is_some();
+            assert!(
+                !has_ended,
+                "{} does not start: {}",
+                self.address(),
+                last_lines(&process.printed())
+            );
             Client::try_connect(self.address()).is_ok()
         });
         self.process = Some(process);
@@ -147,6 +182,13 @@ impl Server {
         self.process = None;
         // A child that is dying may still hold the port.
         eventually("the port is closed", || Client::try_connect(self.address()).is_err());
+    }
+
+    /// Ends it without closing a connection. Its host must be powered on before it starts again.
+    pub(crate) fn power_off(&mut self) {
+        self.host.power_off();
+        self.signal(Signal::KILL);
+        self.process = None;
     }
 
     /// Removes its snapshots and append-only files.

@@ -8,6 +8,8 @@ pub(crate) struct Status {
     /// Whether `status --check` exits with 0.
     pub(crate) passes: bool,
     pub(crate) problems: Vec<String>,
+    /// The losses that it names: the group, and the whole problem.
+    pub(crate) losses: Vec<(u64, String)>,
     pub(crate) groups: Vec<Group>,
     pub(crate) slots: Vec<Slot>,
     /// The address of the leader.
@@ -69,7 +71,10 @@ impl Status {
             parts.map(|part| text(&part["text"])).collect::<Vec<_>>()
         };
         let warnings = list(&status["warnings"]).map(text);
+        let is_loss = |it: &&Value| text(&it["effect"]).to_lowercase().ends_with("data_loss");
+        let loss = |it: &Value| Some((it["subject"]["gid"].as_u64()?, it.to_string()));
         Ok(Self {
+            losses: problems().filter(is_loss).filter_map(loss).collect(),
             is_reshaping: problems().any(|problem| problem["code"] == "ShapeUnfinished"),
             passes: ran.code == Some(0),
             problems: warnings.chain(problems().flat_map(with_details)).collect(),

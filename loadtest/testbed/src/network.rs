@@ -50,21 +50,36 @@ impl Network {
     pub fn host(&self) -> Host {
         let number = self.hosts.get() + 1;
         self.hosts.set(number);
+        Host::connect(number)
+    }
+}
+
+impl Host {
+    fn connect(number: u8) -> Self {
         let sleep = ["--net", "sleep", "infinity"].map(str::to_owned);
         let holder = Process::start(Path::new("unshare"), &sleep, Path::new("/dev/null"));
         let host = Host { number, holder };
         eventually("the host's namespace is there", || host.is_apart());
         let (cable, id, address) = (host.cable(), host.holder.id(), host.ip());
-        ip(&format!("link add {cable} type veth peer name eth0 netns {id}"));
+        let card = format!("name eth0 address 02:77:00:00:00:{number:02x} netns {id}");
+        ip(&format!("link add {cable} type veth peer {card}"));
         ip(&format!("link set {cable} master codis0 up"));
         host.run_ip("link set lo up");
         host.run_ip(&format!("addr add {address}/24 dev eth0"));
         host.run_ip("link set eth0 up");
         host
     }
-}
 
-impl Host {
+    /// Takes it off the network for good, so that the end of its processes closes no connection.
+    pub fn power_off(&self) {
+        ip(&format!("link del {}", self.cable()));
+    }
+
+    /// Ends [`Host::power_off`]. It has the same addresses, and knows none of its connections.
+    pub fn power_on(&mut self) {
+        *self = Self::connect(self.number);
+    }
+
     /// Its address on the network.
     #[must_use]
     pub fn ip(&self) -> String {
