@@ -1,8 +1,8 @@
 //! Migrates a Codis product in place. Its servers serve requests, exchange slots with each other
 //! and with current servers, and are replaced by their replicas, while clients are working.
 
-use crate::bed::{Bed, key_of};
-use crate::moves::{count_moved, has_all};
+use crate::bed::{Bed, json, key_of};
+use crate::moves::has_all;
 use codis_proxy::slots::slot;
 use codis_testbed::{Client, CodisServer, Traffic, Value, converges, eventually, sized};
 
@@ -111,16 +111,18 @@ fn with_a_password_slots_move_among_servers_of_codis_by_their_own_command() {
     let all = fill(&one);
     let traffic = moved_under_load(&bed, &all, &one, &other);
     // The migration is cancelled in the middle of a step, several times.
-    bed.admin.run(&format!("slots migrate --beg 0 --end 511 --gid {GID}"));
+    let admin = bed.admin.clone();
+    let line = format!("slots migrate --beg 0 --end 511 --gid {GID} --wait");
+    let moving = std::thread::spawn(move || admin.run(&line));
+    eventually("the move is queued", || {
+        moving.is_finished() || !json(&bed.admin, "slots list")["slots"][0]["action"].is_null()
+    });
     for _ in 0..10 {
         other.cut_ways_out();
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
-    // In steps, because the emulated servers are slow.
-    for count in (0..512).step_by(sized(512, 64)) {
-        eventually("more slots have moved", || count_moved(&bed, u64::from(GID)) > count);
-    }
-    eventually("all have moved", || has_all(&bed, u64::from(GID)));
+    moving.join().expect("the move ends");
+    assert!(has_all(&bed, u64::from(GID)));
     assert_moved(&all, other.client(), one.client());
     traffic.stop();
 }
