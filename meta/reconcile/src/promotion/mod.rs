@@ -211,8 +211,13 @@ async fn look_at_both<M: Member, S: Servers>(
             "{master} is not a master, it follows {of}: make it a master, or find out why"
         ));
     }
-    // A replica that is not protected may have copied it. The loss must not pass unnoticed.
-    if !view.is_failover && !previous.let_in && view.servers.has_restarted(&previous) {
+    // A replica that is not protected may have copied it. The loss must not pass unnoticed. After
+    // a restart of both with their data, the promotion goes on.
+    let has_run_on = |it: &pb::Server| !it.restarted && it.run_id == target.info("run_id");
+    let may_have_lost = view.servers.replica(address).is_some_and(has_run_on)
+        || Recency::of(&previous) == Recency::Empty;
+    let is_unchecked = !previous.let_in && view.servers.has_restarted(&previous);
+    if !view.is_failover && is_unchecked && may_have_lost {
         return Err(format!("{master} was restarted, and its data is compared first"));
     }
     if target.is_master() {

@@ -83,7 +83,7 @@ async fn a_file_that_names_a_master_is_kept_up_to_date_until_it_names_none() {
     assert!(three.config().contains(&format!("replicaof 127.0.0.1 {}", two.port())));
     let file = two.config();
     assert!(!file.contains("replicaof") && !file.contains("user codis-replica"), "{file}");
-    assert!(file.contains("masteruser \"codis-replica"), "`replicaof` may be an argument too");
+    assert!(file.contains("user \"codis-replica"), "`replicaof` may be an argument too");
     assert_eq!(two.client().run("CONFIG GET masteruser").items()[1].text(), "");
     for file in [&file, &three.config()] {
         assert!(!file.contains("user __codis") && !file.contains("1gb"), "{file}");

@@ -317,9 +317,19 @@ pub(super) async fn rest(world: &Shared, seed: u64, plan: Plan) -> bool {
             assert!(began.elapsed() < SETTLE_MAX, "seed {seed}: no rest: {:#?}", world.group());
         }
         revive(world);
+        sync_kept(&mut world.lock());
         sleep(Duration::from_millis(100)).await;
     }
     true
+}
+
+/// Syncs a kept server as an operator would, but only after a failover that has named a loss.
+fn sync_kept(world: &mut World) {
+    let is_kept =
+        |it: &&pb::Server| it.deposed.as_ref().is_some_and(|it| it.kept && it.loss.is_some());
+    if let Some(address) = world.group().servers.iter().find(is_kept).map(|it| it.address.clone()) {
+        world.apply(Change::GroupSyncBegin(pb::GroupSyncBegin { address }), 0);
+    }
 }
 
 /// Runs one simulated history.

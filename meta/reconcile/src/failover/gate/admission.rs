@@ -222,6 +222,8 @@ fn has_successor(one: &Candidate, master: &Seen, candidates: &[Candidate]) -> bo
 /// The candidates that have more data than the master, or why one cannot be compared. The master's
 /// data is known, so any of them is better, however much it lacks.
 fn richer<'a>(election: Election<'a>, master: &Seen) -> Result<Vec<Entry<'a>>, String> {
+    let undated =
+        |one: &Candidate| format!("{}: the age of its data cannot be compared", one.address);
     let (mut richer, mut others) = (Vec::new(), Vec::new());
     for one in election.candidates {
         // A replaced master may have written more to the history that it has in common with the
@@ -242,13 +244,21 @@ fn richer<'a>(election: Election<'a>, master: &Seen) -> Result<Vec<Entry<'a>>, S
         match has_more((one, seen), master, election) {
             Some(true) => richer.push((one, seen)),
             Some(false) => others.push(seen),
-            None => return Err(format!("{}: the age of its data cannot be compared", one.address)),
+            None => return Err(undated(one)),
         }
     }
     // A third server may settle what a direct comparison cannot.
     let is_overtaken = |seen| others.iter().any(|it| compare(it, seen) == Some(Ordering::Greater));
     richer.retain(|(_, seen)| election.last.compare(seen, master).is_some() || !is_overtaken(seen));
-    Ok(richer)
+    // It would win on trust alone, but another replica may have confirmed more.
+    let is_doubtful = |(_, seen): &&Entry<'_>| {
+        let is_unrelated = |other: &&Seen| election.last.compare(seen, other).is_none();
+        election.group.acks > 0 && is_unrelated(&master) && others.iter().any(is_unrelated)
+    };
+    match richer.iter().find(is_doubtful) {
+        Some((one, _)) => Err(undated(one)),
+        None => Ok(richer),
+    }
 }
 
 /// Whether a replica has more data than a restarted master. `None` if that is unknown.

@@ -58,7 +58,9 @@ pub(super) fn unreplicated(
     let bytes = lead(seen, master);
     let chosen = if deposed.successor_tick > 0 { deposed.successor_tick } else { deposed.tick };
     let ticks = Recency::of(seen).ticks_after(Recency::from_stored(chosen, 0));
-    let by_ticks = ticks.map(Duration::from_secs);
+    // A master that hung runs one more tick when it continues. That alone shows no lag.
+    let is_late_tick = deposed.loss.is_none() && ticks == Some(2);
+    let by_ticks = ticks.filter(|_| !is_late_tick).map(Duration::from_secs);
     if bytes.map_or(ticks == Some(0), |bytes| bytes <= 0) {
         None
     } else if by_ticks > Some(max) {
