@@ -143,10 +143,10 @@ pub(crate) const FAN_OUT: &[(&str, &str, &str)] = &[
     (
         "wait",
         "Acks",
-        "the lowest number of all masters; takes up to 50 ms longer, because replicas acknowledge \
-         once more",
+        "the lowest number of the masters with the connection's writes; takes up to 50 ms longer, \
+         because replicas acknowledge once more",
     ),
-    ("waitaof", "Acks", "the lowest numbers of all masters, which need Redis 7.2 or newer"),
+    ("waitaof", "Acks", "as WAIT; the masters need Redis 7.2 or newer"),
     (
         "codis.server",
         "Server",
@@ -310,6 +310,7 @@ pub(crate) const LOCAL: &[(&str, &str, &str)] = &[
 
 /// Forwarded commands with differences beyond the rule that all keys must be on one server.
 pub(crate) const DIFFERENCES: &[(&str, &str)] = &[
+    ("hscan sscan zscan", "starts again if the key gets another server"),
     (
         "sort sort_ro",
         "BY, GET and STORE may name keys on any servers, for at most 10,000 values (elements times \

@@ -127,6 +127,8 @@ fn forwarded(fact: &Fact) -> Result<&'static str, String> {
     let one_key = ["index", "index", "1", "range", "0", "1", "0"];
     match fact.specs() {
         [] => Err(format!("'{name}' is forwarded, but it has no keys")),
+        // Their cursors name a server's process.
+        _ if ["hscan", "sscan", "zscan"].contains(&name.as_str()) => Ok("Route::Keys"),
         [spec] if shape(spec) == one_key => Ok("Route::Key"),
         _ => Ok("Route::Keys"),
     }

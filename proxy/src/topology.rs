@@ -38,6 +38,29 @@ pub struct Rules {
     pub maint_notifications: bool,
 }
 
+/// One run of a server. All proxies use the same value for it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Process(pub u32);
+
+impl Process {
+    /// The process with this run id; `None` if that is empty.
+    #[must_use]
+    pub fn of(run_id: &str) -> Option<Self> {
+        (!run_id.is_empty()).then(|| Self(crc32fast::hash(run_id.as_bytes())))
+    }
+}
+
+/// What a metadata group of cluster version 4 or newer knows about the master of a group.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Tenure {
+    /// Its process, as the leader has last seen it.
+    pub process: Option<Process>,
+    /// It changes with each change of master that may have lost a write.
+    pub failover_epoch: Option<u64>,
+    /// The master is down, and no replica can take over.
+    pub is_stranded: bool,
+}
+
 /// One master and its replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
@@ -54,6 +77,8 @@ pub struct Group {
     pub guarded: bool,
     /// What a write needs to be acknowledged.
     pub write_acks: WriteAcks,
+    /// What is known about its master.
+    pub tenure: Tenure,
 }
 
 /// An index into [`Topology::groups`].

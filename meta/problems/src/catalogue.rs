@@ -471,6 +471,11 @@ table! { (Severity, Effect, Remedy);
     NoProxy {} Outage Errors ListProxies
         "no proxy is running, so no client can connect"
         "没有正在运行的代理，客户端无法连接";
+    ReloadRefused { address, proxy, settings } Risk None None
+        "the proxy at {address} keeps its old settings, because its changed file is invalid or lacks {settings}. \
+         Restore the file before the proxy restarts, or confirm it: codis-admin proxy reload --token {proxy}"
+        "代理 {address} 保留了原有设置，因为修改后的文件无效或缺少 {settings}。\
+         请在代理重启之前恢复该文件，或确认修改：codis-admin proxy reload --token {proxy}";
     ProxiesFail { proxies } Outage Errors ListProxies
         "all requests through {proxies} fail: no master answers there, although masters answer the leader. Check \
          backend_tls and product_auth in proxy.toml, and the network; /healthz of the proxy has the error"

@@ -182,7 +182,11 @@ pub(super) fn set_address(
         identity::refuse_known(data, &new, &change.run_id)?;
         data.spares.remove(&new);
         goal::rename(data, &old, &new);
+        let epoch = data.epoch + 1;
         let group = get_mut(data, id);
+        if position == 0 && known_run != change.run_id {
+            group.failover_epoch = epoch;
+        }
         let server = &mut group.servers[position];
         server.restarted |= known_run != change.run_id;
         server.run_id.clone_from(&change.run_id);

@@ -125,6 +125,11 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
     }
     if data.version >= V4 {
         note_contents(data, change);
+        for (id, stranded) in &change.stranded {
+            if let Some(group) = data.groups.get_mut(id) {
+                group.stranded = *stranded && group.promotion.is_none();
+            }
+        }
     }
     for (address, in_step) in &change.in_step {
         let run = change.in_step_runs.get(address);

@@ -15,9 +15,13 @@ pub(super) fn record(data: &mut pb::State, change: &pb::GroupPromoteAdvance, uni
     // Whatever the new master lacks, the group lacks from now on.
     let has_skipped = std::mem::take(&mut group.servers[0].incomplete);
     group.servers.iter_mut().for_each(|server| server.awaited_tick = 0);
-    let Some(pb::Promotion { failover: Some(failover), previous, .. }) = &group.promotion else {
+    let Some(pb::Promotion { failover: Some(failover), previous, epoch, .. }) = &group.promotion
+    else {
         return;
     };
+    if !failover.shutdown {
+        group.failover_epoch = *epoch;
+    }
     let mut loss = failover.loss.or(change.unchecked_tick.map(|_| pb::Loss::default()));
     if has_skipped {
         loss.get_or_insert_default().skipped = true;

@@ -101,6 +101,7 @@ pub(super) fn begin_failover(
         sync.running = false;
     }
     group.servers[position].sync = None;
+    group.stranded = false;
     group.promotion = Some(pb::Promotion {
         target,
         previous: group.servers[0].address.clone(),

@@ -132,6 +132,12 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
         proxy.set_presence(pb::Presence::Lost);
         (proxy.acked_epoch, proxy.fenced_epoch) = (0, 0);
     }
+    if restored.version >= version::V4 {
+        // Any master may have been replaced since.
+        for group in restored.groups.values_mut() {
+            (group.failover_epoch, group.stranded) = (epoch, false);
+        }
+    }
     let parked = restored.groups.values_mut().filter(|group| promotion::parks(group));
     parked.for_each(|group| abort(group, now, restored.hours));
     for server in restored.groups.values_mut().flat_map(|group| &mut group.servers) {

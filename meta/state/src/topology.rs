@@ -60,6 +60,9 @@ fn group(data: &pb::State, group: &pb::Group) -> Option<pb::TopologyGroup> {
         guarded: group.guarded && group.servers.len() > 1,
         write_acks,
         write_acks_timeout_us: if write_acks > 0 { timeout_us } else { 0 },
+        run_id: if data.version >= version::V4 { master.run_id.clone() } else { String::new() },
+        failover_epoch: group.failover_epoch,
+        stranded: group.stranded,
     })
 }
 

@@ -178,6 +178,9 @@ pub struct Stats {
     /// The commands that were called since the start.
     #[prost(message, repeated, tag = "36")]
     pub commands: ::prost::alloc::vec::Vec<CommandCount>,
+    /// The proxy has not reloaded its changed file, because that would remove this authentication.
+    #[prost(string, repeated, tag = "37")]
+    pub kept_authentication: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommandCount {

@@ -509,6 +509,13 @@ pub struct Group {
     /// The latest failovers of about a day that may have lost writes. Since cluster version 4.
     #[prost(message, repeated, tag = "11")]
     pub losses: ::prost::alloc::vec::Vec<PastLoss>,
+    /// The epoch of the last change of its master that may have lost a write; 0 if there was none.
+    /// Since cluster version 4.
+    #[prost(uint64, tag = "12")]
+    pub failover_epoch: u64,
+    /// Its master is down, and no replica can take over. Since cluster version 4.
+    #[prost(bool, tag = "13")]
+    pub stranded: bool,
 }
 /// Why a failover may lose more than a second of acknowledged writes. Since cluster version 4.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -888,6 +895,16 @@ pub struct TopologyGroup {
     /// How long the replicas may take to confirm, in microseconds; 0 if none must.
     #[prost(uint64, tag = "8")]
     pub write_acks_timeout_us: u64,
+    /// The following are set from cluster version 4 on.
+    ///
+    /// The run id of the master, as the leader has last seen it; empty if it is unknown.
+    #[prost(string, tag = "9")]
+    pub run_id: ::prost::alloc::string::String,
+    /// As in Group.
+    #[prost(uint64, tag = "10")]
+    pub failover_epoch: u64,
+    #[prost(bool, tag = "11")]
+    pub stranded: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopologyReplica {
@@ -1273,6 +1290,9 @@ pub struct ServersSeen {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// As in Group, by its id. Since cluster version 4.
+    #[prost(btree_map = "uint32, bool", tag = "9")]
+    pub stranded: ::prost::alloc::collections::BTreeMap<u32, bool>,
 }
 /// Sets `Server.acknowledged`. Since cluster version 4.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -101,7 +101,7 @@ impl Drive for Driver {
         self.backends.push((backend, usize::from(address.ends_with(":1"))));
         self.engine.on_backend_open(backend);
         self.on_backend_output(node, backend);
-        self.engine.on_backend_bytes(backend, b"+OK\r\n+OK\r\n$-1\r\n");
+        self.engine.on_backend_bytes(backend, b"+OK\r\n+OK\r\n+OK\r\n$-1\r\n");
         Ok(())
     }
 
@@ -128,6 +128,7 @@ impl Driver {
             has_replicas: false,
             guarded: false,
             write_acks: Default::default(),
+            tenure: Default::default(),
         });
         let slots = (0..SLOT_COUNT).map(|slot| Slot {
             state: SlotState::Stable(GroupIndex((slot % BACKENDS) as u16)),

@@ -153,6 +153,7 @@ mod tests {
             has_replicas: false,
             guarded: false,
             write_acks: crate::topology::WriteAcks::default(),
+            tenure: Default::default(),
         });
         let address = SocketAddr::from(([10, 0, 0, 1], 1));
         let mut last = Resolved::from([("gone.invalid:1".to_owned(), vec![address])]);

@@ -113,7 +113,7 @@ impl Life {
             Signal::Reload => {
                 self.state.log.reopen();
                 info!("reopened the log");
-                reload::reload_and_log(&self.state);
+                reload::reload_and_log(&self.state, reload::Cause::Operator);
                 None
             }
             Signal::Restart => {

@@ -4,10 +4,14 @@
 //! Settings that can change at run time take effect at once. They are read from the file and the
 //! command line, so changes by CONFIG SET are lost unless CONFIG REWRITE has saved them. Other
 //! changed settings are reported as needing a restart.
+//!
+//! A file may be empty or cut off because a template has failed or the disk is full. So a reload
+//! that nobody has asked for never removes authentication.
 
 use super::state::State;
 use crate::config::{Loaded, ProxyConfig};
 use crate::tls;
+use crate::users::User;
 use codis_problems::{Problem, problem};
 use codis_service::tls::{TlsError, Written, written};
 use parking_lot::Mutex;
@@ -29,6 +33,8 @@ pub struct Source {
     settings: Mutex<Written>,
     /// The contents of the certificates and keys, as of [`Self::note_certificates`].
     certificates: Written,
+    /// See [`Self::kept`].
+    kept: Mutex<Vec<String>>,
 }
 
 impl Source {
@@ -39,7 +45,8 @@ impl Source {
         read: impl Fn() -> Result<Loaded, String> + Send + Sync + 'static,
     ) -> Self {
         let (settings, certificates) = (Mutex::default(), Written::new());
-        let source = Self { file, read: Box::new(read), settings, certificates };
+        let source =
+            Self { file, read: Box::new(read), settings, certificates, kept: Mutex::default() };
         source.note_settings();
         source
     }
@@ -66,6 +73,12 @@ impl Source {
         Self::new(None, move || Ok(Loaded { config: config.clone(), warnings: Vec::new() }))
     }
 
+    /// The settings for authentication that are in force although the file lacks them, or is
+    /// invalid.
+    pub(super) fn kept(&self) -> Vec<String> {
+        self.kept.lock().clone()
+    }
+
     fn written(&self) -> Written {
         let file = self.file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();
         written(&[&file])
@@ -81,14 +94,65 @@ pub(super) enum ReloadError {
     /// A certificate or a key cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// Nobody has asked for the reload, and it would remove these settings for authentication.
+    #[error(
+        "the changed file would let clients in without {}: restore the file, or confirm it with \
+         SIGHUP or `codis-admin proxy reload`",
+        .0.join(", ")
+    )]
+    Opens(Vec<String>),
+}
+
+/// Why the settings are reloaded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    Operator,
+    FileChanged,
+}
+
+/// What clients need in order to log in under `old`, and no longer under `new`.
+fn removed_authentication(old: &ProxyConfig, new: &ProxyConfig) -> Vec<String> {
+    let users =
+        |config: &ProxyConfig| config.users.with_default_password(config.session_auth.expose());
+    let (before, after) = (users(old), users(new));
+    let opened = after.iter().filter(|user| {
+        let known = before.iter().find(|known| known.name() == user.name());
+        // Without its section, a restricted default user gets all permissions.
+        let was_closed = |known: &User| {
+            !known.needs_no_password() || user.is_all_powerful() && !known.is_all_powerful()
+        };
+        user.needs_no_password() && known.is_some_and(was_closed)
+    });
+    let name = |user: &User| match user.name() {
+        "default" if !old.session_auth.is_empty() => "session_auth".to_owned(),
+        name => format!("the rules of user {name}"),
+    };
+    let others: [(&str, &str, &str); 2] = [
+        ("proxy_tls_client_ca", &old.proxy_tls_client_ca, &new.proxy_tls_client_ca),
+        ("proxy_sentinel_auth", old.proxy_sentinel_auth.expose(), new.proxy_sentinel_auth.expose()),
+    ];
+    let removed = others.iter().filter(|(_, old, new)| !old.is_empty() && new.is_empty());
+    opened.map(name).chain(removed.map(|(key, ..)| (*key).to_owned())).collect()
 }
 
 /// Reloads settings, users and certificates. Returns notes for the operator.
-pub(super) fn reload(state: &State) -> Result<Vec<Problem>, ReloadError> {
+pub(super) fn reload(state: &State, cause: Cause) -> Result<Vec<Problem>, ReloadError> {
     state.source.note_settings();
-    let loaded = (state.source.read)().map_err(ReloadError::Settings)?;
-    let renewed =
-        state.change_config(|config| Ok::<_, ReloadError>(config.renew(&loaded.config)))?;
+    let loaded = (state.source.read)().map_err(|error| {
+        // The file may be cut off within a value.
+        *state.source.kept.lock() =
+            removed_authentication(&state.config(), &ProxyConfig::default());
+        ReloadError::Settings(error)
+    })?;
+    let renewed = state.change_config(|config| {
+        let removed = removed_authentication(config, &loaded.config);
+        if cause == Cause::FileChanged && !removed.is_empty() {
+            state.source.kept.lock().clone_from(&removed);
+            return Err(ReloadError::Opens(removed));
+        }
+        Ok(config.renew(&loaded.config))
+    })?;
+    state.source.kept.lock().clear();
     let remarks = loaded.warnings.iter().map(|remark| problem!(ProxyRemark { remark }));
     let mut notes: Vec<Problem> = remarks.collect();
     if !renewed.changed.is_empty() {
@@ -101,8 +165,8 @@ pub(super) fn reload(state: &State) -> Result<Vec<Problem>, ReloadError> {
 }
 
 /// Reloads settings, users and certificates, and logs the result.
-pub(super) fn reload_and_log(state: &State) {
-    match reload(state) {
+pub(super) fn reload_and_log(state: &State, cause: Cause) {
+    match reload(state, cause) {
         Ok(notes) => {
             info!("reloaded the settings");
             notes.iter().for_each(|note| info!("{}", note.text));
@@ -119,7 +183,7 @@ pub(super) fn watch(state: &Arc<State>) {
         loop {
             tokio::time::sleep(PERIOD).await;
             if state.source.has_changed() {
-                reload_and_log(&state);
+                reload_and_log(&state, Cause::FileChanged);
             }
             let now = tls::written(&state.config());
             if now != certificates {
@@ -156,6 +220,44 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn only_an_operator_removes_authentication_by_a_reload() {
+        let user = "[[users]]\nname = 'default'\n";
+        for (whole, cut, kept) in [
+            ("session_auth = 'pw'\n".to_owned(), String::new(), "session_auth"),
+            (
+                "slowlog_max_len = 7\nsession_auth = 'pw'\n".into(),
+                "slowlog_max_len = 8\n".into(),
+                "session_auth",
+            ),
+            (format!("{user}enabled = false\n"), String::new(), "the rules of user default"),
+            (format!("{user}no_password = true\n"), String::new(), "the rules of user default"),
+            ("proxy_sentinel_auth = 'pw'\n".into(), String::new(), "proxy_sentinel_auth"),
+        ] {
+            let directory = tempfile::tempdir().expect("a directory");
+            let file = directory.path().join("proxy.toml");
+            let mut fixture = fixture(&[Manner::Answers]);
+            let path = file.clone();
+            fixture.control.source = Source::new(Some(file.clone()), move || {
+                crate::config::load(&path).map_err(|error| error.to_string())
+            });
+            let (state, _seen) = fixture.state();
+            watch(&state);
+            std::fs::write(&file, &whole).expect("written");
+            tokio::time::sleep(2 * PERIOD).await;
+            let closed = state.config();
+            crate::config::load(&file).expect("a good file");
+            for text in ["session_auth = 'p", &cut] {
+                std::fs::write(&file, text).expect("written");
+                tokio::time::sleep(2 * PERIOD).await;
+                assert_eq!(state.config(), closed);
+                assert_eq!(state.source.kept(), [kept]);
+            }
+            reload(&state, Cause::Operator).expect("a good file");
+            assert!(state.config() != closed && state.source.kept().is_empty());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_file_that_was_already_read_does_not_undo_later_changes() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("proxy.toml");
@@ -167,7 +269,7 @@ mod tests {
         let (state, _seen) = fixture.state();
         watch(&state);
         std::fs::write(&file, "slowlog_max_len = 7\n").expect("written");
-        reload(&state).expect("a good file");
+        reload(&state, Cause::Operator).expect("a good file");
         let set = state.change_config(|config| {
             config.slowlog_max_len = 9;
             Ok::<_, TlsError>(())

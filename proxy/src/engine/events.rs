@@ -155,6 +155,7 @@ impl Engine {
         self.on_slots_leave(&leaves, Some(topology));
         let leaving = self.pubsub.slots_that_leave(&self.core, topology);
         self.fans.on_topology(&self.core.routes.topology, topology);
+        self.core.follow_writes(topology);
         let asks_more = self.core.install_topology(topology);
         self.learned.on_topology();
         self.cache.on_topology(&mut self.core);
@@ -168,6 +169,7 @@ impl Engine {
             self.core.schedule_backends();
         }
         self.core.wake_parked();
+        self.core.resume_reading_all();
         self.handle_events();
     }
 
@@ -215,6 +217,7 @@ impl Engine {
         loop {
             if self.core.resends.is_due {
                 self.core.resend();
+                self.fans.resume_suspended(&mut self.core);
                 self.handle_events();
                 continue;
             }

@@ -37,3 +37,17 @@ pub fn integer(value: i64) -> Vec<u8> {
 pub fn null(protocol: Protocol) -> Vec<u8> {
     written(0, |out| write::null(out, protocol))
 }
+
+/// A request with these arguments, and where they are in it.
+#[must_use]
+pub fn request_with_args(words: &[impl AsRef<[u8]>]) -> (Vec<u8>, Vec<super::Span>) {
+    let mut bytes = Vec::new();
+    write::array(&mut bytes, words.len());
+    let mut args = Vec::with_capacity(words.len());
+    for word in words.iter().map(AsRef::as_ref) {
+        write::bulk(&mut bytes, word);
+        let start = (bytes.len() - 2 - word.len()) as u32;
+        args.push(super::Span { start, len: word.len() as u32 });
+    }
+    (bytes, args)
+}

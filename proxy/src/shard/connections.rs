@@ -230,6 +230,7 @@ mod tests {
             has_replicas: false,
             guarded: false,
             write_acks: Default::default(),
+            tenure: Default::default(),
         }];
         let slots = vec![slot; crate::slots::SLOT_COUNT];
         engine.on_topology(&Arc::new(Topology {

@@ -33,6 +33,7 @@ impl Running {
                 has_replicas: false,
                 guarded: false,
                 write_acks: Default::default(),
+                tenure: Default::default(),
             }],
             slots: vec![slot; crate::slots::SLOT_COUNT],
             placement: Arc::default(),

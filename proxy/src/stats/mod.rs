@@ -199,6 +199,8 @@ metrics! {
         Counter unknown_commands: "codis_unknown_commands_total", INFO "unknown_commands";
         /// Requests that were sent again after their connection was lost: reads, and unsent ones.
         Counter requests_resent: "codis_requests_resent_total", INFO "requests_resent";
+        /// Sessions whose held requests were dropped, because their client had left.
+        Counter held_sessions_ended: "codis_held_sessions_ended_total", INFO "held_sessions_ended";
         /// Wrong user names and passwords of clients.
         Counter failed_logins: "codis_failed_logins_total", INFO "failed_logins";
         /// Requests answered from the cache for hot keys.

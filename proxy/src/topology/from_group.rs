@@ -3,7 +3,9 @@
 //! The group checks everything that it accepts. Whatever is refused here comes from a bug or from
 //! corrupted bytes, and would make the proxy send requests to the wrong servers.
 
-use super::{Address, Group, GroupIndex, Rules, Slot, SlotState, Topology, WriteAcks};
+use super::{
+    Address, Group, GroupIndex, Process, Rules, Slot, SlotState, Tenure, Topology, WriteAcks,
+};
 use crate::address::check_server;
 use crate::slots::SLOT_COUNT;
 use codis_conventions::identity::GROUP_ID_MAX;
@@ -80,7 +82,7 @@ pub fn from_group(topology: &pb::Topology, datacenter: &str) -> Result<Topology,
     Ok(Topology {
         epoch: topology.epoch,
         slots: slots.map(|(id, slot)| read_slot(id, slot, &named)).collect::<Result<_, _>>()?,
-        groups: named.iter().map(|group| read_group(group, datacenter)).collect(),
+        groups: named.iter().map(|group| read_group(topology, group, datacenter)).collect(),
         placement: Arc::new(Placement::of(&topology.placement).map_err(NotATopology::Placement)?),
         is_v1: topology.moves.is_some(),
         rules: topology.rules.map_or_else(Rules::default, |rules| Rules {
@@ -113,7 +115,7 @@ fn check_groups(
     Ok(known)
 }
 
-fn read_group(group: &pb::TopologyGroup, datacenter: &str) -> Group {
+fn read_group(topology: &pb::Topology, group: &pb::TopologyGroup, datacenter: &str) -> Group {
     let near = |replica: &&pb::TopologyReplica| replica.datacenter == datacenter;
     let (near, far): (Vec<_>, Vec<_>) = group.replicas.iter().partition(near);
     // A proxy without a data center has no preference.
@@ -132,6 +134,11 @@ fn read_group(group: &pb::TopologyGroup, datacenter: &str) -> Group {
         write_acks: WriteAcks {
             replicas: u8::try_from(group.write_acks).unwrap_or(u8::MAX),
             timeout_us: group.write_acks_timeout_us,
+        },
+        tenure: Tenure {
+            process: Process::of(&group.run_id),
+            failover_epoch: topology.rules.is_some().then_some(group.failover_epoch),
+            is_stranded: group.stranded,
         },
     }
 }

@@ -32,6 +32,7 @@ mod pubsub;
 mod refusals;
 mod release;
 mod room;
+mod same_server;
 mod scripts;
 mod sentinels;
 mod server_settings;

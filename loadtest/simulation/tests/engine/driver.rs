@@ -227,6 +227,7 @@ impl World {
             self.wake_client_reading(client);
         } else if target.to_proxy.ended && !target.eof_told && !target.paused {
             target.eof_told = true;
+            self.ledger.left.push(client);
             self.work(node, Some(session), |engine, _| engine.on_client_eof(session));
         }
     }

@@ -44,7 +44,7 @@ impl Ledger {
     pub(crate) fn check_hidden(&self, client: usize, numbers: &[usize], reply: &[u8]) -> Checked {
         let text = String::from_utf8_lossy(&reply[..reply.len().min(300)]);
         let Some(&first) = numbers.first().filter(|_| self.hides_failovers) else { return Ok(()) };
-        if !text.starts_with("-ERR backend ") {
+        if !text.starts_with("-ERR backend ") || self.left.contains(&client) {
             return Ok(());
         }
         let all = &self.asked[client];

@@ -111,6 +111,8 @@ pub(crate) struct Ledger {
     pub(crate) awaits_failovers: bool,
     /// Every master that fails is replaced within `failover_wait`.
     pub(crate) hides_failovers: bool,
+    /// The clients whose last byte the proxy has read. Their requests are not held.
+    pub(crate) left: Vec<usize>,
     /// The addresses of the servers.
     pub(crate) addresses: Vec<String>,
     /// What runs now is from a connection that its proxy has given up.

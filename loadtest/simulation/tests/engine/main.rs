@@ -20,6 +20,7 @@
 
 #![allow(clippy::print_stdout, reason = "tests print what they did")]
 
+mod changes;
 mod client;
 mod connections;
 mod driver;

@@ -57,6 +57,7 @@ impl Operator {
                     has_replicas: !replicas.is_empty(),
                     guarded: false,
                     write_acks: self.write_acks,
+                    tenure: Default::default(),
                     replicas,
                 });
             }

@@ -55,6 +55,11 @@ impl World {
             + self.plan.topology_changes
             + self.plan.failovers
             + self.plan.panics;
+        if faults > 0 {
+            // Only these hold requests.
+            let ended = |node: &Node| node.engine.stats().metrics.held_sessions_ended;
+            cuts += self.nodes.iter().map(ended).sum::<u64>();
+        }
         let breaks = self.plan.settings.config.session_break_on_failure
             && (faults > 0 || self.plan.write_acks.replicas > 0);
         if self.abrupt > cuts && !breaks && !self.draining && self.restarts == 0 {

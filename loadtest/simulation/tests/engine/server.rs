@@ -251,6 +251,7 @@ impl Conn {
                 self.greeted = 2;
                 Ok(self.greeting(context))
             }
+            (b"INFO", 2) => Ok(bulk(format!("run_id:{}\r\n", self.server).as_bytes())),
             (b"GET", 2) if args[1] == b"__codis_fence__" && args.len() == 2 => {
                 self.greeted = 3;
                 Ok(match context.fence {

@@ -253,9 +253,10 @@ async fn a_backup_restored_into_a_new_group_gives_the_same_topology() {
     assert!(restored.notes[0].contains("later changes are lost"), "{:?}", restored.notes);
     let topologies = [&old, &new].map(|member| {
         let topology = member.node.topology().borrow().clone();
-        // These two differ on purpose, because proxies of the lost group may have seen later
-        // values.
-        pb::Topology { epoch: 0, removals: 0, ..(*topology).clone() }
+        // These differ on purpose, because proxies of the lost group may have seen later values.
+        let mut topology = pb::Topology { epoch: 0, removals: 0, ..(*topology).clone() };
+        topology.groups.iter_mut().for_each(|group| group.failover_epoch = 0);
+        topology
     });
     assert_eq!(topologies[0], topologies[1]);
     let look = |state: &codis_state::State| (state.data().cluster, state.data().product.clone());

@@ -55,6 +55,8 @@ pub(crate) enum Action {
     StepDown,
     /// Makes proxies check that the master's run is admitted.
     Guard,
+    /// Tells proxies whether it is useless to wait for a failover.
+    Strand(bool),
     /// Shuts all proxies out of a former master. Only if that succeeds, `then` follows.
     Fence {
         address: String,
@@ -128,6 +130,11 @@ pub(crate) async fn run<M: Member, S: Masters>(
             Action::StepDown => step_down(context).await,
             Action::Guard => {
                 let seen = pb::ServersSeen { guarded: vec![group.id], ..Default::default() };
+                record(context, Change::ServersSeen(seen)).await?;
+            }
+            Action::Strand(is_stranded) => {
+                let stranded = [(group.id, is_stranded)].into();
+                let seen = pb::ServersSeen { stranded, ..Default::default() };
                 record(context, Change::ServersSeen(seen)).await?;
             }
             Action::Fence { address, then } => {

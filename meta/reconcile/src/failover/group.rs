@@ -26,6 +26,8 @@ pub(crate) struct Group {
     pub(crate) promotion: Option<pb::Promotion>,
     /// Proxies use its master only in a run that is admitted.
     pub(crate) guarded: bool,
+    /// Proxies have been told that no replica can replace its master.
+    pub(crate) stranded: bool,
     /// The lowest fence that its master must hold.
     pub(crate) fence: u64,
     /// The epoch and the cluster version of the whole state.
@@ -59,6 +61,7 @@ impl Group {
             replicas: replicas.to_vec(),
             promotion: group.promotion.clone(),
             guarded: group.guarded,
+            stranded: group.stranded,
             fence: state.fence_epoch,
             epoch: state.epoch,
             version: state.version,

@@ -132,7 +132,10 @@ async fn pass<M: Member, S: Masters>(
     loop {
         let known = &*memory;
         let actions = observe::until(context, &mut facts, |facts| {
-            decide::master::decide(Inputs { group, memory: known, facts }, health)
+            let inputs = Inputs { group, memory: known, facts };
+            let mut actions = decide::master::decide(inputs, health)?;
+            actions.extend(decide::master::strand(inputs, health));
+            Ok(actions)
         });
         let mut outcome = Outcome::default();
         let acted = act::run(context, group, actions.await?, &mut outcome).await;

@@ -243,3 +243,20 @@ fn a_replica_that_has_skipped_commands_is_incomplete_until_it_is_synced() {
     cluster.ok(promote_step(1, begun, Step::Finished));
     assert!(cluster.group(1).losses[0].loss.is_some_and(|loss| loss.skipped), "whoever chose it");
 }
+
+#[test]
+fn proxies_can_tell_a_failover_from_a_change_of_master_that_loses_nothing() {
+    let is_told = |begin: Change| {
+        let mut cluster = Cluster::with_groups(1);
+        let begun = cluster.ok(begin);
+        cluster.fence();
+        cluster.ok(promote_step(1, begun, Step::Prepared));
+        cluster.ok(promote_step(1, begun, Step::Finished));
+        cluster.state.topology().groups[0].failover_epoch == begun
+    };
+    let target = address(1, 2);
+    assert!(is_told(failover(1, &target)));
+    assert!(!is_told(promote(1, &target)));
+    let shutdown = pb::GroupFailover { group: 1, target, shutdown: true, ..Default::default() };
+    assert!(!is_told(Change::GroupFailover(shutdown)));
+}

@@ -86,15 +86,19 @@ fn raising_the_version_changes_no_route_and_no_setting() {
             assert_eq!(after.version(), VERSION);
             assert_eq!(invariants::check(after.data()), Ok(()));
             assert_eq!(*after.topology(), topology::of(after.data()));
-            // The only news for proxies are the rules, for which one epoch begins.
+            // The only news for proxies are the rules and run ids, for which one epoch begins.
             let report = pb::ScriptKeys::Report.into();
             let rules = (!before.topology().groups.is_empty())
                 .then(|| after.topology().rules.unwrap_or_default())
                 .map(|rules| pb::ProxyRules { script_keys: report, ..rules });
             let epoch = before.epoch() + u64::from(rules.is_some());
+            let mut groups = before.topology().groups.clone();
+            for group in &mut groups {
+                group.run_id.clone_from(&before.data().groups[&group.id].servers[0].run_id);
+            }
             assert_eq!(
                 *after.topology(),
-                pb::Topology { epoch, moves: None, rules, ..before.topology().clone() }
+                pb::Topology { epoch, moves: None, rules, groups, ..before.topology().clone() }
             );
             assert_eq!(settings(&after), settings(before));
         });

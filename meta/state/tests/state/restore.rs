@@ -59,7 +59,8 @@ fn a_restored_backup_has_the_same_groups_slots_and_rules() {
     assert_eq!(data.cluster, backup.cluster);
     assert_eq!(data.settings, backup.settings);
     assert_eq!(data.sentinels, backup.sentinels);
-    assert_eq!(data.groups[&1], backup.groups[&1]);
+    let failover_epoch = data.epoch;
+    assert_eq!(data.groups[&1], pb::Group { failover_epoch, ..backup.groups[&1].clone() });
     let server = &data.groups[&4].servers[1];
     assert_eq!(server.sync, None, "the other server may be the master by now");
     assert!(server.sync_failure.contains("sync this one again"), "{}", server.sync_failure);

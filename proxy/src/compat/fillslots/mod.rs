@@ -163,6 +163,7 @@ impl<'a> Entry<'a> {
                 has_replicas: false,
                 guarded: false,
                 write_acks: Default::default(),
+                tenure: Default::default(),
             });
             return Ok(Some(index_of(groups.len() - 1)));
         };
@@ -306,6 +307,7 @@ mod tests {
                     master: "127.0.0.1:6380".into(),
                     replicas,
                     has_replicas: true,
+                    tenure: Default::default(),
                     guarded: false,
                     write_acks: Default::default()
                 },
@@ -316,6 +318,7 @@ mod tests {
                     has_replicas: false,
                     guarded: false,
                     write_acks: Default::default(),
+                    tenure: Default::default(),
                 },
             ]
         );

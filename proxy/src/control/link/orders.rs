@@ -33,7 +33,7 @@ async fn carry_out(state: &State, what: Option<What>) -> Result<Vec<Problem>, St
     match what {
         Some(What::Reload(_)) => {
             info!("reloading the settings for an operator");
-            reload::reload(state).map_err(|error| {
+            reload::reload(state, reload::Cause::Operator).map_err(|error| {
                 error!("the settings stay as they were: {error}");
                 error.to_string()
             })

@@ -93,6 +93,7 @@ async fn count(state: &State) -> wire::Stats {
         place: state.place(),
         reaches_no_master: http::unreached_masters(&snapshot) > 0,
         failing: false,
+        kept_authentication: state.source.kept(),
         slot_loads: slot_loads(&snapshot.shards),
         commands: snapshot.totals.commands.iter().map(command).collect(),
     }

@@ -34,6 +34,7 @@ use crate::engine::core::routing::settle::Settling;
 use crate::engine::core::routing::split::{SpareParts, SplitRequest};
 use crate::engine::core::servers::dedicated::Leases;
 use crate::engine::core::servers::failover::Failover;
+use crate::engine::core::servers::processes::Processes;
 use crate::engine::core::servers::scripts::Scripts;
 use crate::engine::core::servers::table::Routes;
 use crate::engine::{Effect, Settings};
@@ -73,6 +74,7 @@ pub(crate) struct Core {
     pub(crate) routes: Routes,
     pub(crate) settling: Settling,
     failover: Failover,
+    processes: Processes,
     pub(crate) resends: Resends,
     pub(crate) gathers: Slab<SplitRequest>,
     pub(crate) loans: BTreeMap<SessionId, Loan>,
@@ -147,6 +149,7 @@ impl Core {
             routes: Routes::new(),
             settling: Settling::new(),
             failover: Failover::default(),
+            processes: Processes::default(),
             resends: Resends::default(),
             gathers: Slab::new(),
             loans: BTreeMap::new(),

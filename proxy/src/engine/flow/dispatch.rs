@@ -4,6 +4,7 @@ use crate::clients::CutReason;
 use crate::command::{self, Local, LookupError, Route, ids};
 use crate::engine::Engine;
 use crate::engine::commands::local;
+use crate::engine::core::routing::walk::is_walk;
 use crate::engine::core::{Call, Flags, Flow, Location, is_reserved};
 use crate::engine::features::modes::{cluster, sentinel};
 use crate::engine::features::pubsub::{self, Form};
@@ -60,6 +61,7 @@ impl Engine {
         match command.route {
             Route::Key => self.forward_key(call, slots::slot(request.arg(1))),
             Route::Local(local) => self.dispatch_local(call, local),
+            Route::Keys if is_walk(id) => self.core.walk(call),
             Route::Keys => self.forward_keys(call),
             Route::Split(split) => self.core.split(call, split),
             Route::Publish => pubsub::publish(&mut self.core, call),

@@ -5,10 +5,9 @@ use crate::clients::CutReason;
 use crate::engine::Engine;
 use crate::engine::core::servers::apart::APART_BYTES_MIN;
 use crate::engine::core::{Core, Flags, Flow, Session, Stall};
-use crate::engine::effect::Effect;
 use crate::ids::SessionId;
 use crate::resp::request::{self, Limits, Parsed, Progress, ProtocolError};
-use crate::resp::{Request, Span, inline, write};
+use crate::resp::{Request, encode, inline};
 use std::rc::Rc;
 
 /// A request of at least this many bytes is moved to its backend instead of copied.
@@ -45,7 +44,7 @@ impl Engine {
                 keep_input(&mut self.core, session, &rest[used..]);
             }
         }
-        pause_if_stalled(&mut self.core, session);
+        pause_if_full(&mut self.core, session);
     }
 
     /// Adds bytes to the session's input, and runs it. Returns those that can be run in place.
@@ -70,7 +69,7 @@ impl Engine {
             let target = &self.core.sessions[session];
             if target.stall != Stall::None || target.flags.intersects(Flags::DEAD | Flags::CLOSING)
             {
-                return keep_input(&mut self.core, session, bytes);
+                return keep_behind_stall(&mut self.core, session, bytes);
             }
             let max = self.core.settings.input_bytes_max;
             let room = max.saturating_sub(target.waiting_input().len());
@@ -87,10 +86,11 @@ impl Engine {
     /// Runs the input of a session that is not stalled.
     pub(super) fn run_input(&mut self, session: SessionId) {
         self.consume_input(session);
-        pause_if_stalled(&mut self.core, session);
+        pause_if_full(&mut self.core, session);
     }
 
-    /// A client has sent its last byte. Its outstanding requests are still answered.
+    /// A client has sent its last byte. Its outstanding requests are still answered, unless they
+    /// are [held](crate::engine::core::connections::held).
     pub fn on_client_eof(&mut self, session: SessionId) {
         let Some(target) = self.core.sessions.get_mut(session) else { return };
         target.flags.insert(Flags::EOF);
@@ -99,6 +99,7 @@ impl Engine {
             self.blocking.release_wait(&mut self.core, session, false);
             self.handle_events();
         }
+        self.core.end_if_held(session);
         self.core.finish_if_drained(session);
     }
 
@@ -113,11 +114,11 @@ impl Engine {
         }
         target.active_s = now_s;
         target.bytes_in += bytes.len() as u64;
-        keep_input(&mut self.core, session, bytes);
-        match self.core.sessions[session].stall {
-            Stall::None => self.resume(session),
-            _ => pause_if_stalled(&mut self.core, session),
+        if target.stall != Stall::None {
+            return keep_behind_stall(&mut self.core, session, bytes);
         }
+        keep_input(&mut self.core, session, bytes);
+        self.resume(session);
     }
 
     /// Continues with the session's buffered input.
@@ -138,13 +139,11 @@ impl Engine {
         }
         let target = &mut self.core.sessions[session];
         target.flags.remove(Flags::RUNNING);
-        if target.is_read_from() && target.flags.contains(Flags::PAUSED) {
-            target.flags.remove(Flags::PAUSED);
-            if !target.flags.intersects(Flags::EOF | Flags::CLOSING) {
-                self.core.effects.push(Effect::Resume { session });
-            }
+        if target.flags.contains(Flags::EOF) {
+            self.core.end_if_held(session);
         }
-        pause_if_stalled(&mut self.core, session);
+        self.core.resume_reading(session);
+        pause_if_full(&mut self.core, session);
         self.core.finish_if_drained(session);
         self.running = None;
     }
@@ -253,7 +252,7 @@ impl Engine {
             return Flow::Next;
         }
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        let (bytes, args) = encoded(&words);
+        let (bytes, args) = encode::request_with_args(&words);
         self.dispatch(session, &Request::new(&bytes, &args))
     }
 
@@ -267,7 +266,8 @@ impl Engine {
             return Flow::Next;
         }
         let [key, ttl, value] = [1, 2, 3].map(|i| request.arg(i));
-        let (bytes, args) = encoded(&[b"RESTORE", key, ttl, value, b"REPLACE"]);
+        let (bytes, args) =
+            encode::request_with_args(&[&b"RESTORE"[..], key, ttl, value, b"REPLACE"]);
         let whole = Rc::new(bytes);
         self.dispatch(
             session,
@@ -314,13 +314,20 @@ pub(super) fn end_of_large(core: &Core, session: SessionId) -> usize {
     }
 }
 
-fn pause_if_stalled(core: &mut Core, session: SessionId) {
-    let target = &mut core.sessions[session];
-    if !target.is_read_from()
-        && !target.flags.intersects(Flags::EOF | Flags::DEAD)
-        && target.flags.raise(Flags::PAUSED)
-    {
-        core.effects.push(Effect::Pause { session });
+/// A stall alone is no reason for a pause, because the client may send nothing but its end.
+#[inline]
+fn pause_if_full(core: &mut Core, session: SessionId) {
+    if core.sessions[session].stall != Stall::None && !core.has_input_room(session) {
+        core.pause_reading(session);
+    }
+}
+
+/// Keeps bytes that arrive while the session is stalled, and applies back pressure.
+#[cold]
+fn keep_behind_stall(core: &mut Core, session: SessionId, bytes: &[u8]) {
+    keep_input(core, session, bytes);
+    if !core.reads_ahead(session) {
+        core.pause_reading(session);
     }
 }
 
@@ -415,17 +422,4 @@ fn protocol_error(core: &mut Core, session: SessionId, error: ProtocolError) {
     let reply = [b"-ERR ", error.text().as_slice(), b"\r\n"].concat();
     core.reply(session, &reply);
     core.close_when_drained(session);
-}
-
-/// A request with these arguments, and where they are in it.
-pub(super) fn encoded(words: &[&[u8]]) -> (Vec<u8>, Vec<Span>) {
-    let mut bytes = Vec::new();
-    write::array(&mut bytes, words.len());
-    let mut args = Vec::with_capacity(words.len());
-    for word in words {
-        write::bulk(&mut bytes, word);
-        let start = (bytes.len() - 2 - word.len()) as u32;
-        args.push(Span { start, len: word.len() as u32 });
-    }
-    (bytes, args)
 }

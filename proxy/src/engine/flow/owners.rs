@@ -4,6 +4,7 @@ use crate::clients::CutReason;
 use crate::command::ids;
 use crate::engine::Engine;
 use crate::engine::commands::survey;
+use crate::engine::core::routing::walk;
 use crate::engine::core::servers::lookout;
 use crate::engine::core::{InFlight, Kind, Role};
 use crate::engine::features::blocking;
@@ -16,6 +17,11 @@ impl Engine {
             Kind::Reply { session, sequence } | Kind::Whole { session, sequence } => {
                 self.record_latency(entry.counted(), entry.since_us, backend, entry);
                 self.core.deliver(session, sequence, reply);
+            }
+            Kind::Walk { session, sequence, tag } => {
+                self.record_latency(entry.command, entry.since_us, backend, entry);
+                let reply = walk::tagged(reply, tag, self.core.backends[backend].process);
+                self.core.deliver(session, sequence, &reply);
             }
             Kind::Silent { session, sequence } => {
                 self.record_latency(entry.counted(), entry.since_us, backend, entry);
@@ -40,7 +46,7 @@ impl Engine {
             Kind::Cache => self.cache.on_fetched(&mut self.core, backend, reply),
             Kind::Exec { session, sequence } => {
                 self.record_latency(entry.counted(), entry.since_us, backend, entry);
-                self.transactions.on_exec(&mut self.core, session, sequence, reply);
+                self.transactions.on_exec(&mut self.core, backend, (session, sequence), reply);
             }
             Kind::ExecPart { session, sequence, part } => {
                 self.notice_part(backend, entry);
@@ -138,7 +144,7 @@ impl Engine {
             Kind::Unblock { waiting } => blocking::on_unblock_lost(&mut self.core, waiting),
             Kind::Weight => self.traffic.on_weight_lost(),
             Kind::Exec { session, sequence } => {
-                self.transactions.on_exec(&mut self.core, session, sequence, error)
+                self.transactions.on_exec(&mut self.core, backend, (session, sequence), error)
             }
             Kind::ExecPart { session, sequence, part } => {
                 self.transactions.on_exec_part(
@@ -178,7 +184,9 @@ impl Engine {
             Kind::Version => self.versions.on_reply(&mut self.core, backend, error),
             Kind::Functions => self.pause.on_functions(&mut self.core, error),
             Kind::Part { gather, part } => self.core.on_part(gather, part, error),
-            Kind::Reply { session, sequence } | Kind::Whole { session, sequence } => {
+            Kind::Reply { session, sequence }
+            | Kind::Whole { session, sequence }
+            | Kind::Walk { session, sequence, .. } => {
                 if streamed {
                     // Half of the reply has been sent. Only closing the connection can signal the
                     // error.

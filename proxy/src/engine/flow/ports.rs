@@ -1,7 +1,6 @@
 //! Where requests on the cluster port and on the Sentinel port take another way.
 //! [`modes`](crate::engine::features::modes) decides, and has the replies.
 
-use super::input::encoded;
 use crate::clients::Port;
 use crate::command::{FanOut, Local, LookupError, Route, ids};
 use crate::engine::Engine;
@@ -25,7 +24,7 @@ impl Engine {
         match self.modes.part(&self.core, call, what) {
             Part::Run(what) => self.fans.fan_out(&mut self.core, call, what),
             Part::RunAs(words) => {
-                let (bytes, args) = encoded(&words);
+                let (bytes, args) = crate::resp::encode::request_with_args(&words);
                 let call = Call { request: &Request::new(&bytes, &args), ..call };
                 self.fans.fan_out(&mut self.core, call, what)
             }

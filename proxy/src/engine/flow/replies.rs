@@ -238,6 +238,7 @@ impl Engine {
             | Kind::Flush { .. }
             | Kind::Acks { .. } => return on_own_piece(&mut self.core, backend, piece),
             Kind::Reply { session, .. }
+            | Kind::Walk { session, .. }
             | Kind::Whole { session, .. }
             | Kind::Exec { session, .. }
             | Kind::ExecPart { session, .. }
@@ -438,8 +439,12 @@ fn on_error_reply(core: &mut Core, backend: BackendId, entry: &InFlight, reply: 
         }
         _ => {}
     }
-    let is_request =
-        |kind| matches!(kind, Kind::Reply { .. } | Kind::Whole { .. } | Kind::Silent { .. });
+    let is_request = |kind| {
+        matches!(
+            kind,
+            Kind::Reply { .. } | Kind::Walk { .. } | Kind::Whole { .. } | Kind::Silent { .. }
+        )
+    };
     if is_request(entry.kind) {
         core.stats.commands[usize::from(entry.counted().0)].errors += 1;
         core.count_error(reply);

@@ -168,6 +168,7 @@ impl Engine {
                     parts[gather] += 1;
                 }
                 Kind::Reply { session, .. }
+                | Kind::Walk { session, .. }
                 | Kind::Silent { session, .. }
                 | Kind::Whole { session, .. }
                 | Kind::Exec { session, .. } => {

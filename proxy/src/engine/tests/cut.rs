@@ -40,6 +40,8 @@ fn a_cut_waits_until_a_write_has_run_on_all_of_its_servers() {
         if requests == TRANSFER {
             rig.both_say(QUEUED);
             reply = "*1\r\n:1\r\n";
+        } else if requests == ["FLUSHALL"] {
+            reply = "+OK\r\n*0\r\n";
         }
         rig.engine.hold_writes(7, 20_000);
         assert!(!rig.reports_cut(), "{requests:?}");

@@ -231,3 +231,50 @@ fn a_watch_that_is_lost_makes_exec_report_a_change() {
     assert!(rig.fail_over().1.is_empty());
     assert_eq!(rig.replies(), "+OK\r\n+OK\r\n+QUEUED\r\n*-1\r\n");
 }
+
+#[test]
+fn requests_behind_those_for_a_hung_master_end_with_their_client() {
+    for first in ["GET a", "SET a 1"] {
+        let (mut rig, master) = Rig::with_replica();
+        let session = rig.session;
+        rig.send_all(&[first; 8]);
+        rig.sent(master);
+        rig.send_all(&["SET a old"; 5000]);
+        assert_eq!(rig.serve(), [Effect::Pause { session }]);
+        let mut locked = Topology::clone(&replicated(3, "a:1"));
+        locked.slots.iter_mut().for_each(|slot| slot.locked = true);
+        rig.epoch = 3;
+        rig.engine.on_topology(&Arc::new(locked));
+        assert_eq!(rig.serve(), [Effect::Resume { session }], "its end may follow");
+        rig.engine.on_client_eof(session);
+        rig.promote("b:1");
+        rig.kill_master();
+        assert_eq!(rig.fail_over().1, [""; 0], "{first}");
+    }
+}
+
+#[test]
+fn a_client_that_stops_sending_keeps_its_earlier_replies_and_loses_the_held_request() {
+    let (mut rig, _) = Rig::with_replica();
+    rig.kill_master();
+    rig.send_all(&["GET other", "SET a old"]);
+    rig.engine.on_client_eof(rig.session);
+    rig.answer();
+    assert_eq!(rig.replies(), "$-1\r\n");
+    assert!(rig.serve().contains(&Effect::CloseClient { session: rig.session }));
+    assert_eq!(rig.fail_over().1, [""; 0]);
+}
+
+#[test]
+fn wait_fails_for_a_write_that_a_restarted_master_may_have_lost() {
+    let (mut rig, master) = Rig::with_replica();
+    rig.send_all(&["SET a 1"]);
+    rig.answer();
+    rig.engine.on_backend_closed(master, "reset");
+    // It no longer says who it is.
+    rig.unknown = Some("server");
+    rig.to(100_000);
+    rig.serve();
+    rig.send_all(&["WAIT 1 0"]);
+    assert!(rig.replies().contains("may be lost"));
+}

@@ -67,10 +67,10 @@ fn the_fence_is_read_after_the_name_is_given_and_before_the_database_is_chosen()
     rig.engine.on_backend_open(backend);
     let greeting = String::from_utf8(rig.sent(backend)).expect("text");
     let expected = "*2 $4 AUTH $6 secret *2 $6 CLIENT $4 INFO \
-                    *3 $6 CLIENT $7 SETNAME $19 codis-proxy:token:1 \
+                    *3 $6 CLIENT $7 SETNAME $19 codis-proxy:token:1 *2 $4 INFO $6 server \
                     *2 $3 GET $15 __codis_fence__ *2 $6 SELECT $1 3 ";
     assert_eq!(greeting, expected.replace(' ', "\r\n"));
-    for reply in ["+OK\r\n", "+OK\r\n", "+OK\r\n", "$-1\r\n"] {
+    for reply in ["+OK\r\n", "+OK\r\n", "+OK\r\n", "+OK\r\n", "$-1\r\n"] {
         rig.engine.on_backend_bytes(backend, reply.as_bytes());
         assert!(!rig.is_ready(backend));
     }
@@ -105,7 +105,8 @@ fn a_fence_that_is_ahead_keeps_the_proxy_out_until_it_has_that_topology() {
 
 #[test]
 fn a_server_whose_client_command_is_renamed_is_used_only_without_a_metadata_group() {
-    let renamed = b"-ERR unknown command 'CLIENT'\r\n-ERR unknown command 'CLIENT'\r\n$-1\r\n";
+    let renamed =
+        b"-ERR unknown command 'CLIENT'\r\n-ERR unknown command 'CLIENT'\r\n+OK\r\n$-1\r\n";
     for (settings, is_used) in [(settings(), true), (following(), false)] {
         let mut rig = Rig::new(settings);
         let backend = rig.reopen();
@@ -121,7 +122,8 @@ fn a_topology_that_arrives_while_a_fenced_connection_closes_allows_reconnecting_
     let mut rig = Rig::new(following());
     rig.fence = fence(2, "", 0);
     let backend = rig.reopen();
-    rig.engine.on_backend_bytes(backend, format!("+OK\r\n+OK\r\n*0\r\n{}", rig.fence).as_bytes());
+    rig.engine
+        .on_backend_bytes(backend, format!("+OK\r\n+OK\r\n+OK\r\n*0\r\n{}", rig.fence).as_bytes());
     rig.engine.on_topology(&one_group(2, "a:1", &[]));
     assert_eq!(rig.engine.core.backends[backend].state, backend::State::Closing);
     rig.serve();
@@ -140,7 +142,7 @@ fn requests_that_waited_for_a_connection_are_judged_by_the_topology_that_routed_
         let [Effect::Connect { backend, .. }] = effects[..] else { panic!("{effects:?}") };
         rig.engine.on_topology(&one_group(2, "b:1", &["a:1"]));
         rig.engine.on_backend_open(backend);
-        let greeting = format!("+OK\r\n+OK\r\n*0\r\n{}+OK\r\n", fence(2, "", 0));
+        let greeting = format!("+OK\r\n+OK\r\n+OK\r\n*0\r\n{}+OK\r\n", fence(2, "", 0));
         rig.engine.on_backend_bytes(backend, greeting.as_bytes());
         assert!(!rig.is_ready(backend));
         rig.serve();
@@ -300,7 +302,7 @@ fn a_plain_fence_and_a_name_without_the_process_belong_to_cluster_version_1() {
         let backend = rig.reopen();
         let greeting = String::from_utf8(rig.sent(backend)).expect("text");
         assert!(greeting.contains(name), "{greeting}");
-        rig.engine.on_backend_bytes(backend, b"+OK\r\n+OK\r\n*0\r\n$1\r\n9\r\n");
+        rig.engine.on_backend_bytes(backend, b"+OK\r\n+OK\r\n+OK\r\n*0\r\n$1\r\n9\r\n");
         assert_eq!(rig.is_ready(backend), !is_v1, "the fence is ahead of the topology");
     }
 }
@@ -351,7 +353,7 @@ fn the_copy_of_the_fence_is_found_among_any_number_of_users() {
         let mut rig = Rig::new(following());
         let backend = rig.reopen();
         let users = users(20_000, &[(FENCE_KEY, epoch, "two")]);
-        for piece in format!("+OK\r\n+OK\r\n{users}$-1\r\n").as_bytes().chunks(999) {
+        for piece in format!("+OK\r\n+OK\r\n+OK\r\n{users}$-1\r\n").as_bytes().chunks(999) {
             rig.engine.on_backend_bytes(backend, piece);
         }
         let why = &rig.engine.core.backends[backend].last_error;

@@ -214,7 +214,8 @@ fn a_session_with_no_touch_has_other_connections_and_an_older_server_is_no_obsta
         greeting.ends_with("*3\r\n$6\r\nCLIENT\r\n$8\r\nNO-TOUCH\r\n$2\r\nON\r\n"),
         "{greeting}"
     );
-    let refused = b"+OK\r\n+OK\r\n$-1\r\n-ERR unknown subcommand 'NO-TOUCH'. Try CLIENT HELP.\r\n";
+    let refused =
+        b"+OK\r\n+OK\r\n+OK\r\n$-1\r\n-ERR unknown subcommand 'NO-TOUCH'. Try CLIENT HELP.\r\n";
     rig.engine.on_backend_bytes(other, refused);
     assert_eq!(rig.sent(other), b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n");
     rig.engine.on_backend_bytes(other, b"$1\r\n1\r\n");

@@ -101,7 +101,6 @@ fn a_session_that_waits_for_a_slot_is_closed_after_its_idle_timeout() {
     rig.engine.on_topology(&Arc::new(locked));
     rig.serve();
     rig.ask(GET);
-    assert_eq!(rig.serve(), [Effect::Pause { session: rig.session }]);
     rig.to(9_000_000);
     assert_eq!(rig.serve(), []);
     rig.to(12_000_000);

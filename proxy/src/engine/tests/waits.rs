@@ -147,7 +147,8 @@ fn connections_of_servers_that_leave_the_topology_do_not_count_against_the_limit
 fn reading_from_a_stalled_client_resumes_when_it_blocks() {
     let mut rig = Rig::new(settings());
     let session = rig.session;
-    assert_eq!(rig.asks(&format!("{GET}{POP}")), [Effect::Pause { session }]);
+    assert_eq!(rig.asks(&format!("{GET}{POP}")), [], "its end may come next");
+    assert_eq!(rig.asks(&GET.repeat(5000)), [Effect::Pause { session }]);
     rig.answer();
     assert_eq!(rig.turn(), [Effect::Resume { session }]);
     let own = rig.only_dedicated("a:1");

@@ -25,8 +25,7 @@ fn small() -> pb::Topology {
         promoting: false,
         has_replicas: id == 2,
         guarded: id == 2,
-        write_acks: 0,
-        write_acks_timeout_us: 0,
+        ..Default::default()
     };
     pb::Topology {
         epoch: 7,

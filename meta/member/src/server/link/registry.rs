@@ -206,6 +206,7 @@ impl Registry {
                 peer: None,
                 slot_loads: Vec::new(),
                 commands: stats.commands.clone(),
+                kept_authentication: stats.kept_authentication.clone(),
                 ..*stats
             };
             (*unix_ms, stats)

@@ -46,6 +46,27 @@ pub(crate) fn decide(inputs: Inputs<'_>, health: Health) -> Decided<Vec<Action>>
     }
 }
 
+/// Tells proxies when no replica can replace a master that is down, so that its requests fail at
+/// once, and when that is over. It asks no question, and so never delays a failover.
+pub(crate) fn strand(inputs: Inputs<'_>, health: Health) -> Option<Action> {
+    let Inputs { group, facts, .. } = inputs;
+    let applies =
+        group.version >= V4 && group.authority() == Authority::Leader && !group.replicas.is_empty();
+    let is_stranded = match health {
+        _ if !applies => false,
+        Health::Healthy | Health::Ticked => false,
+        Health::Changed | Health::ShutsDown => return None,
+        Health::Refused | Health::Silent => {
+            let candidates = candidates(group, facts).ok()?;
+            // A replica that has answered the last poll may only be slow.
+            let is_known =
+                |one: &Candidate| one.seen().is_some() || facts.polled(&one.address).is_none();
+            candidates.iter().all(is_known) && elect(inputs, &candidates, |it| it.choose().is_err())
+        }
+    };
+    (is_stranded != group.stranded).then_some(Action::Strand(is_stranded))
+}
+
 /// The action that reports a problem of the master. It adds the arguments `server` and `group`.
 macro_rules! report {
     ($inputs:ident, $code:ident { $($arguments:tt)* }) => {{

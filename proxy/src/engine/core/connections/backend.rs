@@ -15,7 +15,7 @@ use crate::resp::reply::Scanner;
 use crate::resp::{Protocol, read, write};
 use crate::slots::SlotSet;
 use crate::stats::{BackendMetrics, BackendState};
-use crate::topology::{Address, WriteAcks};
+use crate::topology::{Address, Process, WriteAcks};
 use ahash::AHashSet;
 use codis_service::backoff::Backoff;
 use codis_state::scripts::Digest;
@@ -81,6 +81,8 @@ pub(crate) struct Backend {
     pub(crate) server: u16,
     pub(crate) group: u32,
     pub(crate) replica: bool,
+    /// The process that answers on the present connection, or answered on the last one.
+    pub(crate) process: Process,
     pub(crate) database: u16,
     pub(crate) state: State,
     /// The driver was asked for the present connection and has not reported it closed.
@@ -165,8 +167,7 @@ pub(crate) struct Handshake {
     /// `output`.
     pub(crate) greeting_out: bool,
     pub(crate) greeted: Greeted,
-    /// The run id that the server reported in the handshake. Only masters of guarded groups are
-    /// asked for it.
+    /// The run id that the server reported in the handshake; empty if it reported none.
     pub(crate) greeted_run: Box<str>,
     pub(crate) acting: Acting,
     /// The tracking commands to send at each handshake; may be empty.
@@ -248,6 +249,8 @@ pub(crate) struct Greeted {
     pub(crate) fence: u8,
     /// The server is asked for its run id before its fence.
     pub(crate) run: bool,
+    /// It is the master of a guarded group, so its run must be admitted.
+    pub(crate) guarded: bool,
     /// It is asked for its users, after its run id and before its fence.
     pub(crate) users: bool,
     /// What those users say about the fence.
@@ -273,6 +276,7 @@ impl Backend {
             server,
             group,
             replica,
+            process: Process::default(),
             database: lane.database,
             state: State::Idle,
             asked: false,

@@ -1,6 +1,7 @@
 //! Requests that were sent to a server and have no reply yet, and what to do with each reply.
 
 use crate::command::{CommandId, ids};
+use crate::engine::core::routing::walk::Tag;
 use crate::ids::{BackendId, SessionId};
 
 /// What to do with a reply. A sequence is the request's position in its session.
@@ -8,6 +9,8 @@ use crate::ids::{BackendId, SessionId};
 pub(crate) enum Kind {
     /// Send it to the session.
     Reply { session: SessionId, sequence: u32 },
+    /// Send it to the session with another cursor; see [`crate::engine::core::routing::walk`].
+    Walk { session: SessionId, sequence: u32, tag: Tag },
     /// Drop it because the client wants no reply (CLIENT REPLY). Its position in the order is kept.
     Silent { session: SessionId, sequence: u32 },
     /// The reply to EXEC of a transaction whose reply the proxy completes.
@@ -64,6 +67,7 @@ impl Kind {
         matches!(
             self,
             Kind::Reply { .. }
+                | Kind::Walk { .. }
                 | Kind::Part { .. }
                 | Kind::Exec { .. }
                 | Kind::ExecPart { .. }
@@ -131,6 +135,7 @@ impl InFlight {
     pub(crate) fn session(&self) -> Option<SessionId> {
         match self.kind {
             Kind::Reply { session, .. }
+            | Kind::Walk { session, .. }
             | Kind::Silent { session, .. }
             | Kind::Exec { session, .. }
             | Kind::ExecPart { session, .. }

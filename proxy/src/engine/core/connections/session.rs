@@ -4,6 +4,7 @@ use super::lane::Row;
 use super::output::Output;
 use super::pool::Pool;
 use super::reorder::ReorderBuffer;
+use super::written::Written;
 use crate::clients::Entrance;
 use crate::command::{CommandId, ids};
 use crate::engine::core::servers::heavy::Heavy;
@@ -149,6 +150,7 @@ pub(crate) struct Session {
     pub(crate) entrance: Entrance,
     pub(crate) identity: Option<Box<Identity>>,
     pub(crate) watch: WatchState,
+    pub(crate) written: Written,
     pub(crate) elements: Elements,
     /// Its own connections to servers, if it uses client tracking.
     pub(crate) tracked: Option<Box<Tracked>>,
@@ -189,6 +191,7 @@ impl Session {
             entrance: Entrance::default(),
             identity: None,
             watch: WatchState::None,
+            written: Written::default(),
             elements: Elements::default(),
             tracked: None,
         }
@@ -457,8 +460,8 @@ impl Session {
         )
     }
 
-    /// Whether its client is read from. A client that may wait for ever is, so that a disconnect is
-    /// noticed.
+    /// Whether its client is read from however much it sends. A client that may wait for ever is,
+    /// so that a disconnect is noticed.
     pub(crate) fn is_read_from(&self) -> bool {
         matches!(self.stall, Stall::None | Stall::Blocked | Stall::Acks)
     }

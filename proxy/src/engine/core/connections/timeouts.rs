@@ -45,7 +45,7 @@ impl Core {
                 late.push((id, CutReason::Unread));
                 continue;
             }
-            // A session that is waiting for a slot is not read from, so its client may be long
+            // A session that is waiting for a slot may be paused, and its client long
             // gone. Sessions must not pile up while a slot stays locked.
             let stalled = !matches!(session.stall, Stall::None | Stall::Parked);
             let waits = unread || session.in_flight() > 0 || stalled;

@@ -45,7 +45,9 @@ impl Core {
             return false;
         }
         replica.times.backoff_until_us = self.now_us + BACKOFF_US;
-        let Kind::Reply { session, .. } = entry.kind else { return false };
+        let (Kind::Reply { session, .. } | Kind::Walk { session, .. }) = entry.kind else {
+            return false;
+        };
         let Some(target) = self.sessions.get(session) else { return false };
         // It is not known here whether the master's connection may run a script of this session.
         let may_run = !runs_script(entry.command) || !target.flags.contains(Flags::ACTS);

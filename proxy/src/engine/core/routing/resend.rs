@@ -80,6 +80,10 @@ enum Fate {
 }
 
 impl Resends {
+    pub(crate) fn has_requests_of(&self, session: SessionId) -> bool {
+        self.held.contains_key(&session)
+    }
+
     /// The held entries.
     pub(crate) fn entries(&self) -> impl Iterator<Item = &InFlight> {
         self.held.values().flatten().flat_map(|held| &held.unit).map(|(entry, _)| entry)
@@ -239,9 +243,19 @@ impl Core {
             let fates: Vec<Fate> = all.iter().map(|held| self.fate(session, held)).collect();
             let waiting = all.iter().zip(&fates).filter(|(_, fate)| matches!(fate, Fate::Wait));
             let until_us = waiting.map(|(held, _)| self.held_until(held)).min();
+            // A read of a lost replica that can go on at once has not been held.
+            let is_held = until_us.is_some() || all.iter().any(|held| !held.origin.is_replica);
+            if is_held && self.has_left(session) {
+                self.drop_waiting_input(session);
+                all.iter().for_each(|held| self.fail_held(held));
+                continue;
+            }
             if let Some(until_us) = until_us.filter(|until_us| self.now_us < *until_us) {
-                self.failover.due_us = self.failover.due_us.min(until_us);
+                self.wake_parked_at(until_us);
                 self.resends.held.insert(session, all);
+                if self.is_open(session) {
+                    self.resume_reading(session);
+                }
                 continue;
             }
             for (held, fate) in all.into_iter().zip(fates) {

@@ -104,6 +104,8 @@ impl Core {
                 route => route,
             };
         }
+        self.routes.is_steady =
+            (0..SLOT_COUNT).all(|slot| self.routes.newest(slot) != Route::Parked);
         self.routes.forget_shortcuts();
     }
 

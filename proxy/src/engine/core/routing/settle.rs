@@ -323,7 +323,7 @@ impl Core {
     }
 
     /// The slots for which requests may be in flight on a master's connection.
-    pub(super) fn slots_in_flight_at(&self, backend: BackendId) -> SlotSet {
+    pub(crate) fn slots_in_flight_at(&self, backend: BackendId) -> SlotSet {
         let address = &self.backends[backend].address;
         let concerns = |slot: &usize| {
             let draining = self.settling.drains.get(self.settling.waits[*slot] as usize);

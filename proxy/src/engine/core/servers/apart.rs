@@ -169,6 +169,7 @@ impl Core {
     pub(crate) fn asker_of(&self, entry: &InFlight) -> Option<SessionId> {
         match entry.kind {
             Kind::Reply { session, .. }
+            | Kind::Walk { session, .. }
             | Kind::Silent { session, .. }
             | Kind::Whole { session, .. }
             | Kind::Exec { session, .. }
@@ -176,5 +177,10 @@ impl Core {
             Kind::Part { gather, .. } => Some(self.gathers[gather as usize].session),
             _ => None,
         }
+    }
+
+    /// The session for which a request was sent, whether or not its client gets the reply.
+    pub(crate) fn session_of(&self, entry: &InFlight) -> Option<SessionId> {
+        self.asker_of(entry).or(entry.session())
     }
 }

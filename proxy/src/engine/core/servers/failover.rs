@@ -1,8 +1,8 @@
 //! Requests that wait for a failover.
 //!
 //! While a master is down and a replica can take over, a request for it stays in its session's
-//! input, like one for a locked slot. The session is not read from, so waiting costs no memory. The
-//! request is offered again when the topology changes, when the master is back, or when the master
+//! input, like one for a locked slot, and [ends with its client](super::super::connections::held).
+//! It is offered again when the topology changes, when the master is back, or when the master
 //! has been down for `failover_wait`. From then on, requests fail at once.
 //!
 //! Requests that were already written to a connection are
@@ -70,7 +70,7 @@ impl Core {
             && !self.is_cut_off
             && !topology.rules.manual_failover
             && !target.is_refused
-            && group.is_none_or(|group| group.has_replicas)
+            && group.is_none_or(|group| group.has_replicas && !group.tenure.is_stranded)
     }
 
     /// Until when requests wait for a backend that has no connection. `None` if they fail at once.
@@ -100,8 +100,13 @@ impl Core {
         self.await_failover(session, backend)
     }
 
-    fn park_until(&mut self, session: SessionId, until_us: u64) -> Flow {
+    /// Makes sure that everything that waits for a failover is offered again at this time.
+    pub(crate) fn wake_parked_at(&mut self, until_us: u64) {
         self.failover.due_us = self.failover.due_us.min(until_us);
+    }
+
+    pub(crate) fn park_until(&mut self, session: SessionId, until_us: u64) -> Flow {
+        self.wake_parked_at(until_us);
         self.sessions[session].stall = Stall::Parked;
         enlist(&mut self.parked, &self.sessions, session);
         Flow::Wait

@@ -11,11 +11,11 @@ use codis_conventions::reserved::KEPT_KEYS;
 
 /// Flushes and restores the reserved keys.
 ///
-/// FLUSHALL becomes a FLUSHDB of each database. FLUSHALL would also write a snapshot of the empty
-/// server, without the reserved keys. The script writes nothing before the first FLUSHDB, so any
-/// condition that forbids scripts to write stops it before that. Once a script has written, it is
-/// no longer stopped when memory runs out. Backups recognise a FLUSHALL by its write to the last
-/// reserved key.
+/// FLUSHALL also ends a running snapshot and replaces the last one, on replicas too. Where it is
+/// renamed or forbidden, each database gets FLUSHDB, which backups recognise by a write to the last
+/// reserved key. The script writes nothing before its flush, so any condition that forbids scripts
+/// to write stops it before that. Once a script has written, it is no longer stopped when memory
+/// runs out.
 const SCRIPT: &str = "\
 if redis.replicate_commands then redis.replicate_commands() end
 if ARGV[1] == 'ALL' then redis.call('SELECT', '0') end
@@ -24,19 +24,19 @@ for _, key in ipairs(KEYS) do
   local dump = redis.call('DUMP', key)
   if dump then kept[#kept + 1] = { key, dump, redis.call('PTTL', key) } end
 end
-local function flush()
-  if ARGV[2] == '' then redis.call('FLUSHDB') else redis.call('FLUSHDB', ARGV[2]) end
+local function flush(call, name)
+  if ARGV[2] == '' then return call(name) else return call(name, ARGV[2]) end
 end
-if ARGV[1] == 'ALL' then
+if ARGV[1] ~= 'ALL' then
+  flush(redis.call, 'FLUSHDB')
+elseif flush(redis.pcall, 'FLUSHALL').err then
   for database in string.gmatch(redis.call('INFO', 'keyspace'), 'db(%d+):') do
     redis.call('SELECT', database)
-    flush()
+    flush(redis.call, 'FLUSHDB')
   end
   redis.call('SELECT', '0')
   redis.call('SET', KEYS[#KEYS], 'FLUSHALL')
   redis.call('DEL', KEYS[#KEYS])
-else
-  flush()
 end
 for _, entry in ipairs(kept) do
   redis.call('RESTORE', entry[1], math.max(entry[3], 0), entry[2])

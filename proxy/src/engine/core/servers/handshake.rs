@@ -1,5 +1,5 @@
-//! The handshake with a server: AUTH, HELLO, CLIENT INFO, CLIENT SETNAME, ACL USERS, GET of the
-//! fence and SELECT, followed by the requests of [`super::user`].
+//! The handshake with a server: AUTH, HELLO, CLIENT INFO, CLIENT SETNAME, INFO, ACL USERS, GET of
+//! the fence and SELECT, followed by the requests of [`super::user`].
 //!
 //! The connection's name tells the leader of the metadata group which proxy it belongs to and how
 //! old the proxy's topology was. The fence lets the leader shut out a proxy that it cannot reach.
@@ -13,8 +13,8 @@
 //! A server may evict or flush the fence's key. So the fence has a copy among the server's users,
 //! see [`codis_conventions::copies`]. Without ACL, the key is all there is.
 //!
-//! The master of a guarded group also reports its run id. It must match the one stored with the
-//! fence, see [`codis_conventions::fence`]. A restarted master may have less data than its
+//! INFO has the server's run id. That of a guarded group's master must match the one stored with
+//! the fence, see [`codis_conventions::fence`]. A restarted master may have less data than its
 //! replicas, so it serves no requests until the leader has compared them. A run id that was
 //! accepted once stays accepted, because the fence may be flushed. A server whose data belongs to
 //! another group is not used: the address may have been given to another machine.
@@ -196,11 +196,8 @@ impl Core {
         if target.state != State::Connecting {
             return;
         }
-        let asks_run = {
-            let groups = &self.routes.topology.groups;
-            let mut guarded = groups.iter().filter(|group| group.guarded);
-            target.role != Role::Controller && guarded.any(|group| group.master == target.address)
-        };
+        let asks_run = target.role != Role::Controller;
+        let guarded = topology.groups.iter().any(|it| it.guarded && it.master == target.address);
         let asks_users = self.settings.follows_group && target.role != Role::Controller;
         let missing = greet(target, auth, name.as_bytes(), (asks_run, asks_users));
         target.handshake.greeted_run = Box::default();
@@ -209,6 +206,7 @@ impl Core {
         target.handshake.greeted = Greeted {
             fence: fence_place(target),
             run: asks_run,
+            guarded,
             users: asks_users,
             copy: FenceCopy::default(),
             hello: if target.protocol == Protocol::Resp3 { to_hello } else { 0 },
@@ -243,11 +241,10 @@ impl Core {
             target.handshake.greeted.copy =
                 fence_copy(&reply, &target.handshake.greeted_run, &self.settings.product_auth);
             // Without ACL, the key decides. An error that passes may hide a copy.
-            let is_error = reply.starts_with(b"-BUSY") || reply.starts_with(b"-LOADING");
-            if is_error { Err(refusal(&reply)) } else { Ok(()) }
+            if Refusal::of(&reply).is_some() { Err(refusal(&reply)) } else { Ok(()) }
         } else if target.handshake.greeted.run && missing == before {
             target.handshake.greeted_run = run_of(&reply).into();
-            if reply.starts_with(b"-LOADING") { Err(refusal(&reply)) } else { Ok(()) }
+            if Refusal::of(&reply).is_some() { Err(refusal(&reply)) } else { Ok(()) }
         } else if missing == before + u8::from(target.handshake.greeted.run)
             && is_unavailable(&reply)
         {
@@ -361,7 +358,7 @@ impl Core {
         let target = &self.backends[backend];
         let run = &target.handshake.greeted_run;
         // A server that does not report its run id has none stored with its fence either.
-        if !target.handshake.greeted.run || run.is_empty() || target.retired {
+        if !target.handshake.greeted.guarded || run.is_empty() || target.retired {
             return Ok(());
         }
         let known = &mut self.routes.servers[usize::from(target.server)].health.run;
@@ -395,6 +392,7 @@ impl Core {
             self.emit(Event::ServerBack);
         }
         if is_proof {
+            self.note_process(backend);
             self.end_outage(backend, None);
         }
         let target = &mut self.backends[backend];

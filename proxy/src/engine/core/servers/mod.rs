@@ -4,6 +4,7 @@
 //! - [`connection`] makes a connection, gives it up and makes it again. [`handshake`] is its start.
 //! - [`abandoned`] kills lost connections on their server, so that no write arrives late.
 //! - [`failover`] lets requests wait while a master is replaced.
+//! - [`processes`] finds out when a server has another process, and which writes may be lost.
 //! - [`requests`] writes requests to connections, and [`scripts`] loads their scripts first.
 //! - [`dedicated`] lends connections to one session at a time. [`apart`] uses them for requests
 //!   that would harm others on a shared one.
@@ -26,6 +27,7 @@ pub(crate) mod health;
 pub(crate) mod heavy;
 pub(crate) mod lookout;
 pub(crate) mod notes;
+pub(crate) mod processes;
 pub(crate) mod requests;
 pub(crate) mod scripts;
 pub(crate) mod server;

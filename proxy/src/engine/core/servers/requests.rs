@@ -1,6 +1,6 @@
 //! Writes requests to the connections of servers.
 
-use crate::command::{CommandId, Route, ids};
+use crate::command::{self, CommandId, Route, ids};
 use crate::engine::core::{
     Body, Call, Core, Flags, Flow, InFlight, Kind, Lane, Session, Stall, State,
 };
@@ -40,10 +40,15 @@ impl Core {
     /// Passes a request to a backend unchanged.
     pub(crate) fn send(&mut self, call: Call<'_>, backend: BackendId) -> Flow {
         let Call { session, id: command, request } = call;
-        match self.sessions[session].flags.contains(Flags::CACHING) {
-            true => self.send_slowly(call, backend),
-            false => self.send_ordinary(session, backend, command, request),
+        if self.sessions[session].flags.contains(Flags::CACHING) {
+            return self.send_slowly(call, backend);
         }
+        let group = self.backends[backend].group;
+        let flow = self.send_ordinary(session, backend, command, request);
+        if flow == Flow::Next && command::may_write(command) {
+            self.sessions[session].written.recent.insert(group);
+        }
+        flow
     }
 
     /// [`Core::send`] for a session that has not sent CLIENT CACHING.
@@ -63,7 +68,12 @@ impl Core {
         {
             return self.send_slowly(Call { session, id: command, request }, backend);
         }
-        let entry = self.sessions[session].entry(session, command, self.now_us);
+        let target = &mut self.sessions[session];
+        // Scripts have no such flag, and come through `send`.
+        if command.command().flags.intersects(command::Flags::WRITE) {
+            target.written.recent.insert(server.group);
+        }
+        let entry = target.entry(session, command, self.now_us);
         server.push_bytes(&mut self.pool, entry, request.bytes);
         if !server.dirty {
             server.dirty = true;
@@ -78,6 +88,16 @@ impl Core {
     #[cold]
     #[inline(never)]
     fn send_slowly(&mut self, call: Call<'_>, backend: BackendId) -> Flow {
+        self.send_as(call, backend, |kind| kind)
+    }
+
+    /// [`Core::send`] for a request whose reply needs more than to be passed on.
+    pub(crate) fn send_as(
+        &mut self,
+        call: Call<'_>,
+        backend: BackendId,
+        kind: impl FnOnce(Kind) -> Kind,
+    ) -> Flow {
         let Call { session, id: command, request } = call;
         if !self.backends[backend].takes_requests() {
             return self.refuse_down(session, command, backend);
@@ -91,7 +111,8 @@ impl Core {
             return self.wait_for(session, backend);
         }
         self.push_caching(session, backend);
-        let entry = self.sessions[session].entry(session, command, self.now_us);
+        let mut entry = self.sessions[session].entry(session, command, self.now_us);
+        entry.kind = kind(entry.kind);
         match request.buffer {
             Some(buffer) => {
                 self.note_large(session, backend);
@@ -108,6 +129,12 @@ impl Core {
     }
 
     pub(crate) fn push(&mut self, backend: BackendId, entry: InFlight, body: Body<'_>) {
+        if command::may_write(entry.command)
+            && let Some(session) = self.session_of(&entry)
+            && let Some(writer) = self.sessions.get_mut(session)
+        {
+            writer.written.recent.insert(self.backends[backend].group);
+        }
         let target = &mut self.backends[backend];
         target.push(&mut self.pool, entry, body);
         if !std::mem::replace(&mut target.dirty, true) {

@@ -53,6 +53,8 @@ pub(crate) struct Routes {
     /// The shortcuts that are used when there are placement rules.
     placed_shortcuts: Box<[Option<BackendId>; Row::COUNT * SLOT_COUNT]>,
     pub(crate) has_rules: bool,
+    /// The newest topology holds back no slot.
+    pub(crate) is_steady: bool,
     /// Slots that get no shortcuts, because the keys of their requests have to be checked.
     pub(crate) checked: SlotSet,
     /// The slots of the reserved keys.
@@ -70,6 +72,7 @@ impl Routes {
             shortcuts: Box::new([None; Row::COUNT * SLOT_COUNT]),
             placed_shortcuts: Box::new([None; Row::COUNT * SLOT_COUNT]),
             has_rules: false,
+            is_steady: true,
             checked: SlotSet::default(),
             reserved: reserved_slots(),
             topology: Arc::new(Topology::offline()),

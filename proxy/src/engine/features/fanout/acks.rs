@@ -1,4 +1,4 @@
-//! WAIT and WAITAOF: how many replicas, and append-only files, have the writes of a session.
+//! Asks masters how many replicas, and append-only files, have their writes: for [`super::wait`].
 //!
 //! When the session's fan-out begins, everything that it wrote has been answered. The proxy then
 //! writes a marker to each master. A replica that has the marker also has all earlier writes. WAIT
@@ -17,12 +17,14 @@
 //! more waiting request; see [`super::writes`]. They have two lines to each master, each with its
 //! own connection, so that the next round begins while replicas still confirm the last one.
 
+use super::wait::{INTERRUPTED, is_steady};
 use super::writes::Unsure;
-use super::{FanOuts, Part, Work};
+use super::{FanOuts, Part};
 use crate::command::{CommandId, ids};
 use crate::engine::core::connections::answers::UNBLOCKED;
+use crate::engine::core::routing::forward::Master;
 use crate::engine::core::servers::server::WAITERS;
-use crate::engine::core::{Call, Core, Flags, Flow, Kind, Server, Stall};
+use crate::engine::core::{Core, Flags, Kind, Server, Stall};
 use crate::engine::features::fanout::writes::release_writes;
 use crate::ids::BackendId;
 use crate::resp::request::strict_integer;
@@ -96,7 +98,7 @@ pub(super) struct Line {
 
 impl Acks {
     /// Parses the arguments of WAIT or WAITAOF, and the timeout in milliseconds.
-    fn read(id: CommandId, request: &Request<'_>) -> Result<(Self, u64), &'static str> {
+    pub(super) fn read(id: CommandId, request: &Request<'_>) -> Result<(Self, u64), &'static str> {
         let integer = |at: usize| strict_integer(request.arg(at));
         let last = request.len() - 1;
         let not_an_integer = "ERR value is not an integer or out of range";
@@ -117,7 +119,7 @@ impl Acks {
     }
 
     /// Parses a server's reply.
-    fn of(reply: &[u8]) -> Option<Self> {
+    pub(super) fn of(reply: &[u8]) -> Option<Self> {
         if let Some(replicas) = read::integer(reply) {
             return Some(Self { local: None, replicas });
         }
@@ -135,7 +137,17 @@ impl Acks {
         self.replicas >= wants.replicas && self.local.unwrap_or(0) >= wants.local.unwrap_or(0)
     }
 
-    fn reply(self) -> Vec<u8> {
+    /// Whether they are what was wanted, and the writes are somewhere besides the master's memory.
+    pub(super) fn confirm(self, wants: Self) -> bool {
+        self.suffice(wants) && (self.replicas > 0 || self.local > Some(0))
+    }
+
+    /// The answer to the same question if nothing is known to have the writes.
+    pub(super) fn none(self) -> Self {
+        Self { local: self.local.map(|_| 0), replicas: 0 }
+    }
+
+    pub(super) fn reply(self) -> Vec<u8> {
         let mut out = Vec::new();
         if let Some(local) = self.local {
             write::array(&mut out, 2);
@@ -191,24 +203,14 @@ impl FanOuts {
 }
 
 impl FanOuts {
-    /// Runs `WAIT replicas timeout` or `WAITAOF local replicas timeout`.
-    pub(super) fn wait_for_acks(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
-        let Call { session, id, request } = call;
-        let (wants, timeout_ms) = match Acks::read(id, request) {
-            Ok(read) => read,
-            Err(text) => return core.reject(session, id, text),
-        };
-        let masters = core.masters();
-        if masters.is_empty() {
-            return core.refuse_nowhere(session, id);
-        }
-        let fan = self.begin(core, session, id, Work::Acks);
-        core.sessions[session].stall = Stall::Acks;
-        let due_us = match timeout_ms {
-            _ if core.sessions[session].flags.contains(Flags::REPLAYING) => Some(core.now_us),
-            0 => None,
-            _ => Some(core.now_us.saturating_add(timeout_ms.saturating_mul(1000))),
-        };
+    /// Makes a session's request wait at each of these masters.
+    pub(super) fn join_lines(
+        &mut self,
+        core: &mut Core,
+        fan: u32,
+        masters: &[Master],
+        (wants, due_us): (Acks, Option<u64>),
+    ) {
         let mut lines = Vec::new();
         for master in masters {
             let part = self.fans[fan as usize].expect(master.number);
@@ -219,7 +221,6 @@ impl FanOuts {
             lines.push(line);
         }
         lines.into_iter().for_each(|line| self.next_round(core, line));
-        Flow::Next
     }
 
     fn line_at(&mut self, address: &Address, place: usize) -> u32 {
@@ -291,6 +292,9 @@ impl FanOuts {
             return;
         }
         self.drop_gone(core, index);
+        if self.is_interrupted(core, index) {
+            self.interrupt(core, index);
+        }
         let Some(line) = self.lines.get(index as usize) else { return };
         let Some(first) = line.waiting.first() else {
             self.lines.remove(index as usize);
@@ -387,9 +391,33 @@ impl FanOuts {
             ))),
             None => Acks::of(reply).ok_or_else(|| reply.to_vec()),
         };
+        if acks.is_err() && self.is_interrupted(core, index) {
+            self.interrupt(core, index);
+        }
         self.double_round(core, index, &acks);
         self.end_acks_round(core, index, kind, &acks);
         self.next_round(core, index);
+    }
+
+    /// Whether sessions wait in a line whose master is changing, or has lost its connection.
+    fn is_interrupted(&self, core: &mut Core, index: u32) -> bool {
+        let line = &self.lines[index as usize];
+        line.waiting.iter().any(|waiting| waiting.who != Who::Writes)
+            && (!is_steady(core, &line.address)
+                || core
+                    .waiter(&line.address, line.place)
+                    .is_none_or(|backend| !core.backends[backend].takes_requests()))
+    }
+
+    /// Takes the requests of sessions out of a line, so that they start over.
+    fn interrupt(&mut self, core: &mut Core, index: u32) {
+        let waiting = &mut self.lines[index as usize].waiting;
+        let taken: Vec<Waiting> = waiting.extract_if(.., |it| it.who != Who::Writes).collect();
+        for waiting in taken {
+            if let Who::Fan { fan, part } = waiting.who {
+                self.on_fan_part(core, fan, part, INTERRUPTED);
+            }
+        }
     }
 
     /// Makes the next rounds longer if the replicas that are there did not answer in time.
@@ -425,7 +453,7 @@ impl FanOuts {
                 self.on_fan_part(core, fan, part, &encode::error(UNBLOCKED));
             }
         }
-        found
+        self.end_suspended(core, client, error) || found
     }
 
     /// Replies to the requests that have what they wait for, or whose timeout has expired. One

@@ -5,7 +5,7 @@
 //! README.md in this folder for the argument.
 
 use crate::slots::SLOT_COUNT;
-use crate::topology::{Address, SlotState, Topology};
+use crate::topology::{Address, Process, SlotState, Topology};
 use std::sync::Arc;
 
 /// The changes of one slot, as epochs.
@@ -39,19 +39,22 @@ impl Default for History {
     }
 }
 
+/// A master, and its process if the topology names it. A restarted one orders its keys differently.
+type Master<'a> = (&'a Address, Option<Process>);
+
 /// The server that has a slot's keys.
 #[derive(PartialEq, Eq)]
 enum Holder<'a> {
     Nobody,
-    One(&'a Address),
+    One(Master<'a>),
     /// The keys are moving, or may be, because other proxies may have a newer topology. Both are
     /// the same if the slot is locked, because its master may be about to change.
-    Two(&'a Address, &'a Address),
+    Two(Master<'a>, Master<'a>),
 }
 
 impl<'a> Holder<'a> {
     fn of(topology: &'a Topology, slot: usize) -> Self {
-        let master = |group| &topology.group(group).master;
+        let master = |group| (&topology.group(group).master, topology.group(group).tenure.process);
         let slot = topology.slots[slot];
         match slot.state {
             SlotState::Offline => Self::Nobody,
@@ -176,6 +179,7 @@ mod tests {
             has_replicas: false,
             guarded: false,
             write_acks: Default::default(),
+            tenure: Default::default(),
         };
         Topology {
             epoch,

@@ -13,7 +13,7 @@
 //! - [`keys`] counts keys, lists them, and picks random ones.
 //! - [`flush`] removes all keys except those of the metadata group.
 //! - [`scripts`] keeps the scripts of all masters the same.
-//! - [`acks`] waits for replicas, and [`writes`] holds back the replies to writes until then.
+//! - [`acks`] waits for replicas: for WAIT ([`wait`]), and for the replies that [`writes`] holds.
 //! - [`one`] sends a command to one named server.
 //! - [`memory`] adds up MEMORY STATS.
 //! - [`merge`] has the commands that only need to combine replies.
@@ -28,6 +28,7 @@ mod merge;
 mod one;
 mod scan;
 mod scripts;
+mod wait;
 mod writes;
 
 use crate::clients::CutReason;
@@ -65,6 +66,8 @@ pub(crate) struct FanOuts {
     rounds: u64,
     /// Lines in which writes have begun to wait in this turn.
     due_lines: Vec<u32>,
+    /// The fan-outs that continue when parked requests do, and since when they wait.
+    suspended: Vec<(u32, u64)>,
 }
 
 /// A request that waits for the replies to its parts.
@@ -100,10 +103,12 @@ enum Work {
     Draw(Draw),
     ScriptLoad(Vec<u8>),
     ScriptFlush,
+    FlushAll,
+    Saving(flush::Saving),
     /// The reply waits until the other shards and proxies know of a change of the scripts.
     Shared(Vec<u8>),
     ScriptExists(Vec<Vec<u8>>),
-    Acks,
+    Acks(wait::Wait),
     Memory,
 }
 
@@ -370,7 +375,10 @@ impl FanOuts {
             }
             Work::Keys(topology) => keys::listed(topology, database, &parts),
             Work::Memory => memory::merge(&parts, protocol),
-            Work::Acks => acks::merge(&parts),
+            Work::Acks(wait) => {
+                let wait = *wait;
+                return self.on_waited(core, index, wait, &parts);
+            }
             Work::Size(sizes) => match sizes.take(&parts) {
                 Ok(()) => sizes.total(),
                 Err(error) => error,
@@ -393,6 +401,11 @@ impl FanOuts {
                 let news = has_run.then(|| core.forget_scripts());
                 return self.share_scripts(core, index, news, Rule::Alike.merge(&parts, protocol));
             }
+            Work::FlushAll => return self.on_flushed(core, index, parts),
+            Work::Saving(saving) => {
+                let saving = std::mem::take(saving);
+                return self.on_saved(core, index, saving, &parts);
+            }
             Work::Shared(reply) => std::mem::take(reply),
             Work::ScriptExists(names) => {
                 let names = std::mem::take(names);
@@ -400,6 +413,24 @@ impl FanOuts {
             }
         };
         self.end_fan(core, index, &reply);
+    }
+
+    /// Lets the suspended fan-outs try again.
+    pub(crate) fn resume_suspended(&mut self, core: &mut Core) {
+        for (fan, since_us) in std::mem::take(&mut self.suspended) {
+            match &mut self.fans[fan as usize].work {
+                Work::Acks(wait) => {
+                    *wait = wait.delayed(core.now_us - since_us);
+                    let wait = *wait;
+                    self.ask_masters(core, fan, wait);
+                }
+                Work::Saving(saving) => {
+                    let saving = std::mem::take(saving);
+                    self.save(core, fan, saving);
+                }
+                _ => debug_assert!(false, "no other work is suspended"),
+            }
+        }
     }
 
     /// Replies to the request of a fan-out.

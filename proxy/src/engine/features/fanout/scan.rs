@@ -12,6 +12,7 @@ use super::cursor::{Cursor, Pass};
 use super::{FanOuts, Work, held_back};
 use crate::command::{FanOut, ids, is_option};
 use crate::engine::core::routing::forward::Master;
+use crate::engine::core::routing::walk::CURSOR_TOO_LARGE;
 use crate::engine::core::{Call, Core, Flow, is_reserved};
 use crate::engine::features::fanout::{answer_now, check, group_of};
 use crate::resp::{Request, encode, read, write};
@@ -118,6 +119,10 @@ impl FanOuts {
     /// Runs `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
     pub(super) fn scan(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
         let Call { session, id, request } = call;
+        // The history has a restart only once the topology names the new process.
+        if let Some(until_us) = core.restart_unnamed_until() {
+            return core.park_until(session, until_us);
+        }
         let epoch = core.routes.topology.epoch;
         let is_first = may_be_zero(request.arg(1));
         let cursor = match decimal(request.arg(1)) {
@@ -236,12 +241,12 @@ impl FanOuts {
             _ if scan.steps > 0 => return Some(scan.page(Some(cursor), now)),
             _ if read::error(reply).is_some() => return Some(reply.to_vec()),
             None => return Some(encode::error("ERR a server sent an invalid reply to SCAN")),
-            Some(_) => {
-                let text = "ERR the cursor of the server does not fit into the proxy's: it has \
-                            more than 32 bits";
-                return Some(encode::error(text));
-            }
+            Some(_) => return Some(encode::error(CURSOR_TOO_LARGE)),
         };
+        if core.restart_unnamed_until().is_some() {
+            // The next call waits for the topology, and repeats this step.
+            return Some(scan.page(Some(cursor), now));
+        }
         let (session, lane) = (self.fans[fan as usize].session, self.fans[fan as usize].lane);
         self.add_keys(core, &mut scan, lane.database, keys);
         let (next, goes_on) = match server {

@@ -266,12 +266,12 @@ impl Transactions {
         // that takes long may be in flight under EXEC alone. And only this command tells that a
         // transaction does not have to wait for replicas.
         entry.command = command;
-        let is_whole = |queued: &Queued| matches!(queued, Queued::Server { .. });
+        let is_whole =
+            transaction.requests == transaction.queue.len() && transaction.walks.is_empty();
         match entry.kind {
             // The reply is dropped as it arrives.
-            Kind::Silent { .. }
-                if command == ids::EXEC && transaction.queue.iter().all(is_whole) => {}
-            Kind::Reply { session, sequence } if transaction.queue.iter().all(is_whole) => {
+            Kind::Silent { .. } if command == ids::EXEC && is_whole => {}
+            Kind::Reply { session, sequence } if is_whole => {
                 entry.kind = Kind::Whole { session, sequence };
                 if waits {
                     // A message that a key has changed must not overtake the reply.
@@ -296,14 +296,17 @@ impl Transactions {
     pub(crate) fn on_exec(
         &mut self,
         core: &mut Core,
-        session: SessionId,
-        sequence: u32,
+        backend: BackendId,
+        (session, sequence): (SessionId, u32),
         reply: &[u8],
     ) {
         let Some(transaction) = self.open.remove(&session) else {
             return core.deliver(session, sequence, b"");
         };
-        let outcome = elements(reply).ok_or_else(|| reply.to_vec());
+        let mut outcome = elements(reply).ok_or_else(|| reply.to_vec());
+        if let Ok(elements) = &mut outcome {
+            transaction.tag_cursors(elements, |_| core.backends[backend].process);
+        }
         self.answer_exec(core, session, sequence, transaction, outcome);
     }
 

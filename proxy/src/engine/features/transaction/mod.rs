@@ -30,13 +30,14 @@ mod watch;
 use crate::command::{self, CommandId, Local, Route, ids};
 use crate::engine::core::connections::session::Elements;
 use crate::engine::core::routing::forward::FIRST_ARGUMENT;
+use crate::engine::core::routing::walk::{self, Tag};
 use crate::engine::core::{Call, Core, Flags, Flow, Location, runs_script};
 use crate::engine::features::transaction::parts::leave_parts;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Request;
 use crate::resp::request::{Limits, Parsed, Progress, parse};
 use crate::slots::SlotSet;
-use crate::topology::SlotState;
+use crate::topology::{Process, SlotState};
 use ahash::AHashMap;
 use parts::{Guarded, Parts};
 use std::collections::{BTreeMap, VecDeque};
@@ -75,6 +76,10 @@ struct Transaction {
     late: Option<CommandId>,
     /// The same, if there are requests for servers behind it, which would run first.
     overtaken: Option<CommandId>,
+    /// The tags of the queued cursors, by their requests' indexes among those for servers.
+    walks: BTreeMap<usize, Tag>,
+    /// How many requests for servers are queued.
+    requests: usize,
     /// The parts that several servers run.
     parts: Option<Parts>,
     /// The session wants no reply to EXEC.
@@ -144,6 +149,8 @@ impl Transaction {
             held: 0,
             late: None,
             overtaken: None,
+            walks: BTreeMap::new(),
+            requests: 0,
             parts: None,
             silent: false,
         }
@@ -182,6 +189,18 @@ impl Transaction {
             Queued::Server { command, .. } => Some(*command),
             Queued::Select { .. } | Queued::After(_) => None,
         })
+    }
+
+    /// Puts the proxy's cursors into the servers' replies. `process` says who has answered the
+    /// request with an index among those for servers.
+    fn tag_cursors(&self, elements: &mut [Vec<u8>], process: impl Fn(usize) -> Process) {
+        let sent = self.queue.iter().filter(|queued| !matches!(queued, Queued::After(_)));
+        let replies = sent.zip(elements).filter(|(it, _)| matches!(it, Queued::Server { .. }));
+        for (index, (_, reply)) in replies.enumerate() {
+            if let Some(tag) = self.walks.get(&index) {
+                *reply = walk::tagged(reply, *tag, process(index));
+            }
+        }
     }
 
     /// Whether a script or a function is queued for the server.

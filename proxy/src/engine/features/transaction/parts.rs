@@ -32,7 +32,7 @@ use crate::engine::features::transaction::scripts::QueuedScripts;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{encode, read};
 use crate::slots::SlotSet;
-use crate::topology::Address;
+use crate::topology::{Address, Process};
 use codis_conventions::errors::ErrorClass;
 use codis_state::placement::Placement;
 use std::sync::Arc;
@@ -57,6 +57,8 @@ struct Part {
     slots: SlotSet,
     /// See [`command_of_exec`].
     command: CommandId,
+    /// The process that has answered EXEC.
+    process: Process,
 }
 
 /// The servers' replies in the present round.
@@ -376,9 +378,13 @@ impl Transactions {
         if let Some(guarded) = &guarded {
             release_guarded(core, session, sequence, guarded, false);
         }
-        let Some(Parts { round: Round::Running(replies), .. }) = self.parts_of(session) else {
+        let Some(Parts { parts, round: Round::Running(replies), .. }) = self.parts_of(session)
+        else {
             return;
         };
+        if let Some(source) = core.backends.get(backend) {
+            parts[usize::from(part)].process = source.process;
+        }
         // If the guard has not run its part, no server has.
         for follower in guarded.iter().flat_map(|guarded| &guarded.others) {
             replies.add(follower.part, reply.to_vec());
@@ -389,7 +395,15 @@ impl Transactions {
         let replies = replies.take();
         let Some(mut transaction) = self.open.remove(&session) else { return };
         let Some(parts) = transaction.parts.take() else { return };
-        let outcome = join(parts.runners, replies, &transaction.queue);
+        let process = |runner: &Runner| match runner {
+            Runner::One(part) => parts.parts[*part].process,
+            _ => Process::default(),
+        };
+        let processes: Vec<Process> = parts.runners.iter().map(process).collect();
+        let mut outcome = join(parts.runners, replies, &transaction.queue);
+        if let Ok(elements) = &mut outcome {
+            transaction.tag_cursors(elements, |request| processes[request]);
+        }
         core.command_stats(ids::EXEC).calls += u64::from(outcome.is_ok());
         self.answer_exec(core, session, sequence, transaction, outcome);
     }
@@ -417,7 +431,7 @@ fn connect_parts(
             Ok(lease) => {
                 let commands = share.requests.iter().map(|(command, _)| *command);
                 let command = command_of_exec(commands);
-                parts.push(Part { lease, slots, command });
+                parts.push(Part { lease, slots, command, process: Process::default() });
             }
             Err(text) => {
                 let taken = parts.iter().map(|part| part.lease);

@@ -2,9 +2,11 @@
 
 use super::{Item, Queued, Transaction, Transactions, concerns_all};
 use crate::command::{self, CommandId, FanOut, Flags, Local, Route, Sort, ids};
+use crate::engine::core::routing::walk;
 use crate::engine::core::servers::flush::flush_request;
 use crate::engine::core::{Call, Core, Flags as SessionFlags, Flow, is_reserved, runs_script};
 use crate::ids::SessionId;
+use crate::resp::encode;
 use crate::resp::request::strict_integer;
 use crate::slots;
 
@@ -13,6 +15,7 @@ impl Transaction {
     fn add(&mut self, command: CommandId, bytes: &[u8]) {
         self.overtaken = self.overtaken.or(self.late);
         self.bytes.extend_from_slice(bytes);
+        self.requests += 1;
         self.queue.push(Queued::Server { command, end: self.bytes.len() });
     }
 }
@@ -108,7 +111,12 @@ impl Transactions {
         self.enqueue_request(core, session, id, held, |transaction| {
             args().for_each(|key| transaction.slots.insert(slots::slot(key)));
             transaction.has_keyless |= keys.is_empty();
-            transaction.add(id, request.bytes);
+            if !walk::is_walk(id) {
+                return transaction.add(id, request.bytes);
+            }
+            let (tag, words) = walk::untagged(request);
+            transaction.walks.insert(transaction.requests, tag);
+            transaction.add(id, &encode::request_with_args(&words).0);
         })
     }
 

@@ -305,7 +305,7 @@ impl World {
             "GET" => "$-1 ".to_owned(),
             "PING" if conn.topics.is_empty() => "+PONG ".to_owned(),
             "PING" => "*2 $4 pong $0  ".to_owned(),
-            "CLIENT" => "+OK ".to_owned(),
+            "CLIENT" | "INFO" => "+OK ".to_owned(),
             word => {
                 let name = &request[1];
                 let form = FORMS.iter().position(|form| {

@@ -82,6 +82,7 @@ pub(super) fn of(
     found.extend(migrating(status));
     found.extend(status.members.iter().flat_map(|all| &all.members).filter_map(member));
     proxies(status, &mut found);
+    found.extend(status.proxies.iter().flat_map(|all| &all.proxies).filter_map(unloaded_file));
     found.extend(status.upgrade.as_ref().and_then(upgrade));
     // The sort is stable: within one severity, the order above remains.
     found.sort_by_key(Problem::severity);
@@ -302,6 +303,13 @@ fn failing_proxies(status: &api::Status, troubles: &mut Vec<Problem>) -> Option<
     let causes = troubles.extract_if(.., is_explained).collect();
     (!failing.is_empty())
         .then(|| Problem { causes, ..problem!(ProxiesFail { proxies: some_of(&failing) }) })
+}
+
+/// A proxy that has kept its settings, because its changed file would let everybody in.
+fn unloaded_file(proxy: &api::Proxy) -> Option<Problem> {
+    let (model, kept) = (proxy.model.as_ref()?, &proxy.stats.as_ref()?.kept_authentication);
+    let (address, proxy, settings) = (&model.proxy_addr, &model.token, kept.join(", "));
+    (!kept.is_empty()).then(|| problem!(ReloadRefused { address, proxy, settings }))
 }
 
 fn proxies(status: &api::Status, found: &mut Vec<Problem>) {

@@ -251,7 +251,8 @@ impl Core {
             (target.last_error, target.refusal) = (handshake::refusal(reply), Refusal::of(reply));
             let mut answered = Vec::new();
             for entry in target.in_flight.iter_mut().skip(1) {
-                if let Kind::Reply { session, sequence } = entry.kind
+                if let Kind::Reply { session, sequence } | Kind::Walk { session, sequence, .. } =
+                    entry.kind
                     && script.session() != Some(session)
                     && command::is_read_only(entry.command)
                     && !runs_script(entry.command)

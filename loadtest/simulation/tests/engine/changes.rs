@@ -1,0 +1,379 @@
+//! What clients assume about "the same server", while masters die, restart and are promoted, and a
+//! slot moves. Each process has its own order of a hash's fields, and its own unreplicated writes.
+//!
+//! Clients of two proxies write, wait for replicas, share their walks as in a pool, and leave.
+
+use codis_proxy::config::ProxyConfig;
+use codis_proxy::engine::{Effect, Engine, Settings};
+use codis_proxy::ids::{BackendId, SessionId};
+use codis_proxy::resp::Request;
+use codis_proxy::resp::request::{Parsed, Progress, parse};
+use codis_proxy::slots::{SLOT_COUNT, slot};
+use codis_proxy::topology::{Group, GroupIndex, Process, Slot, SlotState, Tenure, Topology};
+use codis_testbed::{Seeds, Value, caught};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The first two stay in their groups, and the last one moves.
+const KEYS: [&str; 3] = ["a", "b", "m"];
+const FIELDS: u64 = 8;
+
+#[derive(Default)]
+struct Master {
+    address: String,
+    run: u64,
+    is_down: bool,
+    is_locked: bool,
+    /// What the topology says.
+    tenure: Tenure,
+}
+
+#[derive(Clone, Copy)]
+enum Asked {
+    /// The key and the number of the write, and whether the key was held when it was sent.
+    Set(usize, u64, bool),
+    Wait,
+    Walk(usize, bool),
+}
+
+struct Client {
+    proxy: usize,
+    session: SessionId,
+    asked: Option<Asked>,
+    /// Its acknowledged writes of which WAIT has not spoken, and those of the last WAIT.
+    recent: Vec<u64>,
+    earlier: Vec<u64>,
+    /// It has sent a write, and a master has died since.
+    may_fail: bool,
+    has_written: bool,
+}
+
+#[derive(Default)]
+struct Walk {
+    cursor: u64,
+    found: BTreeSet<String>,
+    is_busy: bool,
+}
+
+#[derive(Default)]
+struct World {
+    rng: fastrand::Rng,
+    proxies: Vec<Engine>,
+    now_us: u64,
+    epoch: u64,
+    numbers: u64,
+    masters: [Master; 2],
+    owners: [usize; 3],
+    is_moving: bool,
+    /// The address of each open connection.
+    connections: BTreeMap<(usize, BackendId), String>,
+    clients: Vec<Client>,
+    walks: [Walk; 3],
+    /// The key of each write that no replica has.
+    unreplicated: BTreeMap<u64, usize>,
+    lost: BTreeSet<u64>,
+    /// Writes whose client has left while they were held.
+    abandoned: BTreeSet<u64>,
+    /// Confirmed waits, failed waits, whole walks.
+    counts: [u64; 3],
+}
+
+fn bulk(text: &str) -> String {
+    format!("${}\r\n{text}\r\n", text.len())
+}
+
+impl World {
+    fn number(&mut self) -> u64 {
+        self.numbers += 1;
+        self.numbers
+    }
+
+    fn new_process(&mut self, group: usize, at_new_address: bool) {
+        let run = self.number();
+        let master = &mut self.masters[group];
+        (master.run, master.is_down, master.is_locked) = (run, false, false);
+        if at_new_address {
+            master.address = format!("server{run}:1");
+        }
+    }
+
+    fn publish(&mut self) {
+        self.epoch += 1;
+        let state = |group: usize| SlotState::Stable(GroupIndex(group as u16));
+        let of = |group: usize| Slot { state: state(group), locked: self.masters[group].is_locked };
+        let mut slots = vec![of(0); SLOT_COUNT];
+        for (key, owner) in KEYS.iter().zip(self.owners) {
+            slots[usize::from(slot(key.as_bytes()))] = of(owner);
+        }
+        if self.is_moving {
+            let [from, to] = [self.owners[2], 1 - self.owners[2]].map(|it| GroupIndex(it as u16));
+            slots[usize::from(slot(b"m"))].state = SlotState::Preparing { from, to };
+        }
+        let group = |(id, master): (u32, &Master)| Group {
+            id,
+            master: Arc::from(&*master.address),
+            replicas: Vec::new(),
+            has_replicas: true,
+            guarded: false,
+            write_acks: Default::default(),
+            tenure: Tenure { process: Process::of(&master.run.to_string()), ..master.tenure },
+        };
+        let groups = (1..).zip(&self.masters).map(group).collect();
+        let topology =
+            Arc::new(Topology { epoch: self.epoch, groups, slots, ..Topology::offline() });
+        self.proxies.iter_mut().for_each(|proxy| proxy.on_topology(&topology));
+    }
+
+    fn is_held(&self, key: usize) -> bool {
+        let master = &self.masters[self.owners[key]];
+        master.is_down || master.is_locked || key == 2 && self.is_moving
+    }
+
+    /// Takes one step of a change of a group's master, or of the move.
+    fn change(&mut self, may_die: bool) {
+        let group = self.rng.usize(..2);
+        let is_calm = self.masters.iter().all(|it| !it.is_down && !it.is_locked);
+        if self.masters[group].is_down {
+            let fails_over = self.rng.bool();
+            self.new_process(group, fails_over);
+            if !fails_over {
+                // Proxies find a restarted master before a topology names it.
+                return;
+            }
+            self.masters[group].tenure.failover_epoch = Some(self.epoch);
+        } else if self.masters[group].is_locked {
+            self.new_process(group, true);
+        } else if self.is_moving {
+            (self.is_moving, self.owners[2]) = (false, 1 - self.owners[2]);
+        } else {
+            match self.rng.u8(..3) {
+                0 if may_die => return self.kill(group),
+                1 if is_calm => self.is_moving = true,
+                _ => self.masters[group].is_locked = true,
+            }
+        }
+        self.publish();
+    }
+
+    fn kill(&mut self, group: usize) {
+        self.masters[group].is_down = true;
+        let (owners, address) = (self.owners, &self.masters[group].address);
+        let lost = self.unreplicated.extract_if(.., |_, key| owners[*key] == group);
+        self.lost.extend(lost.map(|(write, _)| write));
+        for ((proxy, backend), _) in self.connections.extract_if(.., |_, to| to == address) {
+            self.proxies[proxy].on_backend_closed(backend, "reset");
+        }
+        self.clients.iter_mut().for_each(|client| client.may_fail |= client.has_written);
+    }
+
+    fn answer(&mut self, address: &str, words: &[&str]) -> String {
+        let group = self.masters.iter().position(|master| master.address == address);
+        let run = group.map_or(0, |group| self.masters[group].run);
+        match words {
+            ["INFO", "server"] => bulk(&format!("\r\nrun_id:{run}\r\n")),
+            ["GET", _] => "$-1\r\n".into(),
+            ["INCR", _] => ":1\r\n".into(),
+            ["SET", key, number] => {
+                let number = number.parse().expect("a number");
+                assert!(!self.abandoned.contains(&number), "write {number} runs after its client");
+                self.unreplicated
+                    .insert(number, KEYS.iter().position(|it| it == key).expect("a key"));
+                "+OK\r\n".into()
+            }
+            ["WAIT", ..] => {
+                self.unreplicated.retain(|_, key| Some(self.owners[*key]) != group);
+                ":1\r\n".into()
+            }
+            ["HSCAN", _, cursor] => {
+                let cursor: u64 = cursor.parse().expect("a number");
+                let (next, field) = ((cursor + 1) % FIELDS, (cursor + 3 * run) % FIELDS);
+                format!("*2\r\n{}*1\r\n{}", bulk(&next.to_string()), bulk(&field.to_string()))
+            }
+            _ => "+OK\r\n".into(),
+        }
+    }
+
+    /// Answers the requests on a connection. Returns whether there were any.
+    fn serve(&mut self, proxy: usize, backend: BackendId, address: &str) -> bool {
+        let Some(segment) = self.proxies[proxy].take_backend_output(backend) else { return false };
+        let bytes = segment.to_vec();
+        self.proxies[proxy].on_backend_sent(backend, bytes.len());
+        self.proxies[proxy].recycle_backend(backend, segment);
+        let limits = Settings::new(&ProxyConfig::default(), "").limits;
+        let (mut rest, mut replies) = (&bytes[..], String::new());
+        while !rest.is_empty() {
+            let mut progress = Progress::default();
+            let Parsed::Complete(len) = parse(rest, &mut progress, &limits) else {
+                panic!("not a request");
+            };
+            let request = Request::new(&rest[..len], &progress.args);
+            let words = (0..request.len()).map(|at| str::from_utf8(request.arg(at)).expect("text"));
+            let words: Vec<&str> = words.collect();
+            replies += &match words[..] {
+                ["MULTI"] => "+OK\r\n+QUEUED\r\n*1\r\n".to_owned(),
+                ["EXEC"] => String::new(),
+                _ => self.answer(address, &words),
+            };
+            rest = &rest[len..];
+        }
+        self.proxies[proxy].on_backend_bytes(backend, replies.as_bytes());
+        true
+    }
+
+    /// Runs a proxy until nothing is left to do.
+    fn turn(&mut self, proxy: usize) {
+        self.proxies[proxy].set_now(self.now_us);
+        self.proxies[proxy].on_tick();
+        loop {
+            let engine = &mut self.proxies[proxy];
+            engine.finish_turn();
+            let effects = engine.take_effects(Vec::new());
+            let mut is_busy = !effects.is_empty();
+            for effect in effects {
+                match effect {
+                    Effect::Connect { backend, address } => {
+                        if self.masters.iter().any(|it| it.address == *address && !it.is_down) {
+                            self.connections.insert((proxy, backend), address.to_string());
+                            engine.on_backend_open(backend);
+                        } else {
+                            engine.on_backend_closed(backend, "refused");
+                        }
+                    }
+                    Effect::CloseBackend { backend } => {
+                        self.connections.remove(&(proxy, backend));
+                        engine.on_backend_closed(backend, "closed");
+                    }
+                    Effect::CloseClient { session } => engine.on_client_closed(session),
+                    _ => {}
+                }
+            }
+            for ((of, backend), address) in self.connections.clone() {
+                is_busy |= of == proxy && self.serve(proxy, backend, &address);
+            }
+            if !is_busy {
+                break;
+            }
+        }
+        self.proxies[proxy].audit().expect("healthy");
+    }
+
+    fn connect(&mut self) {
+        let (proxy, id) = (self.rng.usize(..2), self.number());
+        let session = self.proxies[proxy].on_client_open(id, None);
+        let (recent, earlier, may_fail, has_written) = Default::default();
+        let asked = None;
+        self.clients.push(Client { proxy, session, asked, recent, earlier, may_fail, has_written });
+    }
+
+    fn act(&mut self, index: usize) {
+        let (key, number) = (self.rng.usize(..KEYS.len()), self.number());
+        let Client { proxy, session, asked, .. } = self.clients[index];
+        let (asked, line) = match (asked, self.rng.u8(..6)) {
+            (Some(Asked::Set(key, number, true)), 0 | 1) if self.is_held(key) => {
+                self.abandoned.insert(number);
+                self.proxies[proxy].on_client_eof(session);
+                self.clients.swap_remove(index);
+                self.turn(proxy);
+                assert!(!self.proxies[proxy].has_session(session), "a client that left is kept");
+                return self.connect();
+            }
+            (Some(_), _) => return,
+            (None, 0 | 1) => {
+                (Asked::Set(key, number, self.is_held(key)), format!("SET {} {number}", KEYS[key]))
+            }
+            (None, 2) => (Asked::Wait, "WAIT 1 0".to_owned()),
+            (None, _) if self.walks[key].is_busy => return,
+            (None, kind) => {
+                self.walks[key].is_busy = true;
+                let line = format!("HSCAN {} {}", KEYS[key], self.walks[key].cursor);
+                let line = if kind == 3 { format!("MULTI\r\n{line}\r\nEXEC") } else { line };
+                (Asked::Walk(key, kind == 3), line)
+            }
+        };
+        self.clients[index].asked = Some(asked);
+        self.clients[index].has_written |= matches!(asked, Asked::Set(..));
+        self.proxies[proxy].on_client_bytes(session, format!("{line}\r\n").as_bytes());
+    }
+
+    fn hear(&mut self, index: usize) {
+        let client = &mut self.clients[index];
+        let (engine, mut bytes) = (&mut self.proxies[client.proxy], Vec::new());
+        while let Some(segment) = engine.take_client_output(client.session) {
+            engine.on_client_sent(client.session, segment.len());
+            bytes.extend_from_slice(&segment);
+        }
+        let reply = bytes.strip_prefix(b"+OK\r\n+QUEUED\r\n").unwrap_or(&bytes);
+        let shown = reply.escape_ascii();
+        match client.asked.take_if(|_| !reply.is_empty()) {
+            None => {}
+            Some(Asked::Set(_, number, _)) => {
+                assert_eq!(reply, b"+OK\r\n", "{shown}");
+                client.recent.push(number);
+            }
+            Some(Asked::Wait) => {
+                if !client.recent.is_empty() {
+                    client.earlier = std::mem::take(&mut client.recent);
+                }
+                let is_safe = |it| !self.lost.contains(it) && !self.unreplicated.contains_key(it);
+                let confirms = reply == b":1\r\n";
+                match confirms {
+                    true => assert!(client.earlier.iter().all(is_safe), "WAIT confirms too much"),
+                    false => assert!(client.may_fail, "WAIT fails without a loss: {shown}"),
+                }
+                self.counts[usize::from(!confirms)] += 1;
+            }
+            Some(Asked::Walk(key, in_multi)) => {
+                let page = Value::read(&mut &*reply).expect("a reply");
+                let page = if in_multi { page.items()[0].items() } else { page.items() };
+                let walk = &mut self.walks[key];
+                walk.cursor = page[0].text().parse().expect("a number");
+                assert!(walk.cursor < 1 << 53);
+                walk.found.insert(page[1].items()[0].text());
+                walk.is_busy = false;
+                if walk.cursor == 0 {
+                    assert_eq!(
+                        std::mem::take(walk).found.len() as u64,
+                        FIELDS,
+                        "fields are missed"
+                    );
+                    self.counts[2] += 1;
+                }
+            }
+        }
+    }
+}
+
+/// Masters die only with odd seeds, so that planned changes are also checked alone.
+fn run(seed: u64) -> [u64; 4] {
+    let mut settings = Settings::new(&ProxyConfig::default(), "token");
+    (settings.ping_us, settings.ping_timeout_us, settings.reconnect_us_max) = (0, 0, 20_000);
+    settings.failover_wait_us = 600_000_000;
+    let engine = |shard| Engine::new(settings.clone(), shard, 0, seed);
+    let (rng, proxies) = (fastrand::Rng::with_seed(seed), vec![engine(0), engine(1)]);
+    let mut world = World { rng, proxies, owners: [0, 1, 0], ..World::default() };
+    for group in 0..2 {
+        world.new_process(group, true);
+        world.masters[group].tenure.failover_epoch = Some(0);
+    }
+    world.publish();
+    (0..6).for_each(|_| world.connect());
+    for _ in 0..600 {
+        world.now_us += 10_000;
+        (0..2).for_each(|proxy| world.turn(proxy));
+        (0..world.clients.len()).for_each(|client| world.hear(client));
+        match world.rng.usize(..12) {
+            0 => world.change(seed % 2 == 1),
+            client => world.act(client % world.clients.len()),
+        }
+    }
+    let [confirmed, failed, walks] = world.counts;
+    [confirmed, failed, walks, world.abandoned.len() as u64]
+}
+
+#[test]
+fn waits_walks_and_held_writes_stay_true_while_servers_change() {
+    let seeds = Seeds { few: 6, all: 1000 };
+    let (count, totals) = seeds.run(seeds.all, |seed| caught(|| Ok(run(seed))));
+    println!("{count} seeds; confirmed and failed waits, walks, abandoned writes: {totals:?}");
+    assert!(count < 6 || !totals.contains(&0), "{totals:?}");
+}
