@@ -1,9 +1,11 @@
 //! A complete cluster: a metadata group, groups of Redis servers, proxies, and an operator.
 
+use codis_member::backup::Backup;
+use codis_proto::meta::v1 as pb;
 use codis_proxy::slots::slot;
 use codis_testbed::{
     Admin, Client, Cluster, MemberGroup, MemberOptions, Proxy, ProxyOptions, Redis, RedisOptions,
-    Traffic, beside, cores, sized,
+    Traffic, beside, cores, eventually, sized,
 };
 use serde_json::Value as Json;
 use std::ops::RangeInclusive;
@@ -97,13 +99,27 @@ impl Bed {
         ProxyOptions::following(Path::new(PROXY), &self.group.addresses()).shards(cores().min(2))
     }
 
-    /// Adds each group's second server, and makes it a replica.
+    /// Adds each group's second server, makes it a replica, and waits until the groups are guarded.
+    /// The leader does that at its next tick. It raises the epoch, and restarts a move's copy.
     pub fn sync(&self) {
         for (gid, [_, replica]) in (1..).zip(&self.servers) {
             let address = replica.address();
             self.admin.run(&format!("group add --gid {gid} --addr {address}"));
             self.admin.run(&format!("group sync --addr {address} --confirm"));
         }
+        eventually("the groups are guarded", || {
+            let state = self.state();
+            state.groups.values().all(|group| group.guarded || group.servers.len() < 2)
+        });
+    }
+
+    /// The replicated state, from a backup: no other command shows all of it.
+    fn state(&self) -> pb::State {
+        let folder = tempfile::TempDir::new().expect("a temporary folder can be made");
+        let file = folder.path().join("backup");
+        self.admin.run(&format!("meta backup {}", file.display()));
+        let bytes = std::fs::read(file).expect("the backup is written");
+        Backup::decode(bytes.into()).and_then(Backup::into_state).expect("the backup is valid")
     }
 
     /// Several clients per proxy, so that every shard has one: a proxy distributes connections

@@ -269,13 +269,7 @@ fn a_replica_that_serves_no_stale_data_replaces_its_master() {
 fn a_restarted_proxy_uses_a_flushed_master_while_no_leader_can_restore_its_fence() {
     let mut bed = Bed::start(1);
     bed.sync();
-    // The group is guarded from the tick after its replica was added.
-    let tick = || bed.servers[0][0].client().run("GET __codis_tick__");
-    for _ in 0..2 {
-        let before = tick();
-        eventually("the tick rises", || tick() != before);
-    }
-    // This waits until the proxies have persisted a topology that says so.
+    // This waits until the proxies have persisted a topology in which the group is guarded.
     bed.admin.run("slots offline --beg 1000 --end 1000 --confirm");
     bed.group.members[0].kill();
     assert_eq!(bed.servers[0][0].client().run("FLUSHALL"), Value::ok());

@@ -112,11 +112,11 @@ fn a_replica_makes_the_snapshot_and_no_setting_stays_changed() {
     // Until then, the next move needs the replica.
     eventually("no old copies are left", || !bed.admin.run("slots list --json").contains("run_id"));
     // A replica that was made a master by hand has other data, so the master makes the next
-    // snapshot. It may also make one to take the replica back.
-    replica.client().run("REPLICAOF NO ONE");
+    // snapshot. Without a write of its own, the leader would take it back at its next tick.
+    let detached = replica.client().pipeline(&["REPLICAOF NO ONE", "SET own value"]);
+    assert_eq!(detached, [Value::ok(), Value::ok()]);
     move_all(&bed, 2);
-    assert!(snapshots(master) > made[0]);
-    assert_eq!(snapshots(replica), made[1] + 1);
+    assert_eq!([master, replica].map(snapshots), made.map(|count| count + 1));
     assert_same(&before, &snapshot(&bed.servers[1][0]));
 }
 
