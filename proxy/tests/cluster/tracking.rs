@@ -1,7 +1,7 @@
 //! Client-side caching while slots are migrated and connections are lost.
 
 use crate::bed::{Bed, key_of};
-use codis_testbed::{Client, Value, converges, encode};
+use codis_testbed::{Client, Value, converges, encode, eventually};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -17,8 +17,6 @@ const LISTENS: Duration = Duration::from_millis(2);
 struct Caching {
     client: Client,
     cache: BTreeMap<String, String>,
-    /// How often a value was served from the cache.
-    hits: u64,
     /// How often it was told to clear the whole cache.
     all: u64,
 }
@@ -28,13 +26,12 @@ impl Caching {
     fn new(mut client: Client, options: &str) -> Self {
         assert_eq!(client.run("HELLO 3").error(), None);
         assert_eq!(client.run(&format!("CLIENT TRACKING ON{options}")), Value::ok());
-        Self { client, cache: BTreeMap::new(), hits: 0, all: 0 }
+        Self { client, cache: BTreeMap::new(), all: 0 }
     }
 
     /// Reads a key, unless it is in the cache.
     fn get(&mut self, key: &str) {
         if self.cache.contains_key(key) {
-            self.hits += 1;
             return;
         }
         self.client.send(encode(&["GET", key]));
@@ -108,9 +105,18 @@ fn write_until(stop: &AtomicBool, mut client: Client, keys: &[String]) {
 fn no_client_keeps_a_stale_value_when_slots_move_and_connections_are_cut() {
     let bed = Bed::start(1);
     let keys: Vec<String> = SLOTS.map(key_of).collect();
+    let mut client = bed.proxies[0].client();
+    keys.iter().for_each(|key| assert_eq!(client.call(&["SET", key, "first"]), Value::ok()));
     let clients = bed.clients().into_iter().enumerate();
     let caching = clients.map(|(number, client)| Caching::new(client, ["", " BCAST"][number % 2]));
-    let caching: Vec<Caching> = caching.collect();
+    let mut caching: Vec<Caching> = caching.collect();
+    // An empty cache is never stale.
+    for caching in &mut caching {
+        eventually("every key is cached", || {
+            keys.iter().for_each(|key| caching.get(key));
+            caching.cache.len() == keys.len()
+        });
+    }
     let [reading, writing] = [const { AtomicBool::new(false) }; 2];
     let mut caching: Vec<Caching> = thread::scope(|scope| {
         let readers: Vec<_> = caching
@@ -136,7 +142,6 @@ fn no_client_keeps_a_stale_value_when_slots_move_and_connections_are_cut() {
         reading.store(true, Ordering::Relaxed);
         readers.into_iter().map(|reader| reader.join().expect("it reads to its end")).collect()
     });
-    let mut client = bed.proxies[0].client();
     let mut truth = BTreeMap::new();
     converges("every key can be read", || {
         let values = keys.iter().map(|key| (key.clone(), client.call(&["GET", key])));
@@ -150,8 +155,5 @@ fn no_client_keeps_a_stale_value_when_slots_move_and_connections_are_cut() {
             caching.stale(&truth).is_none()
         });
         assert!(caching.all > 0, "client {number} heard of no change of servers");
-        println!("client {number}: {} hits, all forgotten {} times", caching.hits, caching.all);
     }
-    let hits: u64 = caching.iter().map(|caching| caching.hits).sum();
-    assert!(hits > 0, "nothing was cached");
 }
