@@ -1,6 +1,6 @@
 //! Runs codis-admin as an operator would.
 
-use crate::{ClusterError, Process, split_words};
+use crate::{ClusterError, PATIENCE, Process, split_words};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -91,12 +91,14 @@ impl Admin {
         if code == Some(0) { Ok(out) } else { Err(ClusterError::admin(line, (err + &out).trim())) }
     }
 
-    /// Runs a command and returns its output.
+    /// Runs a command and returns its output. It waits for a leader for [`PATIENCE`]: on a busy
+    /// machine, a start and an election can take longer than the default of `--timeout`.
     ///
     /// # Panics
     /// The command fails. The message has the output.
     pub fn run(&self, line: &str) -> String {
-        let Ran { code, out, err } = self.try_run(line);
+        let patient = format!("--timeout={} {line}", PATIENCE.as_secs());
+        let Ran { code, out, err } = self.try_run(&patient);
         assert!(code == Some(0), "`codis-admin {line}` ended with {code:?}: {err}{out}");
         out
     }

@@ -1,7 +1,7 @@
 //! Changes groups and slots, from the operator's command to every shard of every proxy.
 
 use crate::bed::{Bed, HALVES, IDLE, info, key_of};
-use codis_testbed::{Redis, Value, converges, sized};
+use codis_testbed::{Redis, Value, converges, eventually, sized};
 
 #[test]
 fn every_slot_is_served_by_its_group_through_every_proxy() {
@@ -74,7 +74,11 @@ fn a_synced_server_has_its_masters_data_and_follows_it() {
 fn an_address_that_does_not_answer_or_is_not_a_server_is_not_added() {
     let bed = Bed::start(1);
     let proxy = bed.proxies[0].address();
-    let said = bed.admin.refused(&format!("group add --gid 1 --addr {proxy}"));
+    let mut said = String::new();
+    eventually("the proxy answers within the leader's time limit", || {
+        said = bed.admin.refused(&format!("group add --gid 1 --addr {proxy}"));
+        !said.contains("no answer within")
+    });
     assert!(said.contains("is a proxy of Codis"), "{said}");
     let mut gone = Redis::start();
     gone.kill();

@@ -39,7 +39,7 @@ impl Dashboard {
         let line = "codis-dashboard --ncpu=1 -c ~/dashboard.toml -l ~/log --log-level=WARN";
         let (process, server) = (run(&folder, line), Redis::start_with_password("secret"));
         let admin = operator(std::slice::from_ref(&address)).with_auth("secret");
-        admin.run(&format!("--timeout 60 create {} --replicas 0 --confirm", server.address()));
+        admin.run(&format!("create {} --replicas 0 --confirm", server.address()));
         Self { _process: process, _server: server, folder, address, admin }
     }
 
