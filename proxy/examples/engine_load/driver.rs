@@ -161,6 +161,7 @@ impl Driver {
         }
         let mut left = self.sessions.len() * PIPELINE;
         while left > 0 {
+            let before = left;
             self.carry_out(0).expect("no effect fails");
             while let Some(backend) = self.engine.next_dirty_backend() {
                 let mut sent = 0;
@@ -175,6 +176,7 @@ impl Driver {
             while let Some(session) = self.engine.next_dirty_session() {
                 self.on_client_output(0, session);
             }
+            assert!(left < before, "no request is sent: do the replies in on_connect still fit?");
         }
         self.carry_out(0).expect("no effect fails");
         self.replied = 0;

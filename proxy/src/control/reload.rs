@@ -257,6 +257,13 @@ mod tests {
         }
     }
 
+    #[test]
+    fn client_certificates_count_as_authentication() {
+        let with = |ca: &str| ProxyConfig { proxy_tls_client_ca: ca.into(), ..Default::default() };
+        assert_eq!(removed_authentication(&with("a.pem"), &with("")), ["proxy_tls_client_ca"]);
+        assert_eq!(removed_authentication(&with("a.pem"), &with("b.pem")), [""; 0]);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_file_that_was_already_read_does_not_undo_later_changes() {
         let directory = tempfile::tempdir().expect("a directory");

@@ -86,6 +86,27 @@ fn walks_and_waits_survive_a_promotion_and_a_move() {
 }
 
 #[test]
+fn a_walk_ends_although_only_some_of_its_calls_may_read_from_a_replica() {
+    let bed = replicated();
+    let (mut pool, hash) = (bed.clients(), key_of(1));
+    let fields: String = (0..ELEMENTS).map(|n| format!(" e{n} 1")).collect();
+    pool[0].run(&format!("HSET {hash}{fields}"));
+    assert_eq!(pool[0].run("WAIT 1 0"), Value::Integer(1));
+    let replica = &bed.servers[0][1];
+    let address = replica.address();
+    bed.admin.run(&format!("group replica-reads --gid 1 --addr {address} --enabled true"));
+    let mut pool = bed.clients();
+    eventually("the replica answers", || {
+        pool.iter_mut().for_each(|client| _ = client.run(&format!("HSCAN {hash} 0")));
+        replica.client().run("INFO commandstats").text().contains("hscan")
+    });
+    // Its calls in transactions go to the master.
+    let mut walk = Walk::new(format!("HSCAN {hash}"));
+    walk.until(&mut pool, usize::MAX);
+    assert_eq!(walk.found.len(), ELEMENTS);
+}
+
+#[test]
 fn a_failover_fails_the_waits_for_its_writes_and_drops_the_requests_of_clients_that_left() {
     let mut bed = replicated();
     // The failover begins only when the clients have left.
@@ -165,10 +186,16 @@ fn a_restart_neither_hides_keys_from_scan_nor_undoes_flushall() {
     crash(&mut pool[0]);
     walk.until(&mut pool, usize::MAX);
     assert_eq!(walk.found.len(), ELEMENTS);
-    // A snapshot with the old keys is under way.
-    Client::connect(&address).pipeline(&["CONFIG SET rdb-key-save-delay 10000", "BGSAVE"]);
-    assert_eq!(pool[0].run("FLUSHALL"), Value::ok());
-    let snapshot = crash(&mut pool[0]);
-    assert_eq!(pool[0].run("DBSIZE"), Value::Integer(0));
-    assert!(memchr::memmem::find(&snapshot, b"__codis_tick__").is_some(), "it cannot be dated");
+    for (flush, reply) in [
+        (&["FLUSHALL"][..], Value::ok()),
+        (&["MULTI", "FLUSHALL", "EXEC"], Value::Array(vec![Value::ok()])),
+    ] {
+        pool[0].run("SET old 1");
+        // A snapshot with the old keys is under way.
+        Client::connect(&address).pipeline(&["CONFIG SET rdb-key-save-delay 100000", "BGSAVE"]);
+        assert_eq!(pool[0].pipeline(flush).last(), Some(&reply));
+        let snapshot = crash(&mut pool[0]);
+        assert_eq!(pool[0].run("DBSIZE"), Value::Integer(0));
+        assert!(memchr::memmem::find(&snapshot, b"__codis_tick__").is_some(), "it has no date");
+    }
 }

@@ -279,6 +279,22 @@ fn flushing_leaves_the_keys_of_the_metadata_group_as_they_are() {
 }
 
 #[test]
+fn flushall_empties_every_database_of_a_server_that_forbids_it() {
+    let cluster = Cluster::start();
+    reserve(&cluster);
+    let mut client = cluster.client();
+    for database in [3, 0] {
+        client.run(&format!("SELECT {database}"));
+        fill(&mut client, 10);
+    }
+    cluster.backends[0].client().run("ACL SETUSER default -flushall");
+    assert_eq!(client.run("FLUSHALL"), Value::ok());
+    let replies = client.pipeline(&["DBSIZE", "SELECT 3", "DBSIZE"]);
+    assert_eq!(replies, [Value::Integer(0), Value::ok(), Value::Integer(0)]);
+    assert_eq!(cluster.backends[0].client().run("GET __codis_order__"), Value::bulk("12"));
+}
+
+#[test]
 fn flushing_works_on_a_server_that_is_out_of_memory() {
     let cluster = Cluster::start();
     reserve(&cluster);

@@ -8,6 +8,7 @@ use crate::engine::core::routing::walk::is_walk;
 use crate::engine::core::{Call, Flags, Flow, Location, is_reserved};
 use crate::engine::features::modes::{cluster, sentinel};
 use crate::engine::features::pubsub::{self, Form};
+use crate::engine::features::transaction::Later;
 use crate::engine::flow::keys::note_together;
 use crate::ids::SessionId;
 use crate::resp::Request;
@@ -130,24 +131,37 @@ impl Engine {
     /// Continues with what follows the header of the reply to EXEC, and runs the queued requests
     /// that are not for servers.
     pub(super) fn replay(&mut self, session: SessionId) {
-        while let Some(bytes) = self.transactions.next_to_replay(&mut self.core, session) {
-            let mut progress = Progress::default();
-            let limits = Limits { request_bytes_max: bytes.len(), ..self.core.settings.limits };
-            let mut flow = Flow::Rejected;
-            if let Parsed::Complete(_) = parse(&bytes, &mut progress, &limits) {
-                self.core.sessions[session].flags.insert(Flags::REPLAYING);
-                flow = self.dispatch(session, &Request::new(&bytes, &progress.args));
-                self.core.sessions[session].flags.remove(Flags::REPLAYING);
-            } else {
-                let text = "ERR the queued request is larger than the settings allow now";
-                self.core.reply_error(session, text);
-            }
-            self.transactions.after_replayed(&mut self.core, session, bytes, flow);
+        while let Some(work) = self.transactions.next_to_replay(&mut self.core, session) {
+            let waiting = match work {
+                Later::Run(bytes) => {
+                    (self.run_queued(session, &bytes) == Flow::Wait).then_some(Later::Run(bytes))
+                }
+                Later::Save(reply) => {
+                    self.fans.after_flush(&mut self.core, session, reply);
+                    None
+                }
+            };
+            let waits = waiting.is_some();
+            self.transactions.after_replayed(&mut self.core, session, waiting);
             self.handle_events();
-            if flow == Flow::Wait {
+            if waits {
                 return;
             }
         }
+    }
+
+    fn run_queued(&mut self, session: SessionId, bytes: &[u8]) -> Flow {
+        let mut progress = Progress::default();
+        let limits = Limits { request_bytes_max: bytes.len(), ..self.core.settings.limits };
+        let Parsed::Complete(_) = parse(bytes, &mut progress, &limits) else {
+            let text = "ERR the queued request is larger than the settings allow now";
+            self.core.reply_error(session, text);
+            return Flow::Rejected;
+        };
+        self.core.sessions[session].flags.insert(Flags::REPLAYING);
+        let flow = self.dispatch(session, &Request::new(bytes, &progress.args));
+        self.core.sessions[session].flags.remove(Flags::REPLAYING);
+        flow
     }
 
     /// Sends a request with one key, its first argument.

@@ -472,6 +472,9 @@ fn a_server_may_flush_for_long_within_a_transaction() {
     assert_eq!(rig.replies(), "");
     rig.says(shared, "+QUEUED\r\n*2\r\n+OK\r\n+OK\r\n");
     rig.turn();
+    assert_eq!(rig.sent(shared), request("CONFIG GET save"));
+    rig.says(shared, "*2\r\n$4\r\nsave\r\n$0\r\n\r\n");
+    rig.turn();
     assert_eq!(rig.replies(), "*2\r\n+OK\r\n+OK\r\n");
 }
 

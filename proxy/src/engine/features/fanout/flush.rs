@@ -6,15 +6,18 @@
 
 use super::merge::Rule;
 use super::{FanOuts, Part, Work};
-use crate::command::FanOut;
+use crate::command::{FanOut, ids};
 use crate::engine::core::servers::flush::flush_request;
 use crate::engine::core::{Call, Core, Flow};
+use crate::ids::SessionId;
 use crate::resp::{encode, read};
 
 /// FLUSHALL kills a running snapshot, but the server refuses SAVE until its next timer has noticed
 /// that. SAVE is repeated after this pause, for this long at most; in microseconds.
 const SAVE_PAUSE_US: u64 = 50_000;
 const SAVE_WITHIN_US: u64 = 2_000_000;
+
+const SAVE_POINTS: &[u8] = b"*3\r\n$6\r\nCONFIG\r\n$3\r\nGET\r\n$4\r\nsave\r\n";
 
 /// A FLUSHALL that has run.
 #[derive(Debug, Default)]
@@ -35,38 +38,70 @@ impl FanOuts {
         if what == FanOut::FlushDb {
             return self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[&bytes]);
         }
-        let points = encode::request(&[b"CONFIG", b"GET", b"save"]);
-        self.ask_all(core, session, id, Work::FlushAll, &[&bytes, &points])
+        self.ask_all(core, session, id, Work::FlushAll(None), &[&bytes, SAVE_POINTS])
     }
 
-    /// Continues FLUSHALL. Each master has answered the flush, and CONFIG GET.
-    pub(super) fn on_flushed(&mut self, core: &mut Core, fan: u32, parts: Vec<Part>) {
-        let lane = self.fans[fan as usize].lane;
-        let (mut flushes, mut saves) = (Vec::new(), Vec::new());
-        let mut parts = parts.into_iter();
-        while let (Some(flush), Some(points)) = (parts.next(), parts.next()) {
-            let points = read::field(&points.reply, b"save").and_then(read::text);
-            if read::error(&flush.reply).is_none() && points.is_some_and(|it| !it.is_empty()) {
-                saves.push(flush.group);
-            }
-            flushes.push(flush);
+    /// Follows up on a FLUSHALL that has run in a transaction, and then passes on its reply.
+    pub(crate) fn after_flush(&mut self, core: &mut Core, session: SessionId, reply: Vec<u8>) {
+        // The transaction has counted it, and the end of the fan-out will.
+        let calls = &mut core.command_stats(ids::FLUSHALL).calls;
+        *calls = calls.saturating_sub(1);
+        let fan = self.begin(core, session, ids::FLUSHALL, Work::FlushAll(Some(reply)));
+        if !self.put_to_masters(core, fan, |_| true, SAVE_POINTS) {
+            self.on_fan_answered(core, fan);
         }
-        let reply = Rule::Alike.merge(&flushes, lane.protocol);
+    }
+
+    /// Continues FLUSHALL. Each master has answered the flush, unless its `reply` is known, and
+    /// CONFIG GET.
+    pub(super) fn on_flushed(
+        &mut self,
+        core: &mut Core,
+        fan: u32,
+        reply: Option<Vec<u8>>,
+        parts: Vec<Part>,
+    ) {
+        let (mut flushes, mut groups) = (Vec::new(), Vec::new());
+        let mut parts = parts.into_iter();
+        loop {
+            let flush = if reply.is_none() { parts.next() } else { None };
+            let Some(Part { group, reply: points }) = parts.next() else { break };
+            let points = read::field(&points, b"save").and_then(read::text);
+            let has_run = flush.as_ref().is_none_or(|it| read::error(&it.reply).is_none());
+            if has_run && points.is_some_and(|it| !it.is_empty()) {
+                groups.push(group);
+            }
+            flushes.extend(flush);
+        }
+        let protocol = self.fans[fan as usize].lane.protocol;
+        let reply = reply.unwrap_or_else(|| Rule::Alike.merge(&flushes, protocol));
         let until_us = core.now_us + SAVE_WITHIN_US;
-        self.save(core, fan, Saving { reply, groups: saves, until_us });
+        self.save(core, fan, Saving { reply, groups, until_us });
+    }
+
+    /// Sends a request to those masters of the chosen groups that are up. Returns whether any is.
+    fn put_to_masters(
+        &mut self,
+        core: &mut Core,
+        fan: u32,
+        is_chosen: impl Fn(u16) -> bool,
+        request: &[u8],
+    ) -> bool {
+        for master in core.masters().into_iter().filter(|it| is_chosen(it.number)) {
+            let backend = core.lane_to(master.server, self.fans[fan as usize].lane);
+            if core.backends[backend].takes_requests() {
+                self.put(core, fan, master.number, backend, request);
+            }
+        }
+        self.fans[fan as usize].parts.missing() > 0
     }
 
     /// Asks the masters that have yet to save.
     pub(super) fn save(&mut self, core: &mut Core, fan: u32, saving: Saving) {
-        for master in core.masters().into_iter().filter(|it| saving.groups.contains(&it.number)) {
-            let backend = core.lane_to(master.server, self.fans[fan as usize].lane);
-            if core.backends[backend].takes_requests() {
-                self.put(core, fan, master.number, backend, &encode::request(&[b"SAVE"]));
-            }
-        }
-        match self.fans[fan as usize].parts.missing() {
-            0 => self.end_fan(core, fan, &saving.reply),
-            _ => self.fans[fan as usize].work = Work::Saving(saving),
+        let request = encode::request(&[b"SAVE"]);
+        match self.put_to_masters(core, fan, |group| saving.groups.contains(&group), &request) {
+            true => self.fans[fan as usize].work = Work::Saving(saving),
+            false => self.end_fan(core, fan, &saving.reply),
         }
     }
 

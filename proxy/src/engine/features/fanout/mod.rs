@@ -103,7 +103,8 @@ enum Work {
     Draw(Draw),
     ScriptLoad(Vec<u8>),
     ScriptFlush,
-    FlushAll,
+    /// With the reply, if the flush has run in a transaction.
+    FlushAll(Option<Vec<u8>>),
     Saving(flush::Saving),
     /// The reply waits until the other shards and proxies know of a change of the scripts.
     Shared(Vec<u8>),
@@ -401,7 +402,10 @@ impl FanOuts {
                 let news = has_run.then(|| core.forget_scripts());
                 return self.share_scripts(core, index, news, Rule::Alike.merge(&parts, protocol));
             }
-            Work::FlushAll => return self.on_flushed(core, index, parts),
+            Work::FlushAll(reply) => {
+                let reply = reply.take();
+                return self.on_flushed(core, index, reply, parts);
+            }
             Work::Saving(saving) => {
                 let saving = std::mem::take(saving);
                 return self.on_saved(core, index, saving, &parts);

@@ -1,7 +1,7 @@
 //! EXEC: the queue is sent as one piece, and the replies come back as one.
 
 use super::scripts::{QueuedScripts, must_wait_for_script};
-use super::{Queued, Replay, Step, Transaction, Transactions};
+use super::{Later, Queued, Replay, Step, Transaction, Transactions};
 use crate::command::{CommandId, ids};
 use crate::config;
 use crate::engine::core::servers::health::command_of_exec;
@@ -266,8 +266,9 @@ impl Transactions {
         // that takes long may be in flight under EXEC alone. And only this command tells that a
         // transaction does not have to wait for replicas.
         entry.command = command;
-        let is_whole =
-            transaction.requests == transaction.queue.len() && transaction.walks.is_empty();
+        let is_whole = transaction.requests == transaction.queue.len()
+            && transaction.walks.is_empty()
+            && !(transaction.has_keyless && transaction.commands().any(|id| id == ids::FLUSHALL));
         match entry.kind {
             // The reply is dropped as it arrives.
             Kind::Silent { .. } if command == ids::EXEC && is_whole => {}
@@ -347,11 +348,15 @@ impl Transactions {
         let mut steps = VecDeque::with_capacity(transaction.queue.len());
         for queued in transaction.queue {
             steps.push_back(match queued {
+                Queued::Server { command: ids::FLUSHALL, .. } => match elements.next() {
+                    Some(reply) if reply.starts_with(b"+") => Step::Work(Later::Save(reply)),
+                    error => Step::Element(error.unwrap_or_default()),
+                },
                 Queued::Server { .. } => Step::Element(elements.next().unwrap_or_default()),
                 Queued::Select { database } => {
                     Step::Select(database, elements.next().unwrap_or_default())
                 }
-                Queued::After(bytes) => Step::Run(bytes),
+                Queued::After(bytes) => Step::Work(Later::Run(bytes)),
             });
         }
         core.sessions[session].elements.left = steps.len() as u32;
@@ -376,13 +381,9 @@ impl Transactions {
         Flow::Next
     }
 
-    /// Sends what follows the header of the reply to EXEC, up to the next request that has to run.
-    /// The caller runs it, and then calls [`Transactions::after_replayed`].
-    pub(crate) fn next_to_replay(
-        &mut self,
-        core: &mut Core,
-        session: SessionId,
-    ) -> Option<Vec<u8>> {
+    /// Sends what follows the header of the reply to EXEC, up to the next element that needs work.
+    /// The caller does it, and then calls [`Transactions::after_replayed`].
+    pub(crate) fn next_to_replay(&mut self, core: &mut Core, session: SessionId) -> Option<Later> {
         let replay = self.replays.get_mut(&session)?;
         while let Some(step) = replay.steps.pop_front() {
             let target = &mut core.sessions[session];
@@ -404,25 +405,24 @@ impl Transactions {
                     target.select(database);
                     core.reply(session, &element);
                 }
-                Step::Run(bytes) => return Some(bytes),
+                Step::Work(work) => return Some(work),
             }
         }
         self.replays.remove(&session);
         None
     }
 
-    /// Takes back a request of [`Transactions::next_to_replay`], after it has run or has to wait.
+    /// Follows the work of [`Transactions::next_to_replay`]. Takes it back if it has to wait.
     pub(crate) fn after_replayed(
         &mut self,
         core: &mut Core,
         session: SessionId,
-        bytes: Vec<u8>,
-        flow: Flow,
+        waiting: Option<Later>,
     ) {
         let Some(replay) = self.replays.get_mut(&session) else { return };
         let target = &mut core.sessions[session];
-        if flow == Flow::Wait {
-            replay.steps.push_front(Step::Run(bytes));
+        if let Some(work) = waiting {
+            replay.steps.push_front(Step::Work(work));
             target.elements.left += 1;
         } else if replay.steps.is_empty() && target.in_flight() > 0 {
             target.elements.last = Some(target.next.wrapping_sub(1));

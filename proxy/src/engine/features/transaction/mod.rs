@@ -118,7 +118,16 @@ enum Step {
     Element(Vec<u8>),
     /// The reply to SELECT. The requests after it run in this database.
     Select(u16, Vec<u8>),
+    Work(Later),
+}
+
+/// What the engine has to do for an element of the reply to EXEC.
+#[derive(Debug)]
+pub(crate) enum Later {
+    /// Run this request.
     Run(Vec<u8>),
+    /// Let the servers save, and then send this reply to FLUSHALL.
+    Save(Vec<u8>),
 }
 
 /// Whether a request is queued for every server.
@@ -130,7 +139,9 @@ impl Replay {
     /// The size in bytes of the elements not yet sent and the requests not yet run.
     fn held(&self) -> usize {
         let length = |step: &Step| match step {
-            Step::Element(bytes) | Step::Select(_, bytes) | Step::Run(bytes) => bytes.len(),
+            Step::Element(bytes)
+            | Step::Select(_, bytes)
+            | Step::Work(Later::Run(bytes) | Later::Save(bytes)) => bytes.len(),
         };
         self.steps.iter().map(length).sum()
     }

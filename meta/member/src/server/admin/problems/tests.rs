@@ -36,6 +36,17 @@ fn a_healthy_product_causes_no_warning() {
 }
 
 #[test]
+fn a_proxy_that_has_refused_its_changed_file_is_a_problem() {
+    let mut status = sound();
+    for proxy in status.proxies.iter_mut().flat_map(|all| &mut all.proxies) {
+        proxy.stats.get_or_insert_default().kept_authentication = vec!["session_auth".into()];
+    }
+    let problems = of(status, Vec::new(), Vec::new());
+    assert!(problems.len() == 1 && Code::ReloadRefused.is_of(&problems[0]), "{problems:?}");
+    assert!(problems[0].text.contains("session_auth"));
+}
+
+#[test]
 fn each_problem_is_a_warning_and_outages_come_first() {
     let mut status = sound();
     status.epoch = 8;
