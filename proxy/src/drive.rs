@@ -4,9 +4,9 @@
 //! Each of them is a world that implements [`Drive`], which says how its bytes travel. A shard does
 //! the same with sockets, in `shard/effects.rs`.
 
-use crate::engine::{Effect, Engine};
+use crate::engine::{Effect, Engine, Parcel};
 use crate::ids::{BackendId, SessionId};
-use crate::net::{Source, Token};
+use crate::net::{Behind, Source, Token};
 use crate::shard::{Connections, User};
 
 /// A world around one or more engines. `node` is the number of an engine, for worlds with several.
@@ -186,6 +186,20 @@ impl<F: FnMut(Token, &[u8]) -> usize> Source for Arrived<'_, F> {
         self.limit(max);
         let sent = (self.send)(to, &[head, &self.bytes[..self.taken]].concat());
         self.given = sent.saturating_sub(head.len());
+        sent
+    }
+
+    fn look_behind(&mut self, count: usize, _: bool) -> Behind {
+        let behind = self.bytes.get(count..).filter(|behind| !behind.is_empty());
+        behind.map_or(Behind::Unknown, |behind| Behind::Bytes(behind.to_vec()))
+    }
+
+    fn relay(&mut self, to: Token, Parcel { head, value, tail, unsent }: Parcel<'_>) -> usize {
+        let sent = (self.send)(to, &[head, &self.bytes[..value]].concat());
+        if sent > 0 {
+            unsent.extend_from_slice(&self.bytes[sent.saturating_sub(head.len())..value]);
+            (self.given, self.taken) = (value + tail, value + tail);
+        }
         sent
     }
 }

@@ -37,6 +37,7 @@ mod tests;
 pub use self::core::connections::output::Segment;
 pub use effect::Effect;
 pub use flow::large::Intake;
+pub use flow::relay::{Parcel, Unread};
 pub use inspect::audit::Audit;
 pub use settings::{HotKeySettings, Settings};
 

@@ -8,7 +8,8 @@
 //! other connections only for as long as one piece of it takes.
 
 use super::Token;
-use super::uring::receive_into;
+use super::uring::{peek_at, receive_into, set_low_water};
+use crate::engine::Parcel;
 use rustix::io::Errno;
 use rustix::net::SendFlags;
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
@@ -29,8 +30,11 @@ pub(super) const BUSY_BYTES: usize = 16 << 10;
 /// ...and until fewer have arrived this many times in a row.
 const CALM_READS: u8 = 16;
 
-/// A socket that has bytes. Its owner calls at most one of these methods. Unless the owner takes
-/// bytes, they are reported as received.
+/// How many bytes [`Source::look_behind`] returns at most.
+const BEHIND_BYTES_MAX: usize = 2048;
+
+/// A socket that has bytes. Its owner may look at them, and then calls at most one of the other
+/// methods. Unless the owner takes or awaits bytes, they are reported as received.
 pub trait Source: Debug {
     /// Reports at most `max` bytes as received, so that the owner can choose again after them.
     fn limit(&mut self, max: usize);
@@ -42,6 +46,25 @@ pub trait Source: Debug {
     /// waiting. Returns how many bytes of both were sent. Bytes that were read and could not be
     /// sent are reported as received.
     fn pass(&mut self, to: Token, head: &[u8], max: usize) -> usize;
+
+    /// Looks at the bytes that follow the next `count`, and takes none.
+    fn look_behind(&mut self, count: usize, may_wait: bool) -> Behind;
+
+    /// Takes the rest of a request that has arrived whole. Sends its head and its value to another
+    /// socket, as far as that is possible without waiting, and returns how many bytes of both were
+    /// sent. If that is 0, nothing was taken.
+    fn relay(&mut self, to: Token, parcel: Parcel<'_>) -> usize;
+}
+
+/// The result of [`Source::look_behind`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Behind {
+    /// Some of the bytes.
+    Bytes(Vec<u8>),
+    /// They have not arrived. The socket is readable again when they have, or cannot.
+    Awaited,
+    /// They have not arrived, or the system cannot show them.
+    Unknown,
 }
 
 /// How a driver reads a socket.
@@ -52,6 +75,8 @@ pub(super) struct Mode {
     /// It waits for a direct read, and the driver leaves it alone.
     pub(super) is_held: bool,
     is_nonblocking: bool,
+    /// It only counts as readable once many bytes have arrived.
+    awaits_many: bool,
 }
 
 impl Mode {
@@ -65,13 +90,22 @@ impl Mode {
     }
 
     /// Records how the direct reads of a turn have ended.
-    pub(super) fn after(&mut self, end: End, bytes: usize) {
+    pub(super) fn after(&mut self, socket: &OwnedFd, end: End, bytes: usize) {
         self.is_held = false;
+        self.awaits_many = match end {
+            End::Awaits(count) => set_low_water(socket, count).is_ok() || self.awaits_many,
+            _ => self.awaits_many && set_low_water(socket, 1).is_err(),
+        };
         self.credit = match end {
             End::Over => 0,
+            End::Awaits(_) => CALM_READS,
             _ if bytes >= BUSY_BYTES => CALM_READS,
             _ => self.credit.saturating_sub(1),
         };
+    }
+
+    pub(super) fn awaits_many(&self) -> bool {
+        self.awaits_many
     }
 
     /// `splice` has no flag that keeps it from waiting for a socket. Returns whether it will not.
@@ -88,6 +122,8 @@ pub(super) enum End {
     /// There may be more bytes.
     More,
     Drained,
+    /// Its owner takes nothing until the socket has this many bytes.
+    Awaits(usize),
     /// The driver takes the socket back. It finds the end of the stream, if there is one.
     Over,
 }
@@ -98,15 +134,21 @@ pub(super) trait Descriptors: Debug {
 
     /// Prepares to splice from one socket to another. Returns whether that is possible now.
     fn allow_splice(&mut self, from: Token, to: Token) -> bool;
+
+    /// Whether the last reads of a socket have ended with [`End::Awaits`].
+    fn has_awaited(&self, token: Token) -> bool;
 }
+
+/// The ends of a pipe for reading and for writing.
+type Pipe = (OwnedFd, OwnedFd);
 
 /// The memory of a shard for direct reads.
 #[derive(Debug)]
 pub(super) struct Reader {
     scratch: Vec<u8>,
-    /// Its ends for reading and writing. It is empty between two reads. `None` if the system
-    /// refuses a pipe of this size, or `splice`.
-    pipe: Option<(OwnedFd, OwnedFd)>,
+    /// It is empty between two reads. `None` if the system refuses a pipe of this size, or
+    /// `splice`.
+    pipe: Option<Pipe>,
 }
 
 /// The result of one direct read.
@@ -146,10 +188,9 @@ impl Reader {
             read.read(&mut self.scratch, RECEIVED_BYTES_MAX);
         }
         let Read { taken, in_pipe, .. } = read;
-        if in_pipe > 0 {
-            self.empty_pipe(in_pipe)?;
-        }
+        empty_pipe(&mut self.pipe, &mut self.scratch, in_pipe)?;
         let (count, end) = match taken {
+            Some(Ok((_, end @ End::Awaits(_)))) => (0, end),
             None | Some(Ok((0, _))) => (0, End::Over),
             Some(Ok(taken)) => taken,
             Some(Err(Errno::AGAIN | Errno::INTR)) => (0, End::Drained),
@@ -157,18 +198,19 @@ impl Reader {
         };
         Ok(Piece { count, rest: &self.scratch, end })
     }
+}
 
-    /// Moves the bytes that could not be sent to the scratch buffer. A pipe with bytes of one
-    /// connection is never used for another.
-    fn empty_pipe(&mut self, count: usize) -> io::Result<()> {
-        let pipe = self.pipe.take().ok_or(Errno::BADF)?;
-        let spare = rustix::buffer::spare_capacity(&mut self.scratch);
-        if rustix::io::read(&pipe.0, spare)? != count {
-            return Err(io::Error::other("a pipe has lost bytes"));
+/// Moves the `count` bytes that could not be sent to a buffer with room for them. A pipe with bytes
+/// of one connection is never used for another.
+fn empty_pipe(pipe: &mut Option<Pipe>, buffer: &mut Vec<u8>, count: usize) -> Result<(), Errno> {
+    if count > 0 {
+        let ends = pipe.take().ok_or(Errno::BADF)?;
+        if rustix::io::read(&ends.0, rustix::buffer::spare_capacity(buffer))? != count {
+            return Err(Errno::IO);
         }
-        self.pipe = Some(pipe);
-        Ok(())
+        *pipe = Some(ends);
     }
+    Ok(())
 }
 
 /// One direct read.
@@ -176,7 +218,7 @@ impl Reader {
 struct Read<'a, D> {
     sockets: &'a mut D,
     token: Token,
-    pipe: &'a mut Option<(OwnedFd, OwnedFd)>,
+    pipe: &'a mut Option<Pipe>,
     max: usize,
     /// How many bytes were taken from the socket; `None` before it is read.
     taken: Option<Result<(usize, End), Errno>>,
@@ -208,7 +250,7 @@ impl<D: Descriptors> Source for Read<'_, D> {
         };
         let taken = splice(from, None, inlet, None, max.min(self.max), SpliceFlags::NONBLOCK);
         if let Err(error @ (Errno::NOSYS | Errno::PERM | Errno::INVAL)) = taken {
-            tracing::warn!("large replies are copied, because the system refuses splice: {error}");
+            tracing::warn!("large values are copied, because the system refuses splice: {error}");
             *self.pipe = None;
             return 0;
         }
@@ -228,4 +270,62 @@ impl<D: Descriptors> Source for Read<'_, D> {
         self.in_pipe = count - of_socket;
         of_head + of_socket
     }
+
+    fn look_behind(&mut self, count: usize, may_wait: bool) -> Behind {
+        let socket = self.sockets.socket(self.token).filter(|_| self.pipe.is_some());
+        let mut bytes = vec![0; BEHIND_BYTES_MAX];
+        match socket.map(|socket| peek_at(socket, count, &mut bytes)) {
+            Some(Ok(found @ 1..)) => {
+                bytes.truncate(found);
+                Behind::Bytes(bytes)
+            }
+            // A wait also ends when the socket's buffer is full, or its peer has left.
+            Some(Err(Errno::AGAIN)) if may_wait && !self.sockets.has_awaited(self.token) => {
+                self.taken = Some(Ok((0, End::Awaits(count + 1))));
+                Behind::Awaited
+            }
+            _ => Behind::Unknown,
+        }
+    }
+
+    fn relay(&mut self, to: Token, Parcel { head, value, tail, unsent }: Parcel<'_>) -> usize {
+        if self.pipe.is_none() || !self.sockets.allow_splice(self.token, to) {
+            return 0;
+        }
+        let (Some(from), Some(to), Some((outlet, inlet))) =
+            (self.sockets.socket(self.token), self.sockets.socket(to), &*self.pipe)
+        else {
+            return 0;
+        };
+        // If a send fails, the driver reports the error with the next one.
+        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL | SendFlags::MORE;
+        let Ok(of_head @ 1..) = rustix::net::send(to, head, flags) else { return 0 };
+        let flags = SpliceFlags::NONBLOCK | SpliceFlags::MORE;
+        let (mut taken, mut spliced) = (0, 0);
+        while of_head == head.len()
+            && taken == spliced
+            && taken < value
+            && let Ok(count @ 1..) = splice(from, None, inlet, None, value - taken, flags)
+        {
+            taken += count;
+            spliced += splice(outlet, None, to, None, count, flags).unwrap_or(0);
+        }
+        let read = empty_pipe(self.pipe, unsent, taken - spliced)
+            .and_then(|()| receive_all(from, unsent, value + tail - taken));
+        unsent.truncate(value - spliced);
+        self.taken = Some(read.map(|()| (value + tail, End::More)));
+        of_head + spliced
+    }
+}
+
+/// Appends `count` bytes that have already arrived to a buffer with room for them.
+fn receive_all(socket: &OwnedFd, buffer: &mut Vec<u8>, mut count: usize) -> Result<(), Errno> {
+    while count > 0 {
+        match receive_into(socket, buffer, count) {
+            Ok(0) | Err(Errno::AGAIN) => return Err(Errno::NODATA),
+            Err(Errno::INTR) => {}
+            received => count -= received?,
+        }
+    }
+    Ok(())
 }

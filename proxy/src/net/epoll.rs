@@ -289,9 +289,14 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
     /// Takes a socket back from which `bytes` were read directly.
     pub(super) fn after_read(&mut self, token: Token, end: End, bytes: usize) {
         let socket = &mut self.sockets[token as usize];
-        socket.mode.after(end, bytes);
-        socket.readable = end != End::Drained || socket.hung_up;
+        socket.mode.after(&socket.fd, end, bytes);
+        socket.readable = matches!(end, End::More | End::Over) || socket.hung_up;
         self.receive_next(token);
+    }
+
+    /// How a socket is read.
+    pub(super) fn mode(&self, token: Token) -> &Mode {
+        &self.sockets[token as usize].mode
     }
 
     /// See [`Mode::allow_splice`].

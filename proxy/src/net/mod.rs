@@ -12,7 +12,7 @@ mod sockets;
 mod tls;
 pub mod uring;
 
-pub use direct::Source;
+pub use direct::{Behind, Source};
 pub use sockets::{Driver, Sockets, choose, warn_of_epoll};
 
 use std::io;

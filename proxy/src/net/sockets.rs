@@ -107,6 +107,13 @@ impl Descriptors for Driven {
         to & ENCRYPTED == 0
             && driven!(*self, it => it.can_send(to) && it.allow_splice(to) && it.allow_splice(from))
     }
+
+    fn has_awaited(&self, token: Token) -> bool {
+        match self {
+            Self::Uring(ring) => ring.mode(token).awaits_many(),
+            Self::Epoll(poll) => poll.mode(token).awaits_many(),
+        }
+    }
 }
 
 /// See the module's documentation. The user numbers of its sockets must not be below 2^32.

@@ -7,7 +7,7 @@
 
 use crate::engine::{Engine, Intake, Segment};
 use crate::ids::{BackendId, OfBackend, OfSession, SessionId, Table};
-use crate::net::{Source, Token};
+use crate::net::{Behind, Source, Token};
 
 /// The owner of a socket. The driver stores it as the socket's user number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,6 +116,9 @@ impl Connections {
     /// Lets the engine choose where the next bytes of a connection go. Returns how many of them it
     /// has taken into its own memory.
     pub fn readable(&self, engine: &mut Engine, user: User, source: &mut dyn Source) -> usize {
+        if user.session().is_some_and(|session| self.relay(engine, session, source)) {
+            return 0;
+        }
         let intake = match user {
             User::Session(session) => engine.client_intake(session),
             User::Backend(backend) => engine.backend_intake(backend),
@@ -134,6 +137,19 @@ impl Connections {
             _ => {}
         }
         0
+    }
+
+    /// Sends a client's large write straight to its server, or waits for the rest of it. Returns
+    /// whether it does either.
+    fn relay(&self, engine: &mut Engine, session: SessionId, source: &mut dyn Source) -> bool {
+        let Some(value) = engine.relayable(session) else { return false };
+        match source.look_behind(value.bytes, value.may_wait) {
+            Behind::Unknown => false,
+            Behind::Awaited => true,
+            Behind::Bytes(bytes) => engine.relay(session, (value.bytes, &bytes), |to, parcel| {
+                self.backend(to).map_or(0, |to| source.relay(to, parcel))
+            }),
+        }
     }
 
     /// Bytes were sent.

@@ -191,6 +191,8 @@ metrics! {
         Counter client_bytes_out: "codis_client_sent_bytes_total";
         /// Bytes of large replies that went from a server to a client without a copy.
         Counter reply_bytes_spliced: "codis_client_spliced_bytes_total";
+        /// Bytes of large writes that went from a client to a server without a copy.
+        Counter request_bytes_spliced: "codis_request_spliced_bytes_total";
         /// Bytes waiting to be sent to clients.
         Gauge client_output_bytes: "codis_client_output_bytes";
         /// Protocol errors made by clients.

@@ -68,6 +68,38 @@ fn clients_with_values_of_all_sizes_read_what_they_have_written() {
 }
 
 #[test]
+fn a_large_write_that_arrives_slowly_or_in_part_holds_nobody_up_and_runs_only_when_whole() {
+    with_each_driver(|mut cluster| {
+        let (mut client, mut other) = (cluster.client(), cluster.client());
+        for (seed, bytes) in (0..).zip([200_000, MB, 3 * MB].repeat(4)) {
+            let (value, before) = (value(seed, bytes), other.run("GET k"));
+            let request = encode(&[b"SET", &b"k"[..], &value, b"EX", b"1000"]);
+            let cut = request.len() - [bytes / 2, 21, 20, 1][seed as usize / 3];
+            for piece in [&request[..5000], &request[5000..cut]] {
+                client.send(piece);
+                assert!(other.run("GET k") == before);
+            }
+            client.send([&request[cut..], b"TTL k\r\n"].concat());
+            assert_eq!((client.read(), client.read().integer() > 0), (Value::ok(), true));
+            // The socket is readable again for a few bytes.
+            assert!(client.run("GET k") == Value::Bulk(value));
+        }
+        // The system must be able to look behind a value.
+        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("Linux");
+        let release: Vec<u32> = release.split('.').map_while(|it| it.parse().ok()).collect();
+        eventually("a request is spliced", || {
+            set(&mut client, "k", &value(1, MB));
+            let metrics = cluster.proxy().admin("/metrics").body;
+            metric_sum(&metrics, "codis_request_spliced_bytes_total") > 0.0 || release < vec![6, 9]
+        });
+        client.send(&encode(&[b"SET", &b"k"[..], &value(2, MB)])[..MB / 2]);
+        client.finish_sending();
+        client.read_to_end();
+        assert!(other.run("GET k") == Value::Bulk(value(1, MB)));
+    });
+}
+
+#[test]
 fn a_client_that_does_not_read_or_leaves_holds_nobody_up() {
     with_each_driver(|cluster| {
         let (large, mut other) = (value(1, 30 * MB), cluster.client());

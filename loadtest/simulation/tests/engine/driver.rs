@@ -4,6 +4,7 @@
 use crate::client::Client;
 use crate::ledger::Checked;
 use crate::plan::Bug;
+use crate::server::{Conn, Stage};
 use crate::world::{Event, Question, World};
 use codis_proxy::drive::{Drive, receive_directly};
 use codis_proxy::engine::Engine;
@@ -155,8 +156,8 @@ impl World {
         }
     }
 
-    /// Gives received bytes to an engine. Half of the cut streams are read directly. A client then
-    /// takes any part of the bytes that are passed to it.
+    /// Gives received bytes to an engine. Half of the cut streams are read directly. A client or a
+    /// server then takes any part of the bytes that are passed to it.
     pub(crate) fn receive(&mut self, node: usize, user: User, bytes: &[u8]) {
         if !self.plan.cut || (self.plan.seed / 3).is_multiple_of(2) {
             self.work(node, user.session(), |engine, _| match user {
@@ -169,20 +170,36 @@ impl World {
             true => 0,
             false => client.from_proxy.room(),
         };
-        let mut rooms: Vec<usize> = self.clients.iter().map(room).collect();
+        let room_at_server = |conn: &Conn| match conn.closing || conn.stage != Stage::Open {
+            true => 0,
+            false => conn.to_server.room(),
+        };
+        let mut rooms: Vec<usize> = match user {
+            User::Backend(_) => self.clients.iter().map(room).collect(),
+            User::Session(_) => self.conns.iter().map(room_at_server).collect(),
+        };
         let (mut rng, mut passed) = (self.rng.fork(), Vec::new());
         let send = |to: Token, bytes: &[u8]| {
-            let client = (to - CLIENTS) as usize;
-            let most = bytes.len().min(rooms[client]);
+            let to = (to % CLIENTS) as usize;
+            let most = bytes.len().min(rooms[to]);
             let count = if rng.bool() { most } else { rng.usize(..=most) };
-            rooms[client] -= count;
-            passed.push((client, bytes[..count].to_vec()));
+            rooms[to] -= count;
+            passed.push((to, bytes[..count].to_vec()));
             count
         };
         self.work(node, user.session(), |engine, all| {
             receive_directly((engine, all), user, bytes, send);
         });
-        passed.into_iter().for_each(|(client, bytes)| self.reach_client(client, &bytes));
+        for (to, bytes) in passed {
+            match user {
+                User::Backend(_) => self.reach_client(to, &bytes),
+                User::Session(_) if self.conns[to].lost => {}
+                User::Session(_) => {
+                    self.conns[to].to_server.push(&bytes);
+                    self.wake_server(to);
+                }
+            }
+        }
     }
 
     // Clients.

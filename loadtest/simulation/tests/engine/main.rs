@@ -56,12 +56,13 @@ fn run_all(default: u64, one: impl Fn(u64) -> Result<usize, String> + Sync) {
 
 #[test]
 fn every_request_has_exactly_one_answer_whatever_fails() {
-    let (count, [replies, spliced]) = SEEDS.run(SEEDS.all, |seed| {
+    let (count, [replies, spliced, relayed]) = SEEDS.run(SEEDS.all, |seed| {
         let outcome = checked(seed, Mode::Chaos, Bug::None)?;
-        Ok([outcome.replies as u64, outcome.spliced])
+        Ok([outcome.replies as u64, outcome.spliced, outcome.relayed])
     });
-    println!("{count} seeds, {replies} replies checked, {spliced} bytes spliced");
+    println!("{count} seeds, {replies} replies checked, {spliced} and {relayed} bytes spliced");
     assert!(count < 100 || spliced > 0, "no reply was passed on unread");
+    assert!(count < 1000 || relayed > 0, "no request was passed on unread");
 }
 
 #[test]

@@ -126,6 +126,8 @@ pub(crate) struct Outcome {
     pub(crate) resent: u64,
     /// Bytes of replies that the engines have not seen.
     pub(crate) spliced: u64,
+    /// The same for requests.
+    pub(crate) relayed: u64,
 }
 
 /// Runs one seed.
@@ -146,6 +148,7 @@ pub(crate) fn run(seed: u64, mode: Mode, bug: Bug) -> Checked<Outcome> {
         trace: world.trace,
         resent: world.nodes.iter().map(|node| node.engine.stats().metrics.requests_resent).sum(),
         spliced: world.nodes.iter().map(|it| it.engine.stats().metrics.reply_bytes_spliced).sum(),
+        relayed: world.nodes.iter().map(|it| it.engine.stats().metrics.request_bytes_spliced).sum(),
         replies: world.clients.iter().map(|client| client.replies).sum(),
     })
 }

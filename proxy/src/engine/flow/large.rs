@@ -1,9 +1,10 @@
 //! Large values, whose bytes the engine does not copy.
 //!
 //! The driver asks before it reads from a connection on which much arrives. The rest of a large
-//! argument is read straight into the buffer that is later sent to the server. The rest of a large
-//! string in a reply goes from the server's socket to the client's, as far as the client takes it
-//! at once. Anything else arrives as bytes, so a slow client never holds up a server's connection.
+//! argument is read straight into the buffer that is later sent to the server, unless it is
+//! [relayed](super::relay). The rest of a large string in a reply goes from the server's socket to
+//! the client's, as far as the client takes it at once. Anything else arrives as bytes, so a slow
+//! client never holds up a server's connection.
 
 use super::input::end_of_large;
 use crate::engine::Engine;

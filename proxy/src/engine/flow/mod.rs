@@ -6,7 +6,7 @@
 //!   requests with several keys.
 //! - [`replies`] finds the end of each reply and passes it to the session. [`owners`] passes other
 //!   replies to the feature that asked.
-//! - [`large`] moves large values without copying them.
+//! - [`large`] moves large values without copying them, and [`relay`] without reading them.
 //! - [`drain`] ends all sessions when the proxy stops.
 //!
 //! Each branch off the path of a plain GET calls a function that is marked `#[cold]`, even if some
@@ -21,4 +21,5 @@ mod keys;
 pub(super) mod large;
 mod owners;
 mod ports;
+pub(super) mod relay;
 mod replies;

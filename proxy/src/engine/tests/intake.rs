@@ -85,6 +85,63 @@ fn requests_arrive_whole_wherever_they_are_cut() {
     }
 }
 
+/// Delivers the first `cut` bytes, and then all others at once. Returns the bytes that were passed
+/// to a server, which takes at most `room` of them.
+fn relayed(rig: &mut Rig, to: BackendId, bytes: &[u8], (cut, room): (usize, usize)) -> Vec<u8> {
+    let (mut connections, mut passed) = (Connections::default(), Vec::new());
+    connections.set_backend(to, 1);
+    for piece in [&bytes[..cut], &bytes[cut..]] {
+        let user = User::Session(rig.session);
+        receive_directly((&mut rig.engine, &connections), user, piece, |_, bytes| {
+            passed.extend(bytes.iter().take(room));
+            bytes.len().min(room)
+        });
+    }
+    passed
+}
+
+#[test]
+fn a_relayed_write_arrives_whole_and_in_order_however_little_the_server_takes() {
+    let value = numbers(200_000);
+    for set in [format!("SET k {value}"), format!("SET k {value} EX 10")] {
+        let all = [request(&set), request("GET k")].concat();
+        for room in [0, 1, 1999, 2000, 2001, 100_000, 200_028, 200_029, usize::MAX] {
+            let mut rig = Rig::new(settings());
+            let backend = rig.backend("a:1", 0);
+            let passed = relayed(&mut rig, backend, &all, (2000, room));
+            assert_eq!(passed.len(), room.min(200_029));
+            assert!([&passed[..], &rig.sent(backend)].concat() == all, "room for {room}");
+            rig.says(backend, "+OK\r\n$-1\r\n");
+            assert_eq!(rig.replies(), "+OK\r\n$-1\r\n");
+            rig.engine.audit().expect("healthy");
+            let metrics = rig.engine.stats().metrics;
+            assert_eq!(metrics.client_bytes_in, all.len() as u64);
+            assert_eq!(metrics.request_bytes_spliced, passed.len().saturating_sub(2000) as u64);
+        }
+    }
+}
+
+#[test]
+fn only_a_plain_write_of_a_quiet_session_is_relayed() {
+    let value = numbers(200_000);
+    for (before, line) in [
+        (&["MULTI"][..], "SET k #"),
+        (&["GET k"], "SET k #"),
+        (&[], "SET __codis_fence__ #"),
+        (&[], "SET # v"),
+        (&[], "SETEX k #"),
+        (&[], "SISMEMBER k #"),
+        (&[], "MSET k # l v"),
+    ] {
+        let mut rig = Rig::new(settings());
+        let backend = rig.backend("a:1", 0);
+        rig.runs(before);
+        rig.sent(backend);
+        let all = request(&line.replace('#', &value));
+        assert!(relayed(&mut rig, backend, &all, (2000, usize::MAX)).is_empty(), "{line}");
+    }
+}
+
 #[test]
 fn the_buffer_of_a_large_request_is_used_again_and_freed_within_a_second() {
     let mut rig = Rig::new(settings());

@@ -13,11 +13,13 @@
 
 mod allocator;
 mod buffers;
+mod options;
 mod probe;
 mod ring;
 
 pub use allocator::return_large_buffers;
 pub(super) use buffers::receive_into;
+pub(super) use options::{peek_at, set_low_water};
 pub use probe::probe;
 pub use ring::{Ring, RingConfig};
 

@@ -359,8 +359,14 @@ impl<B: StableBytes> Ring<B> {
 
     /// Takes a socket back from which `bytes` were read directly.
     pub(in crate::net) fn after_read(&mut self, token: Token, end: End, bytes: usize) {
-        self.sockets[token as usize].mode.after(end, bytes);
+        let socket = &mut self.sockets[token as usize];
+        socket.mode.after(&socket.fd, end, bytes);
         self.receive(token);
+    }
+
+    /// How a socket is read.
+    pub(in crate::net) fn mode(&self, token: Token) -> &Mode {
+        &self.sockets[token as usize].mode
     }
 
     /// See [`Mode::allow_splice`].

@@ -6,7 +6,7 @@
 
 use super::acting::Acting;
 use super::in_flight::Unconfirmed;
-use super::output::{Output, Segment};
+use super::output::{Output, SEGMENT_BYTES_MAX, Segment};
 use super::pool::Pool;
 use crate::engine::core::{InFlight, Lane};
 use crate::engine::settings::Settings;
@@ -372,6 +372,39 @@ impl Backend {
     pub(crate) fn append(&mut self, pool: &mut Pool, bytes: &[u8]) {
         self.output.write(pool, bytes);
         self.written = self.written.wrapping_add(bytes.len() as u32);
+    }
+
+    /// Whether the next request would be sent at once, with nothing before it.
+    pub(crate) fn can_send_now(&self) -> bool {
+        self.state == State::Ready && !self.runs_on && self.output.unsent() == 0
+    }
+
+    /// Appends the start of a relayed request, of which the driver has sent `count` bytes. The
+    /// offsets leave out the bytes of its value that were spliced.
+    pub(crate) fn append_sent(
+        &mut self,
+        pool: &mut Pool,
+        mut head: Vec<u8>,
+        count: usize,
+        now_us: u64,
+    ) {
+        debug_assert!(self.output.unsent() == 0 && self.sending.is_empty());
+        self.written = self.written.wrapping_add(count as u32);
+        self.taken = self.written;
+        self.append(pool, &head[count..]);
+        head.truncate(count);
+        self.sent.push_back(Sent { end: self.taken, segment: Segment::Owned(head) });
+        self.count_sent(0, now_us);
+    }
+
+    /// [`Backend::append`] that does not copy many bytes.
+    pub(crate) fn append_buffer(&mut self, pool: &mut Pool, bytes: Vec<u8>) {
+        if bytes.len() < SEGMENT_BYTES_MAX / 4 {
+            self.append(pool, &bytes);
+            return pool.put_buffer(bytes);
+        }
+        self.written = self.written.wrapping_add(bytes.len() as u32);
+        self.output.push_shared(Rc::new(bytes));
     }
 
     /// The requests whose replies have not been passed on, oldest first.

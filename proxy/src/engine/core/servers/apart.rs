@@ -40,11 +40,29 @@ impl Core {
             return Ok(());
         }
         self.lend_for_large(session, id, backends)?;
-        let large = (since_us(self.now_us), u32::try_from(bytes).unwrap_or(u32::MAX));
-        for backend in backends {
-            self.backends[*backend].large = large;
-        }
+        backends.iter().for_each(|backend| self.note_apart(session, *backend, bytes));
         Ok(())
+    }
+
+    /// Records that a large request is sent on this connection.
+    pub(crate) fn note_apart(&mut self, session: SessionId, backend: BackendId, bytes: usize) {
+        let target = &mut self.backends[backend];
+        target.large = (since_us(self.now_us), u32::try_from(bytes).unwrap_or(u32::MAX));
+        if target.lease.apart {
+            self.sessions[session].stall = Stall::Quiet;
+        }
+    }
+
+    /// Lends a connection for a large request, if the server of a shared one has an idle one.
+    /// [`Core::note_apart`] or [`Core::end_apart`] must follow.
+    pub(crate) fn lend_idle_in_place_of(
+        &mut self,
+        session: SessionId,
+        shared: BackendId,
+    ) -> Option<BackendId> {
+        let server = self.routes.servers.get(usize::from(self.backends[shared].server))?;
+        server.dedicated.has_idle().then_some(())?;
+        self.lend_in_place_of(session, shared).ok().filter(|own| *own != shared)
     }
 
     #[cold]

@@ -40,6 +40,12 @@ pub(crate) struct Pool {
     idle: Vec<BackendId>,
 }
 
+impl Pool {
+    pub(super) fn has_idle(&self) -> bool {
+        !self.idle.is_empty()
+    }
+}
+
 /// The dedicated connections of a shard, over all servers.
 #[derive(Debug, Default)]
 pub(crate) struct Leases {

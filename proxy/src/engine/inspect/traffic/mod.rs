@@ -130,7 +130,15 @@ fn chosen_key(
     let bytes = source.sent_bytes(entry.offset())?;
     let mut progress = Progress::default();
     let parsed = request::parse(bytes, &mut progress, &Limits::of(bytes.len()));
-    let Parsed::Complete(len) = parsed else { return None };
+    let Parsed::Complete(len) = parsed else {
+        // Only the start of a relayed write is kept.
+        let key = progress
+            .args
+            .get(1)
+            .filter(|_| entry.command.command().route == command::Route::Key)?;
+        let name = bytes[key.start as usize..][..key.len as usize].into();
+        return Some(Key { database: source.database, name });
+    };
     let request = Request::new(&bytes[..len], &progress.args);
     if request.len() < 2 {
         // An EXEC may be in flight under a command of its transaction, which has keys.
