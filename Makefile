@@ -47,8 +47,8 @@ interfaces: ## Add the interfaces of this build, or of the programs in the folde
 bench-instructions: ## Compare the engine's instructions per request with bench/instructions.txt
 	@bench/instructions.sh
 
-bench: ## Compare CPU, latency and memory with the installed peers; FILL=1 updates the docs; about an hour
-	@scripts/bench.sh
+bench: ## Compare CPU per request with the installed peers, and update the docs; PART=latency|connections|memory
+	@scripts/bench.sh $(PART)
 
 bench-meta: ## Measure the metadata group: latency and rate of changes, 1,000 proxies, 500 groups; five minutes
 	@scripts/bench-cluster.sh meta

@@ -1,10 +1,8 @@
 #!/usr/bin/env bash
-# `make bench`: CPU and latency compared with the installed peers, memory, new connections, the cost
-# of the load generators, and the speed of the engine. The tables are printed and saved in
-# bench/results/. With FILL=1 the shapes also replace their tables in docs/performance.md. This
-# takes about an hour. QUICK=1 takes a few minutes, and only checks that everything works.
-# `scripts/bench.sh shapes` runs a single part: shapes, latency, connections, waiting, memory, load
-# or engine.
+# `make bench`: bench.sh [shapes|latency|connections|memory]. Compares the proxy with the installed
+# peers. The tables are printed and saved in bench/results/. The default part, the shapes of load,
+# also replaces its tables in docs/performance.md and README.md if Predixy is installed. QUICK=1
+# only checks that a part works.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -12,57 +10,52 @@ scripts/install.sh redis-server=redis-server redis-benchmark=redis-tools nutcrac
     openssl=openssl ip=iproute2
 cargo build --release --locked --workspace --bins
 bin=${CARGO_TARGET_DIR:-target}/release
+part=${1:-shapes} quick=${QUICK:-}
 mkdir -p bench/results
-stamp=$(date -u +%Y%m%d-%H%M%S)
-quick=${QUICK:-}
-only=${1:-}
+result=bench/results/$(date -u +%Y%m%d-%H%M%S)-$part.md
 
-# fill PART FILE: replaces the text between the part's marks in docs/performance.md, if it has any.
-# Goals and dates stay in bench/results/.
-fill() {
-    local doc=docs/performance.md scratch
-    scratch=$(mktemp)
-    awk -v begin="<!-- bench: $1 -->" -v end="<!-- end: $1 -->" -v file="$2" '
-        $0 == begin {
-            print; print ""
-            while ((getline line < file) > 0) {
-                if (length(line) > 120) sub(/; commit /, ";\ncommit ", line)
-                if (line !~ /^(# |Goals:|Measured on )|: (met|NOT MET)$/) print line
-            }
-            print ""; skip = 1
-        }
-        $0 == end { skip = 0 }
-        !skip && $0 != begin { print }' "$doc" | cat -s >"$scratch"
-    mv "$scratch" "$doc"
+# rewrite FILE AWK_PROGRAM: edits a page. The program reads the result first.
+rewrite() {
+    local text
+    text=$(awk -F' [|] ' "$2" "$result" "$1" | cat -s)
+    printf '%s\n' "$text" >"$1"
 }
 
-# part NAME COMMAND...
-part() {
-    local name=$1 result=bench/results/$stamp-$1.md
-    shift
-    [ -z "$only" ] || [ "$only" = "$name" ] || return 0
-    {
-        "$@"
-        # shellcheck disable=SC2016 # Markdown's backquotes
-        printf '\nMeasured on %s by `%s`.\n' "$(date -u +%Y-%m-%d)" "$*"
-    } | tee "$result"
-    [ -z "${FILL:-}" ] || fill "$name" "$result"
+# shellcheck disable=SC2016 # the variables are awk's
+update_docs() {
+    rewrite docs/performance.md '
+        NR == FNR { sub(/; commit /, ";\ncommit "); if (!/^# /) tables = tables $0 "\n"; next }
+        $0 == "<!-- end: shapes -->" { skip = 0 }
+        !skip { print }
+        $0 == "<!-- bench: shapes -->" { print "\n" tables; skip = 1 }'
+    # The README names some of the rows, and shows the lowest figure of each in bold.
+    rewrite README.md '
+        NR == FNR && $1 == "| µs" { for (i = 2; i <= NF; i++) column[$i] = i }
+        NR == FNR { rows[$1] = $0; next }
+        $1 == "| CPU per request, µs" { inside = 1; print; getline; print; next }
+        !/^[|]/ { inside = 0 }
+        inside && split(rows[$1], cell, / [|] /) {
+            split("codis-proxy predixy nutcracker", names, " ")
+            least = 1
+            for (i = 1; i <= 3; i++) {
+                cost[i] = cell[column[names[i]]]
+                if (cost[i] + 0 < cost[least] + 0) least = i
+            }
+            cost[least] = "**" cost[least] "**"
+            $0 = $1 " | " cost[1] " | " cost[2] " | " cost[3] " |"
+        }
+        { print }'
 }
 
 # The host takes back the idle cores of a virtual machine, and the time to wake them up would
 # distort the latencies. So idle cores poll for a while first, if the kernel supports that and this
 # user may enable it.
-halt_poll=/sys/module/haltpoll/parameters/guest_halt_poll_ns
-was=
-awake() {
-    [ -w "$halt_poll" ] || return 0
-    was=$(cat "$halt_poll")
-    trap asleep EXIT
-    echo 200000 >"$halt_poll"
-}
-asleep() {
-    [ -z "$was" ] || echo "$was" >"$halt_poll"
-    was=
+keep_cores_awake() {
+    halt_poll=/sys/module/haltpoll/parameters/guest_halt_poll_ns
+    [ -w $halt_poll ] || return 0
+    was=$(cat $halt_poll)
+    trap 'echo "$was" >$halt_poll' EXIT
+    echo 200000 >$halt_poll
 }
 
 # size USUAL QUICK
@@ -70,18 +63,26 @@ size() {
     if [ -z "$quick" ]; then echo "$1"; else echo "$2"; fi
 }
 
-proxy=(--proxy "$bin/codis-proxy")
-namespace=()
-unshare --map-root-user --net true 2>/dev/null || namespace=(--loopback-only)
-part shapes "$bin/codis-bench-shapes" "${proxy[@]}" "${namespace[@]}" --rounds "$(size 5 1)" \
-    --percent "$(size 100 2)"
-awake
-part latency "$bin/codis-bench-latency" "${proxy[@]}" --plots docs/plots \
-    --threads --load-core 1 --rounds "$(size 101 3)"
-part connections "$bin/codis-bench-connections" "${proxy[@]}" --rounds "$(size 5 1)"
-asleep
-part waiting "$bin/codis-bench-waiting" "${proxy[@]}" --rounds "$(size 5 1)"
-part memory "$bin/codis-bench-memory" "${proxy[@]}"
-export CODIS_LOADTEST_BINARY=$bin/codis-loadtest
-part load scripts/bench-load.sh
-part engine bench/engine.sh
+case $part in
+shapes)
+    options=(--rounds "$(size 3 1)" --percent "$(size 50 2)")
+    unshare --map-root-user --net true 2>/dev/null || options+=(--loopback-only)
+    ;;
+latency)
+    keep_cores_awake
+    options=(--plots docs/plots --threads --load-core 1 --rounds "$(size 101 3)")
+    ;;
+connections)
+    keep_cores_awake
+    options=(--rounds "$(size 5 1)")
+    ;;
+memory) options=() ;;
+*)
+    echo "error: there is no part '$part', only shapes, latency, connections and memory" >&2
+    exit 2
+    ;;
+esac
+"$bin/codis-bench-$part" --proxy "$bin/codis-proxy" "${options[@]}" | tee "$result"
+if [ "$part" = shapes ] && [ -z "$quick" ] && command -v predixy >/dev/null; then
+    update_docs
+fi
