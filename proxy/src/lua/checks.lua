@@ -14,13 +14,14 @@ do
   for i = 1, #KEYS do known[KEYS[i]] = true end
 
   -- The error for a key or a channel, or nil if the script may use it. `selected` is a database.
-  __codis_refusal = function(name, channel, selected)
+  -- With `glob`, the name stands for all keys that match it, and its last byte for their ends.
+  __codis_refusal = function(name, channel, selected, glob)
     if selected then
       database, prefix = tostring(selected), nil
       for key in pairs(known) do known[key] = nil end
     end
     if type(name) == 'number' then name = ('%.17g'):format(name) end
-    if note or type(name) ~= 'string' then return end
+    if type(name) ~= 'string' or note and slots:byte(129) ~= 33 then return end
     if name:sub(1, shared) == prefix and not name:find('{', shared + 1, true) then return end
     database, rules = database or slots:sub(131), rules or __codis_rules()
 
@@ -57,7 +58,9 @@ do
         end
       end
     end
-    if here(tag or name) then
+    if glob and (not tag or tag:byte(-1) == 255) then
+      if slots:sub(1, 128) == ('\255'):rep(128) then return end
+    elseif here(tag or name) then
       if not channel then known[name] = true end
       return
     end
@@ -69,10 +72,12 @@ do
       end) .. '"'
     end
     local text = 'Script attempted to access a non local key in a cluster node: '
-      .. (channel and 'channel ' or 'key ') .. quoted(name) .. ' in database ' .. database
+      .. (channel and 'channel ' or glob and 'part of ' or 'key ') .. quoted(glob or name)
+      .. ' in database ' .. database
       .. ' is on another server than ' .. (first and quoted(first) or 'the script')
+    -- The script may catch the error, and the operator must still hear of it.
+    note = note or text
     if slots:byte(129) == 33 then return text end
-    note = text
   end
 
   __codis_end = function(result)
@@ -98,10 +103,34 @@ local function __codis_channel(name, ...)
 end
 
 --- command
+-- The error for all keys that match a pattern.
+local function __codis_glob(glob)
+  local wild = glob:find('[*?[\\]')
+  if not wild then return __codis_refusal(glob) end
+  return __codis_refusal(glob:sub(1, wild - 1) .. '\255', nil, nil, glob)
+end
+
 -- The error for a whole request. The server says which arguments are keys.
 local function __codis_command(command, name, ...)
-  if name == nil or type(command) ~= 'string' then return end
+  if type(command) ~= 'string' then return end
   command = command:lower()
+  if command == 'dbsize' or command == 'randomkey' or command == 'flushdb'
+    or command == 'flushall' or command == 'swapdb' then
+    return __codis_glob('*')
+  end
+  if name == nil then return end
+  if command == 'keys' then return __codis_glob(tostring(name)) end
+  if command == 'scan' or command == 'sort' or command == 'sort_ro' then
+    local words, matched = { ... }, '*'
+    for i = 1, #words - 1 do
+      local option, glob = tostring(words[i]):lower(), tostring(words[i + 1])
+      if option == 'match' then matched = glob end
+      local text = (option == 'by' or option == 'get') and glob:find('*', 1, true)
+        and __codis_glob(glob)
+      if text then return text end
+    end
+    if command == 'scan' then return __codis_glob(matched) end
+  end
   if command == 'publish' or command == 'spublish' then return __codis_refusal(name, true) end
   if command == 'select' then return __codis_refusal(nil, nil, name) end
   for _, key in ipairs(redis.pcall('command', 'getkeys', command, name, ...)) do

@@ -15,6 +15,9 @@ pub(super) enum Value<'a> {
     Key,
     /// `ipairs(KEYS)` or `pairs(KEYS)`.
     EachKey,
+    /// Like `Key` and `EachKey`, for the table in the local variable with this index.
+    Element(usize),
+    EachElement(usize),
     /// The local variable with this index.
     Variable(usize),
     /// The function with this index.
@@ -42,6 +45,8 @@ pub(super) struct Variable<'a> {
     pub(super) sources: Vec<Value<'a>>,
     /// How often it is used for something else than to call it.
     pub(super) uses: usize,
+    /// Something is put into its table.
+    pub(super) is_filled: bool,
 }
 
 /// One mention of `redis.call` or `redis.pcall`.
@@ -85,7 +90,7 @@ pub(super) fn value_at<'a>(list: &[Expression<'a>], place: usize) -> Option<Valu
 
 impl<'a> Facts<'a> {
     pub(super) fn variable(&mut self, sources: Vec<Value<'a>>) -> usize {
-        self.variables.push(Variable { sources, uses: 0 });
+        self.variables.push(Variable { sources, ..Variable::default() });
         self.variables.len() - 1
     }
 
@@ -118,6 +123,8 @@ impl<'a> Facts<'a> {
     ) -> Value<'a> {
         match (table, index) {
             _ if self.reads_keys(table) => Value::Key,
+            (Value::Variable(index), _) => Value::Element(index),
+            (Value::Global(b"_G"), Value::Literal(name)) => self.global(name, span),
             (Value::Global(b"table"), Value::Literal(name)) => Value::OfTable(name),
             (Value::Api(mention), Value::Literal(name)) => {
                 self.tables[mention] = None;
@@ -139,6 +146,7 @@ impl<'a> Facts<'a> {
                 self.variables[index].uses -= 1;
             }
             Value::Key => self.key_changes += 1,
+            Value::Element(index) => self.variables[index].is_filled = true,
             // Nothing can be written around a target.
             Value::Api(mention) => self.tables[mention] = None,
             Value::Caller(mention) => self.callers[mention].escapes = false,
@@ -166,6 +174,19 @@ impl<'a> Facts<'a> {
             }
             (Value::Global(b"ipairs" | b"pairs"), _) if self.reads_keys(first) => {
                 (Value::EachKey, None)
+            }
+            (Value::Global(b"unpack") | Value::OfTable(b"remove"), Value::Variable(index)) => {
+                (Value::Element(index), None)
+            }
+            (Value::Global(b"ipairs" | b"pairs"), Value::Variable(index)) => {
+                (Value::EachElement(index), None)
+            }
+            (Value::Global(b"rawset") | Value::OfTable(b"insert"), Value::Variable(index)) => {
+                self.variables[index].is_filled = true;
+                (Value::Unknown, None)
+            }
+            (Value::Global(b"tostring"), Value::Key | Value::Element(_) | Value::Variable(_)) => {
+                (first, None)
             }
             (Value::Global(b"next" | b"type") | Value::OfTable(b"concat" | b"getn"), _) => {
                 self.reads_keys(first);

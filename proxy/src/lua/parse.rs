@@ -181,9 +181,13 @@ impl<'a> Parser<'a> {
     fn for_loop(&mut self) -> Option<()> {
         let names = self.list(Self::name)?;
         matches!(self.advance()?, b"=" | b"in").then_some(())?;
-        let over_keys = self.list(Self::expression)?[0].value == Value::EachKey;
+        let over = self.list(Self::expression)?[0].value;
         for (place, name) in names.into_iter().enumerate() {
-            let value = if over_keys && place == 1 { Value::Key } else { Value::Unknown };
+            let value = match (place, over) {
+                (1, Value::EachKey) => Value::Key,
+                (1, Value::EachElement(table)) => Value::Element(table),
+                _ => Value::Unknown,
+            };
             self.declare(name, Some(value));
         }
         self.body()

@@ -23,6 +23,8 @@ pub(super) enum Check {
 
 pub(super) type Checks = Vec<(Range<usize>, Check)>;
 
+const KEYS: Value<'_> = Value::Global(b"KEYS");
+
 /// The checks of a script.
 pub(super) fn checks(mut facts: Facts<'_>) -> Checks {
     pass_arguments(&mut facts);
@@ -41,11 +43,16 @@ pub(super) fn checks(mut facts: Facts<'_>) -> Checks {
     let calls = || facts.calls.iter().filter_map(|call| Some((call, caller_of(call)?)));
     // In another database, placement rules may put the same names elsewhere.
     let selects = calls().any(|(call, _)| command_of(&call.arguments) == Some(ids::SELECT));
-    let (trusts_keys, holds_keys) = (facts.key_changes == 0 && !selects, holds_keys(&facts));
+    let trusts_keys = !selects && !changes_keys(&facts);
+    let is_other_table = reached(&facts, |source| source != KEYS);
+    let is_key = |value: Value<'_>| match value {
+        Value::Element(table) => !is_other_table[table],
+        value => value == Value::Key,
+    };
+    let is_other_name = reached(&facts, |source| !is_key(source));
     let is_declared = |argument: &Expression<'_>| match argument.value {
-        Value::Key => trusts_keys,
-        Value::Variable(index) => trusts_keys && holds_keys[index],
-        _ => false,
+        Value::Variable(index) => trusts_keys && !is_other_name[index],
+        value => trusts_keys && is_key(value),
     };
     let mut checks = Checks::new();
     for (call, mention) in calls() {
@@ -96,25 +103,32 @@ fn pass_arguments(Facts { variables, functions, calls, .. }: &mut Facts<'_>) {
     }
 }
 
-/// For each variable: whether nothing but elements of KEYS are assigned to it.
-fn holds_keys(facts: &Facts<'_>) -> Vec<bool> {
+/// For each variable: whether it may get a value of some kind, directly or from other variables.
+fn reached(facts: &Facts<'_>, is_of_kind: impl Fn(Value<'_>) -> bool) -> Vec<bool> {
     let mut readers = vec![Vec::new(); facts.variables.len()];
-    let mut others = Vec::new();
+    let mut found = Vec::new();
     for (index, variable) in facts.variables.iter().enumerate() {
         for source in &variable.sources {
-            match source {
-                Value::Key => {}
-                Value::Variable(source) => readers[*source].push(index),
-                _ => others.push(index),
+            match *source {
+                Value::Variable(source) => readers[source].push(index),
+                source => found.extend(is_of_kind(source).then_some(index)),
             }
         }
     }
-    let mut holds = vec![true; readers.len()];
-    while let Some(index) = others.pop() {
-        holds[index] = false;
-        others.append(&mut readers[index]);
+    let mut is_reached = vec![false; readers.len()];
+    while let Some(index) = found.pop() {
+        is_reached[index] = true;
+        found.append(&mut readers[index]);
     }
-    holds
+    is_reached
+}
+
+/// Whether the script may put something into KEYS, also under another name.
+fn changes_keys(facts: &Facts<'_>) -> bool {
+    let sources = facts.variables.iter().flat_map(|variable| &variable.sources);
+    let mut aliases = facts.variables.iter().zip(reached(facts, |source| source == KEYS));
+    facts.key_changes > sources.filter(|source| **source == KEYS).count()
+        || aliases.any(|(variable, is_alias)| is_alias && variable.is_filled)
 }
 
 fn command_of(arguments: &[Expression<'_>]) -> Option<CommandId> {
@@ -129,14 +143,14 @@ fn of_arguments(
     arguments: &[Expression<'_>],
     is_declared: impl Fn(&Expression<'_>) -> bool,
 ) -> Checks {
-    let [first, .., last] = arguments else {
-        let open = arguments.iter().filter(|only| only.is_open);
-        return open.map(|only| (only.span.clone(), Check::Request)).collect();
+    let (Some(first), Some(last)) = (arguments.first(), arguments.last()) else {
+        return Checks::new();
     };
     let whole = || vec![(first.span.start..last.span.end, Check::Request)];
     let id = command_of(arguments);
     let (places, check) = match id {
-        Some(ids::SELECT) => return whole(),
+        Some(id) if id == ids::SELECT || reaches_further(id, arguments) => return whole(),
+        None if arguments.len() == 1 => return if first.is_open { whole() } else { Checks::new() },
         Some(ids::PUBLISH | ids::SPUBLISH) => (Some(vec![1]), Check::Channel),
         Some(id) if last.is_open => (fixed_keys(id, arguments.len()), Check::Key),
         Some(_) => (keys(arguments), Check::Key),
@@ -150,6 +164,24 @@ fn of_arguments(
         }
         None if arguments[1..].iter().all(is_declared) => Checks::new(),
         None => whole(),
+    }
+}
+
+/// Whether a call may use keys that are not at places which its literals decide.
+fn reaches_further(id: CommandId, arguments: &[Expression<'_>]) -> bool {
+    let may_name_keys = |argument: &Expression<'_>| match argument.value {
+        Value::Literal(text) => text.contains(&b'*'),
+        _ => true,
+    };
+    let has_such_options = |from: usize| arguments.iter().skip(from).any(may_name_keys);
+    match id {
+        ids::KEYS | ids::SCAN | ids::DBSIZE | ids::RANDOMKEY => true,
+        ids::FLUSHDB | ids::FLUSHALL | ids::SWAPDB => true,
+        // BY, GET and STORE.
+        ids::SORT | ids::SORT_RO => has_such_options(2),
+        ids::GEORADIUS => has_such_options(6),
+        ids::GEORADIUSBYMEMBER => has_such_options(5),
+        _ => false,
     }
 }
 

@@ -1,8 +1,8 @@
 //! What the checks of a script have found: a key or a channel of another server.
 //!
-//! They raise an error with a text that names it. If they may only report it, the script's result
-//! is wrapped: an array with that text as a status, and the result unless it is nil. No stored
-//! value can look like this, because values are never statuses.
+//! They raise an error with a text that names it. If they may only report it, or the script catches
+//! the error, its result is wrapped: an array with that text as a status, and the result unless it
+//! is nil. No stored value can look like this, because values are never statuses.
 
 use memchr::memmem::find;
 
@@ -12,7 +12,7 @@ pub(crate) const START: &[u8] = b"Script attempted to access a non local key in 
 /// What follows the length of a wrapped result.
 const WRAPPED: &[u8] = b"\r\n+__codis_stray__ ";
 
-/// A key or a channel that a script has used on a server that does not have it.
+/// A key, a channel or a pattern of keys that a script has used on a server that does not have it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Stray {
     pub(crate) database: u16,
@@ -25,7 +25,8 @@ impl Stray {
     /// Finds the text of the checks in an error or a status.
     pub(crate) fn in_line(line: &[u8]) -> Option<Self> {
         let rest = &line[find(line, START)? + START.len()..];
-        let rest = rest.strip_prefix(b"key ").or_else(|| rest.strip_prefix(b"channel "))?;
+        let kinds: [&[u8]; 3] = [b"key ", b"channel ", b"part of "];
+        let rest = kinds.iter().find_map(|kind| rest.strip_prefix(*kind))?;
         let (name, rest) = unquoted(rest)?;
         let rest = rest.strip_prefix(b" in database ")?;
         let (digits, rest) = rest.split_at(memchr::memchr(b' ', rest)?);

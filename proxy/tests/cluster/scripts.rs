@@ -65,6 +65,51 @@ fn a_new_product_refuses_keys_of_other_servers_however_a_script_names_them() {
 }
 
 #[test]
+fn a_script_sees_all_keys_of_a_pattern_or_is_refused() {
+    let bed = Bed::start(1);
+    let mut client = bed.proxies[0].client();
+    let run = |client: &mut Client, call: &str, prefix: &str| {
+        let script = format!("return redis.call({call})");
+        client.call(&["EVAL", &script, "1", &format!("{prefix}list"), &format!("{prefix}*")])
+    };
+    let patterns = [
+        "'keys', ARGV[1]",
+        "'scan', 0, 'MATCH', ARGV[1], 'count', 100",
+        "'sort', KEYS[1], 'by', ARGV[1]",
+        "'SORT', KEYS[1], 'get', '#', 'GET', ARGV[1]",
+    ];
+    for call in patterns {
+        let error = run(&mut client, call, "shop:").error().unwrap_or_default();
+        assert!(error.contains(STRAY) && error.contains("part of \"shop:*\""), "{call}: {error}");
+        assert!(error.ends_with("placement add --keys 'shop:*' --tag 'shop'"), "{error}");
+        for (prefix, is_together) in [("{a}", true), ("bull:mail:", true), ("bull:", false)] {
+            assert_eq!(
+                is_refused(&run(&mut client, call, prefix)),
+                !is_together,
+                "{call} {prefix}"
+            );
+        }
+    }
+    for call in ["'dbsize'", "'randomkey'", "'flushdb'", "'flushall', 'async'", "'scan', 0"] {
+        assert!(is_refused(&run(&mut client, call, "{a}")), "{call}");
+    }
+    bed.admin.run("placement add --keys shop:* --tag shop");
+    assert!(patterns.iter().all(|call| run(&mut client, call, "shop:").error().is_none()));
+    client.run("MSET shop:1 1 shop:2 2 shop:3 3");
+    assert_eq!(run(&mut client, patterns[0], "shop:").items().len(), 3);
+}
+
+#[test]
+fn a_refusal_that_a_script_catches_is_still_reported() {
+    let bed = Bed::start(1);
+    let (own, far) = (key_on(1, "shop:a"), key_on(2, "shop:b"));
+    let script = "redis.pcall('set', ARGV[1], 1) redis.pcall('set', ARGV[1], 1) return 7";
+    assert_eq!(bed.proxies[0].client().call(&["EVAL", script, "1", &own, &far]).integer(), 7);
+    assert_eq!(bed.servers[0][0].client().call(&["EXISTS", &far]).integer(), 0);
+    eventually("the rule is suggested", || bed.admin.run("placement suggest").contains("shop:*"));
+}
+
+#[test]
 fn the_checks_find_the_slot_that_the_proxy_does_with_tags_and_rules() {
     let bed = Bed::start(1);
     bed.admin.run("placement add --keys a.b-<x>/* --tag t%<x>");

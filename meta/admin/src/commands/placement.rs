@@ -133,7 +133,7 @@ impl Session {
             PlacementCommand::Suggest { consent, detach } => self.suggest(consent, detach).await,
             PlacementCommand::Programs => {
                 for program in programs() {
-                    self.output.said(&format!("{:<12}{}", program.name, program.about));
+                    self.output.said(&format!("{:<19}{}", program.name, program.about));
                 }
                 Ok(())
             }

@@ -8,6 +8,7 @@ use crate::engine::core::{Backend, Core, InFlight, Kind};
 use crate::ids::BackendId;
 use crate::lua::stray::{self, Stray};
 use crate::resp::{encode, read, write};
+use crate::topology::ScriptKeys;
 use codis_service::hex::hex;
 use memchr::memmem::{find, rfind};
 
@@ -66,7 +67,11 @@ impl Core {
     /// [`Core::reply_without_checks`] for the reply to one call.
     fn restored(&mut self, backend: BackendId, entry: &InFlight, reply: &[u8]) -> Option<Vec<u8>> {
         if let Some((line, result)) = stray::unwrapped(reply) {
-            Stray::in_line(line).iter().for_each(|stray| self.note_stray(entry, stray, false));
+            if result.starts_with(b"-") && Stray::in_line(result).is_some() {
+                return self.restored(backend, entry, result);
+            }
+            let is_refused = self.script_keys() == ScriptKeys::Refuse;
+            Stray::in_line(line).iter().for_each(|stray| self.note_stray(entry, stray, is_refused));
             return Some(match result {
                 [] => encode::null(self.backends[backend].protocol),
                 result => result.to_vec(),
