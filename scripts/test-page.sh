@@ -5,6 +5,7 @@
 # browser, if it is not chromium on the PATH. CODIS_PAGE_PICTURES=docs/images takes the screenshots
 # for docs/operating/web-page.md instead. CODIS_PAGE_ALL presses every button, as in `make soak`.
 # CODIS_PAGE_BENCH measures the first view: see meta/member/tests/page/first-view.mjs.
+# `test-page.sh zookeeper` runs zookeeper.mjs of that folder instead.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -19,6 +20,9 @@ scripts/install.sh node=nodejs npm=npm || missing Node.js
 if [ -z "${CODIS_CHROMIUM:-}" ]; then
     scripts/install.sh chromium=chromium || missing Chromium
     CODIS_CHROMIUM=$(command -v chromium)
+fi
+if [ "${1:-}" = zookeeper ]; then
+    scripts/install.sh /usr/share/zookeeper/bin/zkServer.sh=zookeeper || missing ZooKeeper
 fi
 # The button for Chinese is in the screenshots.
 if [ -n "${CODIS_PAGE_PICTURES:-}" ] && ! fc-list :lang=zh | grep -q .; then
@@ -44,4 +48,4 @@ seconds=${seconds:-${CODIS_PAGE_ALL:+600}}
 [ -z "${CODIS_PAGE_PICTURES:-}" ] || mkdir -p "$CODIS_PAGE_PICTURES"
 script=${CODIS_PAGE_BENCH:+first-view}
 CODIS_PAGE_MODULES=$folder/node_modules timeout --kill-after=5 "${seconds:-420}" \
-    node "meta/member/tests/page/${script:-test}.mjs"
+    node "meta/member/tests/page/${script:-${1:-test}}.mjs"

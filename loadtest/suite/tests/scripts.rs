@@ -42,6 +42,11 @@ fn the_web_page_works_in_a_browser() {
 }
 
 #[test]
+fn the_command_lines_of_codis_work_with_zookeeper_and_a_browser() {
+    passes(&mut command("scripts/test-page.sh zookeeper"));
+}
+
+#[test]
 fn the_start_pages_work_as_written() {
     passes_in_namespaces("scripts/test-start-pages.sh");
 }

@@ -87,6 +87,13 @@ fn texts(values: BTreeMap<String, Value>) -> Result<BTreeMap<String, String>, St
 
 /// Reads a file. The error says what is wrong, and where.
 pub(crate) fn parse(text: &str) -> Result<api::Declaration, String> {
+    if text.trim().is_empty() {
+        return Err("it is empty; `codis-admin export` prints a complete file".into());
+    }
+    // Any other value is invalid without its end.
+    if text.ends_with(|last: char| last.is_ascii_digit()) {
+        return Err("it ends in a number without a line break, so it may be cut off".into());
+    }
     let file: File =
         toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
     let server = |Server { addr, zone, group }| {
@@ -200,6 +207,8 @@ notify-keyspace-events = "Ex""#;
             ("groups = 1", "", "missing field `groups`"),
             ("\"*\"", "\"nothing\"", "no built-in rules"),
             ("db = 1, ", "", "needs either"),
+            (FILE, "\n", "it is empty"),
+            ("notify-keyspace-events = \"Ex\"", "hz = 1", "cut off"),
             ("\"1\"\n\n[server", "1.5\n\n[server", "write_acks must be"),
         ] {
             let error = parse(&FILE.replace(right, wrong)).expect_err(wrong);

@@ -301,6 +301,18 @@ table! { (Severity, Effect, Remedy);
     ServerFollowsAnother { server, master } Note None WipeServer
         "{server} is a replica of {master}: name it with --wipe to end that and delete its keys"
         "{server} 是 {master} 的从节点：如要停止复制并删除它的键，请用 --wipe 指明它";
+    ServerMarked { server } Note None WipeServer
+        "{server} has been in a group, and may belong to another product: name it with --wipe if not"
+        "{server} 曾属于某个组，可能仍属于另一个产品：如果不是，请用 --wipe 指明它";
+    ServerLosesFunctions { server } Note None None
+        "{server} has function libraries, which those of its master replace"
+        "{server} 上有函数库，它们将被主节点的函数库取代";
+    PlanHasSilentServer { server, group } Note None CheckServer
+        "{server} of group {group} does not answer, so moves from or to that group may wait"
+        "组 {group} 的 {server} 没有响应，该组的迁入和迁出可能需要等待";
+    ProductExists {} Note None None
+        "the product has other servers than these by now, and stays as it is"
+        "产品现在还有其他服务器，保持不变";
     NewServerSilent { server, reason } Note None None
         "{reason}: correct the address, or start the server"
         "{reason}：请更正地址，或启动该服务器";

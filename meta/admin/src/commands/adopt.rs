@@ -7,6 +7,7 @@ use crate::compat::topom::{self, Topology};
 use crate::{Failure, confirm, output};
 use codis_conventions::text::count;
 use codis_member::client::Api;
+use codis_problems::Code;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use codis_state::settings::OF_NEW_PRODUCTS;
@@ -16,6 +17,8 @@ const NEXT_STEPS: &str = "\
 note: failover is off and there are no placement rules, because the proxies of Codis know neither.
 Change nothing in the old dashboard from now on. Move the clients to new proxies, stop the old
 proxies and the dashboard, and then run `codis-admin config set failover_after=2s`";
+
+const UNFINISHED: &str = "note: a part may be adopted; the same command continues from there";
 
 /// Refuses a product that has anything but a part of this topology.
 fn check(old: &Topology, status: &api::Status) -> Result<(), String> {
@@ -67,10 +70,14 @@ impl Session {
         let is_complete = ours.iter().map(|slot| &slot.group).eq(&old.slots)
             && groups.iter().map(|group| group.servers.len()).sum::<usize>() == servers;
         if !is_complete {
+            self.reach_servers(&old).await.map_err(refused)?;
             confirm::ask(&format!("this takes over {what} from {dashboard}"), consent.confirm)?;
-            self.behave_like_codis().await?;
-            self.adopt_groups(&old, &groups).await?;
-            self.adopt_slots(&old.slots).await?;
+            let adopted = async {
+                self.behave_like_codis().await?;
+                self.adopt_groups(&old, &groups).await?;
+                self.adopt_slots(&old.slots).await
+            };
+            adopted.await.inspect_err(|_| self.output.said(UNFINISHED))?;
         }
         if topom::fetch(dashboard).await.as_ref() != Ok(&old) {
             return Err(Failure::Said(format!(
@@ -91,6 +98,28 @@ impl Session {
                 output::groups(&groups.groups)
             )
         })
+    }
+
+    /// Checks that the leader reaches every server. A plan asks them all before anything else.
+    async fn reach_servers(&mut self, old: &Topology) -> Result<(), String> {
+        let servers = old.groups.iter().flat_map(|group| &group.servers);
+        let servers =
+            servers.map(|it| api::DeclaredServer { addr: it.addr.clone(), ..Default::default() });
+        let declared =
+            api::Declaration { servers: servers.collect(), groups: Some(1), ..Default::default() };
+        let request = api::PlanShapeRequest {
+            mode: api::plan_shape_request::Mode::Apply.into(),
+            declaration: Some(declared),
+            wipe: Vec::new(),
+        };
+        // Nothing else of the plan matters, not even whether there is one.
+        let plan = self.client.call_for(super::shape::PLAN_TIME, request, Api::plan_shape).await;
+        let obstacles = plan.unwrap_or_default().obstacles;
+        let silent = obstacles.iter().filter(|it| Code::NewServerSilent.is_of(it));
+        match silent.map(output::problem).collect::<Vec<_>>().join("; ") {
+            none if none.is_empty() => Ok(()),
+            all => Err(format!("{all}, or remove it in the old dashboard")),
+        }
     }
 
     /// Turns off what the old proxies would not take part in.

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// How long planning may take. It asks every server, and may sample keys.
-const PLAN_TIME: Duration = Duration::from_secs(300);
+pub(super) const PLAN_TIME: Duration = Duration::from_secs(300);
 
 /// How often the progress is checked, and servers that are starting.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -52,6 +52,9 @@ pub(crate) struct Order {
     /// Exit when the leader has begun; `status` shows the progress
     #[arg(long)]
     detach: bool,
+    /// Exit when the work has ended; this is the default
+    #[arg(long, conflicts_with = "detach")]
+    wait: bool,
 }
 
 #[derive(Debug, Args)]
@@ -120,6 +123,9 @@ impl Session {
         if cancel {
             if self.shape().await?.goal.is_none_or(|goal| goal.phase() != Phase::Running) {
                 self.output.said("note: no create, scale or apply is running");
+                if self.output.is_for_people() {
+                    return Ok(());
+                }
             }
             let wait = crate::cli::Wait { no_wait: true };
             return self.make(Change::GoalCancel(meta::GoalCancel {}), wait).await;

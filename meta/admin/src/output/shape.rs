@@ -2,13 +2,18 @@
 
 use super::tables::{bytes, table};
 use codis_conventions::text::count;
+use codis_problems::Code;
 use codis_proto::admin::v1 as api;
 
 pub(crate) fn plan(plan: &api::ShapePlan) -> String {
-    if plan.steps.is_empty() {
-        return "there is nothing to do: the product has this shape".to_owned();
-    }
-    let mut lines = vec!["the plan:".to_owned()];
+    let title = match plan.steps.is_empty() {
+        true if plan.problems.iter().any(|it| Code::ProductExists.is_of(it)) => {
+            "there is nothing to do"
+        }
+        true => "there is nothing to do: the product has this shape",
+        false => "the plan:",
+    };
+    let mut lines = vec![title.to_owned()];
     lines.extend(plan.steps.iter().map(|step| format!("  {step}")));
     lines.extend(plan.problems.iter().map(|note| format!("note: {}", super::problem(note))));
     if !plan.refused.is_empty() {

@@ -48,6 +48,11 @@ fn a_running_codis_is_taken_over_unless_it_moves_slots() {
     assert!(admin.refused(&adopt(&page)).contains("Codis is moving slots 5"));
     page["stats"]["slots"][5] = json!({"id": 5, "group_id": 3, "action": {}});
     assert!(admin.refused(&adopt(&page)).contains("group 3 has slots, but no server"));
+    page["stats"]["slots"][5] = slot(5);
+    let dead = format!("127.0.0.1:{}", codis_testbed::free_port());
+    page["stats"]["group"]["models"][1]["servers"] = json!([server(2), {"server": dead}]);
+    let said = admin.refused(&adopt(&page));
+    assert!(said.contains("nothing was adopted") && said.contains(&dead), "{said}");
     assert_eq!(groups(admin), []);
 
     for _ in 0..2 {

@@ -29,7 +29,7 @@ fn one_command_makes_a_product_that_grows_and_shrinks_and_no_client_notices() {
 
     fill(&cluster);
     let traffic = traffic(&cluster);
-    let add = format!("scale --add {} --confirm", listed(&servers[4..]));
+    let add = format!("scale --add {} --confirm --wait", listed(&servers[4..]));
     assert!(admin.run(&add).contains("done: 3 groups with 1 replica each"));
     assert_eq!(slots(admin), [341, 341, 342]);
     for repeated in [add, format!("{create} --confirm")] {

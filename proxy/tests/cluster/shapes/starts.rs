@@ -108,6 +108,15 @@ fn codis_fe_finds_the_product_and_a_viewer_changes_nothing() {
     let _fe = run(&dashboard.folder, &format!("codis-fe --filesystem=~/root --listen={fe}"));
     await_listener(&fe);
     eventually("it lists the product", || http_get(&fe, "/list").body == "[\"shop\"]");
+    let list = format!("[{{\"name\": \"shop\", \"dashboard\": {:?}}}]", dashboard.address);
+    std::fs::write(dashboard.folder.path().join("codis.json"), list).expect("it can be written");
+    let listed = local();
+    let _listed = run(
+        &dashboard.folder,
+        &format!("codis-fe --dashboard-list=~/codis.json --listen={listed}"),
+    );
+    await_listener(&listed);
+    eventually("it reads the list", || http_get(&listed, "/list").body == "[\"shop\"]");
     let page = http_request(&fe, "GET", "/shop/", &[("Accept", "text/html")], "");
     assert!(page.body.contains("<html"), "{page:?}");
     assert_eq!(http_get(&fe, "/other/").status, 404);

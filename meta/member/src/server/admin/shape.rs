@@ -130,12 +130,21 @@ async fn plan_once(
         let seen = examine(serving, &address).await;
         (address, seen)
     });
+    let is_idle_spare = |address: &String| {
+        let is_awaited = wanted::joiners(&data).any(|join| join.address == *address);
+        let is_named = request
+            .declaration
+            .iter()
+            .flat_map(|it| &it.servers)
+            .any(|server| server_address(&server.addr).is_ok_and(|named| named == *address));
+        data.spares.get(address).is_some_and(|spare| !spare.leaves) && !(is_awaited && is_named)
+    };
     let (mut looks, mut obstacles) = (Looks::new(), Vec::new());
     for (address, seen) in examined.buffered(EXAMINED_MAX).collect::<Vec<_>>().await {
         match seen {
             Ok(seen) => drop(looks.insert(address, seen)),
             // A spare that is down is only not used.
-            Err(_) if data.spares.get(&address).is_some_and(|spare| !spare.leaves) => {}
+            Err(_) if is_idle_spare(&address) => {}
             Err(obstacle) => obstacles.push(*obstacle),
         }
     }
@@ -181,7 +190,11 @@ pub(super) async fn add_spare(
     let run = run_id.clone();
     let known = serving.node.read(move |state| identity::refuse_known(state.data(), &own, &run));
     known.await?.map_err(refused::by_rule)?;
-    let expendable_run = match Condition::of(&seen).obstacle(&address) {
+    let obstacle = match data.spares.contains_key(&address) {
+        true => Condition::of(&seen).obstacle(&address),
+        false => Condition::of(&seen).obstacle_to_adding(&address),
+    };
+    let expendable_run = match obstacle {
         Some(_) if wipe => run_id,
         Some(obstacle) => return Err(refuse(&obstacle)),
         None => String::new(),

@@ -1,13 +1,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use codis_problems::problem;
-use codis_proto::admin::v1::ServerFacts;
+use codis_problems::{Problem, problem};
+use codis_proto::admin::v1::{self as api, ServerFacts, plan_shape_request::Mode};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::Outsider;
 use codis_state::VERSION;
 
 use super::heal;
 use super::layout::{self, Candidate, Seats};
+use super::plan::plan;
+use super::wanted::Wanted;
 use super::world::{Looks, Step, SyncBudget, World};
 
 const MINUTE_MS: u64 = 60_000;
@@ -91,6 +93,20 @@ impl Product {
         self.looks.insert(address.to_owned(), Outsider { facts, ..Outsider::default() });
     }
 
+    /// The plan of a command with these servers, for a product whose first group has all slots.
+    fn planned(&mut self, mode: Mode, servers: &[&str]) -> Result<api::ShapePlan, String> {
+        self.data.slots = vec![pb::Slot { group: 1, ..pb::Slot::default() }; 1024];
+        self.data.has_served = true;
+        let server =
+            |addr: &&str| api::DeclaredServer { addr: (*addr).into(), ..Default::default() };
+        let servers = servers.iter().map(server).collect();
+        let declared = api::Declaration { servers, ..Default::default() };
+        let declaration = Some(declared.clone());
+        let request = api::PlanShapeRequest { mode: mode.into(), declaration, wipe: Vec::new() };
+        let wanted = Wanted::of(&self.data, &request)?;
+        Ok(plan(&self.data, (&wanted, &declared), &self.facts, &self.looks)?.plan)
+    }
+
     /// The spares that are used at this time, and the codes of the problems.
     fn healed(&self, unix_ms: u64) -> (Vec<String>, Vec<String>) {
         let (Self { data, facts, looks }, none) = (self, BTreeSet::new());
@@ -139,4 +155,43 @@ fn a_spare_that_has_got_keys_is_neither_used_nor_emptied() {
     product.spare("s:1", "west", ServerFacts { keys: 1, ..facts("7.0.15", 100) });
     let (used, problems) = product.healed(10 * MINUTE_MS);
     assert_eq!((used, problems), (vec![], vec!["ServerHasKeys".into(), "NoSpareFits".into()]));
+}
+
+fn codes(problems: &[Problem]) -> Vec<&str> {
+    problems.iter().map(|problem| problem.code.as_str()).collect()
+}
+
+#[test]
+fn a_repeated_command_keeps_the_replica_that_has_yet_to_join() {
+    for servers in [&["m2:1", "r2:1"][..], &[]] {
+        let mut product = Product::new(2, 0);
+        product.data.groups.entry(2).and_modify(|group| group.servers.truncate(1));
+        product.spare("r2:1", "west", facts("7.0.15", 100));
+        let joins = ["m2:1", "r2:1"].map(|it| pb::goal::Join { address: it.into(), group: 2 });
+        product.data.goal = Some(pb::Goal { joins: joins.to_vec(), ..pb::Goal::default() });
+        let plan = product.planned(Mode::Scale, servers).expect("a plan");
+        assert_eq!(plan.change.and_then(|change| change.goal).expect("a goal").joins, joins);
+    }
+}
+
+#[test]
+fn a_plan_names_dead_servers_foreign_marks_and_functions_that_are_lost() {
+    let mut product = Product::new(1, 1);
+    for address in ["a:1", "b:1"] {
+        let mut facts = facts("7.0.15", 100);
+        facts.info.insert("number_of_libraries".into(), "1".into());
+        let group = u32::from(address == "a:1");
+        product.looks.insert(address.into(), Outsider { facts, group, ..Outsider::default() });
+    }
+    let plan = product.planned(Mode::Scale, &["a:1", "b:1"]).expect("a plan");
+    assert_eq!(codes(&plan.obstacles), ["ServerMarked"]);
+    assert_eq!(codes(&plan.problems), ["ServerLosesFunctions", "PlanHasSilentServer"]);
+}
+
+#[test]
+fn create_does_not_undo_later_changes() {
+    let shrunk = Product::new(1, 0).planned(Mode::Create, &["m1:1", "r1:1", "m2:1", "r2:1"]);
+    assert!(shrunk.is_err_and(|why| why.contains("scale --add")));
+    let grown = Product::new(2, 0).planned(Mode::Create, &["m1:1", "r1:1"]).expect("a plan");
+    assert_eq!(codes(&grown.problems), ["ProductExists"]);
 }

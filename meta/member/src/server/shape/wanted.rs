@@ -26,6 +26,16 @@ pub(in crate::server) struct Wanted {
     /// The servers whose data may be deleted.
     pub(super) wipe: BTreeSet<String>,
     pub(super) mode: Mode,
+    /// `create` has found a product that has changed since it was created.
+    pub(super) is_outdated: bool,
+}
+
+/// The servers that the running goal has yet to put into their groups.
+pub(in crate::server) fn joiners(data: &pb::State) -> impl Iterator<Item = &pb::goal::Join> {
+    let waits = |join: &&pb::goal::Join| {
+        data.spares.get(&join.address).is_some_and(|it| !it.leaves && it.former.is_none())
+    };
+    goal::running(data).into_iter().flat_map(|goal| &goal.joins).filter(waits)
 }
 
 /// The servers of each group once the goal is reached, the master first.
@@ -37,11 +47,7 @@ fn membership(data: &pb::State) -> BTreeMap<u32, Vec<&str>> {
     let of_group = |group| members(group).filter(stays).map(|it| it.address.as_str()).collect();
     let mut groups: BTreeMap<u32, Vec<&str>> =
         data.groups.values().map(|group| (group.id, of_group(group))).collect();
-    for join in goal.iter().flat_map(|goal| &goal.joins) {
-        if data.spares.get(&join.address).is_some_and(|it| !it.leaves && it.former.is_none()) {
-            groups.entry(join.group).or_default().push(&join.address);
-        }
-    }
+    joiners(data).for_each(|join| groups.entry(join.group).or_default().push(&join.address));
     groups.retain(|id, servers| {
         !servers.is_empty() && goal.is_none_or(|it| !it.drained.contains(id))
     });
@@ -154,7 +160,7 @@ impl Wanted {
                 ));
             }
             // The product has grown or healed since it was created.
-            (self.servers, self.size) = (known, None);
+            (self.servers, self.size, self.is_outdated) = (known, None, true);
             return Ok(present.len());
         }
         let size = *self.size.get_or_insert(SIZE_USUAL);
@@ -173,7 +179,14 @@ impl Wanted {
             );
         }
         self.add_known(data);
-        Ok(groups)
+        // A script that creates the product at each start must not undo `scale`.
+        let is_finished = data.has_served && !present.is_empty() && goal::running(data).is_none();
+        match self.added.first().filter(|_| is_finished) {
+            Some(new) => Err(format!(
+                "the product has groups already, and {new} is in none: use `codis-admin scale --add`"
+            )),
+            None => Ok(groups),
+        }
     }
 
     /// Completes a request to scale, and returns the number of groups.

@@ -102,6 +102,12 @@ impl<'a> Condition<'a> {
             Self::Ready | Self::Marked | Self::Loading => None,
         }
     }
+
+    /// The same for a server that is not in the pool yet. Its marks may be another product's.
+    pub(in crate::server) fn obstacle_to_adding(self, server: &str) -> Option<Problem> {
+        self.obstacle(server)
+            .or_else(|| (self == Self::Marked).then(|| problem!(ServerMarked { server })))
+    }
 }
 
 /// A field of INFO; empty if it is missing.

@@ -146,8 +146,11 @@ impl<'a> Planner<'a> {
             }
             let Some(seen) = self.looks.get(address) else { continue };
             let run_id = info(&seen.facts, "run_id");
-            let obstacle =
-                Condition::of(seen).obstacle(address).filter(|_| !self.kept.contains(address));
+            let obstacle = match data.spares.contains_key(address) {
+                _ if self.kept.contains(address) => None,
+                true => Condition::of(seen).obstacle(address),
+                false => Condition::of(seen).obstacle_to_adding(address),
+            };
             let is_agreed = spare.is_some_and(|spare| spare.expendable_run == run_id);
             let wipes = obstacle.is_some() && wanted.wipe.contains(address);
             if wipes {
@@ -176,10 +179,15 @@ impl<'a> Planner<'a> {
         for (&group, seats) in groups {
             for Candidate { address: server, facts, .. } in &seats.joining {
                 self.goal.joins.push(pb::goal::Join { address: (*server).to_owned(), group });
-                self.step(match seats.master.is_some_and(|master| master.address == *server) {
+                let is_master = seats.master.is_some_and(|master| master.address == *server);
+                self.step(match is_master {
                     true => phrase!(StepCreateGroup { group, server }),
                     false => phrase!(StepAddReplica { server, group }),
                 });
+                let libraries = facts.map_or("", |facts| info(facts, "number_of_libraries"));
+                if !matches!(libraries, "" | "0") && !is_master && !self.kept.contains(server) {
+                    self.plan.note(problem!(ServerLosesFunctions { server }));
+                }
                 if *server == self.goal.keeper {
                     self.step(phrase!(StepKeepKeys {
                         server,
@@ -363,6 +371,15 @@ impl<'a> Planner<'a> {
         let zones = those(Seats::in_one_zone).map(|groups| problem!(GroupsShareZone { groups }));
         if goal::running(self.data).is_some() {
             self.step(phrase!(StepContinue {}));
+        }
+        for (server, (group, _)) in &self.grouped {
+            let is_silent = self.facts.get(*server).is_some_and(|facts| !facts.error.is_empty());
+            if is_silent && self.listed.contains_key(server) {
+                self.plan.note(problem!(PlanHasSilentServer { server, group }));
+            }
+        }
+        if self.wanted.is_outdated {
+            self.plan.note(problem!(ProductExists {}));
         }
         let mut plan = self.plan.with_notes(hosts.into_iter().chain(zones));
         if plan.obstacles.is_empty() && !plan.steps.is_empty() {

@@ -10,7 +10,7 @@ use codis_state::spares::members;
 
 use super::Planner;
 use crate::server::shape::layout::{self, Candidate, Seats};
-use crate::server::shape::wanted::usual_size;
+use crate::server::shape::wanted::{joiners, usual_size};
 use crate::server::shape::world::{Condition, follows};
 
 impl<'a> Planner<'a> {
@@ -65,8 +65,10 @@ impl<'a> Planner<'a> {
         let group = self.data.groups.get(&id).filter(|group| !group.servers.is_empty());
         let present = || group.into_iter().flat_map(members);
         let pinned = self.listed.keys().filter(|address| self.pin(address) == id).count();
-        let size =
-            self.wanted.size.unwrap_or(group.map_or(usual, |_| present().count()).max(pinned));
+        let awaited = joiners(self.data)
+            .filter(|join| join.group == id && self.listed.contains_key(&*join.address));
+        let size = group.map_or(usual, |_| present().count() + awaited.count());
+        let size = self.wanted.size.unwrap_or(size.max(pinned));
         let mut staying: Vec<_> =
             present().filter(|it| self.listed.contains_key(&*it.address)).collect();
         let master = present().next().map(|master| self.candidate(&master.address));
