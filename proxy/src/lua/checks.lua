@@ -58,7 +58,7 @@ do
         end
       end
     end
-    if glob and (not tag or tag:byte(-1) == 255) then
+    if glob and (not tag or tag:find('\255', 1, true)) then
       if slots:sub(1, 128) == ('\255'):rep(128) then return end
     elseif here(tag or name) then
       if not channel then known[name] = true end
@@ -103,9 +103,9 @@ local function __codis_channel(name, ...)
 end
 
 --- command
--- The error for all keys that match a pattern.
-local function __codis_glob(glob)
-  local wild = glob:find('[*?[\\]')
+-- The error for all keys that match a pattern. `wild` is the place of its first wildcard.
+local function __codis_glob(glob, wild)
+  wild = wild or glob:find('[*?[\\]')
   if not wild then return __codis_refusal(glob) end
   return __codis_refusal(glob:sub(1, wild - 1) .. '\255', nil, nil, glob)
 end
@@ -125,8 +125,8 @@ local function __codis_command(command, name, ...)
     for i = 1, #words - 1 do
       local option, glob = tostring(words[i]):lower(), tostring(words[i + 1])
       if option == 'match' then matched = glob end
-      local text = (option == 'by' or option == 'get') and glob:find('*', 1, true)
-        and __codis_glob(glob)
+      local star = (option == 'by' or option == 'get') and glob:find('*', 1, true)
+      local text = star and __codis_glob(glob, star)
       if text then return text end
     end
     if command == 'scan' then return __codis_glob(matched) end

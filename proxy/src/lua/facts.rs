@@ -45,8 +45,8 @@ pub(super) struct Variable<'a> {
     pub(super) sources: Vec<Value<'a>>,
     /// How often it is used for something else than to call it.
     pub(super) uses: usize,
-    /// Something is put into its table.
-    pub(super) is_filled: bool,
+    /// How many of these uses only read its table.
+    pub(super) reads: usize,
 }
 
 /// One mention of `redis.call` or `redis.pcall`.
@@ -109,6 +109,9 @@ impl<'a> Facts<'a> {
 
     /// Notes that a use of a value only reads it. Returns whether it is KEYS.
     pub(super) fn reads_keys(&mut self, value: Value<'a>) -> bool {
+        if let Value::Variable(index) = value {
+            self.variables[index].reads += 1;
+        }
         let is_keys = value == Value::Global(b"KEYS");
         self.key_changes -= usize::from(is_keys);
         is_keys
@@ -146,7 +149,7 @@ impl<'a> Facts<'a> {
                 self.variables[index].uses -= 1;
             }
             Value::Key => self.key_changes += 1,
-            Value::Element(index) => self.variables[index].is_filled = true,
+            Value::Element(index) => self.variables[index].reads -= 1,
             // Nothing can be written around a target.
             Value::Api(mention) => self.tables[mention] = None,
             Value::Caller(mention) => self.callers[mention].escapes = false,
@@ -180,10 +183,6 @@ impl<'a> Facts<'a> {
             }
             (Value::Global(b"ipairs" | b"pairs"), Value::Variable(index)) => {
                 (Value::EachElement(index), None)
-            }
-            (Value::Global(b"rawset") | Value::OfTable(b"insert"), Value::Variable(index)) => {
-                self.variables[index].is_filled = true;
-                (Value::Unknown, None)
             }
             (Value::Global(b"tostring"), Value::Key | Value::Element(_) | Value::Variable(_)) => {
                 (first, None)

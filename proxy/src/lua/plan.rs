@@ -58,7 +58,9 @@ pub(super) fn checks(mut facts: Facts<'_>) -> Checks {
     for (call, mention) in calls() {
         let of_arguments = of_arguments(&call.arguments, is_declared);
         let is_protected = facts.callers[mention].is_protected;
-        if !of_arguments.is_empty() && (is_protected || call.is_indirect) {
+        // A single literal may have no parentheses around it.
+        let is_bare = matches!(&call.arguments[..], [only] if !only.is_open);
+        if !of_arguments.is_empty() && (is_protected || call.is_indirect || is_bare) {
             checks.push((call.callee.span.clone(), Check::Function { is_protected }));
         } else {
             checks.extend(of_arguments);
@@ -125,10 +127,17 @@ fn reached(facts: &Facts<'_>, is_of_kind: impl Fn(Value<'_>) -> bool) -> Vec<boo
 
 /// Whether the script may put something into KEYS, also under another name.
 fn changes_keys(facts: &Facts<'_>) -> bool {
-    let sources = facts.variables.iter().flat_map(|variable| &variable.sources);
-    let mut aliases = facts.variables.iter().zip(reached(facts, |source| source == KEYS));
-    facts.key_changes > sources.filter(|source| **source == KEYS).count()
-        || aliases.any(|(variable, is_alias)| is_alias && variable.is_filled)
+    // To give it another name changes nothing yet.
+    let (mut named, mut harmless) = (0, Vec::from_iter(facts.variables.iter().map(|it| it.reads)));
+    for source in facts.variables.iter().flat_map(|variable| &variable.sources) {
+        match *source {
+            Value::Variable(index) => harmless[index] += 1,
+            source => named += usize::from(source == KEYS),
+        }
+    }
+    let is_alias = reached(facts, |source| source == KEYS);
+    let escapes = |index: usize| is_alias[index] && facts.variables[index].uses > harmless[index];
+    facts.key_changes > named || (0..is_alias.len()).any(escapes)
 }
 
 fn command_of(arguments: &[Expression<'_>]) -> Option<CommandId> {

@@ -11,7 +11,7 @@ use super::Token;
 use super::uring::{peek_at, receive_into, set_low_water};
 use crate::engine::Parcel;
 use rustix::io::Errno;
-use rustix::net::SendFlags;
+use rustix::net::{SendFlags, ipproto, sockopt};
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use std::fmt::Debug;
 use std::io;
@@ -280,7 +280,11 @@ impl<D: Descriptors> Source for Read<'_, D> {
                 Behind::Bytes(bytes)
             }
             // A wait also ends when the socket's buffer is full, or its peer has left.
-            Some(Err(Errno::AGAIN)) if may_wait && !self.sockets.has_awaited(self.token) => {
+            Some(Err(Errno::AGAIN))
+                if may_wait
+                    && !self.sockets.has_awaited(self.token)
+                    && socket.is_some_and(is_tcp) =>
+            {
                 self.taken = Some(Ok((0, End::Awaits(count + 1))));
                 Behind::Awaited
             }
@@ -316,6 +320,11 @@ impl<D: Descriptors> Source for Read<'_, D> {
         self.taken = Some(read.map(|()| (value + tail, End::More)));
         of_head + spliced
     }
+}
+
+/// Only TCP grows its buffer for bytes that are awaited, and reports when it is full.
+fn is_tcp(socket: &OwnedFd) -> bool {
+    sockopt::socket_protocol(socket).is_ok_and(|protocol| protocol == Some(ipproto::TCP))
 }
 
 /// Appends `count` bytes that have already arrived to a buffer with room for them.

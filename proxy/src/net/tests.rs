@@ -39,6 +39,7 @@ with_both_drivers! {
     a_buffer_larger_than_the_socket_takes_is_sent_whole_and_comes_back
     a_busy_socket_is_passed_on_in_bounded_turns_whatever_its_receiver_takes
     a_busy_socket_can_be_paused_and_reports_its_end
+    awaiting_more_than_a_socket_holds_never_blocks_its_sender
     a_paused_socket_receives_nothing_until_it_is_resumed
     a_socket_is_closed_only_when_the_kernel_has_released_its_buffer
     a_token_is_not_used_again_before_its_owner_knows_that_it_is_free
@@ -169,6 +170,29 @@ fn a_busy_socket_is_passed_on_in_bounded_turns_whatever_its_receiver_takes(drive
     let mut got = vec![0; passed];
     client.read_exact(&mut got).expect("reads");
     assert!([got, kept].concat() == sent);
+}
+
+fn awaiting_more_than_a_socket_holds_never_blocks_its_sender(driver: &Driver) {
+    const BYTES: usize = 40 << 20;
+    let (tcp, unix) = (pair(), std::os::unix::net::UnixStream::pair().expect("sockets"));
+    let pairs: [(OwnedFd, OwnedFd); 2] =
+        [(tcp.0.into(), tcp.1.into()), (unix.0.into(), unix.1.into())];
+    for (ours, theirs) in pairs {
+        let mut sockets = Sockets::new(driver).expect("sockets");
+        sockets.add(theirs, FIRST);
+        let writer = std::thread::spawn(|| {
+            let mut ours = std::fs::File::from(ours);
+            ours.write_all(&vec![0; BYTES]).map(|()| ours)
+        });
+        let left = Cell::new(BYTES);
+        let on_event = |event: Event<'_, Segment>| match event {
+            Event::Readable { source, .. } => _ = source.look_behind(left.get() - 1, true),
+            Event::Received { bytes, .. } => left.set(left.get() - bytes.len()),
+            other => panic!("{other:?}"),
+        };
+        turn_until(&mut sockets, on_event, || left.get() == 0);
+        writer.join().expect("it does not panic").expect("it writes");
+    }
 }
 
 fn a_busy_socket_can_be_paused_and_reports_its_end(driver: &Driver) {

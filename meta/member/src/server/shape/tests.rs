@@ -175,6 +175,19 @@ fn a_repeated_command_keeps_the_replica_that_has_yet_to_join() {
 }
 
 #[test]
+fn a_replica_and_its_successor_count_as_one() {
+    let mut product = Product::new(1, 0);
+    product.spare("new:1", "west", facts("7.0.15", 100));
+    let joins = vec![pb::goal::Join { address: "new:1".into(), group: 1 }];
+    let leaves = vec![pb::goal::Leave { address: "r1:1".into(), ..Default::default() }];
+    product.data.goal = Some(pb::Goal { joins: joins.clone(), leaves, ..pb::Goal::default() });
+    let plan = product.planned(Mode::Scale, &[]).expect("a plan");
+    assert_eq!(plan.change.and_then(|change| change.goal).expect("a goal").joins, joins);
+    product.looks.clear();
+    assert!(product.planned(Mode::Scale, &[]).is_err_and(|why| why.contains("new:1 is to join")));
+}
+
+#[test]
 fn a_plan_names_dead_servers_foreign_marks_and_functions_that_are_lost() {
     let mut product = Product::new(1, 1);
     for address in ["a:1", "b:1"] {

@@ -26,6 +26,8 @@ pub(super) struct Saving {
     /// The groups whose masters have yet to save.
     groups: Vec<u16>,
     until_us: u64,
+    /// It has run in a transaction, which has counted the call.
+    is_counted: bool,
 }
 
 impl FanOuts {
@@ -43,9 +45,6 @@ impl FanOuts {
 
     /// Follows up on a FLUSHALL that has run in a transaction, and then passes on its reply.
     pub(crate) fn after_flush(&mut self, core: &mut Core, session: SessionId, reply: Vec<u8>) {
-        // The transaction has counted it, and the end of the fan-out will.
-        let calls = &mut core.command_stats(ids::FLUSHALL).calls;
-        *calls = calls.saturating_sub(1);
         let fan = self.begin(core, session, ids::FLUSHALL, Work::FlushAll(Some(reply)));
         if !self.put_to_masters(core, fan, |_| true, SAVE_POINTS) {
             self.on_fan_answered(core, fan);
@@ -74,9 +73,10 @@ impl FanOuts {
             flushes.extend(flush);
         }
         let protocol = self.fans[fan as usize].lane.protocol;
+        let is_counted = reply.is_some();
         let reply = reply.unwrap_or_else(|| Rule::Alike.merge(&flushes, protocol));
         let until_us = core.now_us + SAVE_WITHIN_US;
-        self.save(core, fan, Saving { reply, groups, until_us });
+        self.save(core, fan, Saving { reply, groups, until_us, is_counted });
     }
 
     /// Sends a request to those masters of the chosen groups that are up. Returns whether any is.
@@ -101,8 +101,13 @@ impl FanOuts {
         let request = encode::request(&[b"SAVE"]);
         match self.put_to_masters(core, fan, |group| saving.groups.contains(&group), &request) {
             true => self.fans[fan as usize].work = Work::Saving(saving),
-            false => self.end_fan(core, fan, &saving.reply),
+            false => self.end_flush(core, fan, &saving),
         }
+    }
+
+    fn end_flush(&mut self, core: &mut Core, fan: u32, saving: &Saving) {
+        self.end_fan(core, fan, &saving.reply);
+        core.command_stats(ids::FLUSHALL).calls -= u64::from(saving.is_counted);
     }
 
     /// Handles the replies to SAVE. As in Redis, a snapshot that fails does not fail the flush.
@@ -110,7 +115,7 @@ impl FanOuts {
         let is_early = |part: &&Part| part.reply.starts_with(b"-ERR Background save already");
         let groups: Vec<u16> = parts.iter().filter(is_early).map(|part| part.group).collect();
         if groups.is_empty() || core.now_us >= saving.until_us {
-            return self.end_fan(core, fan, &saving.reply);
+            return self.end_flush(core, fan, &saving);
         }
         self.fans[fan as usize].work = Work::Saving(Saving { groups, ..saving });
         self.suspended.push((fan, core.now_us));

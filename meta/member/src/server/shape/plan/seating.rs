@@ -6,6 +6,7 @@ use codis_conventions::text::count;
 use codis_problems::problem;
 use codis_proto::admin::v1::plan_shape_request::Mode;
 use codis_proto::meta::v1 as pb;
+use codis_state::goal;
 use codis_state::spares::members;
 
 use super::Planner;
@@ -67,7 +68,10 @@ impl<'a> Planner<'a> {
         let pinned = self.listed.keys().filter(|address| self.pin(address) == id).count();
         let awaited = joiners(self.data)
             .filter(|join| join.group == id && self.listed.contains_key(&*join.address));
-        let size = group.map_or(usual, |_| present().count() + awaited.count());
+        // A server that waits for its successor shares a seat with it.
+        let leaves = || goal::running(self.data).into_iter().flat_map(|goal| &goal.leaves);
+        let keeps_seat = |server: &&pb::Server| leaves().all(|it| it.address != server.address);
+        let size = group.map_or(usual, |_| present().filter(keeps_seat).count() + awaited.count());
         let size = self.wanted.size.unwrap_or(size.max(pinned));
         let mut staying: Vec<_> =
             present().filter(|it| self.listed.contains_key(&*it.address)).collect();
@@ -111,6 +115,14 @@ impl<'a> Planner<'a> {
         pool.sort_by_key(|it| is_spoilt(it) && !wanted.added.contains(it.address));
         let free: usize = groups.values().map(|seats| seats.size - seats.taken()).sum();
         if pool.len() < free {
+            if let Some(join) = joiners(self.data).find(|it| !self.looks.contains_key(&it.address))
+            {
+                return Err(format!(
+                    "{} is to join group {}, but does not answer: start it, or run `codis-admin \
+                     scale --cancel` first",
+                    join.address, join.group
+                ));
+            }
             return Err(format!(
                 "{} more must be in the groups, but only {} can be used: add servers, or declare \
                  fewer groups or replicas",

@@ -30,8 +30,9 @@ const spares = () => product.spares ?? [];
  */
 export const wipeLabel = ({ arguments: { server, keys, master } }) => (master
   ? t('Stop {0} from following {1}, and delete its keys', server, master)
-  : keys === '1' ? t('Delete the only key of {0}', server)
-    : t('Delete the {0} keys of {1}', whole(Number(keys)), server));
+  : keys === undefined ? t('Use {0}, although another product may be using it', server)
+    : keys === '1' ? t('Delete the only key of {0}', server)
+      : t('Delete the {0} keys of {1}', whole(Number(keys)), server));
 
 /**
  * Asks before the data of a server is deleted for the pool.
