@@ -24,7 +24,7 @@ rewrite() {
 # shellcheck disable=SC2016 # the variables are awk's
 update_docs() {
     rewrite docs/performance.md '
-        NR == FNR { sub(/; commit /, ";\ncommit "); if (!/^# /) tables = tables $0 "\n"; next }
+        NR == FNR { if (/; commit /) sub(/; Redis /, ";\nRedis "); if (!/^# /) tables = tables $0 "\n"; next }
         $0 == "<!-- end: shapes -->" { skip = 0 }
         !skip { print }
         $0 == "<!-- bench: shapes -->" { print "\n" tables; skip = 1 }'
