@@ -47,6 +47,17 @@ pub(super) fn even_slots(groups: &BTreeSet<u32>, slots: &[Slot]) -> Vec<Move> {
         *counts.entry(to).or_default() += 1;
         moves.push(Move { slot, from, to });
     }
+    in_ranges(moves)
+}
+
+/// Exchanges the targets of moves from one group, so that each target gets neighbouring slots. The
+/// slots must have the same weight.
+fn in_ranges(mut moves: Vec<Move>) -> Vec<Move> {
+    let mut targets: Vec<(u32, u32)> = moves.iter().map(|one| (one.from, one.to)).collect();
+    targets.sort_unstable();
+    let mut sorted: Vec<&mut Move> = moves.iter_mut().collect();
+    sorted.sort_unstable_by_key(|one| (one.from, one.slot));
+    sorted.into_iter().zip(targets).for_each(|(one, (_, to))| one.to = to);
     moves
 }
 
@@ -129,6 +140,7 @@ pub(super) fn drain(groups: &BTreeSet<u32>, slots: &[Slot], leaving: u32) -> Vec
         slots.iter().filter(|slot| slot.group == leaving && !slot.moves).collect();
     // Heavy slots first; the light ones then even out the differences.
     going.sort_by_key(|slot| (std::cmp::Reverse(slot.weight), slot.number));
+    let are_alike = going.windows(2).all(|pair| pair[0].weight == pair[1].weight);
     let mut moves = Vec::new();
     for slot in going {
         let Some((to, load)) = loads.iter_mut().min_by_key(|(_, load)| **load) else { break };
@@ -136,7 +148,7 @@ pub(super) fn drain(groups: &BTreeSet<u32>, slots: &[Slot], leaving: u32) -> Vec
         load.1 += 1;
         moves.push(Move { slot: slot.number, from: leaving, to: *to });
     }
-    moves
+    if are_alike { in_ranges(moves) } else { moves }
 }
 
 /// Gives the slots of all other groups, and offline ones, to `groups`, as evenly as possible. Each

@@ -155,3 +155,12 @@ fn a_new_group_gets_its_share_from_every_other_group() {
     assert_eq!(moves.len(), 341);
     assert_eq!(moves[..2], [Move { slot: 0, from: 1, to: 3 }, Move { slot: 512, from: 2, to: 3 }]);
 }
+
+#[test]
+fn slots_leave_a_group_in_one_range_per_target() {
+    let slot = |number| Slot { number, group: 1, weight: 1, moves: false };
+    let (slots, groups) = (Vec::from_iter((0..1024).map(slot)), BTreeSet::from([1, 2, 3, 4]));
+    for moves in [drain(&groups, &slots, 1), even_slots(&groups, &slots)] {
+        assert_eq!(assignments(&moves).len(), 3);
+    }
+}
