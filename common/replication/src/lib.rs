@@ -6,6 +6,7 @@
 //! - [`rdb`] reads and writes snapshots, which are RDB files.
 //! - [`stream`] reads the commands that follow, with their offsets.
 //! - [`writes`] says which keys those commands write.
+//! - [`replay`] turns them into commands that a client may send.
 //! - [`link`] is a replica's connection to its master, which carries both.
 //! - [`payload`] converts a value from a snapshot to the argument of `RESTORE`.
 //! - [`rewrite`] converts values for servers that do not support their encoding.
@@ -14,6 +15,7 @@
 pub mod link;
 pub mod payload;
 pub mod rdb;
+pub mod replay;
 pub mod rewrite;
 pub mod stream;
 pub mod value;

@@ -17,10 +17,12 @@ use crate::functions;
 use crate::key_log::KeyLog;
 use crate::lane::Lane;
 use crate::origin::Origin;
-use crate::wire::{is, is_any};
+use crate::overlap::Rivals;
+use crate::wire::{Pipeline, is, is_any};
 use crate::write::write_copies;
 use crate::{ImportError, Result, Shared};
-use codis_replication::Command;
+use codis_replication::replay::{Replayed, has_own_form};
+use codis_replication::{Command, CommandStream};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 use std::sync::Arc;
@@ -47,6 +49,9 @@ pub(crate) struct Applier {
     /// The database that the stream has selected.
     pub(crate) database: u64,
     only: Option<u64>,
+    /// The number of its source.
+    pub(crate) source: usize,
+    rivals: Rivals,
     batches: BTreeMap<u64, Batch>,
     gathered: (usize, usize),
     /// Keys that must be copied again.
@@ -83,6 +88,8 @@ impl Applier {
             lanes: HashMap::new(),
             database: 0,
             only,
+            source: 0,
+            rivals: Rivals::default(),
             batches: BTreeMap::new(),
             gathered: (0, 0),
             again: BTreeSet::new(),
@@ -107,6 +114,22 @@ impl Applier {
     /// The command empties a whole database. That cannot be repeated, because the target may have
     /// other keys there.
     pub(crate) fn take(&mut self, command: &Command<'_>) -> Result<()> {
+        if !has_own_form(command.name()) || !command.is_whole() {
+            return self.take_plain(command);
+        }
+        let mut requests = Pipeline::default();
+        Replayed::of(command.args().collect()).commands().for_each(|words| requests.add(&words));
+        let mut stream = CommandStream::new(0).with_argument_bytes_max(u64::MAX);
+        stream.feed(&requests.bytes);
+        while let Ok(Some(mut plain)) = stream.next() {
+            plain.offset = command.offset;
+            self.take_plain(&plain)?;
+        }
+        Ok(())
+    }
+
+    /// Processes a command in the form that clients send.
+    fn take_plain(&mut self, command: &Command<'_>) -> Result<()> {
         let meaning = self.commands.read(command, self.database);
         match meaning {
             Meaning::Nothing => return Ok(()),
@@ -189,6 +212,7 @@ impl Applier {
             let keys = keys.into_iter().map(|key| (self.database, key.to_vec())).collect();
             return self.copy_again(keys, command.offset);
         }
+        keys.iter().for_each(|key| self.claim(self.database, key));
         if !replaces(command) {
             self.ask_for(command, &keys);
         }
@@ -230,9 +254,28 @@ impl Applier {
         for place in keys {
             let is_newer = self.ahead.get(&place).is_some_and(|newer| *newer >= offset);
             if !is_newer && self.is_meant(place.0, &place.1) {
+                self.claim(place.0, &place.1);
                 self.again.insert(place);
             }
         }
+    }
+
+    /// Notes that this source writes a key, which no other source may have.
+    fn claim(&mut self, database: u64, key: &[u8]) {
+        if let Some(owners) = self.shared.owners.get() {
+            self.rivals.claim(owners, self.source, self.shared.scope.database(database), key);
+        }
+    }
+
+    /// Fails if another source has a key that is about to be written.
+    async fn ask_rivals(&mut self, origin: &Origin) -> Result<()> {
+        let Shared { owners, scope, .. } = &*self.shared;
+        let Some(owners) = owners.get() else { return Ok(()) };
+        for (to, key) in self.rivals.ask((owners, scope), self.source).await? {
+            let mut own = scope.sources_of(to).into_iter().filter(|database| origin.has(*database));
+            own.try_for_each(|database| self.suspects.add(database, &key))?;
+        }
+        Ok(())
     }
 
     /// Asks whether a command finds what it needs, if that may have expired in the target.
@@ -257,6 +300,7 @@ impl Applier {
     pub(crate) async fn flush(&mut self, origin: &mut Origin) -> Result<()> {
         self.gathered = (0, 0);
         let began = Instant::now();
+        self.ask_rivals(origin).await?;
         for (database, batch) in mem::take(&mut self.batches) {
             let to = self.shared.scope.database(database);
             let replies = self.lane(database).run(to, &batch.requests).await?;
@@ -351,10 +395,8 @@ fn kept_fields<'a>(command: &Command<'a>) -> Vec<&'a [u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::Pipeline;
     use crate::{Server, Settings};
     use codis_client::Value;
-    use codis_replication::CommandStream;
 
     /// The requests for these commands, and whether a key is to be copied again.
     fn sent(lines: &[&str], is_late: bool) -> (String, bool) {

@@ -53,6 +53,19 @@ pub enum ImportError {
         /// The target's database.
         database: u64,
     },
+    /// Two sources have the same key.
+    #[error(
+        "key '{key}' is in both {} and {}, so one would replace the other: delete it where it does \
+         not belong, and import again with --on-conflict replace",
+        sources[0],
+        sources[1]
+    )]
+    Overlap {
+        /// The key, escaped.
+        key: String,
+        /// The sources.
+        sources: [String; 2],
+    },
     /// Whole databases were emptied or swapped, which cannot be repeated if the target has other
     /// data.
     #[error(

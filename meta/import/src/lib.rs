@@ -19,7 +19,7 @@
 //!   [`verify`](verify()) does.
 //! - [`discover`](discover()) finds the masters of a Redis Cluster. [`rights`] and [`target`]
 //!   refuse an import that cannot end well.
-//! - [`own`] knows the keys that the target had before.
+//! - [`own`] knows the keys that the target had before, and [`overlap`] those of other sources.
 //! - [`state`] records the progress of an import, so that another one can continue it.
 
 mod apply;
@@ -39,6 +39,7 @@ mod lane;
 mod large;
 mod live;
 mod origin;
+mod overlap;
 mod own;
 mod progress;
 mod reconcile;
@@ -68,13 +69,14 @@ use expiry::Expiring;
 use lane::Lane;
 use live::{Ended, Live};
 use origin::Origin;
+use overlap::Owners;
 use own::OwnKeys;
 use parking_lot::Mutex;
 use rights::Side;
 use state::{Named, Position, Skipped, State};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -165,6 +167,8 @@ struct Shared {
     census: Option<Census>,
     expiring: Expiring,
     own: OwnKeys,
+    /// Set if there are several sources, unless a Redis Cluster keeps their keys apart.
+    owners: OnceLock<Owners>,
     progress: Arc<Progress>,
     /// Keys of the target that must not be changed.
     skipped: Mutex<Skipped>,
@@ -187,6 +191,7 @@ impl Shared {
             census: state.census.clone(),
             expiring: Expiring::default(),
             own,
+            owners: OnceLock::new(),
             progress,
             skipped: Mutex::new(skipped),
             state: Mutex::new(state),
@@ -224,12 +229,13 @@ pub async fn import(
     // The folder may be needed only hours later.
     let folder = &settings.folder;
     tempfile::tempfile_in(folder).map_err(|error| ImportError::no_room(folder, &error))?;
-    let mut named = Vec::new();
+    let (mut named, mut may_overlap) = (Vec::new(), false);
     for server in &sources {
         let mut origin = Origin::new(server.clone());
         let checked = rights::check(server, Side::Source, settings.scope.takes_all()).await;
         checked.map_err(|error| origin.failed(error))?;
         named.push(Named { name: server.name(), histories: origin.histories().await? });
+        may_overlap |= sources.len() > 1 && !origin.is_cluster().await?;
     }
     let census = settings.prepare_target().await?;
     let names: Vec<String> = sources.iter().map(Server::name).collect();
@@ -259,9 +265,13 @@ pub async fn import(
     if !state.has_begun {
         state.census = census;
     }
+    let has_begun = state.has_begun && settings.resume;
     state.begin(&names);
     state.write(&settings.state)?;
     let shared = Shared::new(settings, progress, (state.clone(), skipped, own));
+    if may_overlap {
+        shared.owners.get_or_init(|| Owners::new(sources.clone(), has_begun));
+    }
     let mut running = JoinSet::new();
     for server in sources {
         let from = state.positions.get(&server.name()).cloned();
@@ -294,8 +304,10 @@ pub async fn import(
         let verdict =
             if is_judged { Ok(()) } else { reconcile::sources(&shared, ended_sources).await };
         // Continuing would not repair a difference, so a new import may replace this one.
-        shared.state.lock().is_complete =
-            matches!(verdict, Ok(()) | Err(ImportError::Differs { .. }));
+        shared.state.lock().is_complete = matches!(
+            verdict,
+            Ok(()) | Err(ImportError::Differs { .. } | ImportError::Overlap { .. })
+        );
         save_state(&shared, settings)?;
         verdict?;
     }

@@ -9,7 +9,7 @@ use crate::key_log::KeyLog;
 use crate::lane::Lane;
 use crate::origin::Origin;
 use crate::verify::Verifier;
-use crate::{ImportError, OnConflict, Result, Shared};
+use crate::{ImportError, OnConflict, Result, Shared, overlap};
 
 /// How much must be compared. `copied` are the keys that the target should have gained, or `None`
 /// if their number is unknown.
@@ -70,6 +70,9 @@ pub(crate) async fn sources(shared: &Shared, sources: Vec<(Origin, KeyLog)>) -> 
     let uncounted = Doubt { depth: Depth::Keys, why: "--filter makes counts useless".to_owned() };
     let doubt = doubt(&mut lane, shared, is_counted.then_some(&copied)).await?;
     let depth = depth(shared, doubt.as_ref().or((!is_counted).then_some(&uncounted)));
+    if let Some(owners) = shared.owners.get().filter(|_| depth != Depth::Sample) {
+        overlap::find(owners, &shared.scope).await?;
+    }
     origins.iter_mut().for_each(Origin::read_singly);
     let mut verifier = Verifier {
         lane,

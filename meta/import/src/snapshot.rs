@@ -29,6 +29,8 @@ pub(crate) struct Snapshot {
     existing: Existing,
     /// Changes the times of fields.
     pub(crate) field_time: Option<fn(u64) -> u64>,
+    /// The number of its source, in an import from servers.
+    pub(crate) source: usize,
     idle: Vec<Lane>,
     at_work: JoinSet<(Lane, Result<()>)>,
     /// The key whose value is being read.
@@ -62,6 +64,7 @@ impl Snapshot {
             only,
             existing,
             field_time: None,
+            source: 0,
             large: None,
             idle,
             at_work: JoinSet::new(),
@@ -83,6 +86,9 @@ impl Snapshot {
                 let is_meant = self.only.is_none_or(|only| only == key.database)
                     && self.shared.scope.takes(key.name)
                     && !self.shared.is_skipped(database, key.name);
+                if let Some(owners) = self.shared.owners.get().filter(|_| is_meant) {
+                    owners.claim(self.source, database, key.name).for_each(drop);
+                }
                 if is_meant {
                     self.take_key(database, key);
                 }

@@ -31,6 +31,7 @@ mod proxies;
 mod pubsub;
 mod refusals;
 mod release;
+mod replay;
 mod room;
 mod same_server;
 mod scripts;

@@ -5,6 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher as _};
 use super::{Collection, Decoder, Element};
 use crate::payload;
 use crate::rdb::Kind;
+use crate::rdb::parts::Parts;
 use crate::rewrite::visit_stream;
 
 /// See the module documentation. It can be compared only within one process.
@@ -105,9 +106,38 @@ impl Digester {
             Some(hash(("string", text)))
         } else {
             let visited = visit_stream(self.kind, &self.whole, |part| part.hash(&mut stream));
-            visited.map(|()| stream.finish())
+            visited.map(|()| stream.finish()).or_else(|| vector_set(self.kind, &self.whole))
         };
         let contents = known.unwrap_or_else(|| hash((self.kind.code, &self.whole)));
         Digest { contents, is_opaque: known.is_none(), ..self.digest }
     }
+}
+
+/// The hash of a vector set's elements, with their attributes and vectors. Loading changes the order
+/// of elements and links, and each server that runs VADD chooses the links at random.
+fn vector_set(kind: Kind, value: &[u8]) -> Option<u64> {
+    /// The nine letters of the module's type, without its version.
+    const NAME: u64 = 0xbde7_2da2_bb1e_b400 >> 10;
+    const HAS_PROJECTION: u64 = 1;
+    let mut parts = Parts::new(value);
+    (kind.code == 7 && parts.number().ok()? >> 10 == NAME).then_some(())?;
+    // Each field follows the number of its type, and 0 ends them. A string counts by its hash.
+    let mut fields: Vec<(bool, u64)> = Vec::new();
+    loop {
+        fields.push(match parts.number().ok()? {
+            0 => break,
+            2 => (false, parts.number().ok()?),
+            5 => (true, hash(parts.text().ok()?)),
+            _ => return None,
+        });
+    }
+    let (_, flags) = fields.get(3)?;
+    let (header, rest) =
+        fields.split_at_checked(if flags & HAS_PROJECTION == 0 { 4 } else { 6 })?;
+    // An element has some strings, numbers for its links, and one for the scale of its vector.
+    let elements = rest.chunk_by(|(is_text, _), (next_is_text, _)| *is_text || !next_is_text);
+    let without_links = |element: &[(bool, u64)]| {
+        hash((&element[..element.partition_point(|(is_text, _)| *is_text)], element.last()))
+    };
+    Some(elements.map(without_links).fold(hash(header), u64::wrapping_add))
 }

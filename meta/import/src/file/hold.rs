@@ -84,14 +84,13 @@ impl Hold {
         database: u64,
         words: &[&[u8]],
     ) -> Result<Option<(usize, u64)>> {
-        let is_held =
-            |time: &Time| !time.is_relative && !time.is_in_seconds && !is(words[0], "SPEXPIREAT");
+        let is_held = |time: &Time| !time.is_relative && !is(words[0], "SPEXPIREAT");
         let Some(time) = Time::of(words.iter().copied()).filter(is_held) else { return Ok(None) };
         let held = match time.subject {
             Subject::Key => self.key(database, words[1], time.ms)?,
             Subject::Fields => self.hash(database, words[1]).map(|()| shifted(time.ms))?,
         };
-        Ok(Some((time.at, held)))
+        Ok(Some((time.at, if time.is_in_seconds { held / 1000 } else { held })))
     }
 
     /// The payload of a RESTORE for the target, if it has fields that expire.

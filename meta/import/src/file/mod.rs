@@ -4,7 +4,7 @@
 //!
 //! 1. For their outline. Nothing is written if they are damaged.
 //! 2. If they have commands and the target has keys, for conflicts.
-//! 3. To write them. [`replay`] runs the commands in their [`portable`] form, and [`hold`] delays
+//! 3. To write them. [`replay`] runs the commands in their [`Replayed`] form, and [`hold`] delays
 //!    all expiry until the end. [`scratch`] has keys that are needed only for a while.
 //! 4. To compare them with the target, unless the [`evidence`] of a sample is enough.
 
@@ -14,7 +14,6 @@ mod hold;
 mod input;
 mod keys;
 mod manifest;
-mod portable;
 mod records;
 mod replay;
 mod scratch;
@@ -29,10 +28,10 @@ use crate::wire::{Pipeline, is_any};
 use crate::write::{Existing, conflict};
 use crate::{ImportError, OnConflict, Result, Settings, Shared, functions, reconcile};
 use codis_replication::rdb::{Event, Key};
+use codis_replication::replay::Replayed;
 use evidence::{Comparison, Sample, stated};
 use input::Part;
 use keys::{Finder, written};
-use portable::portable;
 use records::{Outline, Record, Records};
 use replay::Replay;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -159,7 +158,8 @@ impl Files {
         let mut batch = Vec::new();
         let take = async |record: Record<'_>| {
             let Record::Command(command, place) = record else { return Ok(()) };
-            for words in portable(command.args().collect()) {
+            let replayed = Replayed::of(command.args().collect());
+            for words in replayed.commands() {
                 let keys = finder.keys(&self.shared, &words, place).await?;
                 batch.extend(
                     written(&keys).map(|(database, key)| (database, key.to_vec(), place.position)),
@@ -250,7 +250,8 @@ impl Files {
                 }
                 Record::Command(command, place) => {
                     let Some(finder) = &mut finder else { return Ok(()) };
-                    for words in portable(command.args().collect()) {
+                    let replayed = Replayed::of(command.args().collect());
+                    for words in replayed.commands() {
                         let keys = finder.keys(shared, &words, place).await?;
                         if keys.is_empty() && place.database().is_some() {
                             replay.unknown(words[0]);
@@ -350,7 +351,8 @@ impl Files {
                         return Ok(());
                     };
                     // Of a key that a command has twice, the later value counts.
-                    for words in portable(command.args().collect()).into_iter().rev() {
+                    let replayed = Replayed::of(command.args().collect());
+                    for words in replayed.commands().rev() {
                         let key = hash((database, words.get(1).copied().unwrap_or_default()));
                         if let Some(wanted) = (last.get(&key) == Some(&place.position))
                             .then(|| stated(&words))

@@ -6,7 +6,6 @@
 use super::emulate::emulate;
 use super::hold::Hold;
 use super::keys::{Use, written};
-use super::portable::Words;
 use super::scratch::{self, Scratch};
 use crate::census::Census;
 use crate::expiry::hash;
@@ -16,6 +15,7 @@ use crate::write::passing;
 use crate::{ImportError, Result, Shared};
 use codis_client::Value;
 use codis_conventions::slots;
+use codis_replication::replay::Words;
 use codis_replication::{CommandStream, payload};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -150,6 +150,10 @@ impl<'a> Replay<'a> {
                 let Ok(Some(command)) = sent.next() else { break };
                 let name = command.name();
                 let why = match reply {
+                    // Older servers keep no ids of producers, which are forgotten soon anyway.
+                    Value::Error(error) if is(name, "XIDMPRECORD") && error.contains("unknown") => {
+                        continue;
+                    }
                     Value::Error(error) => error,
                     // The members of sets are not held until the end.
                     Value::Array(members)

@@ -4,13 +4,13 @@
 //! ones of the file. They are deleted at the end.
 
 use super::keys::Use;
-use super::portable::Words;
 use super::records::Content;
 use crate::expiry::now_ms;
 use crate::key_log::KeyLog;
 use crate::lane::Lane;
 use crate::wire::is_any;
 use crate::{ImportError, Result};
+use codis_replication::replay::Words;
 use std::path::Path;
 
 /// The database of the target that has them.

@@ -74,10 +74,13 @@ impl Bench {
     }
 
     fn start(&self, settings: Settings) -> Running {
+        self.start_from(vec![Server::at(&self.source_address)], settings)
+    }
+
+    fn start_from(&self, sources: Vec<Server>, settings: Settings) -> Running {
         let (stop, stopped) = watch::channel(false);
         let progress = Arc::new(Progress::default());
         let shown = progress.clone();
-        let sources = vec![Server::at(&self.source_address)];
         let task = self
             .runtime
             .spawn(async move { codis_import::import(sources, &settings, shown, stopped).await });

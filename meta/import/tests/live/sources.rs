@@ -1,7 +1,7 @@
 //! Sources that fail over, reshard, lack rights, or send what no known server sends.
 
 use super::{Bench, DONE, fill, while_written};
-use codis_import::{ImportError, Server};
+use codis_import::{ImportError, OnConflict, Phase, Server, Settings};
 use codis_testbed::{Client, Redis, RedisOptions, Value, converges, eventually};
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -23,6 +23,34 @@ fn catch_up(bench: &Bench, replica: &Redis) {
     bench.source.client().pipeline(&["CONFIG SET repl-ping-replica-period 3600", "INCR n"]);
     for server in [replica, &bench.target] {
         converges("it has the write", || server.client().run("GET n") == Value::bulk("1"));
+    }
+}
+
+#[test]
+fn a_key_of_two_sources_ends_the_import_however_it_gets_there() {
+    for (on_conflict, before, later) in [
+        (OnConflict::Stop, "PING", &["SET key stray"][..]),
+        (OnConflict::Stop, "PING", &["RPUSH key stray", "LPOP key"]),
+        (OnConflict::Stop, "SET other 1", &["COPY other key"]),
+        (OnConflict::Replace, "SET key own", &[]),
+        (OnConflict::Skip, "SET key own", &[]),
+    ] {
+        let (bench, second) = (Bench::new(), Redis::start());
+        for (server, line) in [(&bench.source, "SET key own"), (&second, before)] {
+            server.client().pipeline(&["CONFIG SET repl-diskless-sync-delay 0", line]);
+        }
+        let sources = [&bench.source, &second].map(|it| Server::at(it.address())).into();
+        let running = bench.start_from(sources, Settings { on_conflict, ..bench.settings.clone() });
+        eventually("both are live", || {
+            running.progress.seen().sources.iter().filter(|it| it.phase == Phase::Live).count() == 2
+        });
+        second.client().pipeline(later);
+        let ended = bench.end(running);
+        assert!(
+            matches!(&ended, Err(ImportError::Overlap { key, .. }) if key == "key"),
+            "{ended:?}"
+        );
+        assert_eq!(bench.target.client().run("GET key"), Value::bulk("own"), "{later:?}");
     }
 }
 

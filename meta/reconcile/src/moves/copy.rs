@@ -101,6 +101,8 @@ pub(super) struct Copying<'p, 'm, M, S, N: Net> {
     large: BTreeMap<Named, Mirror>,
     /// Large keys whose copies start over, and which have not been measured yet.
     given_up: BTreeSet<Named>,
+    /// Smaller keys for which pieces were tried in vain.
+    unfollowed: BTreeSet<Named>,
     /// Large keys that have been copied once, and are counted as moved.
     arrived: BTreeSet<Named>,
     /// The large key of which a piece was copied last.
@@ -178,6 +180,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             marks_handover,
             large: BTreeMap::new(),
             given_up: BTreeSet::new(),
+            unfollowed: BTreeSet::new(),
             arrived: BTreeSet::new(),
             last_large: Named::default(),
             each_takes: Duration::ZERO,
@@ -381,6 +384,9 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
     /// Reads what the source has written, reads some keys, and writes those of the previous step.
     async fn step_with_keys(&mut self) -> Result<(), Trouble> {
         let _inside = self.inside()?;
+        if self.snapshot.is_some() && !begin::may_hold_fork(&self.rules) {
+            self.scan_instead("the move is being slowed down").await?;
+        }
         self.expire_due().await?;
         let idle = self.is_done();
         self.read_written(if idle { IDLE } else { Duration::ZERO }).await?;
@@ -444,13 +450,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             size,
             again: place < again,
         });
-        let is_large = |key: &Measured| key.size > self.rules.big_bytes;
-        let (large, small): (Vec<_>, Vec<_>) = measured.partition(is_large);
-        if !self.given_up.is_empty() {
-            for one in large.iter().chain(&small) {
-                self.given_up.remove(&one.key);
-            }
-        }
+        let (large, small) = self.by_size(measured.collect());
         self.keys.measured.extend(small);
         if let Some(answer) = answers.next().filter(|_| scans) {
             let Page { database, keys } = self.walk.answer(&self.source, answer)?;
@@ -482,20 +482,23 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         self.walk.total() < begin::KEYS_MIN || ranks.any(|ranks| ranks != Ranks::Not)
     }
 
+    /// Gives the snapshot up.
+    async fn scan_instead(&mut self, why: &str) -> Result<(), Trouble> {
+        let address = &self.plan.source.address;
+        tracing::warn!(
+            "the snapshot of {address} has ended, so its keys are read one by one: {why}"
+        );
+        self.snapshot = None;
+        self.walk = Walk::begin(&mut self.source).await?;
+        Ok(())
+    }
+
     /// Adds keys from the snapshot to the next writes. Returns their number, and the size of their
     /// values. If it has failed, the keys are scanned instead.
     async fn take_part(&mut self, part: Result<Part, String>) -> Result<(u64, u64), Trouble> {
         let mut part = match part {
             Ok(part) => part,
-            Err(why) => {
-                let address = &self.plan.source.address;
-                tracing::warn!(
-                    "the snapshot of {address} has failed, so its keys are read one by one: {why}"
-                );
-                self.snapshot = None;
-                self.walk = Walk::begin(&mut self.source).await?;
-                return Ok((0, 0));
-            }
+            Err(why) => return self.scan_instead(&why).await.map(|()| (0, 0)),
         };
         // A target may have been given up while these keys arrived.
         part.batches.retain(|(group, _), _| self.destinations.lead_to(*group));

@@ -185,3 +185,31 @@ async fn a_large_key_that_is_written_to_before_the_scan_finds_it_is_copied_once(
     assert!((20_000_000..21_000_000).contains(&received), "{received} bytes");
     assert_eq!(difference(&before, &contents(&to)), [""; 0]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_move_makes_no_snapshot_and_does_not_copy_a_hash_again_for_each_write() {
+    let (from, to) = (redis(), redis());
+    let hash = "for i = 1, 5000 do redis.call('HSET', 'hash', i, redis.sha1hex(i)) end";
+    assert!(from.client().call(&["EVAL", hash, "0"]).error().is_none());
+    super::moves::fill(&from, 0, 20_000);
+    let meta = meta_of(&[&from], &[&to]).await;
+    meta.set("migration_async_numkeys", "2").await;
+    meta.set("migration_interval", "5ms").await;
+    let _drive = meta.drive("");
+    queue(&meta, 0, 1023, 2).await;
+    let mut client = from.client();
+    for count in 1..=30 {
+        client.run("HINCRBY hash count 1");
+        let is_copied =
+            async || to.client().run("HGET hash count") == Value::bulk(count.to_string());
+        until("the write is copied", is_copied).await;
+    }
+    meta.set("migration_async_numkeys", "500").await;
+    meta.set("migration_interval", "0").await;
+    at_rest(&meta).await;
+    assert_eq!(to.client().run("HLEN hash"), Value::Integer(5001));
+    let stats = client.run("INFO commandstats").text();
+    let dumps = stats.split("cmdstat_dump:calls=").nth(1).and_then(|rest| rest.split(',').next());
+    let dumps: u32 = dumps.and_then(|calls| calls.parse().ok()).unwrap_or(0);
+    assert!((20_000..20_015).contains(&dumps), "{dumps} keys were read one by one");
+}

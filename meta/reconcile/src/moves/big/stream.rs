@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 
 use codis_replication::Command;
+use codis_replication::replay::Replayed;
 use codis_replication::rewrite::SplitStream;
 use codis_replication::value::PIECE_BYTES;
 
@@ -52,12 +53,12 @@ impl Stream {
         if !name.starts_with('X') || name == "XREADGROUP" || !command.is_whole() {
             return Noted::Lost;
         }
-        self.bytes += command.args().map(<[u8]>::len).sum::<usize>();
-        if self.bytes > WAITING_BYTES_MAX {
-            return Noted::Lost;
+        for words in Replayed::of(command.args().collect()).commands() {
+            let request: Request = words.into_iter().map(<[u8]>::to_vec).collect();
+            self.bytes += size(&request);
+            self.commands.push_back((command.offset, request));
         }
-        self.commands.push_back((command.offset, command.args().map(<[u8]>::to_vec).collect()));
-        Noted::Kept
+        if self.bytes > WAITING_BYTES_MAX { Noted::Lost } else { Noted::Kept }
     }
 
     pub(super) fn ask(&self, key: &[u8]) -> Vec<Request> {

@@ -11,7 +11,7 @@ use super::super::destinations::Destinations;
 use super::super::follow;
 use super::super::link::{CALL_MAX, Link, field, release};
 use super::super::memory::Ranks;
-use super::super::plan::{Plan, Snapshots};
+use super::super::plan::{Plan, Rules, Snapshots};
 use super::super::walk::Walk;
 use super::super::{Member, Mover, Servers};
 use super::snapshot::{Snapshot, read_clock};
@@ -168,6 +168,13 @@ fn words(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
+/// A server has one fork at a time, and can neither save nor sync a replica meanwhile. So a move
+/// that is slowed down makes no snapshot, unless the operator insists.
+pub(super) fn may_hold_fork(rules: &Rules) -> bool {
+    let is_slowed = rules.bytes_per_second.is_some() || !rules.interval.is_zero();
+    !is_slowed || rules.snapshots == Snapshots::Always
+}
+
 fn is_wanted(plan: &Plan, destinations: &Destinations, walk: &Walk) -> bool {
     match plan.rules.snapshots {
         Snapshots::Never => false,
@@ -175,6 +182,7 @@ fn is_wanted(plan: &Plan, destinations: &Destinations, walk: &Walk) -> bool {
         // It is unknown how many keys a change of placement rules moves.
         Snapshots::Auto => {
             walk.total() >= KEYS_MIN
+                && may_hold_fork(&plan.rules)
                 && !destinations.are_of_change()
                 && destinations.slots().count() * SHARE >= plan.slots
         }

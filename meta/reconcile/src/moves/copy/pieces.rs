@@ -22,6 +22,13 @@ const PIECES_MAX: usize = 16;
 /// Larger keys do not get their usage, because that would block the target for too long.
 const USAGE_BYTES_MAX: u64 = 16 << 20;
 
+/// A key of this size is copied in pieces too once it is written to, so that its next writes do not
+/// copy all of it again...
+const BUSY_BYTES_MIN: u64 = 16 << 10;
+
+/// ...but only this many, because each may cost a round trip while clients wait.
+const BUSY_KEYS_MAX: usize = 256;
+
 /// Runs requests, each preceded by its number of words, and returns their replies.
 const AT_ONCE: &str = "\
 local answers, at = {}, 1
@@ -33,6 +40,28 @@ end
 return answers";
 
 impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
+    /// Divides keys into those that are copied in pieces, and those that are copied as a whole.
+    pub(super) fn by_size(&mut self, keys: Vec<Measured>) -> (Vec<Measured>, Vec<Measured>) {
+        let tried = self.large.len() + self.unfollowed.len();
+        let mut room =
+            if self.most == Duration::MAX { BUSY_KEYS_MAX.saturating_sub(tried) } else { 0 };
+        keys.into_iter().partition(|one| {
+            let was_given_up = self.given_up.remove(&one.key);
+            if one.size > self.rules.big_bytes {
+                return true;
+            }
+            if was_given_up {
+                self.unfollowed.insert(one.key.clone());
+            }
+            let is_busy = one.again
+                && one.size > BUSY_BYTES_MIN
+                && room > 0
+                && !self.unfollowed.contains(&one.key);
+            room -= usize::from(is_busy);
+            is_busy
+        })
+    }
+
     /// Whether little is left to copy of the large keys.
     pub(in super::super) fn large_are_nearly_equal(&self) -> bool {
         self.large.values().all(Mirror::is_nearly_equal)
@@ -282,7 +311,9 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                 usage: Usage::read(self.ranks, usage)
                     .filter(|_| is_ranked && one.size <= USAGE_BYTES_MAX),
             };
-            match Mirror::of(kind.bytes().unwrap_or_default(), means) {
+            // Most writes replace a string, and then one RESTORE is cheaper.
+            let is_worth_it = one.size > self.rules.big_bytes || kind.text() != Some("string");
+            match Mirror::of(kind.bytes().unwrap_or_default(), means).filter(|_| is_worth_it) {
                 Some(mirror) => drop(self.large.insert(one.key, mirror)),
                 None => self.keys.measured.push_back(one),
             }
