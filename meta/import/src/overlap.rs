@@ -30,8 +30,8 @@ impl Owners {
         Self { sources, entries: (0..ENTRIES).map(|_| known.into()).collect() }
     }
 
-    /// Notes that a source has a key for this database of the target. Returns the other sources that
-    /// may have it.
+    /// Notes that a source has a key for this database of the target. Returns the other sources
+    /// that may have it.
     pub(crate) fn claim(
         &self,
         source: usize,

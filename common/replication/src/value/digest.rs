@@ -113,8 +113,8 @@ impl Digester {
     }
 }
 
-/// The hash of a vector set's elements, with their attributes and vectors. Loading changes the order
-/// of elements and links, and each server that runs VADD chooses the links at random.
+/// The hash of a vector set's elements, with their attributes and vectors. Loading changes the
+/// order of elements and links, and each server that runs VADD chooses the links at random.
 fn vector_set(kind: Kind, value: &[u8]) -> Option<u64> {
     /// The nine letters of the module's type, without its version.
     const NAME: u64 = 0xbde7_2da2_bb1e_b400 >> 10;

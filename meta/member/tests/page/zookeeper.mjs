@@ -1,5 +1,5 @@
-// Starts a product with the command lines of Codis 3.2 and a real ZooKeeper, and completes it on the
-// page of codis-fe.
+// Starts a product with the command lines of Codis 3.2 and a real ZooKeeper, and completes it on
+// the page of codis-fe.
 
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';

@@ -23,7 +23,7 @@ const LARGE_TIMES: usize = 5;
 /// How much of the request may have been read already...
 const HEAD_BYTES_MAX: usize = 192 << 10;
 
-/// ...and how much of the value may be missing. Sockets rarely hold more, and it leaves in one turn.
+/// ...and how much of the value may be missing. Sockets rarely hold more.
 const MISSING_BYTES_MAX: usize = 2_200_000;
 
 /// A client seems idle while its value arrives. So with a shorter `session_recv_timeout`, only
