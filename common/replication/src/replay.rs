@@ -134,7 +134,8 @@ fn stream_write<'a>(
             _ => break,
         }
     }
-    if let Some(at) = trim.iter().position(|word| is(word, "LIMIT")).filter(|_| trim[1] != b"~") {
+    if let Some(at) = trim.windows(2).position(|it| is(it[0], "LIMIT")).filter(|_| trim[1] != b"~")
+    {
         trim.drain(at..at + 2);
     }
     let command = |parts: &[&[&'a [u8]]]| parts.concat().into_iter().map(Cow::Borrowed).collect();
@@ -224,6 +225,7 @@ mod tests {
                 "GEORADIUS g 1 2 3 km STOREDIST d COUNT 4",
                 "GEOSEARCHSTORE d g FROMLONLAT 1 2 BYRADIUS 3 km COUNT 4 STOREDIST",
             ),
+            ("XTRIM s MAXLEN LIMIT", "XTRIM s MAXLEN LIMIT"),
             ("MSETEX 9 a 1", "MSETEX 9 a 1"),
             ("PING", "PING"),
         ] {

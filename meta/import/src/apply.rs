@@ -117,8 +117,13 @@ impl Applier {
         if !has_own_form(command.name()) || !command.is_whole() {
             return self.take_plain(command);
         }
-        let mut requests = Pipeline::default();
-        Replayed::of(command.args().collect()).commands().for_each(|words| requests.add(&words));
+        let (replayed, mut requests) =
+            (Replayed::of(command.args().collect()), Pipeline::default());
+        // Redis 8.6 has IDMP without XIDMPRECORD. The command then fails, and its key is copied.
+        if !replayed.commands().all(|words| self.commands.knows(words[0])) {
+            return self.take_plain(command);
+        }
+        replayed.commands().for_each(|words| requests.add(&words));
         let mut stream = CommandStream::new(0).with_argument_bytes_max(u64::MAX);
         stream.feed(&requests.bytes);
         while let Ok(Some(mut plain)) = stream.next() {

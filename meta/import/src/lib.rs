@@ -296,6 +296,8 @@ pub async fn import(
             _ = save.tick() => save_state(&shared, settings)?,
         }
     };
+    // Continuing would meet the same write again, so a new import may replace this one.
+    shared.state.lock().is_complete |= matches!(ended, Err(ImportError::Overlap { .. }));
     // Saved first, because the comparison may be interrupted.
     save_state(&shared, settings)?;
     let outcome = ended?;

@@ -102,6 +102,9 @@ impl Live {
         let target = Target::of(&self.shared.proxies).await;
         let target = target.map_err(|error| ImportError::Target(error.to_string()))?;
         let mut origin = target.connect(&self.server).await.map_err(|why| self.failed(why))?;
+        if let Some(owners) = self.shared.owners.get() {
+            origin.source = owners.sources[self.number].clone();
+        }
         let commands = origin.commands().await?;
         let mut applier = Applier::new(self.shared.clone(), commands, self.server.database);
         applier.source = self.number;

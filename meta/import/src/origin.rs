@@ -67,10 +67,14 @@ pub(crate) struct Present {
 
 impl Origin {
     pub(crate) fn new(server: Server) -> Self {
-        let (source, name) = (Arc::new(Source::new(server)), String::new());
+        Self::of(Arc::new(Source::new(server)))
+    }
+
+    /// Another connection to a source.
+    pub(crate) fn of(source: Arc<Source>) -> Self {
         Self {
             source,
-            name,
+            name: String::new(),
             socket: None,
             expects_values: false,
             keys: 1,

@@ -5,8 +5,10 @@
 
 use crate::expiry::hash;
 use crate::origin::Origin;
+use crate::source::Source;
 use crate::{ImportError, Result, Scope, Server};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 /// The number of entries of [`Owners`]. With as many keys, about one source is asked per write.
@@ -15,7 +17,8 @@ const ENTRIES: usize = 1 << 23;
 /// The sources that may have each key. Keys share entries, and sources share bits.
 #[derive(Debug)]
 pub(crate) struct Owners {
-    sources: Vec<Server>,
+    /// Each is shared with its import, which follows it through a failover.
+    pub(crate) sources: Vec<Arc<Source>>,
     entries: Box<[AtomicU32]>,
 }
 
@@ -27,6 +30,7 @@ impl Owners {
     /// If an earlier import has copied keys, any source may have any key.
     pub(crate) fn new(sources: Vec<Server>, has_begun: bool) -> Self {
         let known = if has_begun { u32::MAX } else { 0 };
+        let sources = sources.into_iter().map(|server| Arc::new(Source::new(server))).collect();
         Self { sources, entries: (0..ENTRIES).map(|_| known.into()).collect() }
     }
 
@@ -72,20 +76,24 @@ impl Rivals {
     ) -> Result<Vec<(u64, Vec<u8>)>> {
         let mut unknown = Vec::new();
         for ((other, to), keys) in std::mem::take(&mut self.keys) {
-            let server = &owners.sources[other];
-            let origin = self.origins.entry(other).or_insert_with(|| Origin::new(server.clone()));
+            let connect = || Origin::of(owners.sources[other].clone());
+            let origin = self.origins.entry(other).or_insert_with(connect);
             for database in scope.sources_of(to) {
                 if !origin.has(database) {
                     continue;
                 }
                 let Ok(found) = origin.exist(database, &keys).await else {
-                    unknown.extend(keys.iter().map(|key| (to, key.clone())));
+                    // It may have fewer databases than the other source.
+                    let filled = origin.counts().await;
+                    if !filled.is_ok_and(|all| all.iter().all(|(it, _)| *it != database)) {
+                        unknown.extend(keys.iter().map(|key| (to, key.clone())));
+                    }
                     continue;
                 };
                 if let Some(at) = found.iter().position(|is_there| *is_there) {
                     return Err(ImportError::Overlap {
                         key: keys[at].escape_ascii().to_string(),
-                        sources: [&owners.sources[source], server].map(Server::name),
+                        sources: [source, other].map(|it| owners.sources[it].server().name()),
                     });
                 }
             }
@@ -101,7 +109,7 @@ impl Rivals {
 pub(crate) async fn find(owners: &Owners, scope: &Scope) -> Result<()> {
     let mut rivals = Rivals::default();
     for (source, server) in owners.sources.iter().enumerate() {
-        let mut origin = Origin::new(server.clone());
+        let mut origin = Origin::of(server.clone());
         for (database, _) in origin.counts().await? {
             let mut cursor = Some(b"0".to_vec());
             while let Some(at) = cursor.take() {

@@ -39,11 +39,15 @@ fn a_key_of_two_sources_ends_the_import_however_it_gets_there() {
         for (server, line) in [(&bench.source, "SET key own"), (&second, before)] {
             server.client().pipeline(&["CONFIG SET repl-diskless-sync-delay 0", line]);
         }
-        let sources = [&bench.source, &second].map(|it| Server::at(it.address())).into();
-        let running = bench.start_from(sources, Settings { on_conflict, ..bench.settings.clone() });
-        eventually("both are live", || {
-            running.progress.seen().sources.iter().filter(|it| it.phase == Phase::Live).count() == 2
-        });
+        let sources = || [&bench.source, &second].map(|it| Server::at(it.address())).into();
+        let await_both = |running: &super::Running| {
+            let live =
+                || running.progress.seen().sources.into_iter().filter(|it| it.phase == Phase::Live);
+            eventually("both are live", || running.task.is_finished() || live().count() == 2);
+        };
+        let running =
+            bench.start_from(sources(), Settings { on_conflict, ..bench.settings.clone() });
+        await_both(&running);
         second.client().pipeline(later);
         let ended = bench.end(running);
         assert!(
@@ -51,6 +55,12 @@ fn a_key_of_two_sources_ends_the_import_however_it_gets_there() {
             "{ended:?}"
         );
         assert_eq!(bench.target.client().run("GET key"), Value::bulk("own"), "{later:?}");
+        // The error's advice works.
+        second.client().run("DEL key");
+        let again = Settings { on_conflict: OnConflict::Replace, ..bench.settings.clone() };
+        let running = bench.start_from(sources(), again);
+        await_both(&running);
+        assert_eq!(bench.end(running).expect("nothing failed"), DONE);
     }
 }
 

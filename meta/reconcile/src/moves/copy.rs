@@ -101,8 +101,7 @@ pub(super) struct Copying<'p, 'm, M, S, N: Net> {
     large: BTreeMap<Named, Mirror>,
     /// Large keys whose copies start over, and which have not been measured yet.
     given_up: BTreeSet<Named>,
-    /// Smaller keys for which pieces were tried in vain.
-    unfollowed: BTreeSet<Named>,
+    busy: pieces::Busy,
     /// Large keys that have been copied once, and are counted as moved.
     arrived: BTreeSet<Named>,
     /// The large key of which a piece was copied last.
@@ -180,7 +179,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             marks_handover,
             large: BTreeMap::new(),
             given_up: BTreeSet::new(),
-            unfollowed: BTreeSet::new(),
+            busy: pieces::Busy::default(),
             arrived: BTreeSet::new(),
             last_large: Named::default(),
             each_takes: Duration::ZERO,

@@ -124,6 +124,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         while self.expire_due().await? && self.mover.net.now() < until {}
         let end = follow::written(&mut self.source).await?;
         while self.offset() < end || !self.is_done() {
+            self.drop_busy(false);
             let waited = self.mover.net.now().saturating_sub(began);
             if waited >= self.rules.deadline || !self.large_are_nearly_equal() {
                 return Err(Trouble::Unfit(self.too_fast()));

@@ -93,6 +93,9 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                     break;
                 }
                 let now = self.mover.net.now();
+                if chase.is_some_and(|(since, _)| now.saturating_sub(since) >= CHASE_MAX / 2) {
+                    self.drop_busy(true);
+                }
                 let (since, told) = chase.get_or_insert((now, false));
                 if now.saturating_sub(*since) >= CHASE_MAX {
                     // The number does not shrink, because clients constantly write to that many

@@ -243,6 +243,8 @@ impl<'p, C: Connection> Lane<'p, C> {
                     self.foreign_counts.add(database, -1);
                     there.push((database, key));
                 }
+                // Redis 8.6 cannot record the id of a producer.
+                Value::Error(why) if why.contains("unknown command 'XIDMPRECORD'") => {}
                 Value::Error(why) => {
                     let what = format!("copying {}", shown(&key));
                     return Err(self.link.refused(&what, &why));

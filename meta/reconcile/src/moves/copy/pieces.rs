@@ -1,5 +1,6 @@
 //! Copies large keys in pieces.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -39,27 +40,39 @@ while at <= #ARGV do
 end
 return answers";
 
+/// The smaller keys for which pieces have been tried. Each gets one attempt.
+#[derive(Debug, Default)]
+pub(super) struct Busy {
+    keys: BTreeSet<Named>,
+    /// The move is about to end.
+    is_closed: bool,
+}
+
 impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     /// Divides keys into those that are copied in pieces, and those that are copied as a whole.
     pub(super) fn by_size(&mut self, keys: Vec<Measured>) -> (Vec<Measured>, Vec<Measured>) {
-        let tried = self.large.len() + self.unfollowed.len();
-        let mut room =
-            if self.most == Duration::MAX { BUSY_KEYS_MAX.saturating_sub(tried) } else { 0 };
         keys.into_iter().partition(|one| {
             let was_given_up = self.given_up.remove(&one.key);
             if one.size > self.rules.big_bytes {
+                self.busy.keys.remove(&one.key);
                 return true;
             }
-            if was_given_up {
-                self.unfollowed.insert(one.key.clone());
-            }
-            let is_busy = one.again
-                && one.size > BUSY_BYTES_MIN
-                && room > 0
-                && !self.unfollowed.contains(&one.key);
-            room -= usize::from(is_busy);
-            is_busy
+            let has_room = self.busy.keys.len() < BUSY_KEYS_MAX && !self.busy.is_closed;
+            let is_busy = one.again && one.size > BUSY_BYTES_MIN && !was_given_up;
+            is_busy && has_room && self.busy.keys.insert(one.key.clone())
         })
+    }
+
+    /// Copies busy keys as a whole from now on: all of them, or those whose copies lag.
+    pub(in super::super) fn drop_busy(&mut self, all: bool) {
+        self.busy.is_closed = true;
+        for named in &self.busy.keys {
+            if self.large.get(named).is_some_and(|mirror| all || !mirror.is_nearly_equal()) {
+                self.large.remove(named);
+                self.keys.written.insert(named.clone());
+            }
+            self.given_up.remove(named);
+        }
     }
 
     /// Whether little is left to copy of the large keys.
@@ -311,8 +324,9 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                 usage: Usage::read(self.ranks, usage)
                     .filter(|_| is_ranked && one.size <= USAGE_BYTES_MAX),
             };
-            // Most writes replace a string, and then one RESTORE is cheaper.
-            let is_worth_it = one.size > self.rules.big_bytes || kind.text() != Some("string");
+            // Most writes replace a string, and shift the positions in a list.
+            let is_worth_it = one.size > self.rules.big_bytes
+                || matches!(kind.text(), Some("hash" | "set" | "zset"));
             match Mirror::of(kind.bytes().unwrap_or_default(), means).filter(|_| is_worth_it) {
                 Some(mirror) => drop(self.large.insert(one.key, mirror)),
                 None => self.keys.measured.push_back(one),
