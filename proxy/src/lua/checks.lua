@@ -15,7 +15,8 @@ do
 
   -- The error for a key or a channel, or nil if the script may use it. `selected` is a database.
   -- With `glob`, the name stands for all keys that match it, and its last byte for their ends.
-  __codis_refusal = function(name, channel, selected, glob)
+  -- A script that `lists` such keys is only reported, because Redis Cluster allows that too.
+  __codis_refusal = function(name, channel, selected, glob, lists)
     if selected then
       database, prefix = tostring(selected), nil
       for key in pairs(known) do known[key] = nil end
@@ -72,12 +73,12 @@ do
       end) .. '"'
     end
     local text = 'Script attempted to access a non local key in a cluster node: '
-      .. (channel and 'channel ' or glob and 'part of ' or 'key ') .. quoted(glob or name)
+      .. (channel and 'channel ' or lists and 'part of ' or 'key ') .. quoted(glob or name)
       .. ' in database ' .. database
       .. ' is on another server than ' .. (first and quoted(first) or 'the script')
     -- The script may catch the error, and the operator must still hear of it.
     note = note or text
-    if slots:byte(129) == 33 then return text end
+    if slots:byte(129) == 33 and not lists then return text end
   end
 
   __codis_end = function(result)
@@ -103,11 +104,11 @@ local function __codis_channel(name, ...)
 end
 
 --- command
--- The error for all keys that match a pattern. `wild` is the place of its first wildcard.
-local function __codis_glob(glob, wild)
-  wild = wild or glob:find('[*?[\\]')
+-- The error for all keys that match a pattern. `star` is the wildcard of SORT.
+local function __codis_glob(glob, star)
+  local wild = star or glob:find('[*?[\\]')
   if not wild then return __codis_refusal(glob) end
-  return __codis_refusal(glob:sub(1, wild - 1) .. '\255', nil, nil, glob)
+  return __codis_refusal(glob:sub(1, wild - 1) .. '\255', nil, nil, glob, not star)
 end
 
 -- The error for a whole request. The server says which arguments are keys.

@@ -19,6 +19,9 @@ pub(crate) struct Stray {
     /// The script's first key, which is empty if it has none.
     pub(crate) first: Vec<u8>,
     pub(crate) name: Vec<u8>,
+    /// The script has listed or removed only its server's part of the keys that match `name`. That
+    /// is never refused.
+    pub(crate) is_partial: bool,
 }
 
 impl Stray {
@@ -26,13 +29,18 @@ impl Stray {
     pub(crate) fn in_line(line: &[u8]) -> Option<Self> {
         let rest = &line[find(line, START)? + START.len()..];
         let kinds: [&[u8]; 3] = [b"key ", b"channel ", b"part of "];
+        let is_partial = rest.starts_with(kinds[2]);
         let rest = kinds.iter().find_map(|kind| rest.strip_prefix(*kind))?;
         let (name, rest) = unquoted(rest)?;
         let rest = rest.strip_prefix(b" in database ")?;
         let (digits, rest) = rest.split_at(memchr::memchr(b' ', rest)?);
         let first = unquoted(rest.strip_prefix(b" is on another server than ")?);
-        let first = first.map(|(first, _)| first).unwrap_or_default();
-        Some(Self { database: crate::command::database(digits)?, first, name })
+        let mut first = first.map(|(first, _)| first).unwrap_or_default();
+        if first == name {
+            // The script has declared the pattern as its key. Advice needs two names.
+            first.pop();
+        }
+        Some(Self { database: crate::command::database(digits)?, first, name, is_partial })
     }
 }
 

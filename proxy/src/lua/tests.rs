@@ -131,7 +131,8 @@ fn a_finding_is_read_from_a_wrapped_result() {
     let reply = [b"*2\r\n+__codis_stray__ ", stray::START, text.as_bytes(), b"\r\n:7\r\n"].concat();
     assert!((1..reply.len()).all(|len| stray::may_be_wrapped(reply[..len].iter())));
     let (line, result) = stray::unwrapped(&reply).expect("it is wrapped");
-    let expected = Stray { database: 3, first: b"b".to_vec(), name: b"a\"\0".to_vec() };
+    let (first, name) = (b"b".to_vec(), b"a\"\0".to_vec());
+    let expected = Stray { database: 3, first, name, is_partial: false };
     assert_eq!((Stray::in_line(line), result), (Some(expected), &b":7\r\n"[..]));
     assert!(!stray::may_be_wrapped(b"*2\r\n$".iter()));
 }

@@ -65,38 +65,47 @@ fn a_new_product_refuses_keys_of_other_servers_however_a_script_names_them() {
 }
 
 #[test]
-fn a_script_sees_all_keys_of_a_pattern_or_is_refused() {
+fn sort_in_a_script_sees_all_keys_of_its_pattern_or_is_refused() {
     let bed = Bed::start(1);
     let mut client = bed.proxies[0].client();
-    let run = |client: &mut Client, call: &str, prefix: &str| {
-        let script = format!("return redis.call({call})");
-        client.call(&["EVAL", &script, "1", &format!("{prefix}list"), &format!("{prefix}*")])
-    };
-    let patterns = [
-        "'keys', ARGV[1]",
-        "'scan', 0, 'MATCH', ARGV[1], 'count', 100",
-        "'sort', KEYS[1], 'by', ARGV[1]",
-        "'SORT', KEYS[1], 'get', '#', 'GET', ARGV[1]",
-    ];
-    for call in patterns {
-        let error = run(&mut client, call, "shop:").error().unwrap_or_default();
-        assert!(error.contains(STRAY) && error.contains("part of \"shop:*\""), "{call}: {error}");
+    for options in ["'by', ARGV[1]", "'get', '#', 'GET', ARGV[1]"] {
+        let script = format!("return redis.call('sort', KEYS[1], {options})");
+        let mut run = |prefix: &str| {
+            client.call(&["EVAL", &script, "1", &format!("{prefix}list"), &format!("{prefix}*")])
+        };
+        let error = run("shop:").error().unwrap_or_default();
+        assert!(error.contains(STRAY) && error.contains("key \"shop:*\""), "{error}");
         assert!(error.ends_with("placement add --keys 'shop:*' --tag 'shop'"), "{error}");
-        for (prefix, is_together) in [("{a}", true), ("bull:mail:", true), ("bull:", false)] {
-            assert_eq!(
-                is_refused(&run(&mut client, call, prefix)),
-                !is_together,
-                "{call} {prefix}"
-            );
+        for (prefix, is_together) in [("{a[1]}", true), ("bull:mail:", true), ("bull:", false)] {
+            assert_eq!(is_refused(&run(prefix)), !is_together, "{options} {prefix}");
         }
     }
-    for call in ["'dbsize'", "'randomkey'", "'flushdb'", "'flushall', 'async'", "'scan', 0"] {
-        assert!(is_refused(&run(&mut client, call, "{a}")), "{call}");
-    }
+}
+
+#[test]
+fn a_script_that_lists_a_part_of_the_keys_runs_and_status_names_its_pattern() {
+    let bed = Bed::start(1);
+    let mut client = bed.proxies[0].client();
+    let mut run = |call: &str, pattern: &str| {
+        let reply = client.call(&["EVAL", &format!("return redis.call({call})"), "1", pattern]);
+        assert_eq!(reply.error(), None, "{call}");
+    };
+    let named = || {
+        let problems = json(&bed.admin, "status")["problems"].as_array().cloned();
+        let strays =
+            problems.into_iter().flatten().filter(|it| it["code"] == "ScriptUsesKeyElsewhere");
+        let mut keys: Vec<String> = strays.map(|it| it["arguments"]["key"].to_string()).collect();
+        keys.sort();
+        keys.join(" ")
+    };
+    run("'keys', KEYS[1]", "{together}*");
+    run("'keys', KEYS[1]", "shop:*");
+    run("'scan', 0, 'MATCH', KEYS[1]", "cart:*");
+    eventually("status names them", || named() == r#""cart:*" "shop:*""#);
     bed.admin.run("placement add --keys shop:* --tag shop");
-    assert!(patterns.iter().all(|call| run(&mut client, call, "shop:").error().is_none()));
-    client.run("MSET shop:1 1 shop:2 2 shop:3 3");
-    assert_eq!(run(&mut client, patterns[0], "shop:").items().len(), 3);
+    eventually("the rule has ended its problem", || named() == r#""cart:*""#);
+    run("'dbsize'", "any");
+    eventually("the whole database counts", || named().contains(r#""*""#));
 }
 
 #[test]

@@ -29,8 +29,13 @@ const STRAYS_MAX: usize = 5;
 
 /// The problems of scripts that have used keys of other servers, and would do so again.
 pub(super) fn strays(data: &pb::State, mut kinds: Vec<CrossSlot>, unix_ms: u64) -> Vec<Problem> {
-    kinds.retain(|kind| kind.strayed > 0 && kind.unix_ms + STRAY_MS > unix_ms);
-    if kinds.is_empty() || settings::text(data, Setting::ScriptKeys) != "report" {
+    let is_allowed = |kind: &CrossSlot| match settings::text(data, Setting::ScriptKeys) {
+        // Scripts may still list the keys of a pattern.
+        "refuse" => kind.keys.last().is_some_and(|key| key.iter().any(|it| b"*?[".contains(it))),
+        mode => mode == "report",
+    };
+    kinds.retain(|kind| kind.strayed > 0 && kind.unix_ms + STRAY_MS > unix_ms && is_allowed(kind));
+    if kinds.is_empty() {
         return Vec::new();
     }
     let suggestions = placement::suggest(&KeyOwners::of(data).rules, &kinds).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Copies large keys in pieces.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -40,10 +40,11 @@ while at <= #ARGV do
 end
 return answers";
 
-/// The smaller keys for which pieces have been tried. Each gets one attempt.
+/// The smaller keys for which pieces have been tried.
 #[derive(Debug, Default)]
 pub(super) struct Busy {
-    keys: BTreeSet<Named>,
+    /// For each, whether it had a write that could not be followed.
+    keys: BTreeMap<Named, bool>,
     /// The move is about to end.
     is_closed: bool,
 }
@@ -57,16 +58,22 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                 self.busy.keys.remove(&one.key);
                 return true;
             }
-            let has_room = self.busy.keys.len() < BUSY_KEYS_MAX && !self.busy.is_closed;
+            let Busy { keys, is_closed } = &mut self.busy;
+            if let Some(is_lost) = keys.get_mut(&one.key) {
+                *is_lost |= was_given_up;
+                return !*is_lost && (!*is_closed || self.large.contains_key(&one.key));
+            }
             let is_busy = one.again && one.size > BUSY_BYTES_MIN && !was_given_up;
-            is_busy && has_room && self.busy.keys.insert(one.key.clone())
+            let is_taken = is_busy && keys.len() < BUSY_KEYS_MAX && !*is_closed;
+            keys.extend(is_taken.then(|| (one.key.clone(), false)));
+            is_taken
         })
     }
 
     /// Copies busy keys as a whole from now on: all of them, or those whose copies lag.
     pub(in super::super) fn drop_busy(&mut self, all: bool) {
         self.busy.is_closed = true;
-        for named in &self.busy.keys {
+        for named in self.busy.keys.keys() {
             if self.large.get(named).is_some_and(|mirror| all || !mirror.is_nearly_equal()) {
                 self.large.remove(named);
                 self.keys.written.insert(named.clone());

@@ -70,8 +70,10 @@ impl Core {
             if result.starts_with(b"-") && Stray::in_line(result).is_some() {
                 return self.restored(backend, entry, result);
             }
-            let is_refused = self.script_keys() == ScriptKeys::Refuse;
-            Stray::in_line(line).iter().for_each(|stray| self.note_stray(entry, stray, is_refused));
+            if let Some(stray) = Stray::in_line(line) {
+                let is_refused = self.script_keys() == ScriptKeys::Refuse && !stray.is_partial;
+                self.note_stray(entry, &stray, is_refused);
+            }
             return Some(match result {
                 [] => encode::null(self.backends[backend].protocol),
                 result => result.to_vec(),
