@@ -161,6 +161,12 @@ async fn large_keys_are_kept_equal_while_they_are_written_to() {
     assert_eq!(contents(&from), Contents::new());
 }
 
+fn received_bytes(server: &Redis) -> u64 {
+    let stats = server.client().run("INFO stats").text();
+    let received = stats.lines().find_map(|line| line.strip_prefix("total_net_input_bytes:"));
+    received.expect("a field").trim().parse().expect("a number")
+}
+
 // On one thread, so that all writes come while the source is being scanned.
 #[tokio::test]
 async fn a_large_key_that_is_written_to_before_the_scan_finds_it_is_copied_once() {
@@ -179,9 +185,7 @@ async fn a_large_key_that_is_written_to_before_the_scan_finds_it_is_copied_once(
     }
     let before = contents(&from);
     at_rest(&meta).await;
-    let stats = to.client().run("INFO stats").text();
-    let received = stats.lines().find_map(|line| line.strip_prefix("total_net_input_bytes:"));
-    let received: u64 = received.expect("a field").trim().parse().expect("a number");
+    let received = received_bytes(&to);
     assert!((20_000_000..21_000_000).contains(&received), "{received} bytes");
     assert_eq!(difference(&before, &contents(&to)), [""; 0]);
 }
@@ -198,12 +202,17 @@ async fn a_slow_move_makes_no_snapshot_and_does_not_copy_a_hash_again_for_each_w
     let _drive = meta.drive("");
     queue(&meta, 0, 1023, 2).await;
     let mut client = from.client();
+    until("copies are under way", async || to.client().run("DBSIZE").integer() >= 20).await;
+    let before = received_bytes(&to);
     for count in 1..=30 {
         client.run("HINCRBY hash count 1");
         let is_copied =
             async || to.client().run("HGET hash count") == Value::bulk(count.to_string());
         until("the write is copied", is_copied).await;
     }
+    // The hash has 220 KB, and the other keys have less than 3 MB together.
+    let received = received_bytes(&to) - before;
+    assert!(received < 4_000_000, "{received} bytes");
     meta.set("migration_async_numkeys", "500").await;
     meta.set("migration_interval", "0").await;
     at_rest(&meta).await;
@@ -211,5 +220,5 @@ async fn a_slow_move_makes_no_snapshot_and_does_not_copy_a_hash_again_for_each_w
     let stats = client.run("INFO commandstats").text();
     let dumps = stats.split("cmdstat_dump:calls=").nth(1).and_then(|rest| rest.split(',').next());
     let dumps: u32 = dumps.and_then(|calls| calls.parse().ok()).unwrap_or(0);
-    assert!((20_000..20_015).contains(&dumps), "{dumps} keys were read one by one");
+    assert!(dumps >= 20_000, "{dumps} keys were read one by one");
 }
