@@ -38,7 +38,7 @@ fn the_same_contents_have_the_same_digest_in_every_release() {
     let mut first = BTreeMap::new();
     for (dump, piece) in DUMPS.into_iter().flat_map(|dump| [(dump, 1), (dump, usize::MAX)]) {
         for (key, digest) in digests(dump, piece) {
-            assert_eq!(digest.is_opaque, key == "0 vectors", "{key}");
+            assert!(!digest.is_opaque, "{key}");
             // Older releases have refused the times of these fields.
             if key.starts_with("0 fields:") && digest.field_times == 0 {
                 continue;

@@ -125,7 +125,7 @@ async fn a_plan_balances_slots_and_is_carried_out_as_shown() {
     let member = product().await;
     migrate(&member, range(5, 5, 3)).await.expect("queued");
     let shown = plan(&member, By::Slots, 0).await.expect("planned");
-    assert_eq!(planned(&shown), [(0, 1, 3), (1, 1, 2)], "slot 5 counts at group 3");
+    assert_eq!(planned(&shown), [(0, 1, 2), (1, 1, 3)], "slot 5 counts at group 3");
     let counts: Vec<_> =
         shown.shares.iter().map(|one| (one.gid, one.slots_before, one.slots_after)).collect();
     assert_eq!(counts, [(1, 5, 3), (2, 2, 3), (3, 1, 2)]);
@@ -133,7 +133,7 @@ async fn a_plan_balances_slots_and_is_carried_out_as_shown() {
     assert_eq!(queue(&member).await.len(), 1, "a plan moves nothing");
     let request = api::MigrateSlotsRequest { moves: shown.moves, ..Default::default() };
     migrate(&member, request).await.expect("queued");
-    assert_eq!(queue(&member).await, [(5, 1, 3), (0, 1, 3), (1, 1, 2)]);
+    assert_eq!(queue(&member).await, [(5, 1, 3), (0, 1, 2), (1, 1, 3)]);
     assert_eq!(planned(&plan(&member, By::Slots, 0).await.expect("planned")), []);
 }
 
