@@ -2,7 +2,7 @@
 
 use super::{Bench, DONE, fill, while_written};
 use codis_import::{ImportError, OnConflict, Phase, Server, Settings};
-use codis_testbed::{Client, Redis, RedisOptions, Value, converges, eventually};
+use codis_testbed::{Client, Redis, RedisOptions, Value, converges, eventually, sized};
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
@@ -28,13 +28,14 @@ fn catch_up(bench: &Bench, replica: &Redis) {
 
 #[test]
 fn a_key_of_two_sources_ends_the_import_however_it_gets_there() {
-    for (on_conflict, before, later) in [
+    let cases = [
         (OnConflict::Stop, "PING", &["SET key stray"][..]),
         (OnConflict::Stop, "PING", &["RPUSH key stray", "LPOP key"]),
         (OnConflict::Stop, "SET other 1", &["COPY other key"]),
         (OnConflict::Replace, "SET key own", &[]),
         (OnConflict::Skip, "SET key own", &[]),
-    ] {
+    ];
+    for &(on_conflict, before, later) in &cases[..sized(1, cases.len())] {
         let (bench, second) = (Bench::new(), Redis::start());
         for (server, line) in [(&bench.source, "SET key own"), (&second, before)] {
             server.client().pipeline(&["CONFIG SET repl-diskless-sync-delay 0", line]);
