@@ -37,6 +37,9 @@ async def main(address):
     unique = await queue.enqueue("add", a=20, b=22, key="only one")
     expect(await queue.enqueue("add", a=20, b=22, key="only one"), None)
     expect((await queue.count("queued"), await queue.count("incomplete")), (23, 24))
+    # A worker's first sweep races with its first jobs, and aborts them on one Redis too.
+    # This sweep takes the lock, so the worker skips its own.
+    expect(await queue.sweep(), [])
     worker = Worker(queue, [add, flaky, broken])
     working = asyncio.create_task(worker.start())
     try:
