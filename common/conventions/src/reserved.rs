@@ -39,6 +39,10 @@ redis.call('SET', KEYS[1], string.format('%.0f', acks + 1))";
 /// fence.
 pub const WAIT_KEY: &str = "__codis_wait__";
 
+/// The key on every master that old copies were removed from, with the number of the last sweep.
+/// Data with a lower number has these copies again. Reserved, like the fence.
+pub const SWEPT_KEY: &str = "__codis_swept__";
+
 /// The key in every database with keys of slots that another group serves: a hash with their
 /// numbers, and with that of the marks under [`MARK_KEY`]. It expires unless it is renewed.
 /// Reserved, like the fence.
@@ -60,11 +64,12 @@ pub const LENT_PREFIX: &[u8] = b"__codis_{lent}__:";
 pub const HANDOVER_CHANNEL: &str = "__codis_subscribers__:handover";
 
 /// The reserved keys that survive a flush of the server.
-pub const KEPT_KEYS: [&str; 6] = [FENCE_KEY, ORDER_KEY, TICK_KEY, ACKS_KEY, MOVER_KEY, WAIT_KEY];
+pub const KEPT_KEYS: [&str; 7] =
+    [FENCE_KEY, ORDER_KEY, TICK_KEY, ACKS_KEY, MOVER_KEY, WAIT_KEY, SWEPT_KEY];
 
 /// All reserved keys.
-pub const RESERVED_KEYS: [&str; 8] =
-    [FENCE_KEY, ORDER_KEY, TICK_KEY, ACKS_KEY, MOVER_KEY, WAIT_KEY, COPY_KEY, MARK_KEY];
+pub const RESERVED_KEYS: [&str; 9] =
+    [FENCE_KEY, ORDER_KEY, TICK_KEY, ACKS_KEY, MOVER_KEY, WAIT_KEY, SWEPT_KEY, COPY_KEY, MARK_KEY];
 
 /// Whether a key is reserved.
 #[inline]

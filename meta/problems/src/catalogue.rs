@@ -457,6 +457,12 @@ table! { (Severity, Effect, Remedy);
     SourceWaits { group, reason } Note None ListSlots
         "group {group} is waiting: {reason}"
         "组 {group} 正在等待：{reason}";
+    MoveRestarted { group, count, reason } Note None ListSlots
+        "the move from group {group} had to start again (attempts that failed: {count}): {reason}"
+        "从组 {group} 迁出的操作不得不重新开始（已失败 {count} 次）：{reason}";
+    MoveStandsStill { group, seconds, step } Note None ListSlots
+        "the move from group {group} has copied nothing for {seconds} s. Its current step: {step}"
+        "从组 {group} 迁出的操作已有 {seconds} 秒没有复制任何数据。当前步骤：{step}";
     TargetFull { group, target, reason } Note None ListSlots
         "the move from group {group} to group {target} is retried: {reason}"
         "从组 {group} 到组 {target} 的迁移正在重试：{reason}";

@@ -35,6 +35,9 @@ table! { ();
         "moves of slots {slots} were abandoned: {reason}" "槽位 {slots} 的迁移已放弃：{reason}";
     MovesAdvanced { slots, step } "slots {slots}: {step}" "槽位 {slots}：{step}";
     SlotsSwept { group } "group {group} has no old copies of moved slots" "组 {group} 已没有迁出槽位的旧副本";
+    SweepsUndone { group }
+        "old copies of moved keys have returned to group {group} with older data"
+        "已迁出键的旧副本随较旧的数据回到了组 {group}";
     RulesCancelled {} "a change of placement rules is cancelled" "放置规则的变更已取消";
     RulesAdded { added } "placement rules are added for {added}" "已添加放置规则：{added}";
     RulesRemoved { removed } "placement rules are removed for {removed}" "已移除放置规则：{removed}";

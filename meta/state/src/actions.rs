@@ -14,7 +14,7 @@
 use super::limits::SLOT_COUNT;
 use super::refusal::Refusal;
 use super::settings::{self, Setting};
-use super::{barrier, groups, identity, placement_rules, promotion, slots, text, version};
+use super::{barrier, groups, identity, placement_rules, promotion, slots, sweeps, text, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::SlotStep as Step;
@@ -378,11 +378,17 @@ pub(super) fn swept(data: &mut pb::State, change: &pb::SlotsSwept) -> Result<(),
     Refusal::unless(change.order_last == data.order_last, Code::EpochConflict, || {
         format!("new moves of slots have started since group {} was scanned", change.group)
     })?;
-    for slot in chosen {
-        let slot = &mut data.slots[slot];
-        if !has_copies_at(slot, change.group) {
-            slots::note_swept(slot, change.group);
-        }
+    let is_left = |slot: &pb::Slot| {
+        slot.leftovers_at.contains(&change.group) && !has_copies_at(slot, change.group)
+    };
+    let left =
+        (0..).zip(&data.slots).filter(|(at, it)| chosen.contains(&(*at as usize)) && is_left(it));
+    let left: Vec<u32> = left.map(|(number, _)| number).collect();
+    if data.version >= version::V4 && change.number > 0 {
+        sweeps::record(data, change.group, change.number, &left);
+    }
+    for slot in left {
+        slots::note_swept(&mut data.slots[slot as usize], change.group);
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use super::refusal::Refusal;
 use super::text::ranges;
 use super::{
     actions, backups, barrier, goal, groups, hours, identity, members, placement_rules, product,
-    promotion, proxies, restore, sentinels, server_settings, settings, slots, spares, sync,
+    promotion, proxies, restore, sentinels, server_settings, settings, slots, spares, sweeps, sync,
 };
 use codis_problems::{Phrase, phrase};
 use codis_proto::meta::v1 as pb;
@@ -34,6 +34,7 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         }
         Change::SlotActionAdvance(change) => actions::advance(data, change),
         Change::SlotsSwept(change) => actions::swept(data, change),
+        Change::SweepsUndone(change) => sweeps::undo(data, change),
         Change::PlacementEdit(change) => placement_rules::edit(data, change),
         Change::PlacementAdvance(change) => placement_rules::advance(data, change),
         Change::PlacementSwept(change) => placement_rules::swept(data, change),
@@ -89,6 +90,7 @@ pub(super) fn may_be_seen_by_proxies(change: &Change) -> bool {
             | Change::MemberStarted(_)
             | Change::MemberChange(_)
             | Change::SlotsSwept(_)
+            | Change::SweepsUndone(_)
             | Change::PlacementSwept(_)
             | Change::HourPassed(_)
             | Change::ServerSettingsSet(_)
@@ -162,6 +164,7 @@ pub fn describe(change: &Change) -> Phrase {
             }
         }
         Change::SlotsSwept(it) => phrase!(SlotsSwept { group: it.group }),
+        Change::SweepsUndone(it) => phrase!(SweepsUndone { group: it.group }),
         Change::PlacementEdit(it) => match (rules(&it.remove), rules(&it.add)) {
             (None, None) => phrase!(RulesCancelled {}),
             (None, Some(added)) => phrase!(RulesAdded { added }),

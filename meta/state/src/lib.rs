@@ -44,6 +44,7 @@ pub mod settings;
 pub mod slots;
 mod snapshot;
 pub mod spares;
+pub mod sweeps;
 mod sync;
 mod text;
 pub mod topology;

@@ -161,6 +161,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
             change.failure = ROLLED_BACK.into();
         }
     }
+    restored.groups.values_mut().for_each(|group| group.sweeps.clear());
     for slot in &mut restored.slots {
         slot.leftovers_at.clear();
         slot.swept_at.clear();

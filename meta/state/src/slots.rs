@@ -133,5 +133,6 @@ pub(super) fn hand_over(slot: &mut pb::Slot, group: u32) {
 /// them.
 pub(super) fn forget_leftovers(data: &mut pb::State, group: u32) {
     data.slots.iter_mut().for_each(|slot| own(slot, group));
+    data.groups.entry(group).and_modify(|group| group.sweeps.clear());
     placement_rules::forget_leftovers(data, group);
 }

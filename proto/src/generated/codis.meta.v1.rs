@@ -516,6 +516,24 @@ pub struct Group {
     /// Its master is down, and no replica can take over. Since cluster version 4.
     #[prost(bool, tag = "13")]
     pub stranded: bool,
+    /// The latest removals of old copies from its master, oldest first. Since cluster version 4.
+    #[prost(message, repeated, tag = "14")]
+    pub sweeps: ::prost::alloc::vec::Vec<Sweep>,
+}
+/// A removal of old copies. It is undone if the group goes back to older data.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Sweep {
+    /// Later sweeps have higher numbers. The server's data has that of its last one.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint32, repeated, tag = "2")]
+    pub slots: ::prost::alloc::vec::Vec<u32>,
+    /// That of the latest handover of the slots. Not set for copies of a cancelled move.
+    #[prost(message, optional, tag = "3")]
+    pub receipt: ::core::option::Option<Receipt>,
+    /// See `State.hours`.
+    #[prost(uint64, tag = "4")]
+    pub hour: u64,
 }
 /// Why a failover may lose more than a second of acknowledged writes. Since cluster version 4.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1081,7 +1099,7 @@ pub struct Command {
     pub proposer_version: u32,
     #[prost(
         oneof = "command::Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67"
     )]
     pub change: ::core::option::Option<command::Change>,
 }
@@ -1198,6 +1216,8 @@ pub mod command {
         ServerSetAddress(super::ServerSetAddress),
         #[prost(message, tag = "66")]
         ServerAcknowledge(super::ServerAcknowledge),
+        #[prost(message, tag = "67")]
+        SweepsUndone(super::SweepsUndone),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1537,6 +1557,19 @@ pub struct SlotsSwept {
     /// The newest action when the check of the servers began. Refused if there is a newer one now.
     #[prost(uint64, tag = "3")]
     pub order_last: u64,
+    /// As in Sweep. 0 before cluster version 4.
+    #[prost(uint64, tag = "4")]
+    pub number: u64,
+}
+/// The master of a group has data from before some sweeps, with old copies that they had removed.
+/// Since cluster version 4.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SweepsUndone {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// The last sweep that its data includes; 0 if there is none.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
 }
 /// Cancels moves. Slots in the range without an action are skipped.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

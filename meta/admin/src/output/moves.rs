@@ -71,7 +71,9 @@ pub(crate) fn moves(moves: &api::Moves) -> String {
     let told: Vec<&String> = waits.chain(moves.unsafe_moves.iter().map(|it| &it.reason)).collect();
     let is_new = |it: &&Problem| it.arguments.get("reason").is_none_or(|why| !told.contains(&why));
     let new = |code: Code| texts(moves.problems.iter().filter(|it| code.is_of(it)).filter(is_new));
-    parts.extend(new(Code::TargetFull));
+    parts.extend(
+        [Code::MoveRestarted, Code::MoveStandsStill, Code::TargetFull].into_iter().flat_map(new),
+    );
     parts.extend(moves.unsafe_moves.iter().map(unsafe_move));
     parts.extend(new(Code::OldCopiesKept));
     parts.push(format!(

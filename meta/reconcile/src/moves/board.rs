@@ -13,6 +13,9 @@ use super::verdicts::Verdicts;
 /// The period over which rates are measured.
 const RECENT: Duration = Duration::from_secs(1);
 
+/// How long a move may copy nothing before that is reported.
+const STILL: Duration = Duration::from_secs(10);
+
 /// See the module documentation. Empty while the member is not the leader.
 #[derive(Debug, Default)]
 pub struct Board {
@@ -50,6 +53,12 @@ struct Source {
     evicting: BTreeSet<String>,
     /// Why targets had no room, by group. It outlasts the next attempt, which may fail too.
     full: BTreeMap<u32, Problem>,
+    /// When the running attempt began, or last copied something. `None` between attempts.
+    progressed: Option<Duration>,
+    /// Whether the running attempt has copied anything.
+    has_copied: bool,
+    /// How many attempts have lost their copies since the last handover, and why the last one has.
+    restarts: Option<(u32, String)>,
 }
 
 /// The result of one step.
@@ -90,6 +99,22 @@ impl Board {
 
     pub(super) fn doing(&self, group: u32, doing: &str) {
         self.with(group, |source| doing.clone_into(&mut source.shown.doing));
+    }
+
+    /// An attempt to move slots of the group begins.
+    pub(super) fn attempt(&self, group: u32, now: Duration) {
+        self.with(group, |source| (source.progressed, source.has_copied) = (Some(now), false));
+    }
+
+    /// The attempt has ended. With a `failure`, the next one copies everything again.
+    pub(super) fn attempted(&self, group: u32, failure: Option<String>) {
+        self.with(group, |source| {
+            source.progressed = None;
+            if let Some(reason) = failure.filter(|_| source.has_copied) {
+                let before = source.restarts.take().map_or(0, |(count, _)| count);
+                source.restarts = Some((before + 1, reason));
+            }
+        });
     }
 
     /// Why the group's moves wait; empty if they do not.
@@ -179,13 +204,18 @@ impl Board {
             // Keys move again, so the problem is over.
             source.shown.trouble.clear();
         }
+        if step.keys > 0 || step.bytes > 0 {
+            source.progressed = source.progressed.map(|_| now);
+            source.has_copied = true;
+        }
         source.shown.keys_moved += step.keys;
         source.shown.bytes_moved += step.bytes;
         source.recent.push_back((now, step));
         source.forget(now);
     }
 
-    pub(super) fn done(&self, slots: usize) {
+    pub(super) fn done(&self, group: u32, slots: usize) {
+        self.with(group, |source| source.restarts = None);
         self.figures.lock().slots_done += slots as u64;
     }
 
@@ -203,8 +233,10 @@ impl Board {
         let evicting: BTreeSet<String> = evicting.collect();
         let full = || figures.sources.values().flat_map(|source| source.full.values());
         let evicts = evicting.iter().map(|server| problem!(TargetEvicts { server }));
+        let late = figures.sources.values().flat_map(|source| source.delays(now));
+        let problems = figures.kept.values().chain(full()).cloned().chain(evicts).chain(late);
         api::Moves {
-            problems: figures.kept.values().chain(full()).cloned().chain(evicts).collect(),
+            problems: problems.collect(),
             evicting: evicting.into_iter().collect(),
             full: texts(full()),
             keys_evicted: figures.keys_evicted,
@@ -220,6 +252,20 @@ impl Board {
 }
 
 impl Source {
+    /// Why the move takes longer than its data explains.
+    fn delays(&self, now: Duration) -> impl Iterator<Item = Problem> {
+        let (group, step) = (self.shown.gid, &self.shown.doing);
+        let restarted = self.restarts.as_ref();
+        let restarted =
+            restarted.map(|(count, reason)| problem!(MoveRestarted { group, count, reason }));
+        let still = self.progressed.map(|at| now.saturating_sub(at));
+        // A known reason is reported already.
+        let still = still.filter(|still| *still >= STILL && self.shown.trouble.is_empty());
+        let still =
+            still.map(|it| problem!(MoveStandsStill { group, seconds: it.as_secs(), step }));
+        restarted.into_iter().chain(still)
+    }
+
     fn forget(&mut self, now: Duration) {
         let old = |(at, _): &(Duration, Step)| now.saturating_sub(*at) > RECENT;
         while self.recent.front().is_some_and(old) {
@@ -261,6 +307,31 @@ mod tests {
         board.leave(1);
         board.leave(2);
         assert_eq!(evicted(1, 500..507), 127);
+    }
+
+    #[test]
+    fn a_move_that_stands_still_or_starts_again_is_a_problem_until_its_handover() {
+        let board = Board::default();
+        let second = Duration::from_secs(1);
+        let shown = |seconds| texts(&board.show(second * seconds).problems);
+        board.enter(7, "a:1");
+        board.attempt(7, second);
+        board.attempted(7, Some("nothing was copied".into()));
+        assert_eq!(shown(99), [""; 0]);
+        board.attempt(7, second * 100);
+        board.doing(7, "copying");
+        board.step(7, second * 105, Step { keys: 1, ..Step::default() }, 1);
+        board.step(7, second * 110, Step::default(), 1);
+        assert_eq!(shown(114), [""; 0]);
+        let still = "the move from group 7 has copied nothing for 10 s. Its current step: copying";
+        assert_eq!(shown(115), [still]);
+        board.attempted(7, Some("a flush".into()));
+        board.attempt(7, second * 200);
+        board.step(7, second * 200, Step { keys: 1, ..Step::default() }, 1);
+        let again = "the move from group 7 had to start again (attempts that failed: 1): a flush";
+        assert_eq!(shown(201), [again]);
+        board.done(7, 1);
+        assert_eq!(shown(201), [""; 0]);
     }
 
     #[test]

@@ -563,12 +563,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         };
         self.follower.read(self.mover.net.now(), patience, tell).await?;
         if self.lost_track {
-            let address = &self.plan.source.address;
-            tracing::info!(
-                "{address} has run a command that may change any key, such as FLUSHDB: slots are \
-                 copied from the beginning"
-            );
-            return Err(Trouble::Stale);
+            return Err(Trouble::Untracked(self.plan.source.address.clone()));
         }
         Ok(())
     }

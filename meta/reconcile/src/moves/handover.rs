@@ -57,7 +57,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             Ok(()) => {
                 self.hand_counts_over().await;
                 self.mover.board.barrier(self.mover.net.now().saturating_sub(began));
-                self.mover.board.done(slots.len());
+                self.mover.board.done(source, slots.len());
                 return Ok(true);
             }
             // This member is no longer the leader, and the next leader rolls back.

@@ -5,7 +5,7 @@
 //! ([`source`]). The task removes old keys at the targets ([`survey`]), and copies keys while
 //! clients write to them ([`copy`], [`follow`]). Then it hands the slots over ([`handover`]), and
 //! removes the keys that they leave behind ([`sweep`]), once they are safe at the target
-//! ([`evidence`]). [`link`] handles the connections.
+//! ([`evidence`]), and again if they come back ([`returned`]). [`link`] handles the connections.
 //!
 //! **Tests simulate exactly this code.** [`Net`] provides the servers, the network and the clock,
 //! [`Member`] the metadata group, and [`Servers`] the fences. There are no other tasks, timers or
@@ -38,6 +38,7 @@ mod memory;
 mod names;
 mod placing;
 mod plan;
+mod returned;
 mod saves;
 mod settle;
 mod source;
@@ -76,6 +77,7 @@ use files::Files;
 use filling::Filling;
 use link::{Hosts, Link};
 use plan::{GroupMaster, Placing, Plan, Plans};
+use returned::Checks;
 use saves::Saves;
 use trouble::Trouble;
 
@@ -96,6 +98,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The pseudo group that represents a change of placement rules among the source groups. No group
 /// has this number.
 const PLACING: u32 = 0;
+
+/// The pseudo group that represents the search for old copies that have returned.
+const RETURNED: u32 = u32::MAX;
 
 /// The pause after the group did not answer.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -127,6 +132,7 @@ pub struct Mover<'a, M, S, N> {
     throttle: Throttle,
     saves: Saves,
     inquiries: Inquiries,
+    checks: Mutex<Checks>,
     /// For each pair of a source and a target, the run of the target in which old keys were removed
     /// last.
     cleared: Mutex<BTreeMap<(u32, u32), String>>,
@@ -164,6 +170,7 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
             throttle: Throttle::default(),
             saves: Saves::default(),
             inquiries: Inquiries::default(),
+            checks: Mutex::default(),
             cleared: Mutex::default(),
             plans: AsyncMutex::default(),
         }
@@ -231,6 +238,9 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
             if self.member.read_stale(Placing::is_wanted).await.unwrap_or_default() {
                 sources.push(PLACING);
             }
+            if self.unchecked().await.is_ok_and(|groups| !groups.is_empty()) {
+                sources.push(RETURNED);
+            }
             for source in sources {
                 if driven.insert(source) {
                     tasks.push(self.task(source));
@@ -245,10 +255,11 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
         }
     }
 
-    /// Drives the moves away from a group, or a change of placement rules. Returns which one.
+    /// Does the work of a group or a pseudo group, and returns its number.
     async fn task(&self, source: u32) -> u32 {
         let driven = match source {
             PLACING => self.place().await,
+            RETURNED => self.find_returned().await,
             group => self.drive(group).await,
         };
         if driven.is_err() {

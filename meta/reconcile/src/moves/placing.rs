@@ -48,7 +48,7 @@ fn worst(results: Vec<Result<(), Trouble>>) -> Result<(), Trouble> {
     let troubles = results.into_iter().filter_map(Result::err);
     let weight = |trouble: &Trouble| match trouble {
         Trouble::Lost(_) => 2,
-        Trouble::Stale => 0,
+        Trouble::Stale | Trouble::Untracked(_) => 0,
         _ => 1,
     };
     troubles.max_by_key(weight).map_or(Ok(()), Err)
@@ -98,7 +98,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             match tried {
                 Ok(()) => backoffs.reset(&()),
                 Err(Trouble::Lost(lost)) => return Err(lost),
-                Err(Trouble::Stale) => self.net.sleep(PAUSE).await,
+                Err(Trouble::Stale | Trouble::Untracked(_)) => self.net.sleep(PAUSE).await,
                 Err(trouble) => {
                     backoffs.failed((), self.net.now());
                     self.note_placing(&trouble.to_string()).await?;

@@ -165,7 +165,7 @@ impl Change {
 }
 
 /// Placement rules from the state, which has already validated them.
-fn placement(rules: &[pb::PlacementRule]) -> Arc<Placement> {
+pub(super) fn placement(rules: &[pb::PlacementRule]) -> Arc<Placement> {
     Arc::new(Placement::of(rules).unwrap_or_default())
 }
 

@@ -78,11 +78,17 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
 
     /// Moves slots, or records why they cannot move.
     async fn carry(&self, plan: &Plan, moment: &Moment, slots: &[SlotMove]) -> Result<(), Lost> {
-        match self.try_to_carry(plan, moment, slots).await {
+        self.board.attempt(plan.source.group, self.net.now());
+        let carried = self.try_to_carry(plan, moment, slots).await;
+        if let Err(trouble @ Trouble::Untracked(_)) = &carried {
+            tracing::info!("slots are copied from the beginning: {trouble}");
+        }
+        self.board.attempted(plan.source.group, carried.as_ref().err().map(Trouble::to_string));
+        match carried {
             Ok(()) => Ok(()),
             Err(Trouble::Lost(lost)) => Err(lost),
             // The state is read again at once.
-            Err(Trouble::Stale) => {
+            Err(Trouble::Stale | Trouble::Untracked(_)) => {
                 self.net.sleep(PAUSE).await;
                 Ok(())
             }

@@ -205,8 +205,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 && state.order_last == order_last
                 && wanted.iter().all(is_left)
         };
-        if self.sweep_all(plan, evidence, (is_left, still), moments, begun).await? {
-            let change = pb::SlotsSwept { group, slots, order_last: plan.order_last };
+        if let Some(number) =
+            self.sweep_all(plan, evidence, (is_left, still), moments, begun).await?
+        {
+            let change = pb::SlotsSwept { group, slots, order_last: plan.order_last, number };
             let _ = self.member.step(Change::SlotsSwept(change), 0).await?;
         }
         Ok(())
@@ -227,7 +229,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let left = state.placement.as_ref().map(|all| &all.leftovers_at);
             state.order_last == order_last && left.is_some_and(|left| left.contains(&group))
         };
-        if self.sweep_all(plan, evidence, (is_left, still), moments, begun).await? {
+        if self.sweep_all(plan, evidence, (is_left, still), moments, begun).await?.is_some() {
             let change = Change::PlacementSwept(pb::PlacementSwept { group });
             let _ = self.member.step(change, 0).await?;
         }
@@ -235,7 +237,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     }
 
     /// Removes keys for which `is_left` is true, as long as `still` is true for the state. Returns
-    /// whether it has reached the end.
+    /// the number of the sweep if it has reached the end.
     async fn sweep_all(
         &self,
         plan: &Plan,
@@ -246,7 +248,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         ),
         moments: (&Moment, &Moment),
         begun: &mut Option<Sweep>,
-    ) -> Result<bool, Trouble> {
+    ) -> Result<Option<u64>, Trouble> {
         let group = plan.source.group;
         let mut link = self.open(&plan.source).await?;
         let aim = Aim::of(plan, evidence.slots(), &link.run_id);
@@ -286,8 +288,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 let Some(Page { database, mut keys }) = page else {
                     // No copy to this group begins before this has ended, so its mark is safe.
                     self.end_sweep(plan, &mut sweep, &mut link).await?;
+                    let number = self.number_sweep(plan, &mut link).await?;
                     self.inquiries.close(group);
-                    return Ok(true);
+                    return Ok(Some(number));
                 };
                 keys.retain(|key| is_left(database, key));
                 sweep.removals.extend(evidence.removal(Page { database, keys }));
@@ -300,7 +303,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let Some(newest) = self.known_plan(group).await? else { continue };
             if self.admission.would_admit(&newest, self.net.now()) {
                 *begun = Some(sweep);
-                return Ok(false);
+                return Ok(None);
             }
             rules = newest.rules.clone();
         }

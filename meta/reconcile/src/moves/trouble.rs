@@ -10,8 +10,11 @@ pub(super) enum Trouble {
     #[error(transparent)]
     Lost(#[from] Lost),
     /// A promotion has begun, or the state has changed: it must be read again.
-    #[error("the groups are changing")]
+    #[error("a master, the placement rules or the moves have changed")]
     Stale,
+    /// The source has run a write whose keys are unknown. Copying starts again at once.
+    #[error("{0} has run a command that may change any key, such as FLUSHDB or SWAPDB")]
+    Untracked(String),
     /// No answer arrived, so it is unknown whether the command ran.
     #[error("{address} does not answer ({why})")]
     Away {
@@ -46,7 +49,7 @@ impl Trouble {
     pub(super) fn server(&self) -> Option<&str> {
         match self {
             Self::Away { address, .. } | Self::Refused { address, .. } => Some(address),
-            Self::Lost(_) | Self::Stale | Self::Unfit(_) | Self::Full(_) | Self::Restart(_) => None,
+            _ => None,
         }
     }
 

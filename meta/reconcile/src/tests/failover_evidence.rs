@@ -8,7 +8,7 @@ use pb::command::Change;
 
 use super::failover_servers::{group, is_replaced, whole, write};
 use super::fixture::{Meta, missing, number_at, redis, replicate, until};
-use super::moves::{at_rest, fill, meta_of, queue};
+use super::moves_fixture::{at_rest, fill, meta_of, queue};
 use crate::redis::servers::RedisServers;
 use crate::server::Servers;
 use crate::{DriveHandle, is_serving};

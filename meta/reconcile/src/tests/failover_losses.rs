@@ -8,7 +8,7 @@ use super::failover_servers::{group, is_replaced, whole, write};
 use super::fixture::{
     Meta, is_linked, is_master, mark, missing, number_at, redis, replicate, until,
 };
-use super::moves::run_all;
+use super::moves_fixture::run_all;
 use super::sync::sync;
 use crate::redis::servers::RedisServers;
 use crate::remarks;

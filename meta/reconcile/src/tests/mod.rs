@@ -23,6 +23,8 @@ mod moves_codis;
 mod moves_durable;
 mod moves_evicting;
 mod moves_exact;
+mod moves_fixture;
+mod moves_returned;
 mod promotion;
 mod shutdown;
 mod simulation;

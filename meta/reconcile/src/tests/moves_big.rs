@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::contents::{Contents, contents, difference};
 use super::fixture::{Meta, redis, until};
-use super::moves::{at_rest, meta_of, queue};
+use super::moves_fixture::{at_rest, meta_of, queue};
 
 /// Makes a big key of every type in the selected database, with ARGV[1] elements each.
 const MAKE: &str = "
@@ -195,7 +195,7 @@ async fn a_slow_move_makes_no_snapshot_and_does_not_copy_a_hash_again_for_each_w
     let (from, to) = (redis(), redis());
     let hash = "for i = 1, 5000 do redis.call('HSET', 'hash', i, redis.sha1hex(i)) end";
     assert!(from.client().call(&["EVAL", hash, "0"]).error().is_none());
-    super::moves::fill(&from, 0, 20_000);
+    super::moves_fixture::fill(&from, 0, 20_000);
     let meta = meta_of(&[&from], &[&to]).await;
     meta.set("migration_async_numkeys", "2").await;
     meta.set("migration_interval", "5ms").await;

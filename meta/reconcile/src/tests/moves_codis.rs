@@ -5,7 +5,7 @@ use codis_testbed::{CodisServer, Redis, Value, sized};
 
 use super::contents::{Contents, contents, difference};
 use super::fixture::{Meta, redis, until};
-use super::moves::{at_rest, queue};
+use super::moves_fixture::{at_rest, queue};
 use crate::moves::{Sockets, weigh};
 
 const SECRET: &str = "secret";

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::contents::{Contents, contents, count};
 use super::fixture::{Meta, redis, replicate, until};
-use super::moves::{advance, at_rest, failure, fill, meta_of, queue, run_all};
+use super::moves_fixture::{advance, at_rest, failure, fill, meta_of, queue, run_all};
 use crate::DriveHandle;
 
 const KEYS: u32 = 2000;

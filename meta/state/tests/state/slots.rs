@@ -191,7 +191,7 @@ fn a_slot_is_served_by_its_source_while_it_is_copied_and_the_copies_are_ignored(
     cluster.ok(cancel(0, 0));
     let swept = |order_last, slots: &[u32]| {
         let slots = slots.to_vec();
-        Change::SlotsSwept(pb::SlotsSwept { group: 2, slots, order_last })
+        Change::SlotsSwept(pb::SlotsSwept { group: 2, slots, order_last, number: 0 })
     };
     let order = cluster.state.data().order_last;
     cluster.ok(action(5, 5, 2));
@@ -428,7 +428,12 @@ fn rules_do_not_change_at_once_while_keys_that_moves_have_left_are_removed() {
     cluster.ok(offline(0, 1023));
     cluster.refused(Code::PlacementBusy, place(rules()));
     let order_last = cluster.state.data().order_last;
-    cluster.ok(Change::SlotsSwept(pb::SlotsSwept { group: 2, slots: vec![7], order_last }));
+    cluster.ok(Change::SlotsSwept(pb::SlotsSwept {
+        group: 2,
+        slots: vec![7],
+        order_last,
+        number: 0,
+    }));
     cluster.ok(place(rules()));
     assert_eq!(cluster.state.data().placement.clone().unwrap().rules, rules());
 }

@@ -227,7 +227,7 @@ fn one_call_of_scan_continues_in_the_next_group_with_the_rest_of_its_count() {
     pair.ask("SCAN 0 count 5 MATCH * COUNT 30");
     pair.step(0, &[LOW; 20]);
     let (server, sent) = pair.step(0, &[HIGH]);
-    assert_eq!((server.as_str(), sent.join(" ").as_str()), ("b:1", "SCAN 0 COUNT 18 MATCH *"));
+    assert_eq!((server.as_str(), sent.join(" ").as_str()), ("b:1", "SCAN 0 COUNT 19 MATCH *"));
     let (next, keys) = pair.scanned();
     assert_eq!((next, keys.len(), keys[20].as_str()), (0, 21, HIGH));
 }

@@ -1,0 +1,91 @@
+//! What each group has swept, so that old copies can be removed again if they return.
+//!
+//! A sweep ends by writing its number to the server. Data with a lower number is from before the
+//! sweep: a snapshot, or a replica that lagged. Only then are keys of these slots old copies. Other
+//! keys there may be in use, by scripts that do not declare them.
+
+use std::collections::BTreeMap;
+
+use codis_proto::meta::v1 as pb;
+
+use super::refusal::Refusal;
+use super::{actions, groups, placement_rules, slots, version};
+
+/// How many sweeps a group remembers. Those of one hour and one owner count as one.
+const COUNT_MAX: usize = 64;
+
+/// Records the slots of a sweep, while they still have their receipts.
+pub(super) fn record(data: &mut pb::State, group: u32, number: u64, swept: &[u32]) {
+    let (hour, all) = (data.hours, &data.slots);
+    let Some(group) = data.groups.get_mut(&group) else { return };
+    for earlier in &mut group.sweeps {
+        earlier.slots.retain(|slot| swept.binary_search(slot).is_err());
+    }
+    let mut by_history: BTreeMap<_, pb::Sweep> = BTreeMap::new();
+    let mut add = |slots: &[u32], receipt: Option<&pb::Receipt>| {
+        let first = || pb::Sweep { number, hour, receipt: receipt.cloned(), slots: Vec::new() };
+        let sweep = by_history.entry(history(receipt)).or_insert_with(first);
+        sweep.slots.extend(slots);
+        if let (Some(latest), Some(receipt)) = (&mut sweep.receipt, receipt) {
+            latest.offset = latest.offset.max(receipt.offset);
+        }
+    };
+    for slot in swept {
+        add(&[*slot], all[*slot as usize].receipt.as_ref());
+    }
+    let is_of = |sweep: &pb::Sweep, slot: &u32| {
+        history(all[*slot as usize].receipt.as_ref()) == history(sweep.receipt.as_ref())
+    };
+    group.sweeps.retain(|earlier| {
+        let is_continued = earlier.hour == hour && swept.iter().any(|slot| is_of(earlier, slot));
+        if is_continued {
+            add(&earlier.slots, earlier.receipt.as_ref());
+        }
+        !is_continued && !earlier.slots.is_empty()
+    });
+    group.sweeps.extend(by_history.into_values());
+    group.sweeps.drain(..group.sweeps.len().saturating_sub(COUNT_MAX));
+}
+
+/// The part of a receipt that stays the same while its server writes on.
+fn history(receipt: Option<&pb::Receipt>) -> Option<(u32, String, String)> {
+    receipt.map(|it| (it.group, it.run_id.clone(), it.replication_id.clone()))
+}
+
+/// The slots whose old copies a group has again, if its data ends with the sweep `number`. Each
+/// comes with the receipt of its handover.
+pub fn undone(
+    data: &pb::State,
+    group: u32,
+    number: u64,
+) -> impl Iterator<Item = (u32, Option<&pb::Receipt>)> {
+    let sweeps = data.groups.get(&group).into_iter().flat_map(|group| &group.sweeps);
+    let later = sweeps.filter(move |sweep| sweep.number > number);
+    let all =
+        later.flat_map(|sweep| sweep.slots.iter().map(|slot| (*slot, sweep.receipt.as_ref())));
+    all.filter(move |(slot, _)| {
+        data.slots.get(*slot as usize).is_some_and(|slot| {
+            slot.swept_at.contains(&group) && !actions::has_copies_at(slot, group)
+        })
+    })
+}
+
+/// Makes the keys of sweeps that were undone leftovers again.
+pub(super) fn undo(data: &mut pb::State, change: &pb::SweepsUndone) -> Result<(), Refusal> {
+    version::need_v4(data, "old copies cannot be removed again")?;
+    groups::get(data, change.group)?;
+    placement_rules::refuse_busy(data)?;
+    let found = undone(data, change.group, change.number);
+    let found: Vec<_> = found.map(|(slot, receipt)| (slot, receipt.cloned())).collect();
+    for (slot, receipt) in found {
+        let slot = &mut data.slots[slot as usize];
+        let newer = slot.receipt.take();
+        slots::note_leftovers(slot, change.group);
+        // If the slot has moved on, nothing is known about that handover. No server matches then.
+        let unknown = pb::Receipt { group: slot.group, ..Default::default() };
+        slot.receipt =
+            newer.or(receipt.map(|it| if it.group == slot.group { it } else { unknown }));
+    }
+    groups::get_mut(data, change.group).sweeps.retain(|sweep| sweep.number <= change.number);
+    Ok(())
+}
