@@ -140,6 +140,8 @@ impl Cli {
             config.product_name.clone_from(name);
         }
         override_secret(&mut config.product_auth, &self.product_auth, "CODIS_PRODUCT_AUTH")?;
+        let member = &mut config.meta.member;
+        override_secret(&mut member.product_auth_also, &None, "CODIS_PRODUCT_AUTH_ALSO")?;
         override_secret(&mut config.session_auth, &self.session_auth, "CODIS_SESSION_AUTH")?;
         if let Some(Found { members, data_dir }) = self.found.clone() {
             (config.meta_addr, config.data_dir) = (members, data_dir);

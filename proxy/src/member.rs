@@ -1,7 +1,8 @@
 //! A member of the metadata group inside the proxy's process.
 //!
 //! The member has its own thread and runtime. It shares nothing with the proxy, which connects to
-//! its port as to any other member. If the member fails, the proxy goes on.
+//! its port as to any other member. If the member stops with an error, the proxy goes on. A panic
+//! of the member aborts both.
 
 use std::sync::mpsc;
 use std::time::Duration;

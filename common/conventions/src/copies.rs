@@ -7,6 +7,9 @@
 //!
 //! A copy counts only in the run of the server that it names. `CONFIG REWRITE` and `ACL SAVE` write
 //! users to files, from which a later run, or another server, may load them.
+//!
+//! The seal is not checked, because no client can make a user. So a copy counts for programs with
+//! another password too, while that is being changed. Earlier releases do check it.
 
 use crate::fence::{Fence, seal};
 use crate::reserved::FENCE_KEY;
@@ -14,7 +17,7 @@ use crate::reserved::FENCE_KEY;
 /// The name of the copy that admits a run of a master. Its number is the master's group.
 pub const ADMITTED: &str = "__codis_admitted__";
 
-/// A copy with a valid seal.
+/// A copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MarkCopy<'a> {
     /// The reserved key that it is a copy of, or another name with the same prefix.
@@ -26,14 +29,12 @@ pub struct MarkCopy<'a> {
 }
 
 impl<'a> MarkCopy<'a> {
-    /// Parses the name of a user. `None` if it has no valid seal.
+    /// Parses the name of a user. `None` if it is no copy.
     #[must_use]
-    pub fn parse(user: &'a str, secret: &str) -> Option<Self> {
-        let (sealed, its_seal) = user.rsplit_once(':')?;
-        let (name, value) = sealed.split_once(':')?;
+    pub fn parse(user: &'a str) -> Option<Self> {
+        let (name, value) = user.rsplit_once(':')?.0.split_once(':')?;
         let (number, run) = value.split_once(':')?;
-        let copy = Self { name, number: number.parse().ok()?, run };
-        (seal(sealed, "", "", secret) == its_seal).then_some(copy)
+        Some(Self { name, number: number.parse().ok()?, run })
     }
 
     /// The name of its user.
@@ -56,10 +57,8 @@ pub struct FenceCopy {
 impl FenceCopy {
     /// Reads it from the users of a server in the run `run`. If that is unknown, and so empty, the
     /// copies of all runs count. They can only keep a proxy out, until the leader removes them.
-    pub fn of<'a>(users: impl Iterator<Item = &'a str>, run: &str, secret: &str) -> Self {
-        // Checking a seal costs more than all the rest.
-        let users = users.filter(|user| user.starts_with(FENCE_KEY) || user.starts_with(ADMITTED));
-        let copies = users.filter_map(|user| MarkCopy::parse(user, secret));
+    pub fn of<'a>(users: impl Iterator<Item = &'a str>, run: &str) -> Self {
+        let copies = users.filter_map(MarkCopy::parse);
         let mut found = Self::default();
         for copy in copies.filter(|copy| run.is_empty() || copy.run == run) {
             match copy.name {
@@ -73,7 +72,8 @@ impl FenceCopy {
 
     /// The fence of a server in the run `run`, whose reserved key holds `key`.
     ///
-    /// A key that names another run overrules the copy: the server's data has been replaced since.
+    /// If the key names another run, the server has loaded other data since it was admitted. The
+    /// copy then no longer admits it.
     #[must_use]
     pub fn with_key<'a>(self, key: Option<Fence<'a>>, run: &'a str) -> Fence<'a> {
         let key = key.unwrap_or(Fence { epoch: 0, run: "", group: 0 });
@@ -94,14 +94,14 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_accepted_only_with_its_seal() {
+    fn a_copy_has_the_seal_of_earlier_releases_and_counts_under_any_password() {
         let named = user(FENCE_KEY, 7, "a1");
         assert_eq!(named, "__codis_fence__:7:a1:5c7d507aecaa078cf46ebe7cb8bae57e7b312a7c");
         let copy = MarkCopy { name: FENCE_KEY, number: 7, run: "a1" };
-        assert_eq!(MarkCopy::parse(&named, "secret"), Some(copy));
-        assert_eq!(MarkCopy::parse(&named, "other"), None);
-        for other in [&named.replace(":7:", ":8:"), &named.replace(":a1:", ":b2:"), "default", ""] {
-            assert_eq!(MarkCopy::parse(other, "secret"), None, "{other}");
+        assert_eq!(MarkCopy::parse(&named), Some(copy));
+        assert_eq!(MarkCopy::parse(&copy.user("other")), Some(copy));
+        for other in ["codis:app:1f", "default", ""] {
+            assert_eq!(MarkCopy::parse(other), None, "{other}");
         }
     }
 
@@ -110,7 +110,7 @@ mod tests {
         let users = [(FENCE_KEY, 10, "a"), (FENCE_KEY, 9, "a"), (FENCE_KEY, 30, "b")];
         let users = users.into_iter().chain([(ADMITTED, 2, "b")]);
         let users: Vec<String> = users.map(|(name, number, run)| user(name, number, run)).collect();
-        let of = |run| FenceCopy::of(users.iter().map(String::as_str), run, "secret");
+        let of = |run| FenceCopy::of(users.iter().map(String::as_str), run);
         assert_eq!(of("a"), FenceCopy { epoch: 10, admitted: None });
         assert_eq!(of("b"), FenceCopy { epoch: 30, admitted: Some(2) });
         assert_eq!(of("c"), FenceCopy::default());

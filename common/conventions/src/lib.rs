@@ -1,7 +1,7 @@
 //! What proxies, the metadata group and imports agree on, besides their messages: the slot of a
 //! key, the keys that are reserved on servers, the fence there, ids of groups and tokens of
-//! proxies, how proxies name their connections to servers, the classes of their errors, how INFO is
-//! read, and how messages write numbers and commands.
+//! proxies, how proxies name their connections to servers, the classes of their errors and of
+//! the servers', how INFO is read, and how messages write numbers and commands.
 
 pub mod connection;
 pub mod copies;
@@ -10,6 +10,7 @@ pub mod fence;
 pub mod identity;
 pub mod info;
 pub mod reserved;
+pub mod server_errors;
 pub mod shell;
 pub mod slots;
 pub mod text;

@@ -63,13 +63,14 @@ pub const LENT_PREFIX: &[u8] = b"__codis_{lent}__:";
 /// rules. Proxies hide channels with this prefix from clients.
 pub const HANDOVER_CHANNEL: &str = "__codis_subscribers__:handover";
 
-/// The reserved keys that survive a flush of the server.
+/// The reserved keys that survive a flush of the server. A flush by a script is recognized by its
+/// write to the last one.
 pub const KEPT_KEYS: [&str; 7] =
-    [FENCE_KEY, ORDER_KEY, TICK_KEY, ACKS_KEY, MOVER_KEY, WAIT_KEY, SWEPT_KEY];
+    [FENCE_KEY, ORDER_KEY, TICK_KEY, ACKS_KEY, MOVER_KEY, SWEPT_KEY, WAIT_KEY];
 
-/// All reserved keys.
+/// All reserved keys. One EXISTS names them all, and a server allows ten words before a login.
 pub const RESERVED_KEYS: [&str; 9] =
-    [FENCE_KEY, ORDER_KEY, TICK_KEY, ACKS_KEY, MOVER_KEY, WAIT_KEY, SWEPT_KEY, COPY_KEY, MARK_KEY];
+    [FENCE_KEY, ORDER_KEY, TICK_KEY, ACKS_KEY, MOVER_KEY, SWEPT_KEY, WAIT_KEY, COPY_KEY, MARK_KEY];
 
 /// Whether a key is reserved.
 #[inline]

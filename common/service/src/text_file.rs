@@ -85,12 +85,22 @@ pub fn read(path: &Path) -> io::Result<String> {
     if text.contains(is_foreign) { Err(invalid(format!("it {NOT_UTF8}"))) } else { Ok(text) }
 }
 
-/// Reads a password. Line ends after it are removed, but spaces belong to it.
+/// Reads a password, see [`without_blank_lines`].
 ///
 /// # Errors
 /// As [`read`].
 pub fn read_secret(path: &Path) -> io::Result<String> {
-    Ok(read(path)?.trim_end_matches(['\n', '\r']).to_owned())
+    Ok(without_blank_lines(&read(path)?).to_owned())
+}
+
+/// A password without the line ends and blank lines around it. Spaces in its line belong to it.
+#[must_use]
+pub fn without_blank_lines(text: &str) -> &str {
+    const LINE_ENDS: [char; 2] = ['\n', '\r'];
+    let last = text.trim_end().len();
+    let text = text[last..].find(LINE_ENDS).map_or(text, |end| &text[..last + end]);
+    let first = text.len() - text.trim_start().len();
+    text[..first].rfind(LINE_ENDS).map_or(text, |end| &text[end + 1..])
 }
 
 fn invalid(why: String) -> io::Error {
@@ -129,6 +139,7 @@ mod tests {
         for bytes in [
             &b"p\xc3\xa4 "[..],
             b"p\xc3\xa4 \n",
+            b" \np\xc3\xa4 \n \t \n",
             b"\xef\xbb\xbfp\xc3\xa4 \r\n\r\n",
             b"\xff\xfep\0\xe4\0 \0\r\0\n\0",
             b"\xfe\xff\0p\0\xe4\0 \0\n",

@@ -16,6 +16,7 @@ pub(crate) struct Plan {
     pub(crate) import: Option<Import>,
     /// Seeds the choices of a continuous backup after the episodes, if there is one.
     pub(crate) backups: Option<u64>,
+    pub(crate) changes_password: bool,
 }
 
 /// A change of the product's shape after the episodes, with a fault or without.
@@ -249,7 +250,10 @@ pub(crate) fn plan(seed: u64, installed: &[Release]) -> Plan {
     let can_reshape = can_reshape && replicaof.is_none() && !min_replicas && !priorities;
     let changes = [Reshape::Grow, Reshape::Replace, Reshape::Shrink].into_iter();
     let rounds = changes.filter(|_| can_reshape).map(|it| round(rng, &setup, it)).collect();
-    Plan { seed, setup, episodes, rounds, import, backups }
+    // No write may fail for another reason.
+    let is_calm = !setup.may_run_out_of_memory() && setup.replica_megabits.is_none();
+    let changes_password = setup.password && is_calm && !setup.config_renamed;
+    Plan { seed, setup, episodes, rounds, import, backups, changes_password }
 }
 
 /// Only faults after which nobody has to choose a master.

@@ -10,6 +10,7 @@ use crate::ledger::{Allowance, Exposure};
 use crate::losses::Loss;
 use crate::operations::{self, Groups};
 use crate::operator::{self, Healed};
+use crate::password;
 use crate::releases::Installed;
 use crate::rules::{Broken, Checked, PATIENCE, Rule};
 use crate::server::PASSWORD;
@@ -78,10 +79,14 @@ pub(crate) fn run(
     let backed_up = backed_up.transpose()?.map(|it| format!("; {it}")).unwrap_or_default();
     let imported = plan.import.map(|import| imports::run(&mut history.cluster, import));
     let imported = imported.transpose()?.map(|summary| format!("; {summary}")).unwrap_or_default();
+    if plan.changes_password {
+        history.change_password()?;
+    }
     check_passwords(&mut history.cluster)?;
     let History { items_checked, remedies, .. } = history;
     let checked = format!("{items_checked} values checked, remedies by the operator: {remedies}");
-    Ok(format!("{checked}{backed_up}{imported}"))
+    let changed = if plan.changes_password { "; the password was changed" } else { "" };
+    Ok(format!("{checked}{backed_up}{imported}{changed}"))
 }
 
 impl History {
@@ -171,6 +176,21 @@ impl History {
         match self.clients.failures() - failures {
             count @ 1.. if is_undisturbed && has_same_masters => {
                 Err(Rule::Shapes.broken(format!("{count} batches of writes have failed")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Changes the password, which no client may notice.
+    fn change_password(&mut self) -> Checked {
+        say("the password is changed");
+        let (failures, ids) = (self.clients.failures(), self.healed.replication_ids.clone());
+        self.clients.resume();
+        password::change(&mut self.cluster, &self.healed.status)?;
+        self.settle(&Events::default(), &mut Rng::with_seed(0))?;
+        match self.clients.failures() - failures {
+            count @ 1.. if self.healed.replication_ids == ids => {
+                Err(Rule::Passwords.broken(format!("{count} batches of writes have failed")))
             }
             _ => Ok(()),
         }

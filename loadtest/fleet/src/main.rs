@@ -20,6 +20,7 @@ mod ledger;
 mod losses;
 mod operations;
 mod operator;
+mod password;
 mod releases;
 mod rules;
 mod server;

@@ -201,31 +201,44 @@ fn repair(cluster: &Cluster, status: &Status, group: &Group, forced: &mut Vec<u6
         return false;
     }
     let fuller = group.servers.iter().find(|one| has_much_more(cluster, one, master));
-    let is_asked = |address: &String| status.reports(&[address, "promote"]);
+    let is_asked = group.servers[1..].iter().any(|it| status.offered("promote", it).is_some());
     // No read can show this for a group without slots.
     let is_stuck =
         || status.reports(&[master, "serves no clients"]) || !is_serving(cluster, status, group);
     let chosen = match fuller {
-        Some(fuller) => {
-            status.reports(&[fuller]).then_some(fuller).or(is_asked(master).then_some(fuller))
-        }
-        None => (is_asked(master) && is_stuck()).then(|| newest(cluster, group)),
+        Some(fuller) => (status.reports(&[fuller]) || is_asked).then_some(fuller),
+        None => (is_asked && is_stuck()).then(|| newest(cluster, group)),
     };
-    if let Some(address) = chosen {
-        if address == master {
-            // Without its replicas, a restarted master is admitted.
-            for replica in &group.servers[1..] {
-                cluster.run(&format!("group del --gid {gid} --addr {replica} --confirm"));
-                cluster.run(&format!("group add --gid {gid} --addr {replica}"));
-            }
-        } else {
-            cluster.run(&format!("group promote --gid {gid} --addr {address} --force"));
+    let Some(address) = chosen else { return sync_left_alone(cluster, status, group) };
+    if address == master {
+        // Without the replicas that hold it up, a restarted master is admitted.
+        let offers =
+            group.servers[1..].iter().filter_map(|it| Some((it, status.offered("del", it)?)));
+        let offers: Vec<_> = offers.collect();
+        for (replica, line) in &offers {
+            run_offered(cluster, line);
+            cluster.run(&format!("group add --gid {gid} --addr {replica}"));
         }
-        cluster.discarded.lock().push(gid);
-        forced.push(gid);
-        return true;
+        if offers.is_empty() {
+            return false;
+        }
+    } else if let Some(line) = status.offered("promote", address) {
+        run_offered(cluster, line);
+    } else {
+        // The operator has found out that the master lacks much data.
+        cluster.run(&format!("group promote --gid {gid} --addr {address} --force"));
     }
-    sync_left_alone(cluster, status, group)
+    cluster.discarded.lock().push(gid);
+    forced.push(gid);
+    true
+}
+
+/// Runs a command exactly as `status` has printed it. The product may have moved on meanwhile, so
+/// it can be refused.
+fn run_offered(cluster: &Cluster, line: &str) {
+    let ran = cluster.run(line);
+    let is_incomplete = ran.code == Some(2) || ran.err.contains("--confirm");
+    assert!(!is_incomplete, "status offers `{line}`, which is incomplete: {}", ran.err);
 }
 
 /// Syncs the servers that `status` leaves to the operator. Returns whether there were any.
@@ -233,12 +246,19 @@ pub(crate) fn sync_left_alone(cluster: &Cluster, status: &Status, group: &Group)
     let master = cluster.server(&group.servers[0]);
     let is_left_alone = |address: &&String| {
         let strays = |info: Info| info.text("master_host") != master.host.ip();
-        status.reports(&[address, "sync"]) && cluster.server(address).info().is_ok_and(strays)
+        let is_asked = status.offered("sync", address).is_some()
+            || status.reports(&[address, "synced"])
+            || status.reports(&[address, "sync it"]);
+        is_asked && cluster.server(address).info().is_ok_and(strays)
     };
     let left_alone: Vec<&String> = group.servers[1..].iter().filter(is_left_alone).collect();
     for address in &left_alone {
         cluster.discarded.lock().push(group.gid);
-        cluster.run(&format!("group sync --addr {address} --confirm"));
+        match status.offered("sync", address).filter(|line| line.ends_with("--confirm")) {
+            Some(line) => run_offered(cluster, line),
+            // A sync that has failed is repeated.
+            None => drop(cluster.run(&format!("group sync --addr {address} --confirm"))),
+        }
     }
     !left_alone.is_empty()
 }

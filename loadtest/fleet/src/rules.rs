@@ -43,7 +43,7 @@ impl Rule {
             Self::NoStaleProxy => "a proxy that is cut off with a replaced master notices",
             Self::Backups => "a restore gives the data of its moment",
             Self::Shapes => "the product takes its declared shape, and clients get no error",
-            Self::Passwords => "passwords stay secret and in force",
+            Self::Passwords => "passwords stay secret and in force, and change without an error",
         }
     }
 

@@ -13,6 +13,9 @@ use std::time::Duration;
 /// The password of servers and members, if the setup has one.
 pub(crate) const PASSWORD: &str = "fleet-secret-7391";
 
+/// What it is changed to.
+pub(crate) const NEW_PASSWORD: &str = "fleet-secret-7391-changed";
+
 /// `maxmemory`, unless the setup is roomy. An empty server needs up to 2 MB of it.
 pub(crate) const MEMORY_BYTES_MAX: usize = 6 << 20;
 
@@ -23,10 +26,10 @@ pub(crate) struct Server {
     pub(crate) host: Host,
     /// It was taken out of its group, and is stopped.
     pub(crate) removed: bool,
+    password: Option<&'static str>,
     program: PathBuf,
     folder: PathBuf,
     args: Vec<String>,
-    password: bool,
     process: Option<Process>,
     /// The keys that its earlier processes have evicted.
     evicted_before: u64,
@@ -107,7 +110,7 @@ impl Server {
             program: program.to_owned(),
             folder,
             args,
-            password: setup.password,
+            password: setup.password.then_some(PASSWORD),
             process: None,
             evicted_before: 0,
         }
@@ -122,6 +125,18 @@ impl Server {
                 let lines = fs::read_to_string(&file).expect("it starts from a file");
                 fs::write(file, format!("{lines}{line}\n")).expect("it can be written");
             }
+        }
+    }
+
+    /// Puts the new password into its configuration, and uses it from now on.
+    pub(crate) fn keep_new_password(&mut self) {
+        self.password = Some(NEW_PASSWORD);
+        self.args.iter_mut().for_each(|arg| *arg = arg.replace(PASSWORD, NEW_PASSWORD));
+        if let Ok(text) = fs::read_to_string(self.file("redis.conf")) {
+            // A rewrite has added a line `user default`, which would override the password.
+            let lines = text.lines().filter(|line| !line.starts_with("user default "));
+            let text = lines.collect::<Vec<_>>().join("\n").replace(PASSWORD, NEW_PASSWORD);
+            fs::write(self.file("redis.conf"), text + "\n").expect("it can be written");
         }
     }
 
@@ -213,8 +228,8 @@ impl Server {
         let call = || {
             let mut client = Client::try_connect(self.address())?;
             client.set_patience(Duration::from_secs(10));
-            if self.password {
-                client.try_send(encode(&["AUTH", PASSWORD]))?;
+            if let Some(password) = self.password {
+                client.try_send(encode(&["AUTH", password]))?;
                 client.try_read()?;
             }
             client.try_send(encode(args))?;

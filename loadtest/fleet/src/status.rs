@@ -12,6 +12,7 @@ pub(crate) struct Status {
     pub(crate) losses: Vec<(u64, String)>,
     pub(crate) groups: Vec<Group>,
     pub(crate) slots: Vec<Slot>,
+    pub(crate) proxies_connected: usize,
     /// The address of the leader.
     pub(crate) leader: String,
     /// The leader works towards a declared shape.
@@ -76,6 +77,9 @@ impl Status {
         Ok(Self {
             losses: problems().filter(is_loss).filter_map(loss).collect(),
             is_reshaping: problems().any(|problem| problem["code"] == "ShapeUnfinished"),
+            proxies_connected: list(&status["proxies"]["proxies"])
+                .filter(|it| it["connected"] == true)
+                .count(),
             passes: ran.code == Some(0),
             problems: warnings.chain(problems().flat_map(with_details)).collect(),
             groups: groups.filter(|group| !group.servers.is_empty()).collect(),
@@ -99,6 +103,16 @@ impl Status {
     /// Whether `status --check` fails, and a problem contains all these words.
     pub(crate) fn reports(&self, words: &[&str]) -> bool {
         !self.passes && self.problems.iter().any(|one| words.iter().all(|word| one.contains(word)))
+    }
+
+    /// The arguments of a command `codis-admin group <verb>` that a problem offers for a server.
+    pub(crate) fn offered(&self, verb: &str, address: &str) -> Option<&str> {
+        let quoted = self.problems.iter().flat_map(|text| text.split('`').skip(1).step_by(2));
+        let mut lines = quoted.filter_map(|command| command.strip_prefix("codis-admin "));
+        let is_wanted = |line: &&str| {
+            line.split(' ').nth(1) == Some(verb) && line.split(' ').any(|word| word == address)
+        };
+        lines.find(is_wanted).filter(|_| !self.passes)
     }
 
     /// A key in a slot of this group, if it has slots.

@@ -77,7 +77,7 @@ fn explained(error: &io::Error) -> String {
             "NOAUTH",
             "give its password: redis://:PASSWORD@HOST:PORT, --from-auth-file or --to-auth-file",
         ),
-        ("WRONGPASS", "check its password"),
+        ("WRONGPASS", "check its password; spaces before and after it count"),
         ("without any password", "it has none; leave the password out"),
         ("reset by peer", "if this port uses TLS, write rediss://"),
     ];

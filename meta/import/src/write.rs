@@ -8,6 +8,7 @@ use crate::wire::Pipeline;
 use crate::{ImportError, OnConflict, Result, Shared};
 use codis_client::Value;
 use codis_conventions::errors::ErrorClass;
+use codis_conventions::server_errors::Condition;
 use codis_replication::payload;
 use codis_replication::rdb::{Flavour, Kind};
 use std::sync::atomic::Ordering::Relaxed;
@@ -103,24 +104,12 @@ enum Fate {
 }
 
 fn fate(error: &str) -> Fate {
-    const LATER: [&str; 10] = [
-        "OOM ",
-        "LOADING ",
-        "MASTERDOWN ",
-        "CLUSTERDOWN ",
-        "TRYAGAIN ",
-        "READONLY ",
-        "MISCONF ",
-        "NOREPLICAS ",
-        "BUSY ",
-        "ERR max number of clients",
-    ];
     if error.starts_with("BUSYKEY") {
         Fate::Conflict
     } else if error.contains("DUMP payload version") || error.contains("Bad data format") {
         Fate::Encoding
     } else if ErrorClass::of(error).is_some()
-        || LATER.iter().any(|beginning| error.starts_with(beginning))
+        || Condition::of(error).is_some_and(Condition::is_temporary)
     {
         Fate::Later
     } else {

@@ -18,8 +18,8 @@ const SCHEME: &[u8] = b"Bearer ";
 /// The password cannot be sent in a header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "product_auth contains a control character, which cannot be sent in a call: choose another \
-     password"
+    "product_auth contains a control character, such as a line end, which cannot be sent in a \
+     call: remove it, or choose another password"
 )]
 pub struct Unfit;
 
@@ -28,6 +28,8 @@ pub struct Unfit;
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Token {
     header: Option<MetadataValue<Ascii>>,
+    /// That of a second password, which is accepted but never sent.
+    also: Option<MetadataValue<Ascii>>,
 }
 
 /// The server-side check: refuses calls without the product's token.
@@ -49,7 +51,13 @@ impl Token {
         let mut header = MetadataValue::try_from(bytes.as_slice()).map_err(|_| Unfit)?;
         // Keeps the token out of logs, and out of HTTP/2's header compression table.
         header.set_sensitive(true);
-        Ok(Self { header: Some(header) })
+        Ok(Self { header: Some(header), also: None })
+    }
+
+    /// The same token, whose [`Guard`] also accepts `other`.
+    #[must_use]
+    pub fn accepting(self, other: Self) -> Self {
+        Self { also: other.header, ..self }
     }
 
     /// The password itself; empty if there is none.
@@ -90,9 +98,13 @@ impl Guard {
     /// Whether `password` is the product's. Without a password, any value is accepted.
     #[must_use]
     pub fn knows(&self, password: &[u8]) -> bool {
-        let Some(expected) = &self.token.header else { return true };
-        // Constant time, so that timing reveals nothing about the password.
-        expected.as_bytes().ct_eq(&[SCHEME, password].concat()).into()
+        self.is_open() || self.accepts(&[SCHEME, password].concat())
+    }
+
+    fn accepts(&self, header: &[u8]) -> bool {
+        let known = self.token.header.iter().chain(&self.token.also);
+        // Constant time, so that timing reveals nothing about the passwords.
+        known.fold(false, |is_known, it| is_known | bool::from(it.as_bytes().ct_eq(header)))
     }
 
     /// A seal on `text`, as hexadecimal digits: an HMAC with the product's password as the key.
@@ -110,15 +122,16 @@ impl Guard {
     /// # Errors
     /// `UNAUTHENTICATED`, with what to do.
     pub fn check(&self, metadata: &tonic::metadata::MetadataMap) -> Result<(), Status> {
-        let Some(expected) = &self.token.header else { return Ok(()) };
+        if self.is_open() {
+            return Ok(());
+        }
         let Some(given) = metadata.get(KEY) else {
             return Err(Status::unauthenticated(
                 "this group requires a token: send the product's password (product_auth) as \
                  authorization: Bearer",
             ));
         };
-        // Constant time, so that timing reveals nothing about the password.
-        if bool::from(expected.as_bytes().ct_eq(given.as_bytes())) {
+        if self.accepts(given.as_bytes()) {
             return Ok(());
         }
         Err(Status::unauthenticated(
@@ -174,6 +187,15 @@ mod tests {
         assert_eq!(seal("secret", "a").len(), 64);
         assert_ne!(seal("secret", "a"), seal("secret", "b"));
         assert_ne!(seal("secret", "a"), seal("secre", "a"));
+    }
+
+    #[test]
+    fn a_second_password_is_accepted_but_not_sent() {
+        let token = |password| Token::new(password).expect("fit for a header");
+        let both = token("old").accepting(token("new"));
+        let known = ["old", "new", "other", ""].map(|it| both.guard().knows(it.as_bytes()));
+        assert_eq!((known, both.password()), ([true, true, false, false], &b"old"[..]));
+        assert!(!token("old").accepting(token("")).guard().knows(b""));
     }
 
     #[test]

@@ -19,6 +19,20 @@ table! { (Severity, Effect, Remedy);
     ServerRefuses { role, server, group, command, reason } Risk Errors CheckServer
         "{role} {server} of group {group} answered {command} with an error: {reason}"
         "组 {group} 的{role} {server} 对 {command} 返回了错误：{reason}";
+    ServerBusy { role, server, group } Risk Errors CheckServer
+        "{role} {server} of group {group} runs a script that does not end, and refuses all requests. Send it SCRIPT \
+         KILL or FUNCTION KILL"
+        "组 {group} 的{role} {server} 正在运行一个迟迟不结束的脚本，并拒绝所有请求。请向它发送 SCRIPT KILL 或 FUNCTION KILL";
+    MasterRefusesPassword { server, group, proxies } Risk Errors CheckServer
+        "requests that need a new connection fail at {proxies}, such as BLPOP and WATCH: the master {server} of group \
+         {group} refuses their product_auth. Give both the same password"
+        "{proxies} 上需要新连接的请求（如 BLPOP 和 WATCH）会失败：组 {group} 的主节点 {server} 拒绝了它们的 \
+         product_auth。请让两者使用相同的密码";
+    MasterAtMaxclients { server, group, proxies } Risk Errors CheckServer
+        "requests that need a new connection fail at {proxies}, such as BLPOP and WATCH: the master {server} of group \
+         {group} has reached its maxclients. Raise it"
+        "{proxies} 上需要新连接的请求（如 BLPOP 和 WATCH）会失败：组 {group} 的主节点 {server} 已达到 maxclients。\
+         请调高该值";
     MasterIsReplica { server, group, follows } Risk Errors CheckServer
         "master {server} of group {group} follows {follows}, but should be a master"
         "组 {group} 的主节点 {server} 正在跟随 {follows}，但它应当是主节点";
@@ -26,9 +40,15 @@ table! { (Severity, Effect, Remedy);
         "replica {server} of group {group} will become a replica of {master} as soon as it answers; it was replaced \
          at {time}: {reason}"
         "组 {group} 的从节点 {server} 恢复响应后会成为 {master} 的从节点；它于 {time} 被替换，原因：{reason}";
-    ReplicaIsMaster { server, group, master } Risk None SyncServer
-        "replica {server} of group {group} is a master, but should follow {master}: sync it"
-        "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}：请同步";
+    ReplicaAwaitsSync { server, group, master } Risk None CheckServer
+        "replica {server} of group {group} is a master, but should follow {master}. The leader is comparing their \
+         data, and syncs it if nothing would be lost"
+        "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}。领导者正在比较两者的数据，若不会丢失数据就会同步它";
+    ReplicaIsMaster { server, group, master, quoted } Risk None SyncServer
+        "replica {server} of group {group} is a master, but should follow {master}. To replace its data with the \
+         master's, run `codis-admin group sync --addr {quoted} --confirm`"
+        "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}。若要用主节点的数据替换它的数据，\
+         请运行 `codis-admin group sync --addr {quoted} --confirm`";
     ReplicaIsMasterAndUnsynced { server, group, master, reason } Risk None CheckServer
         "replica {server} of group {group} is a master, but should follow {master}: {reason}"
         "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}：{reason}";
@@ -38,9 +58,11 @@ table! { (Severity, Effect, Remedy);
     ReplicaIsMasterWhileMasterSilent { server, group, master } Risk None CheckServer
         "replica {server} of group {group} is a master, but should follow {master}, which does not answer"
         "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}，而后者没有响应";
-    ReplicaStrays { server, group, follows, master } Risk None SyncServer
-        "replica {server} of group {group} follows {follows}, but should follow {master}: sync it"
-        "组 {group} 的从节点 {server} 正在跟随 {follows}，但应当跟随 {master}：请同步";
+    ReplicaStrays { server, group, follows, master, quoted } Risk None SyncServer
+        "replica {server} of group {group} follows {follows}, but should follow {master}. To replace its data with \
+         the master's, run `codis-admin group sync --addr {quoted} --confirm`"
+        "组 {group} 的从节点 {server} 正在跟随 {follows}，但应当跟随 {master}。若要用主节点的数据替换它的数据，\
+         请运行 `codis-admin group sync --addr {quoted} --confirm`";
     ReplicaStraysWhileMasterWaits { server, group, follows, master } Risk None CheckServer
         "replica {server} of group {group} follows {follows}, but should follow {master}, which serves no clients yet"
         "组 {group} 的从节点 {server} 正在跟随 {follows}，但应当跟随 {master}，而后者尚未为客户端服务";
@@ -192,12 +214,14 @@ table! { (Severity, Effect, Remedy);
         "the master {server} of group {group}: it does not answer, and its sentinels have not replaced it yet"
         "组 {group} 的主节点 {server} 没有响应，哨兵尚未替换它";
     MasterAwaitsReplica { server, group, reason } Risk Errors CheckServer
-        "the master {server} of group {group} was restarted, and serves no clients yet: a replica may have more data \
-         ({reason}). Start it if it is down. Or continue with a replica's data by `codis-admin group promote --gid \
-         {group} --addr A --force`, or with the master's by removing that replica with `group del`"
-        "组 {group} 的主节点 {server} 已重启，尚未为客户端服务：某个从节点可能有更多数据（{reason}）。如果它已停止，\
-         请启动它。也可用 `codis-admin group promote --gid {group} --addr A --force` 沿用从节点的数据，\
-         或用 `group del` 移除该从节点以沿用主节点的数据";
+        "the master {server} of group {group} was restarted, and serves no clients yet, because a replica may have \
+         more data: {reason}"
+        "组 {group} 的主节点 {server} 已重启，尚未为客户端服务，因为某个从节点可能有更多数据：{reason}";
+    RestartedMasterResumes { server, group, seconds } Risk Errors CheckGroup
+        "the master {server} of group {group} was restarted, and waits for replicas that may have more data. The \
+         group serves again by itself when they are back, or in {seconds} s at the latest."
+        "组 {group} 的主节点 {server} 已重启，正在等待可能有更多数据的从节点。它们恢复后，或最迟 {seconds} 秒后，\
+         该组会自行恢复服务。";
     MasterOutdated { server, group, holder, tick, holder_tick, quoted } Risk Errors CheckServer
         "the master {server} of group {group}: it was restarted with less data than {holder} has: it has the writes \
          up to tick {tick}, {holder} up to {holder_tick}. No client can use it, and no replica copies it. \
@@ -225,9 +249,9 @@ table! { (Severity, Effect, Remedy);
         "无法更新屏障：{reason}";
     ReplicaFollowsNobody { server, group, quoted } Risk None CheckServer
         "{server} of group {group} follows no master: make sure that the group's master has all data, then \
-         `codis-admin group sync --addr {quoted}` makes it a replica, which replaces its data"
+         `codis-admin group sync --addr {quoted} --confirm` makes it a replica, which replaces its data"
         "组 {group} 的 {server} 没有跟随主节点：请先确认该组的主节点拥有全部数据，\
-         再用 `codis-admin group sync --addr {quoted}` 使其成为从节点，这会替换它的数据";
+         再用 `codis-admin group sync --addr {quoted} --confirm` 使其成为从节点，这会替换它的数据";
     ReplicaUnprotected { server, group, reason } Risk None CheckServer
         "{server} of group {group} is not protected: if its master is restarted without its data, it copies that \
          ({reason})"
@@ -257,25 +281,35 @@ table! { (Severity, Effect, Remedy);
         "the master {server} of group {group} is down, and its sentinels have not replaced it yet."
         "组 {group} 的主节点 {server} 已宕机，哨兵尚未完成切换。";
     MasterLeftToOperator { server, group } Outage Errors CheckGroup
-        "the master {server} of group {group} is down, and automatic failover is off. Start it, or choose a replica \
-         with `codis-admin group promote --gid {group} --addr A --force`."
-        "组 {group} 的主节点 {server} 已宕机，且自动故障转移已关闭。请启动它，\
-         或用 `codis-admin group promote --gid {group} --addr A --force` 选择一个从节点。";
+        "the master {server} of group {group} is down, and automatic failover is off. Start it, or promote a replica."
+        "组 {group} 的主节点 {server} 已宕机，且自动故障转移已关闭。请启动它，或提升一个从节点。";
     MasterLacksSuccessor { server, group } Outage Errors CheckGroup
         "the master {server} of group {group} is down, and no replica is known to have its writes. Start it, or \
-         choose a replica with `codis-admin group promote --gid {group} --addr A --force`, which may lose writes."
-        "组 {group} 的主节点 {server} 已宕机，且无法确认哪个从节点有它的写入。请启动它，\
-         或用 `codis-admin group promote --gid {group} --addr A --force` 选择一个从节点，这可能丢失写入。";
+         promote a replica, which may lose writes."
+        "组 {group} 的主节点 {server} 已宕机，且无法确认哪个从节点有它的写入。请启动它，或提升一个从节点，这可能丢失写入。";
     RestartedMasterWaits { server, group } Outage Errors CheckGroup
         "the master {server} of group {group} was restarted, and serves no clients yet, because a replica may have \
-         more data. Start replicas that are down. Or continue with a replica's data by `codis-admin group promote \
-         --gid {group} --addr A --force`, or with the master's by removing that replica with `group del`."
+         more data. Start the replicas that are down, or choose whose data the group keeps."
         "组 {group} 的主节点 {server} 已重启，暂不服务客户端，因为从节点可能有更多数据。\
-         请启动宕机的从节点。也可用 `codis-admin group promote --gid {group} --addr A --force` \
-         沿用从节点的数据，或用 `group del` 移除该从节点以沿用主节点的数据。";
-    ReplicaPosition { server, group, offset, keys } Note None PromoteServer
-        "replica {server} is at offset {offset}, and has {keys} keys"
-        "从节点 {server} 的偏移量为 {offset}，有 {keys} 个键";
+         请启动宕机的从节点，或选择该组沿用哪个节点的数据。";
+
+    // What a person needs to choose between the servers of a group.
+    ReplicaPosition { server, group, offset, keys, quoted } Note None PromoteServer
+        "replica {server} is at offset {offset}, and has {keys} keys. To continue with its data, run `codis-admin \
+         group promote --gid {group} --addr {quoted} --force`"
+        "从节点 {server} 的偏移量为 {offset}，有 {keys} 个键。若要沿用它的数据，\
+         请运行 `codis-admin group promote --gid {group} --addr {quoted} --force`";
+    ReplicaWithoutOffset { server, group, keys, quoted } Note None PromoteServer
+        "replica {server} has {keys} keys, and its offset is unknown. To continue with its data, run `codis-admin \
+         group promote --gid {group} --addr {quoted} --force`"
+        "从节点 {server} 有 {keys} 个键，偏移量未知。若要沿用它的数据，\
+         请运行 `codis-admin group promote --gid {group} --addr {quoted} --force`";
+    ReplicaHoldsUp { server, group, quoted } Note None RemoveServer
+        "to continue without the data of {server}, run `codis-admin group del --gid {group} --addr {quoted} --confirm`"
+        "若要放弃 {server} 的数据并继续，请运行 `codis-admin group del --gid {group} --addr {quoted} --confirm`";
+    MasterWithoutOffset { server, keys } Note None None
+        "master {server} has {keys} keys, and its offset is unknown"
+        "主节点 {server} 有 {keys} 个键，偏移量未知";
     MasterPosition { server, offset, keys } Note None None
         "master {server} is at offset {offset}, and has {keys} keys"
         "主节点 {server} 的偏移量为 {offset}，有 {keys} 个键";
@@ -285,6 +319,47 @@ table! { (Severity, Effect, Remedy);
     UnknownPosition { role, server } Note None None
         "{role} {server} is down, and its position is unknown"
         "{role} {server} 已宕机，复制位置未知";
+    CandidateUnknown { server, group, reason } Note None None
+        "the data of {server} is unknown: {reason}"
+        "{server} 的数据情况未知：{reason}";
+    CandidateLoads { server, group } Note None None
+        "{server} is loading its data"
+        "{server} 正在加载数据";
+    CandidateEmpty { server, group } Note None None
+        "{server} has none of the group's data"
+        "{server} 没有该组的任何数据";
+    CandidateAofFails { server, group } Note None None
+        "{server} cannot write its append-only file"
+        "{server} 无法写入 AOF 文件";
+    CandidatePriorityZero { server, group } Note None None
+        "the replica-priority of {server} is 0"
+        "{server} 的 replica-priority 为 0";
+    CandidateSkipped { server, group } Note None None
+        "{server} has skipped commands of its master"
+        "{server} 跳过了主节点的部分命令";
+    CandidateDeposed { server, group } Note None None
+        "{server} was the master before, and has yet to be synced"
+        "{server} 曾是主节点，尚未同步";
+    CandidateBehind { server, group } Note None None
+        "{server} lacks the newest writes"
+        "{server} 缺少最新的写入";
+    CandidateUndated { server, group } Note None None
+        "it is unknown whether the data of {server} is older or newer than that of the others"
+        "无法确定 {server} 的数据比其他节点更旧还是更新";
+    CandidateNeverCaughtUp { server, group } Note None None
+        "{server} never caught up with its master, or was too far behind it"
+        "{server} 从未追上主节点，或曾落后太多";
+    CandidateRestarted { server, group } Note None None
+        "{server} was restarted, and it is unknown whether it has all writes that it had before"
+        "{server} 已重启，无法确定它是否仍有此前的全部写入";
+    CandidateDetached { server, group } Note None None
+        "{server} follows no master, and it is unknown whether it has the newest writes"
+        "{server} 未跟随任何主节点，无法确定它是否有最新的写入";
+    CandidateHasMore { server, group } Note None None
+        "{server} has more data than the server that could serve"
+        "{server} 的数据多于可以提供服务的节点";
+
+    // Sentinels.
     SentinelsTooFew { count, needed } Risk None ListSentinels
         "no master is replaced if it dies: {needed} sentinels must agree, but {count} answer. Add sentinels, lower \
          sentinel_quorum, or remove all of them"
@@ -424,20 +499,20 @@ table! { (Severity, Effect, Remedy);
          {server}"
         "组 {group} 于 {time} 的故障转移可能丢失了写入：无法得知从节点落后 {server} 多少";
     RestartLostAll { server, group } Risk DataLoss CheckServer
-        "the master {server} of group {group} was restarted, and stays the master because no replica has more data: \
+        "the master {server} of group {group} was restarted, and stayed the master because no replica has more data: \
          all of the group's data is lost"
         "组 {group} 的主节点 {server} 已重启；没有从节点拥有更多数据，因此它仍是主节点：该组的数据已全部丢失";
     RestartLostSeconds { server, group, seconds } Note DataLoss CheckServer
-        "the master {server} of group {group} was restarted, and stays the master because no replica has more data: \
+        "the master {server} of group {group} was restarted, and stayed the master because no replica has more data: \
          the writes of its last {seconds} s or more are lost"
         "组 {group} 的主节点 {server} 已重启；没有从节点拥有更多数据，因此它仍是主节点：\
          最后至少 {seconds} 秒的写入已丢失";
     RestartLostLastSecond { server, group } Note DataLoss CheckServer
-        "the master {server} of group {group} was restarted, and stays the master because no replica has more data: \
+        "the master {server} of group {group} was restarted, and stayed the master because no replica has more data: \
          the writes of its last second may be lost"
         "组 {group} 的主节点 {server} 已重启；没有从节点拥有更多数据，因此它仍是主节点：最后一秒的写入可能已丢失";
     RestartLossUnknown { server, group } Note DataLoss CheckServer
-        "the master {server} of group {group} was restarted, and stays the master because no replica has more data: \
+        "the master {server} of group {group} was restarted, and stayed the master because no replica has more data: \
          the age of its data is unknown"
         "组 {group} 的主节点 {server} 已重启；没有从节点拥有更多数据，因此它仍是主节点：其数据的新旧未知";
 
@@ -500,8 +575,9 @@ table! { (Severity, Effect, Remedy);
         "经过 {proxies} 的所有请求都失败：代理连不上任何主节点，而领导者可以。\
          请检查 proxy.toml 中的 backend_tls、product_auth 以及网络；错误详见代理的 /healthz";
     ProxiesLost { proxies } Risk Unknown ListProxies
-        "proxies are not connected to the group but may still be serving clients: {proxies}"
-        "这些代理没有连接到元数据组，但可能仍在为客户端服务：{proxies}";
+        "proxies are not connected to the group but may still be serving clients: {proxies}. Start them or see their \
+         logs, and remove those that are gone for good"
+        "这些代理没有连接到元数据组，但可能仍在为客户端服务：{proxies}。请启动它们或查看其日志，并移除不再使用的代理";
     ProxiesBehind { epoch, proxies } Note None ListProxies
         "proxies have not applied epoch {epoch} yet: {proxies}"
         "这些代理尚未采用版本 {epoch} 的拓扑：{proxies}";
@@ -558,10 +634,10 @@ table! { (Severity, Effect, Remedy);
          CONFIG REWRITE"
         "{server} 已在跟随主节点，因此领导者会用 CONFIG REWRITE 更新 {file} 中的主节点和登录信息";
     NewReplicaIsMaster { server, keys, quoted, master } Note None SyncServer
-        "{server} is a master with {keys} keys of its own: `codis-admin group sync --addr {quoted}` makes it a \
-         replica of {master}, which replaces its data"
-        "{server} 是拥有 {keys} 个键的主节点：`codis-admin group sync --addr {quoted}` 会使其成为 {master} 的从节点，\
-         并替换它的数据";
+        "{server} is a master with {keys} keys of its own: `codis-admin group sync --addr {quoted} --confirm` makes \
+         it a replica of {master}, which replaces its data"
+        "{server} 是拥有 {keys} 个键的主节点：`codis-admin group sync --addr {quoted} --confirm` \
+         会使其成为 {master} 的从节点，并替换它的数据";
     NewReplicaDisconnected { server, master, quoted } Note None SyncServer
         "{server} follows {master}, but its link is down: `codis-admin group sync --addr {quoted}` sets it up again"
         "{server} 跟随 {master}，但连接已断开：`codis-admin group sync --addr {quoted}` 可重新建立连接";

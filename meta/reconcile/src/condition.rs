@@ -1,5 +1,6 @@
 //! Problems of one server: it is silent, loads its data, refuses writes, lags, or is set up badly.
 
+use codis_conventions::server_errors::Condition;
 use codis_conventions::shell::word;
 use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::ServerFacts;
@@ -146,6 +147,9 @@ pub(super) fn failure(role: &str, server: &str, group: u32, error: &ServerError)
     match error {
         ServerError::Silent { why, .. } => {
             problem!(ServerSilent { role, server, group, reason: why })
+        }
+        ServerError::Refused { why, .. } if Condition::Busy.is_in(why) => {
+            problem!(ServerBusy { role, server, group })
         }
         ServerError::Refused { what, why, .. } => {
             problem!(ServerRefuses { role, server, group, command: what, reason: why })

@@ -22,6 +22,7 @@
 
 use codis_conventions::info::field;
 use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, TICK_KEY};
+use codis_conventions::server_errors::Condition;
 use codis_state::version::V4;
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -99,7 +100,7 @@ async fn follow_as_user(connection: &mut Client, password: &str) -> CallResult<(
 /// one. This also ends an attempt to connect, and a copy in progress, which CLIENT KILL does not.
 async fn reconnect(connection: &mut Client, other_port: Option<&str>) -> CallResult<()> {
     match try_reconnect(connection, other_port, false).await {
-        Err(CallError::Refused(why)) if why.starts_with("OOM") => {
+        Err(CallError::Refused(why)) if Condition::OutOfMemory.is_in(&why) => {
             try_reconnect(connection, other_port, true).await
         }
         done => done,
@@ -152,6 +153,15 @@ impl RedisServers {
     /// The password of [`USER`] that only the masters of one group accept.
     fn group_password(&self, group: u32) -> String {
         format!("{}:{group}", self.replica_password())
+    }
+
+    /// Gives a master the user for the replicas of `group`, with no other passwords.
+    pub(super) async fn set_replica_user(&self, master: &mut Client, group: u32) -> CallResult<()> {
+        let [common, own] = [self.replica_password(), self.group_password(group)]
+            .map(|it| format!("#{}", hashed(it)));
+        let user = ["ACL", "SETUSER", USER, "reset", "on", &common, &own];
+        // Before Redis 6.0 there are no users, so an error is no failure.
+        master.ask(&[request(&[&user[..], &RIGHTS].concat())]).await.map(drop)
     }
 
     /// How the server at `master` accepts replicas.
@@ -355,8 +365,6 @@ impl Masters for RedisServers {
         fence: u64,
     ) -> Result<(), ServerError> {
         let what = "the script that lets replicas and proxies in";
-        let [common, own] = [self.replica_password(), self.group_password(group)]
-            .map(|it| format!("#{}", hashed(it)));
         let done = self.call(address, what, async |mut connection| {
             if process_of(&mut connection).await?.run_id != run_id {
                 return Ok(false);
@@ -366,12 +374,7 @@ impl Masters for RedisServers {
             }
             self.stop_being_replica(&mut connection, address).await?;
             // The user comes first, because a master may refuse writes until it has replicas.
-            // Before Redis 6.0 there are no users.
-            let user = ["ACL", "SETUSER", USER, "reset", "on", &common, &own];
-            let made = connection.call(&[&user[..], &RIGHTS].concat()).await;
-            if let Err(CallError::Lost(error)) = made {
-                return Err(error.into());
-            }
+            self.set_replica_user(&mut connection, group).await?;
             let mut held = Held::read(&mut connection, self).await?;
             held.admit(&mut connection, (group, fence), &self.secret).await?;
             // If the server refuses, the keys only take up space.
@@ -403,7 +406,7 @@ impl Masters for RedisServers {
             match reconnect(&mut connection, None).await {
                 // It cannot be interrupted while it loads its data. `is_cut_off` says whether it
                 // has a link afterwards.
-                Err(CallError::Refused(why)) if why.starts_with("LOADING") => Ok(()),
+                Err(CallError::Refused(why)) if Condition::Loading.is_in(&why) => Ok(()),
                 reconnected => reconnected,
             }
         })
@@ -452,9 +455,8 @@ impl Masters for RedisServers {
                 is_due = config_file::prepare(&mut connection, &mut copies).await?;
                 follow_as_user(&mut connection, &password).await?;
             } else {
-                // An older release may have set it, or the replica was in another group.
-                let is_outdated =
-                    |it: String| it != password && it.starts_with(&self.replica_password());
+                // It may be of an older release, another group or a former `product_auth`.
+                let is_outdated = |it: String| it != password && it != CUT_OFF;
                 if setting(&mut connection, "masterauth").await?.is_some_and(is_outdated) {
                     follow_as_user(&mut connection, &password).await?;
                 }

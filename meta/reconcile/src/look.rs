@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use codis_conventions::copies::ADMITTED;
 use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, RESERVED_KEYS, TICK_KEY};
+use codis_conventions::server_errors::Condition;
 use codis_proto::admin::v1::ServerFacts;
 
 use super::condition::{DISKLESS, FINDINGS, Finding, REPLIES_MAX, SETTINGS, SUBSCRIBERS_DEFAULT};
@@ -13,7 +15,7 @@ use super::redis::copies::Copies;
 use super::redis::password::Logins;
 use super::redis::servers::RedisServers;
 use super::redis::settings::{
-    READ_ONLY, STALE_DATA, SUBSCRIBERS, SYNC_FILES, forget_login_of_master,
+    READ_ONLY, STALE_DATA, SUBSCRIBERS, SYNC_FILES, forget_login_of_master, renew_login,
 };
 use super::redis::{CallError, CallResult, Client, Request, Value, request};
 use super::server::{Marks, Seen, ServerError};
@@ -52,7 +54,7 @@ impl RedisServers {
             request(&["DUMP", TICK_KEY]),
         ];
         let mut replies = connection.ask(&questions).await?;
-        if matches!(replies.get(2), Some(Value::Error(why)) if why.starts_with("MASTERDOWN")) {
+        if matches!(replies.get(2), Some(Value::Error(why)) if Condition::MasterDown.is_in(why)) {
             STALE_DATA.apply(connection, self.seal(), address).await?;
             replies = connection.ask(&questions).await?;
         }
@@ -63,6 +65,7 @@ impl RedisServers {
         }
         let info = info.into_text();
         let mut facts = info::parse(&info);
+        let has_tick_key = matches!(dump, Value::Bytes(_));
         let dump = match dump {
             // From Redis 7.0 on, a server without keys can show its format too.
             Value::Nil => connection.ask(&[request(&["FUNCTION", "DUMP"])]).await?.pop(),
@@ -84,6 +87,13 @@ impl RedisServers {
         let [fence, order, _] = if held.copies.is_master { held.numbers() } else { keys };
         let (let_in, group) = (self.is_v1() || held.admitted().is_some(), held.fence().group);
         if marks.is_some() {
+            if let Some(group) =
+                held.admitted().filter(|_| held.copies.is_of_other_password(ADMITTED))
+            {
+                // The former password must no longer let anybody read the data as a replica.
+                self.set_replica_user(connection, group).await?;
+                renew_login(connection, &self.password).await?;
+            }
             held.copy_keys(connection).await?;
             config_file::note_start(connection, &mut held.copies).await?;
         }
@@ -93,6 +103,7 @@ impl RedisServers {
             facts,
             marks: marks.map(|_| Marks { fence, order }),
             tick,
+            has_foreign_tick: has_tick_key && tick == 0 && marks.is_some(),
             acks: count(acks).unwrap_or(0),
             let_in,
             group,

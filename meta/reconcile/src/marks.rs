@@ -7,6 +7,7 @@
 use codis_conventions::copies::ADMITTED;
 use codis_conventions::fence::{self, Fence};
 use codis_conventions::reserved::{FENCE_KEY, MOVER_KEY, ORDER_KEY};
+use codis_conventions::server_errors::Condition;
 
 use super::redis::copies::Copies;
 use super::redis::servers::RedisServers;
@@ -253,9 +254,8 @@ pub(super) async fn write_marks(connection: &mut Client, script: &Request) -> Ca
     const OFF: [(&str, &str); 2] =
         [("min-slaves-to-write", "0"), ("stop-writes-on-bgsave-error", "no")];
     let refused = match connection.call(script).await {
-        // Before Redis 7.0, the error begins with other words.
         Err(CallError::Refused(why))
-            if ["NOREPLICAS", "MISCONF"].iter().any(|w| why.contains(w)) =>
+            if Condition::NoReplicas.is_in(&why) || Condition::CannotPersist.is_in(&why) =>
         {
             why
         }

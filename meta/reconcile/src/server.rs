@@ -31,6 +31,8 @@ pub struct Seen {
     /// The number that the leader raises every second on a master. A replica's copy shows how
     /// recent its data is. 0 if there is none.
     pub tick: u64,
+    /// Its tick cannot be read, because a leader with another password has written it.
+    pub has_foreign_tick: bool,
     /// The number that proxies increment on a master to have writes confirmed. Of two servers with
     /// the same tick, the one with the higher number has more data. 0 if there is none.
     pub acks: u64,

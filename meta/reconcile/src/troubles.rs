@@ -23,6 +23,8 @@ pub(super) enum About {
     Unprotected(String),
     /// A replaced master whose script cannot be ended, by its address.
     Script(String),
+    /// A replica that the leader does not sync, because it may have data of its own, by its address.
+    Unsynced(String),
     /// A server, by its address.
     Server(String),
     /// A server that refuses a setting for all servers, by its address.
@@ -86,6 +88,7 @@ impl Troubles {
             | About::Condition(address)
             | About::Script(address)
             | About::Settings(address)
+            | About::Unsynced(address)
             | About::Unprotected(address) => known(address),
             About::Fence | About::Master(_) | About::Sentinel(_) => true,
         });

@@ -4,6 +4,7 @@
 //! server follow use one of their own, because WATCH is bound to its connection.
 
 use codis_conventions::info::client_field;
+use codis_conventions::server_errors::Condition;
 use std::collections::BTreeMap;
 
 use codis_conventions::connection;
@@ -130,7 +131,7 @@ impl RedisServers {
             }
         };
         let ran = match attempt(false).await {
-            Err(ServerError::Refused { why, .. }) if why.starts_with("OOM") => {
+            Err(ServerError::Refused { why, .. }) if Condition::OutOfMemory.is_in(&why) => {
                 attempt(true).await?
             }
             ran => ran?,
@@ -193,7 +194,9 @@ impl Servers for RedisServers {
             in_time(address, "REPLICAOF", ran).await
         };
         let ran = match attempt(false).await {
-            Err(ServerError::Refused { why, .. }) if why.starts_with("OOM") && has_config => {
+            Err(ServerError::Refused { why, .. })
+                if Condition::OutOfMemory.is_in(&why) && has_config =>
+            {
                 attempt(true).await?
             }
             ran => ran?,

@@ -124,7 +124,7 @@ pub const SPECS: [Spec; 31] = specs! {
     FailoverAfter "failover_after" V2 Values::Time(0, HOUR), "2s",
         "How long a master must be silent before a replica replaces it; 0 leaves that to operators";
     FailoverKeepDiverged "failover_keep_diverged" V2 Values::Flag, "false",
-        "Leave a replaced master alone if it has writes that the new master lacks";
+        "Leave a replaced master alone if it has writes that the new master lacks, or an older snapshot";
     FailoverLagWait "failover_lag_wait" V4 Values::Time(0, HOUR), "30s",
         "How long a failover waits if it would lose more than `failover_max_lag`";
     FailoverMaxLag "failover_max_lag" V4 Values::Time(0, HOUR), "1s",

@@ -11,19 +11,26 @@ use codis_proto::meta::v1 as pb;
 use super::refusal::Refusal;
 use super::{actions, groups, placement_rules, slots, version};
 
-/// How many sweeps a group remembers. Those of one hour and one owner count as one.
+/// How many sweeps a group remembers. Those of one hour between the same servers count as one.
 const COUNT_MAX: usize = 64;
 
 /// Records the slots of a sweep, while they still have their receipts.
 pub(super) fn record(data: &mut pb::State, group: u32, number: u64, swept: &[u32]) {
     let (hour, all) = (data.hours, &data.slots);
     let Some(group) = data.groups.get_mut(&group) else { return };
+    let run_id = group.servers.first().map(|master| master.run_id.clone()).unwrap_or_default();
     for earlier in &mut group.sweeps {
         earlier.slots.retain(|slot| swept.binary_search(slot).is_err());
     }
     let mut by_history: BTreeMap<_, pb::Sweep> = BTreeMap::new();
     let mut add = |slots: &[u32], receipt: Option<&pb::Receipt>| {
-        let first = || pb::Sweep { number, hour, receipt: receipt.cloned(), slots: Vec::new() };
+        let first = || pb::Sweep {
+            number,
+            hour,
+            run_id: run_id.clone(),
+            receipt: receipt.cloned(),
+            slots: Vec::new(),
+        };
         let sweep = by_history.entry(history(receipt)).or_insert_with(first);
         sweep.slots.extend(slots);
         if let (Some(latest), Some(receipt)) = (&mut sweep.receipt, receipt) {
@@ -37,7 +44,8 @@ pub(super) fn record(data: &mut pb::State, group: u32, number: u64, swept: &[u32
         history(all[*slot as usize].receipt.as_ref()) == history(sweep.receipt.as_ref())
     };
     group.sweeps.retain(|earlier| {
-        let is_continued = earlier.hour == hour && swept.iter().any(|slot| is_of(earlier, slot));
+        let is_continued = (earlier.hour, &earlier.run_id) == (hour, &run_id)
+            && swept.iter().any(|slot| is_of(earlier, slot));
         if is_continued {
             add(&earlier.slots, earlier.receipt.as_ref());
         }
@@ -75,17 +83,27 @@ pub(super) fn undo(data: &mut pb::State, change: &pb::SweepsUndone) -> Result<()
     version::need_v4(data, "old copies cannot be removed again")?;
     groups::get(data, change.group)?;
     placement_rules::refuse_busy(data)?;
-    let found = undone(data, change.group, change.number);
-    let found: Vec<_> = found.map(|(slot, receipt)| (slot, receipt.cloned())).collect();
+    let handed = |(slot, receipt): (u32, Option<&pb::Receipt>)| {
+        (slot as usize, receipt.map(|_| last_receipt(data, slot)))
+    };
+    let found: Vec<_> = undone(data, change.group, change.number).map(handed).collect();
     for (slot, receipt) in found {
-        let slot = &mut data.slots[slot as usize];
+        let slot = &mut data.slots[slot];
         let newer = slot.receipt.take();
         slots::note_leftovers(slot, change.group);
-        // If the slot has moved on, nothing is known about that handover. No server matches then.
-        let unknown = pb::Receipt { group: slot.group, ..Default::default() };
-        slot.receipt =
-            newer.or(receipt.map(|it| if it.group == slot.group { it } else { unknown }));
+        slot.receipt = newer.or(receipt);
     }
     groups::get_mut(data, change.group).sweeps.retain(|sweep| sweep.number <= change.number);
     Ok(())
+}
+
+/// The receipt of the handover to a slot's present owner, which may not be the one that a sweep has
+/// followed. If no group remembers it, no server matches the result.
+fn last_receipt(data: &pb::State, slot: u32) -> pb::Receipt {
+    let group = data.slots[slot as usize].group;
+    let sweeps = data.groups.values().flat_map(|group| &group.sweeps);
+    let receipts = sweeps.filter_map(|sweep| Some((sweep, sweep.receipt.as_ref()?)));
+    let own = receipts.filter(|(sweep, it)| it.group == group && sweep.slots.contains(&slot));
+    let last = own.max_by_key(|(sweep, _)| sweep.number).map(|(_, receipt)| receipt.clone());
+    last.unwrap_or(pb::Receipt { group, ..Default::default() })
 }

@@ -181,6 +181,17 @@ pub struct Stats {
     /// The proxy has not reloaded its changed file, because that would remove this authentication.
     #[prost(string, repeated, tag = "37")]
     pub kept_authentication: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The masters that have refused a new connection in the last seconds.
+    #[prost(message, repeated, tag = "38")]
+    pub refused_connections: ::prost::alloc::vec::Vec<RefusedConnection>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RefusedConnection {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// The master has reached `maxclients`. Otherwise it has refused the password.
+    #[prost(bool, tag = "2")]
+    pub at_maxclients: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommandCount {

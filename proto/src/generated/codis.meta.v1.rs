@@ -534,6 +534,9 @@ pub struct Sweep {
     /// See `State.hours`.
     #[prost(uint64, tag = "4")]
     pub hour: u64,
+    /// The run id of the master that was swept. That process cannot have older data.
+    #[prost(string, tag = "5")]
+    pub run_id: ::prost::alloc::string::String,
 }
 /// Why a failover may lose more than a second of acknowledged writes. Since cluster version 4.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

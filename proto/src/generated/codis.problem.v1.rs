@@ -170,6 +170,8 @@ pub enum Remedy {
     ListBackups = 17,
     /// Agree that the data of the subject's server is deleted.
     WipeServer = 18,
+    /// Remove the server of the subject from its group.
+    RemoveServer = 19,
 }
 impl Remedy {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -197,6 +199,7 @@ impl Remedy {
             Self::ListSpares => "REMEDY_LIST_SPARES",
             Self::ListBackups => "REMEDY_LIST_BACKUPS",
             Self::WipeServer => "REMEDY_WIPE_SERVER",
+            Self::RemoveServer => "REMEDY_REMOVE_SERVER",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -221,6 +224,7 @@ impl Remedy {
             "REMEDY_LIST_SPARES" => Some(Self::ListSpares),
             "REMEDY_LIST_BACKUPS" => Some(Self::ListBackups),
             "REMEDY_WIPE_SERVER" => Some(Self::WipeServer),
+            "REMEDY_REMOVE_SERVER" => Some(Self::RemoveServer),
             _ => None,
         }
     }

@@ -315,7 +315,7 @@ fn each_bad_value_has_its_own_message() {
         ("[meta]\nembeded = true", "meta.embeded: unknown key; the nearest known one is embedded"),
         (
             "[meta]\nproduct_name = \"x\"",
-            "meta.product_name: unknown key; --default-config prints all of them",
+            "meta.product_name: unknown key; the nearest known one is product_auth_also",
         ),
         (
             "[meta]\nmembers = [\"1@a\"]",

@@ -135,6 +135,12 @@ fn removed_authentication(old: &ProxyConfig, new: &ProxyConfig) -> Vec<String> {
     opened.map(name).chain(removed.map(|(key, ..)| (*key).to_owned())).collect()
 }
 
+/// Whether `product_auth` can change without a restart. The admin address depends on whether there
+/// is one, and an embedded member keeps its own.
+fn may_replace_password(old: &ProxyConfig, new: &ProxyConfig) -> bool {
+    !(old.product_auth.is_empty() || new.product_auth.is_empty() || old.meta.embedded)
+}
+
 /// Reloads settings, users and certificates. Returns notes for the operator.
 pub(super) fn reload(state: &State, cause: Cause) -> Result<Vec<Problem>, ReloadError> {
     state.source.note_settings();
@@ -150,7 +156,12 @@ pub(super) fn reload(state: &State, cause: Cause) -> Result<Vec<Problem>, Reload
             state.source.kept.lock().clone_from(&removed);
             return Err(ReloadError::Opens(removed));
         }
-        Ok(config.renew(&loaded.config))
+        let mut renewed = config.renew(&loaded.config);
+        if may_replace_password(config, &loaded.config) {
+            config.product_auth = loaded.config.product_auth.clone();
+            renewed.changed.extend(renewed.fixed.extract_if(.., |key| *key == "product_auth"));
+        }
+        Ok(renewed)
     })?;
     state.source.kept.lock().clear();
     let remarks = loaded.warnings.iter().map(|remark| problem!(ProxyRemark { remark }));

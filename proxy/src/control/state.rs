@@ -160,6 +160,11 @@ impl State {
         Arc::clone(&self.config.borrow())
     }
 
+    /// The current settings, and their changes.
+    pub(super) fn configs(&self) -> watch::Receiver<Arc<ProxyConfig>> {
+        self.config.subscribe()
+    }
+
     /// The current topology.
     pub(crate) fn topology(&self) -> Arc<Topology> {
         Arc::clone(&self.topology.borrow())

@@ -244,6 +244,7 @@ pub(crate) fn stats(shard: usize) -> ShardStats {
         ..master.clone()
     };
     ShardStats {
+        refused_connections: Vec::new(),
         shard,
         core: shard + 2,
         slot_loads: Vec::new(),

@@ -265,6 +265,8 @@ pub struct ShardStats {
     pub backends: Vec<BackendStats>,
     /// One entry per master that the shard has connections to.
     pub silences: Vec<MasterSilence>,
+    /// Masters that have refused a connection lately.
+    pub refused_connections: Vec<codis_proto::link::v1::RefusedConnection>,
     /// Masters that have lost replicas while the proxy is cut off from the metadata group.
     pub isolated_masters: Vec<IsolatedMaster>,
     /// The latest requests that needed keys of several slots on one server, by kind.

@@ -1,6 +1,7 @@
 //! `codis-admin import` and `codis-admin verify`
 
 use super::Session;
+use super::stops::Stops;
 use crate::Failure;
 use crate::output::ImportBar;
 use clap::{ArgGroup, Args, ValueEnum};
@@ -12,7 +13,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 /// How often the progress of an import is updated.
@@ -327,26 +327,6 @@ impl Session {
         let proxies = prepared(proxies, scope.to_auth_file.as_deref(), scope)?;
         codis_import::check_target(&proxies).await?;
         Ok(proxies)
-    }
-}
-
-/// The signals that stop an import: SIGINT (Ctrl-C) and SIGTERM.
-struct Stops([Signal; 2]);
-
-impl Stops {
-    fn new() -> Result<Self, Failure> {
-        let listen = |kind| {
-            signal(kind).map_err(|error| Failure::Said(format!("cannot handle signals: {error}")))
-        };
-        Ok(Self([listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?]))
-    }
-
-    async fn next(&mut self) {
-        let [interrupt, terminate] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
     }
 }
 

@@ -16,6 +16,7 @@ mod sentinel;
 mod shape;
 mod slots;
 mod spare;
+mod stops;
 mod watch;
 
 pub(crate) use backup::BackupCommand;
@@ -109,7 +110,7 @@ fn password(group: &Group) -> Result<String, Failure> {
             Failure::Said(format!("cannot read --auth-file {}: {error}", file.display()))
         }),
         (None, None) => match std::env::var(AUTH_VARIABLE) {
-            Ok(auth) => Ok(auth),
+            Ok(auth) => Ok(codis_service::text_file::without_blank_lines(&auth).to_owned()),
             Err(VarError::NotPresent) => Ok(String::new()),
             Err(VarError::NotUnicode(_)) => Err(Failure::Said(format!(
                 "the environment's {AUTH_VARIABLE} is not UTF-8: use --auth-file for the password"

@@ -127,7 +127,10 @@ pub(crate) fn complain(failure: &Failure, json: bool) {
     if !json {
         eprintln!("codis-admin: {failure}");
         if matches!(failure, Failure::Call(error) if error.code() == "UNAUTHENTICATED") {
-            eprintln!("use --auth-file, or set CODIS_AUTH in the environment");
+            eprintln!(
+                "use --auth-file, or set CODIS_AUTH in the environment. White space before and after \
+                 the password counts as part of it"
+            );
         }
         return;
     }

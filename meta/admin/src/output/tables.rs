@@ -43,8 +43,8 @@ pub(crate) fn status(status: &api::Status) -> String {
         parts.push(members(found));
     }
     if let Some(found) = &status.groups {
-        // The warnings tell of promotions.
-        parts.push(servers(&found.groups));
+        // The warnings report promotions, and say what to do.
+        parts.push(servers(&found.groups, ""));
     }
     parts.extend((!status.spares.is_empty()).then(|| super::shape::spares(&status.spares)));
     if let Some(found) = &status.slots {
@@ -153,8 +153,8 @@ pub(crate) fn members(members: &api::Members) -> String {
 
 const SYNC: &str = ": sync it";
 
-/// The groups with their servers.
-fn servers(groups: &[api::Group]) -> String {
+/// The groups with their servers. `advice` is for those that do not follow their master.
+fn servers(groups: &[api::Group], advice: &str) -> String {
     if groups.is_empty() {
         return "there is no group yet: see `codis-admin create --help`".to_owned();
     }
@@ -167,11 +167,12 @@ fn servers(groups: &[api::Group]) -> String {
         let master = group.servers.first().map(|master| master.addr.as_str());
         let facts = group.servers.first().and_then(|master| master.facts.as_ref());
         // Without its master, a replica may have the only copy of the data.
-        let advice = if facts.is_some_and(codis_reconcile::is_serving) { SYNC } else { "" };
+        let advice = if facts.is_some_and(codis_reconcile::is_serving) { advice } else { "" };
         for (place, server) in group.servers.iter().enumerate() {
             let first = |text: u32| if place == 0 { text.to_string() } else { String::new() };
             let facts = server.facts.clone().unwrap_or_default();
             let (state, good) = server_state(server, master.filter(|_| place > 0), advice);
+            let if_seen = |text| if facts.role.is_empty() { "?".to_owned() } else { text };
             let mut name = server.addr.clone();
             if !server.datacenter.is_empty() {
                 name.push_str(&format!(" ({})", server.datacenter));
@@ -182,9 +183,9 @@ fn servers(groups: &[api::Group]) -> String {
                 Cell::new(name),
                 Cell::new(if place == 0 { "master" } else { "replica" }),
                 judged(state, good),
-                Cell::new(bytes(facts.used_memory_bytes)),
-                Cell::new(facts.keys),
-                Cell::new(facts.version),
+                Cell::new(if_seen(bytes(facts.used_memory_bytes))),
+                Cell::new(if_seen(facts.keys.to_string())),
+                Cell::new(&facts.version),
             ]);
         }
     }
@@ -193,7 +194,7 @@ fn servers(groups: &[api::Group]) -> String {
 
 /// The groups with their servers, followed by the latest promotions.
 pub(crate) fn groups(groups: &[api::Group]) -> String {
-    let mut text = servers(groups);
+    let mut text = servers(groups, SYNC);
     for group in groups {
         if group.write_acks > 0 {
             let (group, acks) = (group.gid, group.write_acks);
@@ -402,7 +403,7 @@ mod tests {
         };
         let shown = |error| {
             let group = vec![server("a:1", error), server("b:1", "")];
-            servers(&[api::Group { gid: 1, servers: group, ..Default::default() }])
+            servers(&[api::Group { gid: 1, servers: group, ..Default::default() }], SYNC)
         };
         assert!(shown("").contains("is not a replica: sync it"));
         assert!(!shown("no answer").contains("sync it"));

@@ -168,6 +168,7 @@ fn groups_list(groups: &[api::Group]) -> List {
             _ => cell("down", Tone::Bad),
         };
         let memory = match (facts.used_memory_bytes, facts.max_memory_bytes) {
+            _ if facts.role.is_empty() => plain("-"),
             (used, 0) => plain(BinaryBytes(used)),
             (used, max) => {
                 let tone = if used / 10 >= max / 11 { Tone::Warning } else { Tone::Plain };
@@ -179,7 +180,7 @@ fn groups_list(groups: &[api::Group]) -> List {
             plain(group.servers.first().map_or("", |master| &master.addr)),
             plain(group.slots),
             if facts.error.is_empty() { plain(count(ops(&facts))) } else { plain("-") },
-            plain(count(facts.keys)),
+            if facts.role.is_empty() { plain("-") } else { plain(count(facts.keys)) },
             memory,
             replicas(group),
             state,

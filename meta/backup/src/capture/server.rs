@@ -70,7 +70,7 @@ impl Server {
             let key = server.call(&["GET", FENCE_KEY]).await?.into_text();
             let users = server.ask(&[request(&["ACL", "USERS"])]).await?.pop();
             let users = users.map(Value::into_texts).unwrap_or_default();
-            let copy = FenceCopy::of(users.iter().map(String::as_str), run, &secret);
+            let copy = FenceCopy::of(users.iter().map(String::as_str), run);
             if copy.with_key(Fence::parse(FENCE_KEY, &key, &secret), run).run != run {
                 return Err(server.failed("the leader has not admitted it since it started"));
             }

@@ -3,6 +3,7 @@
 use crate::{BackupError, Result};
 use codis_client::{CallError, Client, dial};
 use codis_conventions::info::field;
+use codis_conventions::server_errors::Condition;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -118,7 +119,7 @@ impl<'a> Program<'a> {
                     let expired = field(&info.into_text(), "expired_keys").map(str::parse);
                     return Ok(expired.and_then(std::result::Result::ok).unwrap_or(0));
                 }
-                (Err(CallError::Refused(why)), None) if !why.starts_with("LOADING") => {
+                (Err(CallError::Refused(why)), None) if !Condition::Loading.is_in(&why) => {
                     return Err(self.failed(&format!("cannot save: {}", last_words())));
                 }
                 (Err(_), None) => tokio::time::sleep(LOOK_EVERY).await,

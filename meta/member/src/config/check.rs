@@ -51,8 +51,10 @@ fn names(config: &MetaConfig, found: &mut Vec<Fault>) {
         let what = "has a control character, which no call can carry; choose another password";
         found.push(Fault::new("product_auth", what));
     }
-    if Token::new(config.viewer_auth.expose()).is_err() {
-        found.push(Fault::new("viewer_auth", "has a control character; choose another password"));
+    let others =
+        [("product_auth_also", &config.product_auth_also), ("viewer_auth", &config.viewer_auth)];
+    for (key, _) in others.iter().filter(|(_, password)| Token::new(password.expose()).is_err()) {
+        found.push(Fault::new(key, "has a control character; choose another password"));
     }
     if config.data_dir.is_empty() {
         let what = "is empty; give the directory for this member's log";

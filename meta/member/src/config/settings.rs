@@ -33,6 +33,9 @@ settings! {
         /// The password of the product. Its Redis servers require it, and the group requires it
         /// from its own members, from proxies and from operators. Empty for none.
         (Restart) product_auth: Secret = Secret::default();
+        /// A password that the member accepts besides product_auth, while that is being changed.
+        /// Empty for none.
+        (Restart) product_auth_also: Secret = Secret::default();
         /// A second password for the web page, with which nothing can be changed. Empty for none.
         (Restart) viewer_auth: Secret = Secret::default();
         /// Whether to accept connections to admin_addr from this machine only while product_auth is

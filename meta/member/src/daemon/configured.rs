@@ -35,9 +35,15 @@ impl Plan {
                         set it, or another http_compat"
                 .to_owned());
         }
+        if config.product_auth.is_empty() && !config.product_auth_also.is_empty() {
+            return Err("product_auth_also needs a product_auth, without which any password is \
+                        accepted: set that, or remove this one"
+                .to_owned());
+        }
         let viewer_auth = config.viewer_auth.clone();
         if !viewer_auth.is_empty()
-            && (config.product_auth.is_empty() || config.product_auth == viewer_auth)
+            && (config.product_auth.is_empty()
+                || [&config.product_auth, &config.product_auth_also].contains(&&viewer_auth))
         {
             return Err(
                 "viewer_auth needs a product_auth that differs from it: otherwise a viewer \
@@ -50,6 +56,7 @@ impl Plan {
             coordinator: coordinator(config),
             product: config.product_name.clone(),
             product_auth: config.product_auth.clone(),
+            product_auth_also: config.product_auth_also.clone(),
             listen: config.listen_addr(),
             protected_mode: config.protected_mode,
             http_compat: config.http_compat,

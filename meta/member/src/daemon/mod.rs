@@ -19,6 +19,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use codis_service::config::Secret;
 use codis_service::protected::OpenPort;
 use tokio::net::{TcpListener, lookup_host};
 use tokio::runtime::Handle;
@@ -80,8 +81,9 @@ pub async fn run_plan(
     let founders = founders(&plan, whose)?;
     codis_service::data_dir::announce("member", &plan.data_dir, whose.is_some());
     let hall = Hall { id: founders.me, product: plan.product.clone(), group: founders.group };
-    let token = Token::new(plan.product_auth.expose()).map_err(|error| error.to_string())?;
-    let viewer = Token::new(plan.viewer_auth.expose()).map_err(|error| error.to_string())?;
+    let token_of = |password: &Secret| Token::new(password.expose()).map_err(|it| it.to_string());
+    let token = token_of(&plan.product_auth)?.accepting(token_of(&plan.product_auth_also)?);
+    let viewer = token_of(&plan.viewer_auth)?;
     let services = Services::new(hall, token.clone())
         .with_http_compat(plan.http_compat)
         .with_viewer(&viewer)

@@ -23,6 +23,8 @@ pub struct Plan {
     pub product: String,
     /// The product's password: the token of every call, and the password of the Redis servers.
     pub product_auth: Secret,
+    /// A password that is accepted in calls too; empty for none.
+    pub product_auth_also: Secret,
     /// The password of the page's read-only login; empty for none.
     pub viewer_auth: Secret,
     /// Where the leader publishes its address.

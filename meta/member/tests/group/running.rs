@@ -66,6 +66,7 @@ impl Group {
             product_auth: Secret::new("secret"),
             listen: self.listens.get(&id).unwrap_or(&address).clone(),
             protected_mode: true,
+            product_auth_also: Secret::default(),
             viewer_auth: Secret::default(),
             coordinator: None,
             http_compat: HttpCompat::Auto,

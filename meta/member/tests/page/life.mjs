@@ -3,6 +3,7 @@
 // Each step builds on those before it, and checks the servers as well as the page.
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { readdirSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { dirname, join } from 'node:path';
@@ -16,6 +17,9 @@ import {
 const [PASSWORD, VIEWER_PASSWORD] = ['for-operators', 'for-viewers'];
 const OTHER_VIEWS = ['Slots', 'Groups', 'Placement', 'Proxies', 'Members', 'Backups', 'Settings',
   'History'];
+
+/** A folder that gets a screenshot after each step. */
+const SHOTS = process.env.CODIS_PAGE_SHOTS;
 
 /** The keys that the product must keep through all steps. */
 const KEYS = Array.from({ length: 60 }, (_, key) => `key:${key}`);
@@ -34,8 +38,8 @@ const send = (address, ...lines) => new Promise((resolve) => {
 const hasKeys = async (proxy) =>
   await send(proxy.clients, `EXISTS ${KEYS.join(' ')}`) === `:${KEYS.length}`;
 
-async function startServer() {
-  const address = await freeAddress();
+async function startServer(wanted) {
+  const address = wanted ?? await freeAddress();
   const port = address.split(':')[1];
   const child = start('redis-server', ['--port', port, '--bind', '127.0.0.1', '--save', '',
     '--dir', folder, '--dbfilename', `${port}.rdb`, '--repl-diskless-sync-delay', '0',
@@ -431,6 +435,23 @@ async function scaleIn({ page, proxy }) {
   assert.ok(await hasKeys(proxy));
 }
 
+async function giveUpReplica({ page, proxy, servers }) {
+  await go(page, 'Groups');
+  const rows = page.locator('#group-1 tbody th');
+  await rows.nth(1).waitFor();
+  const [master, replica] = await rows.allTextContents();
+  const { child } = servers.find(({ address }) => address === master);
+  child.kill('SIGKILL');
+  await once(child, 'exit');
+  await startServer(master);
+  await go(page, 'Overview');
+  const outage = problem(page, /fail since .* was restarted, and serves no clients yet/);
+  await press(outage.locator('li', { hasText: 'to continue without' }), 'Take out…');
+  await submit(page, `Take ${replica} out of group 1`, {}, 'Take out');
+  await gone(outage);
+  await eventually('clients are served', async () => await send(proxy.clients, 'SET a 1') === '+OK');
+}
+
 const STEPS = {
   'servers become a product after a plan': create,
   'a proxy is added by its admin address': addProxy,
@@ -450,6 +471,7 @@ const STEPS = {
   'the button at a replica ends the outage': chooseReplica,
   'scaling in drains a group': scaleIn,
   'a proxy that reaches no master is an outage': showFailingProxy,
+  'the button at a replica that is down admits its restarted master': giveUpReplica,
 };
 
 /** Starts a member, a proxy and empty servers, and takes them through all steps. */
@@ -462,5 +484,6 @@ export async function lifeOfProduct(browser) {
   const page = await logIn(browser, member, PASSWORD);
   for (const [name, run] of Object.entries(STEPS)) {
     await step(name, () => run({ browser, page, member, proxy, servers }));
+    if (SHOTS) await page.screenshot({ path: join(SHOTS, `${run.name}.png`) });
   }
 }

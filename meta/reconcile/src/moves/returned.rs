@@ -125,7 +125,15 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         if number >= last {
             return Ok(());
         }
-        if !self.has_old_copies(&mut link, group, number).await? {
+        let run_id = link.run_id.clone();
+        // It has then lost only the number, by eviction or a flush.
+        let has_swept_itself = move |state: &pb::State| {
+            let mut sweeps = state.groups.get(&group).into_iter().flat_map(|it| &it.sweeps);
+            sweeps.all(|sweep| sweep.number <= number || sweep.run_id == run_id)
+        };
+        if self.member.read_stale(has_swept_itself).await?
+            || !self.has_old_copies(&mut link, group, number).await?
+        {
             let _inside = self.exclusion.enter(&moment, [group, group]).ok_or(Trouble::Stale)?;
             return mark(&mut link, 0, last).await.map(drop);
         }

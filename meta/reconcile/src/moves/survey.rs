@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use codis_conventions::reserved::WAIT_KEY;
+use codis_conventions::server_errors::Condition;
 use codis_conventions::slots::slot as own_slot;
 use codis_proto::meta::v1 as pb;
 use codis_state::slots::has_leftovers_at;
@@ -282,7 +283,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 )))
             }
             // A full target may have room when its leftovers are removed.
-            Some(Value::Error(why)) if !why.starts_with("OOM") => {
+            Some(Value::Error(why)) if !Condition::OutOfMemory.is_in(&why) => {
                 Err(target.refused("RESTORE", &why))
             }
             _ => Ok(()),

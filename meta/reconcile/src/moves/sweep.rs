@@ -256,7 +256,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             Some(sweep) => sweep,
             None => Sweep::begin(aim, moments, &mut link).await?,
         };
-        let (mut pace, mut rules) = (SweepPace::new(), plan.rules.clone());
+        let (mut pace, mut rules) = (SweepPace::new(plan.slots > 0), plan.rules.clone());
         let mut checked = self.net.now();
         loop {
             if self.net.now().saturating_sub(checked) >= RECHECK_EVERY {

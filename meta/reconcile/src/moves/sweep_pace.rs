@@ -25,11 +25,13 @@ pub(super) struct SweepPace {
     fastest: Duration,
     /// When the server has rested enough.
     rested: Duration,
+    /// A server without slots has no clients, and so needs no rest.
+    has_clients: bool,
 }
 
 impl SweepPace {
-    pub(super) fn new() -> Self {
-        Self { count: COUNT_MIN, fastest: Duration::MAX, rested: Duration::ZERO }
+    pub(super) fn new(has_clients: bool) -> Self {
+        Self { count: COUNT_MIN, fastest: Duration::MAX, rested: Duration::ZERO, has_clients }
     }
 
     /// Records when a step was sent and answered. Returns the pause before the next one, if any.
@@ -43,11 +45,13 @@ impl SweepPace {
         self.fastest = self.fastest.min(took);
         let count = match took - self.fastest {
             _ if !least.is_zero() => COUNT_MIN,
+            _ if !self.has_clients => COUNT_MAX,
             work if work > WORK_MAX => self.count / 2,
             _ => self.count + self.count / 32,
         };
         self.count = count.clamp(COUNT_MIN, COUNT_MAX);
-        self.rested = self.rested.max(sent.saturating_sub(CREDIT_MAX)) + took + took.max(least);
+        let rest = if self.has_clients { took.max(least) } else { least };
+        self.rested = self.rested.max(sent.saturating_sub(CREDIT_MAX)) + took + rest;
         Some(self.rested.saturating_sub(answered)).filter(|pause| *pause >= PAUSE_MIN)
     }
 }
@@ -59,7 +63,7 @@ mod tests {
     /// Sweeps a server that needs `bucket_ns` per bucket. Returns the largest step of the second
     /// half, and the percentage of the time that the steps took.
     fn sweep(round_trip_us: u64, bucket_ns: u64, least: Duration) -> (usize, u128) {
-        let (mut pace, mut now, mut busy) = (SweepPace::new(), CREDIT_MAX, Duration::ZERO);
+        let (mut pace, mut now, mut busy) = (SweepPace::new(true), CREDIT_MAX, Duration::ZERO);
         let counts = (0..2000).map(|_| {
             let count = pace.count;
             let took = Duration::from_nanos(round_trip_us * 1000 + bucket_ns * count as u64);
@@ -84,6 +88,13 @@ mod tests {
                 "{largest} {percent}"
             );
         }
+    }
+
+    #[test]
+    fn a_server_without_clients_gets_large_steps_and_no_rest() {
+        let mut pace = SweepPace::new(false);
+        let pause = pace.after((Duration::ZERO, Duration::from_millis(9)), Duration::ZERO);
+        assert_eq!((pause, pace.count), (None, COUNT_MAX));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use crate::member::Lost;
 use crate::server::ServerError;
+use codis_conventions::server_errors::Condition;
 
 /// See the module documentation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -56,7 +57,7 @@ impl Trouble {
     /// Whether a server is out of memory.
     pub(super) fn is_full(&self) -> bool {
         match self {
-            Self::Refused { why, .. } => why.contains("OOM "),
+            Self::Refused { why, .. } => Condition::OutOfMemory.is_in(why),
             trouble => matches!(trouble, Self::Full(_)),
         }
     }

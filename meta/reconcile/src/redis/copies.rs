@@ -86,7 +86,7 @@ impl Copies {
 
     /// The copy that a user stands for, if it counts in this run.
     fn parse<'a>(&self, user: &'a str) -> Option<MarkCopy<'a>> {
-        MarkCopy::parse(user, &self.secret).filter(|copy| copy.run == self.run)
+        MarkCopy::parse(user).filter(|copy| copy.run == self.run)
     }
 
     /// The number of a mark, if it has a copy.
@@ -98,7 +98,7 @@ impl Copies {
 
     /// What the copies say about the fence. Only a master can be admitted.
     pub(crate) fn fence(&self) -> FenceCopy {
-        let copy = FenceCopy::of(self.users(), &self.run, &self.secret);
+        let copy = FenceCopy::of(self.users(), &self.run);
         FenceCopy { admitted: copy.admitted.filter(|_| self.is_master), ..copy }
     }
 
@@ -117,8 +117,12 @@ impl Copies {
         added.into_iter().chain(delete(self.users().filter(is_old))).collect()
     }
 
-    /// The request that removes the users that do not count: those of other runs, and those of
-    /// another password.
+    /// Whether a leader with another password has written the copy of a mark.
+    pub(crate) fn is_of_other_password(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|number| !self.set(name, Some(number)).is_empty())
+    }
+
+    /// The request that removes the users that do not count: those of other runs.
     pub(crate) fn remove_void(&self) -> Option<Request> {
         delete(self.users().filter(|user| self.parse(user).is_none()))
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_conventions::fence::secret_of;
+use codis_conventions::server_errors::Condition;
 use codis_state::version::{V1, VERSION};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
@@ -138,18 +139,15 @@ impl RedisServers {
 
 /// What to do about an error that concerns the connection, not the command.
 fn advice(words: &str) -> &'static str {
-    let says = |what: &str| words.contains(what);
-    if says("WRONGPASS")
-        || says("NOAUTH")
-        || says("invalid password")
-        || says("without any password")
-    {
-        ": product_auth must be the server's requirepass, which a line `user default` in its \
-         configuration overrides"
-    } else if says("max number of clients") {
-        ": raise its maxclients, or use fewer shards and proxies"
-    } else {
-        ""
+    match Condition::of(words) {
+        Some(Condition::Password) => {
+            ": product_auth must be the server's requirepass, which a line `user default` in its \
+             configuration overrides"
+        }
+        Some(Condition::TooManyClients) => {
+            ": raise its maxclients, or use fewer shards and proxies"
+        }
+        _ => "",
     }
 }
 

@@ -1,6 +1,7 @@
 //! The settings that the leader changes on servers at run time, and how to undo that.
 
 use codis_conventions::reserved::PREFIX;
+use codis_conventions::server_errors::Condition;
 
 use super::copies::Copies;
 use super::{CallError, CallResult, Client, Request, Value, request};
@@ -149,7 +150,7 @@ pub(crate) async fn transact_even_if_full(
     requests: Vec<Request>,
 ) -> CallResult<Option<Vec<Value>>> {
     match connection.transact(requests.clone()).await {
-        Err(CallError::Refused(why)) if why.starts_with("OOM") => {
+        Err(CallError::Refused(why)) if Condition::OutOfMemory.is_in(&why) => {
             transact_when_full(connection, requests).await
         }
         ran => ran,
@@ -179,6 +180,15 @@ pub(crate) async fn forget_login_of_master(
         set_ordinary_login(connection, password).await?;
     }
     Ok(has_it)
+}
+
+/// Gives a master's ordinary login the product's password. With a former one, it would block writes
+/// for ever after Redis's FAILOVER command.
+pub(crate) async fn renew_login(connection: &mut Client, password: &str) -> CallResult<()> {
+    if setting(connection, "masteruser").await?.is_some_and(|user| user.is_empty()) {
+        connection.ask(&[set("masterauth", password)]).await?;
+    }
+    Ok(())
 }
 
 async fn follows_as_login_user(connection: &mut Client) -> CallResult<bool> {

@@ -5,6 +5,8 @@ use codis_problems::Severity;
 use codis_testbed::{Redis, RedisOptions, Value, eventually};
 
 use super::fixture::{is_master, number_at, redis, replicate};
+use super::moves_fixture::run_all;
+use crate::failover::decide::lineage::first_tick;
 use crate::redis::servers::RedisServers;
 use crate::remarks;
 use crate::server::{Guard, Marks, Masters, Pulse, Seen, ServerError, Servers};
@@ -145,4 +147,27 @@ async fn a_server_without_acl_works_with_its_keys_and_the_lack_is_noted() {
             "{remark:?}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_leader_with_another_password_keeps_the_marks_and_shuts_the_former_one_out() {
+    let server = redis();
+    run_all(&server, &["ACL SETUSER default >old >new"]);
+    let [old, new] = ["old", "new"].map(|password| RedisServers::new(password.to_owned()));
+    let address = server.address();
+    let run = old.look(&address).await.expect("it answers").info("run_id").to_owned();
+    old.let_in(&address, (&run, 3), 1).await.expect("it is in that run");
+    assert_eq!(old.raise(&address, MARKS).await, Ok(MARKS));
+    old.pulse(&address, Some((&run, 9))).await;
+    let mut client = server.client();
+    assert_eq!(client.run("AUTH new"), Value::ok());
+    let mut hashes = || client.run("ACL GETUSER codis-replica").items()[3].items().to_vec();
+    let before = hashes();
+
+    let seen = new.look(&address).await.expect("it answers");
+    assert_eq!((seen.marks, seen.let_in, seen.group), (Some(MARKS), true, 3));
+    assert!(first_tick(&seen) > 9, "older data must not get the higher tick");
+    let after = hashes();
+    assert!(after.len() == 2 && after.iter().all(|hash| !before.contains(hash)), "{after:?}");
+    assert_eq!(client.run("CONFIG GET masterauth").items()[1], Value::bulk("new"));
 }

@@ -26,7 +26,8 @@ async fn a_master_that_lost_its_data_waits_for_a_silent_replica_until_that_is_re
     write(&master, &replica);
     replica.kill();
     master.restart();
-    reports(&drive, &format!("a replica may have more data ({}: ", replica.address())).await;
+    reports(&drive, &format!("a replica may have more data: the data of {} is", replica.address()))
+        .await;
     let servers = RedisServers::new(String::new());
     let is_admitted = async || servers.look(&master.address()).await.is_ok_and(|it| it.let_in);
     assert!(!is_admitted().await);

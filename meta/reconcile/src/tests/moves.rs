@@ -336,7 +336,8 @@ async fn a_long_string_that_its_target_refuses_delays_no_other_target() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_copies_are_removed_in_small_portions() {
-    let (from, _to) = after_a_move(0, 1023).await;
+    // The slot that stays has clients.
+    let (from, _to) = after_a_move(1, 1023).await;
     let stats = from.client().run("INFO commandstats").text();
     let calls = stats.lines().find_map(|line| line.strip_prefix("cmdstat_unlink:calls="));
     let calls = calls.and_then(|line| line.split(',').next()?.parse::<u32>().ok());

@@ -17,6 +17,7 @@ async fn moved(from: &Redis, to: &Redis) -> (Meta, DriveHandle, Vec<u8>) {
     let older = from.snapshot();
     let meta = meta_of(&[from], &[to]).await;
     let drive = meta.drive("");
+    until("its run is known", async || !meta.group_1().await.servers[0].run_id.is_empty()).await;
     queue(&meta, 512, 1023, 2).await;
     at_rest(&meta).await;
     (meta, drive, older)
@@ -71,6 +72,31 @@ async fn keys_that_a_script_has_written_since_the_sweep_survive_a_restart() {
     until("the second sweep is repeated", async || count(&from) == kept.len()).await;
     at_rest(&meta).await;
     assert_eq!(from.client().call(&["GET", &undeclared]), Value::bulk("live"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_copies_of_slots_that_have_moved_on_are_removed() {
+    let (mut from, to, third) = (redis(), redis(), redis());
+    let (meta, _drive, older) = moved(&from, &to).await;
+    meta.group(3, &[&third.address()]).await;
+    queue(&meta, 512, 1023, 3).await;
+    at_rest(&meta).await;
+    let kept = count(&from);
+    from.restart_with(Some(&older));
+    until("they are removed", async || count(&from) == kept).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_number_that_was_evicted_undoes_no_sweep() {
+    let (from, to) = (redis(), redis());
+    let (meta, drive, _) = moved(&from, &to).await;
+    drop(drive);
+    // As scripts write them.
+    fill(&from, 0, KEYS);
+    run_all(&from, &[&format!("DEL {SWEPT_KEY}")]);
+    let (before, _drive) = (contents(&from), meta.drive(""));
+    until("it is checked", async || number_at(&from, SWEPT_KEY) > 0).await;
+    assert_eq!(contents(&from), before);
 }
 
 #[tokio::test(flavor = "multi_thread")]

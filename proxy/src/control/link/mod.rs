@@ -274,6 +274,7 @@ impl Link {
         if let Some(orders) = self.orders.take() {
             tokio::spawn(orders::obey(Arc::clone(state), orders, self.shared.done.clone()));
         }
+        tokio::spawn(self.setter.dialer.clone().follow(state.configs()));
         let received = self.shared.received.subscribe();
         tokio::spawn(install::install(Arc::clone(state), received, self.status()));
         tokio::spawn(scripts::install(Arc::clone(state), Arc::clone(&self.shared)));

@@ -1,6 +1,7 @@
 //! Opens a stream: connection, registration, welcome, first topology.
 
 use super::failure::{Failure, with_sources};
+use crate::config::ProxyConfig;
 use bytes::Bytes;
 use codis_member::auth::Token;
 use codis_proto::link::v1 as wire;
@@ -9,7 +10,7 @@ use codis_service::tls::Trust;
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::service::interceptor::InterceptedService;
@@ -37,7 +38,7 @@ const OUT_MAX: usize = 4;
 #[derive(Debug, Clone)]
 pub(super) struct Dialer {
     tls: Option<Trust>,
-    token: Token,
+    token: watch::Sender<Token>,
 }
 
 /// An open stream.
@@ -55,7 +56,18 @@ pub(super) struct Opened {
 impl Dialer {
     /// Uses TLS if there is a CA to verify members by.
     pub(super) fn new(tls: Option<Trust>, token: Token) -> Self {
-        Self { tls, token }
+        Self { tls, token: watch::Sender::new(token) }
+    }
+
+    /// Keeps the password of this dialer and its clones equal to that of the settings.
+    pub(super) async fn follow(self, mut configs: watch::Receiver<Arc<ProxyConfig>>) {
+        configs.mark_changed();
+        while configs.changed().await.is_ok() {
+            // Settings with a password that no token can carry are never loaded.
+            if let Ok(token) = Token::new(configs.borrow().product_auth.expose()) {
+                self.token.send_replace(token);
+            }
+        }
     }
 
     async fn connect(&self, address: &str) -> Result<Channel, Failure> {
@@ -83,7 +95,7 @@ impl Dialer {
         address: &str,
     ) -> Result<LinkClient<InterceptedService<Channel, Token>>, Failure> {
         let channel = self.connect(address).await?;
-        Ok(LinkClient::with_interceptor(channel, self.token.clone())
+        Ok(LinkClient::with_interceptor(channel, self.token.borrow().clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 

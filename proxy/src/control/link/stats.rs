@@ -93,6 +93,7 @@ async fn count(state: &State) -> wire::Stats {
         place: state.place(),
         reaches_no_master: http::unreached_masters(&snapshot) > 0,
         failing: false,
+        refused_connections: refused_connections(&snapshot.shards),
         kept_authentication: state.source.kept(),
         slot_loads: slot_loads(&snapshot.shards),
         commands: snapshot.totals.commands.iter().map(command).collect(),
@@ -106,6 +107,12 @@ fn command((name, stats): (&&str, &CommandStats)) -> wire::CommandCount {
         errors: stats.fails + stats.errors,
         duration_us: stats.latency.sum_us,
     }
+}
+
+fn refused_connections(shards: &[ShardStats]) -> Vec<wire::RefusedConnection> {
+    let all = shards.iter().flat_map(|shard| &shard.refused_connections);
+    let by_master: BTreeMap<_, _> = all.map(|refused| (&refused.address, refused)).collect();
+    by_master.into_values().cloned().collect()
 }
 
 fn slot_loads(shards: &[ShardStats]) -> Vec<u64> {

@@ -10,6 +10,7 @@ use crate::figures::{Version, reported_version};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::read;
 use crate::topology::Address;
+use codis_conventions::server_errors::Condition;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -95,7 +96,8 @@ impl Versions {
             let info = String::from_utf8_lossy(read::text(reply).unwrap_or_default());
             (known.version, known.is_awaited) = (Version::of(&info).or(known.version), false);
             // A master that runs a script is asked again, but not by the sessions that wait now.
-            known.again_us = reply.starts_with(b"-BUSY").then_some(core.now_us + PATIENCE_US);
+            known.again_us = (Condition::of_reply(reply) == Some(Condition::Busy))
+                .then_some(core.now_us + PATIENCE_US);
         }
         core.wake(std::mem::take(&mut self.waiters), Stall::Learning);
     }

@@ -12,6 +12,7 @@ use crate::ids::{BackendId, SessionId};
 use crate::lua::stray;
 use crate::resp::read;
 use crate::resp::reply::Scan;
+use codis_conventions::server_errors::Condition;
 
 /// Whether an element of a reply to EXEC is an error that begins with `start`, which is given with
 /// the end of the line before it. A stored value may contain the same text.
@@ -289,7 +290,7 @@ impl Engine {
         // A dedicated connection may also still watch keys.
         let is_own = source.role != Role::Shared && entry.counted() == ids::EXEC;
         // Before Redis 6.0.6, a server that is busy refuses EXEC and stays in the transaction.
-        let goes_on = reply.starts_with(b"-BUSY ") && (in_multi || is_own);
+        let goes_on = (in_multi || is_own) && Condition::of_reply(reply) == Some(Condition::Busy);
         if fanout::must_confirm(&self.core.backends[backend], entry, reply) {
             if let Kind::ExecPart { session, sequence, .. } = entry.kind {
                 // The other parts of the transaction do not have to wait.

@@ -57,6 +57,7 @@ impl Engine {
                 .map(|(_, backend)| backend_stats(&self.core, backend))
                 .collect(),
             silences: self.core.silences(),
+            refused_connections: self.core.refused_connections(),
             isolated_masters: self.core.isolated_masters(),
             cross_slots: self.core.cross_slots.all().to_vec(),
             slow: self.slowlog.newest(),

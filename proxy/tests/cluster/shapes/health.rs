@@ -59,6 +59,9 @@ fn an_operator_who_must_choose_a_replica_sees_its_position() {
     problem(admin, "MasterLeftToOperator");
     let status = admin.run("status");
     assert!(status.contains(&format!("replica {} is at offset", group[1])), "{status}");
+    let offered = status.split('`').find_map(|part| part.strip_prefix("codis-admin "));
+    admin.run(offered.expect("it offers a command"));
+    assert_eq!(groups(admin)[0].1[0], group[1]);
 }
 
 #[test]
@@ -75,4 +78,20 @@ fn a_group_that_comes_back_empty_is_a_problem() {
     server.restart();
     problem(admin, "RestartLostAll");
     assert_ne!(admin.try_run("status --check").code, Some(0));
+}
+
+#[test]
+fn a_master_that_refuses_only_new_connections_is_a_problem() {
+    let (cluster, server) = (start(1), Redis::start());
+    let admin = &cluster.admin;
+    admin.run(&format!("create {} --replicas 0 --confirm", server.address()));
+    await_health(admin);
+    let (mut client, mut direct) = (cluster.proxies[0].client(), server.client());
+    assert!(client.run("GET a").is_null());
+    direct.run("CONFIG SET maxclients 1");
+    eventually("status reports it", || {
+        assert!(client.run("WATCH a").error().is_some() && client.run("GET a").is_null());
+        problems(admin).iter().any(|problem| problem["code"] == "MasterAtMaxclients")
+    });
+    assert_eq!(admin.try_run("status --check").code, Some(1));
 }

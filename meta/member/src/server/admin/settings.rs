@@ -81,8 +81,8 @@ pub(super) async fn refuse_without_replicas(
     let Some((group, replicas, wanted)) = lacking.await? else { return Ok(()) };
     Err(Status::failed_precondition(format!(
         "group {group} has too few replicas ({replicas}) for write_acks {wanted}: no write to it \
-         could be confirmed. Add replicas first, or set write_acks for other groups alone: \
-         `codis-admin group write-acks --gid N --replicas {wanted}`"
+         could be confirmed. Add replicas first, or set write_acks for other groups alone: see \
+         `codis-admin group write-acks --help`"
     )))
 }
 

@@ -207,6 +207,7 @@ impl Registry {
                 slot_loads: Vec::new(),
                 commands: stats.commands.clone(),
                 kept_authentication: stats.kept_authentication.clone(),
+                refused_connections: stats.refused_connections.clone(),
                 ..*stats
             };
             (*unix_ms, stats)

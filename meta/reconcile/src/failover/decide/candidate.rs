@@ -2,6 +2,7 @@
 
 use codis_proto::meta::v1 as pb;
 
+use super::flaw::Flaw;
 use super::lineage::{Age, Last, compare};
 use crate::failover::group::Group;
 use crate::failover::observe::{Answer, Decided, Facts};
@@ -201,29 +202,29 @@ impl Candidate {
     }
 
     /// Its answer if its data can be compared, or else why it cannot.
-    pub(crate) fn whole(&self) -> Result<&Seen, &str> {
+    pub(crate) fn whole(&self) -> Result<&Seen, Flaw> {
         match &self.data {
             Data::Whole(seen) => Ok(seen),
-            Data::Unknown(why) => Err(why),
-            Data::Loading => Err("it is loading its data"),
-            Data::Empty(_) => Err("it has none of the group's data"),
+            Data::Unknown(why) => Err(Flaw::Unknown(why.clone())),
+            Data::Loading => Err(Flaw::Loading),
+            Data::Empty(_) => Err(Flaw::Empty),
         }
     }
 
     /// The same, if it can become a master.
-    pub(crate) fn promotable(&self) -> Result<&Seen, &str> {
+    pub(crate) fn promotable(&self) -> Result<&Seen, Flaw> {
         let seen = self.whole()?;
         match seen.info("aof_enabled") == "1" && seen.info("aof_last_write_status") == "err" {
-            true => Err("it cannot write its append-only file"),
-            false if priority(seen) == 0 => Err("its replica-priority is 0"),
+            true => Err(Flaw::AofFails),
+            false if priority(seen) == 0 => Err(Flaw::PriorityZero),
             false => Ok(seen),
         }
     }
 
     /// The same, if it has also run every command that it has received.
-    pub(crate) fn sound(&self) -> Result<&Seen, &str> {
+    pub(crate) fn sound(&self) -> Result<&Seen, Flaw> {
         let seen = self.promotable()?;
-        if self.is_incomplete { Err("it has skipped commands of its master") } else { Ok(seen) }
+        if self.is_incomplete { Err(Flaw::Skipped) } else { Ok(seen) }
     }
 
     pub(crate) fn standing(&self, seen: &Seen) -> Standing {
@@ -245,25 +246,22 @@ impl Candidate {
     }
 
     /// Its answer if its data is recent enough to replace a master that is down, or else why not.
-    pub(crate) fn eligible(&self, last: &Last) -> Result<&Seen, &str> {
-        use Age::{Current, Old, Second, Undated};
+    pub(crate) fn eligible(&self, last: &Last) -> Result<&Seen, Flaw> {
+        use Age::{Current, Old, Second, Undated, Unknown};
         use Standing::{Chosen, Deposed, Detached, InStep, Lagging, Restarted, Unrelated};
         let seen = self.whole()?;
         match (self.standing(seen), last.age_of(seen)) {
-            (Deposed, _) => Err("it was the master before, and has yet to be synced"),
+            (Deposed, _) => Err(Flaw::Deposed),
             (Chosen, _) => Ok(seen),
-            (InStep, Old) => Err("it was cut off, and lacks the newest writes"),
+            (InStep, Old) => Err(Flaw::Behind),
             (InStep, _) => Ok(seen),
             (Lagging | Restarted, Current | Second) => Ok(seen),
             (Detached, Current) => Ok(seen),
-            (_, Undated) => Err("it has lost its tick, so the age of its data is unknown"),
-            (Unrelated | Lagging, _) => {
-                Err("it never caught up with its master, or was too far behind it")
-            }
-            (Restarted, _) => Err("it was restarted, and may lack the newest writes"),
-            (Detached, _) => {
-                Err("it had stopped following its master, and lacks the newest writes")
-            }
+            (_, Undated) => Err(Flaw::Undated),
+            (Unrelated | Lagging, _) => Err(Flaw::NeverCaughtUp),
+            (Restarted, _) => Err(Flaw::Restarted),
+            (Detached, Unknown) => Err(Flaw::Detached),
+            (Detached, _) => Err(Flaw::Behind),
         }
     }
 
@@ -294,16 +292,14 @@ impl Candidate {
     }
 
     /// Why it may have confirmed writes that `best` lacks.
-    pub(crate) fn may_have_more(&self, best: &Seen, last: &Last) -> Option<String> {
+    pub(crate) fn may_have_more(&self, best: &Seen, last: &Last) -> Option<Flaw> {
         let in_step = self.tenure == Tenure::InStep;
         let seen = match &self.data {
-            Data::Unknown(why) => return self.is_awaited().then(|| why.clone()),
+            Data::Unknown(_) => return self.whole().err().filter(|_| self.is_awaited()),
             _ if self.is_deposed() => return None,
             Data::Whole(seen) => seen,
             // A replica confirms no write before it has all data.
-            Data::Loading | Data::Empty(_) => {
-                return self.whole().err().filter(|_| in_step).map(str::to_owned);
-            }
+            Data::Loading | Data::Empty(_) => return self.whole().err().filter(|_| in_step),
         };
         // One that has come back confirms writes before it counts as in step.
         if !self.has_own_data() && self.syncing != Syncing::Running {
@@ -311,15 +307,17 @@ impl Candidate {
         }
         let may_have_had_more = last.tick == 0 || seen.tick + 1 < last.tick.max(best.tick);
         if in_step && self.run == Run::Restarted && may_have_had_more {
-            return Some("it was restarted, and may lack data that it had before".to_owned());
+            return Some(Flaw::Restarted);
         }
-        let Some(order) = compare(seen, best) else {
-            return Some("reserved keys are lost, so its data cannot be compared".to_owned());
-        };
-        order.is_gt().then(|| match self.sound().and(self.eligible(last)) {
-            Ok(_) => "it has more data".to_owned(),
-            Err(why) => format!("it has more data, but {why}"),
-        })
+        match compare(seen, best) {
+            Some(order) => order.is_gt().then_some(Flaw::HasMore),
+            None => Some(Flaw::Undated),
+        }
+    }
+
+    /// Why it cannot replace a master that is down, if it cannot.
+    pub(crate) fn flaw(&self, last: &Last) -> Option<Flaw> {
+        self.sound().and(self.eligible(last)).err()
     }
 }
 

@@ -17,6 +17,7 @@ use codis_proto::meta::v1 as pb;
 use codis_state::version::V3;
 
 use super::candidate::{Candidate, Link, Past, Standing, Syncing, priority};
+use super::flaw::{Flaw, Flaws, Obstacle};
 use super::lineage::{Age, Last, can_resume, compare};
 use super::loss;
 use crate::failover::group::Group;
@@ -51,14 +52,14 @@ pub(crate) struct Election<'a> {
 }
 
 impl<'a> Election<'a> {
-    /// The successor of a master that is down, or why there is none and what to do.
-    pub(crate) fn choose(&self) -> Result<Successor, String> {
+    /// The successor of a master that is down, or why there is none.
+    pub(crate) fn choose(&self) -> Result<Successor, Obstacle> {
         let outside = self.promoted_outside();
         if let Some(entry) = outside.filter(|(_, seen)| self.has_confirmed(seen).is_ok()) {
             return Ok(self.successor(entry, entry));
         }
         if self.group.after.is_zero() {
-            return Err("automatic failovers are off (failover_after is 0)".to_owned());
+            return Err(Obstacle::Manual);
         }
         let (successor, data) = self.select(&self.eligible()).ok_or_else(|| self.why_none())?;
         self.has_confirmed(data).map(|()| successor)
@@ -190,42 +191,23 @@ impl<'a> Election<'a> {
     }
 
     /// Step 6: checks that `best` has every write that `write_acks` replicas have confirmed.
-    pub(crate) fn has_confirmed(&self, best: &Seen) -> Result<(), String> {
-        let doubt = |one: &Candidate| {
-            Some(format!("{}: {}", one.address, one.may_have_more(best, self.last)?))
-        };
-        let doubts: Vec<String> = self.candidates.iter().filter_map(doubt).collect();
-        let acks = self.group.acks;
-        if acks == 0 || doubts.len() < acks as usize {
+    fn has_confirmed(&self, best: &Seen) -> Result<(), Obstacle> {
+        let doubt = |one: &'a Candidate| Some((one, one.may_have_more(best, self.last)?));
+        let doubts: Vec<_> = self.candidates.iter().filter_map(doubt).collect();
+        if self.group.acks == 0 || doubts.len() < self.group.acks as usize {
             return Ok(());
         }
-        Err(format!(
-            "a confirmed write (write_acks is {acks}) may be on a server that cannot be compared \
-             ({}). Start it again, or choose a replica with `codis-admin group promote --gid N \
-             --addr A --force`, which may lose such writes",
-            doubts.join("; ")
-        ))
+        let explained = doubts.into_iter().flat_map(|(one, doubt)| {
+            let not_chosen = one.flaw(self.last).filter(|_| doubt == Flaw::HasMore);
+            [doubt].into_iter().chain(not_chosen).map(|flaw| (one.address.clone(), flaw))
+        });
+        Err(Obstacle::Confirmed(explained.collect()))
     }
 
-    /// Why no replica is eligible, and what to do.
-    fn why_none(&self) -> String {
-        if self.candidates.is_empty() {
-            return "the group has no replica: start the master again. If its data is gone for \
-                    good, give its slots to another group, where they begin empty: `codis-admin \
-                    slots offline`, then `slots assign`"
-                .to_owned();
-        }
-        let why = |one: &Candidate| {
-            Some(format!("{}: {}", one.address, one.sound().and(one.eligible(self.last)).err()?))
-        };
-        let why: Vec<String> = self.candidates.iter().filter_map(why).collect();
-        let advice = match self.candidates.iter().any(|one| one.seen().is_some()) {
-            true => {
-                "Start the master again, or choose a replica with `codis-admin group promote --gid \
-                 N --addr A --force`, which may lose writes"
-            }
-            false => "Start one of these servers, or the master",
-        };
-        format!("no replica can replace it ({}). {advice}", why.join("; "))
+    /// Why no replica is eligible.
+    fn why_none(&self) -> Obstacle {
+        let flaw = |one: &Candidate| Some((one.address.clone(), one.flaw(self.last)?));
+        let flaws: Flaws = self.candidates.iter().filter_map(flaw).collect();
+        if self.candidates.is_empty() { Obstacle::NoReplica } else { Obstacle::NoneEligible(flaws) }
     }
 }

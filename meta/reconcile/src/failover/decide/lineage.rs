@@ -265,7 +265,8 @@ pub(crate) fn explains_lost_tick(seen: &Seen) -> bool {
 /// older data must not have a higher tick. Ticks rise at most once a second, so the seconds since
 /// 1970 are above all earlier ones.
 pub(crate) fn first_tick(master: &Seen) -> u64 {
-    if master.has_lost_tick() && may_evict(master) { master.facts.unix_ms / 1000 } else { 1 }
+    let had_one = master.has_foreign_tick || master.has_lost_tick() && may_evict(master);
+    if had_one { master.facts.unix_ms / 1000 } else { 1 }
 }
 
 /// The lowest tick that the newest snapshot of a master can have, if it has `tick` now. 0 if it has

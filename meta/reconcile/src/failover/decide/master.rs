@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use codis_conventions::shell::word;
-use codis_problems::{Problem, Severity, problem};
+use codis_problems::{Problem, Severity, problem, texts};
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_state::version::V4;
 
 use super::candidate::{Candidate, Data, candidates};
 use super::choice::{Election, Successor};
+use super::flaw::details;
 use super::judge::{Liveness, SilentMaster, judge};
 use super::lineage::Age;
 use super::{Inputs, loss, replicas};
@@ -69,9 +70,10 @@ pub(crate) fn strand(inputs: Inputs<'_>, health: Health) -> Option<Action> {
 
 /// The action that reports a problem of the master. It adds the arguments `server` and `group`.
 macro_rules! report {
-    ($inputs:ident, $code:ident { $($arguments:tt)* }) => {{
+    ($inputs:ident, $code:ident { $($arguments:tt)* } $(, $details:expr)?) => {{
         let (address, id) = (&$inputs.group.master.address, $inputs.group.id);
         let problem = problem!($code { server: address, group: id, $($arguments)* });
+        $(let problem = Problem { details: $details, ..problem };)?
         Action::Report(About::Master(id), Some(problem))
     }};
 }
@@ -201,7 +203,10 @@ fn fail_over(inputs: Inputs<'_>, previous: Previous, reason: String) -> Decided<
     let candidates = electable(inputs)?;
     let mut successor = match elect(inputs, &candidates, |election| election.choose()) {
         Ok(successor) => successor,
-        Err(obstacle) => return Ok(vec![report!(inputs, MasterDown { reason, obstacle })]),
+        Err(obstacle) => {
+            let (obstacle, flaws) = (obstacle.text(), details(obstacle.flaws(), group.id));
+            return Ok(vec![report!(inputs, MasterDown { reason, obstacle }, flaws)]);
+        }
     };
     let waits = successor.loss.is_some_and(|it| loss::exceeds_limit(group, &it))
         && loss::may_return(inputs, &candidates);
@@ -279,8 +284,14 @@ fn restarted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
     let successor = match elect(inputs, &candidates, |it| gate::restart(it, master, waited)) {
         Restart::Admit(admission) => return Ok(vec![Action::Admit(admission)]),
         Restart::Replace(successor) => successor,
-        Restart::Wait(reason) => {
-            let report = report!(inputs, MasterAwaitsReplica { reason });
+        Restart::Wait(flaws, left) => {
+            let flaws = details(&flaws, group.id);
+            let report = if let Some(seconds) = left.map(|left| left.as_secs() + 1) {
+                report!(inputs, RestartedMasterResumes { seconds }, flaws)
+            } else {
+                let reason = texts(&flaws).join("; ");
+                report!(inputs, MasterAwaitsReplica { reason }, flaws)
+            };
             return Ok(vec![Action::Remember(Note::Waits), report]);
         }
     };

@@ -8,6 +8,7 @@
 //! | [`master`] | what to do about a group's master, by its health |
 //! | [`judge`] | whether a master is down: the leader *and* most proxies must get no answer |
 //! | [`choice`] | which [`candidate`] replaces it |
+//! | [`flaw`] | nothing: it has the reasons why a candidate does not |
 //! | [`lineage`] | which of two servers has more data |
 //! | [`loss`] | what a failover would lose, and whether it waits for a server with more |
 //! | [`replicas`] | what to do about the other servers while the master is healthy |
@@ -16,6 +17,7 @@
 
 pub(crate) mod candidate;
 pub(crate) mod choice;
+pub(crate) mod flaw;
 mod judge;
 pub(crate) mod lineage;
 pub(crate) mod loss;

@@ -7,7 +7,9 @@
 
 use std::time::Duration;
 
+use codis_conventions::server_errors::Condition;
 use codis_conventions::shell::word;
+use codis_problems::problem;
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 
@@ -113,13 +115,17 @@ fn sync(inputs: Inputs<'_>, server: &pb::Server, whom: &str) -> Decided<Vec<Acti
     // The poll may be older than a sync that has just ended.
     let superseded = gate::superseded(group, server, seen, master);
     let follows = seen.is_linked_to(master) && !group.is_chained(&seen.facts);
-    let Some(superseded) = superseded.filter(|_| !follows) else {
-        return Ok(Vec::new());
-    };
     let (address, id) = (&server.address, group.id);
+    let about = About::Unsynced(address.clone());
+    let Some(superseded) = superseded.filter(|_| !follows) else {
+        let is_declined = seen.is_master() && seen.marks.is_some() && master.let_in;
+        let (master, quoted) = (&group.master.address, word(address));
+        let declined = || problem!(ReplicaIsMaster { server: address, group: id, master, quoted });
+        return Ok(vec![Action::Report(about, is_declined.then(declined))]);
+    };
     let log =
         format!("{address} of group {id} follows {whom}, and has no data of its own: syncing it");
-    Ok(vec![Action::Log(log), Action::Sync(superseded)])
+    Ok(vec![Action::Report(about, None), Action::Log(log), Action::Sync(superseded)])
 }
 
 /// Reconnects a replica that was cut off for a failover that did not happen, or that a former
@@ -151,7 +157,7 @@ fn take_back(
         Ok(seen) => seen,
         // It still runs the script for which it was replaced, unless it is another server now.
         Err(ServerError::Refused { why, .. })
-            if why.starts_with("BUSY ") && !server.restarted && !facts.has_twin(address)? =>
+            if Condition::Busy.is_in(why) && !server.restarted && !facts.has_twin(address)? =>
         {
             return Ok(vec![Action::EndScript(address.clone())]);
         }
@@ -179,9 +185,9 @@ fn take_back(
         let setting = if group.keep_diverged { " (failover_keep_diverged)" } else { "" };
         let why = format!(
             "it is kept{setting}, because it has {has}. To save its data, set REDISCLI_AUTH to its \
-             password and run {}. To discard it, run `codis-admin group sync --addr {quoted}`. To \
-             give up the group's data for it, run `codis-admin group promote --gid {} --addr \
-             {quoted} --force`",
+             password and run {}. To discard it, run `codis-admin group sync --addr {quoted} \
+             --confirm`. To give up the group's data for it, run `codis-admin group promote --gid \
+             {} --addr {quoted} --force`",
             save_command(address, seen),
             group.id,
             quoted = word(address),
@@ -224,5 +230,6 @@ fn protect(inputs: Inputs<'_>, server: &pb::Server, polled: &ServerFacts) -> Vec
         true => Ok(link),
         false => Err(format!("it follows {follows}, and this group knows its master as {link}")),
     };
-    vec![Action::Protect { address: server.address.clone(), run_id, link }]
+    let is_synced = Action::Report(About::Unsynced(server.address.clone()), None);
+    vec![is_synced, Action::Protect { address: server.address.clone(), run_id, link }]
 }

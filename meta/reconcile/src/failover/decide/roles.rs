@@ -7,6 +7,7 @@
 use codis_conventions::shell::word;
 use codis_problems::{Problem, problem, role};
 use codis_proto::meta::v1 as pb;
+use codis_state::version::V1;
 
 use crate::condition;
 use crate::failover::act::Action;
@@ -33,7 +34,7 @@ pub(crate) fn decide(group: &Group, server: &pb::Server, facts: &Facts) -> Decid
         return Ok(vec![report(None)]);
     }
     if !is_master {
-        return Ok(vec![report(of_replica(id, address, seen))]);
+        return Ok(vec![report(of_replica(group, address, seen))]);
     }
     let problem = of_master(group, seen);
     let (None, Some(marks)) = (&problem, seen.marks) else { return Ok(vec![report(problem)]) };
@@ -50,9 +51,13 @@ pub(crate) fn decide(group: &Group, server: &pb::Server, facts: &Facts) -> Decid
     Ok(vec![report(seen.without_client(address, id).or_else(limits))])
 }
 
-fn of_replica(group: u32, server: &str, seen: &Seen) -> Option<Problem> {
+fn of_replica(of: &Group, server: &str, seen: &Seen) -> Option<Problem> {
+    let (group, quoted) = (of.id, word(server));
     match seen.is_master() {
-        true => Some(problem!(ReplicaFollowsNobody { server, group, quoted: word(server) })),
+        // Later versions sync it, or say why they do not.
+        true => {
+            (of.version == V1).then(|| problem!(ReplicaFollowsNobody { server, group, quoted }))
+        }
         false => seen.without_client(server, group),
     }
 }

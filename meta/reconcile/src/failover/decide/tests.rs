@@ -7,6 +7,7 @@ use codis_state::VERSION;
 
 use super::candidate::{Candidate, Data, Link, Past, Run, Syncing, Tenure};
 use super::choice::{Election, Successor};
+use super::flaw::{Flaw, Obstacle};
 use super::lineage::Last;
 use super::master::describe_restart;
 use crate::failover::gate::{Restart, restart};
@@ -65,7 +66,7 @@ fn elect<T>(
     rule(Election { group: &group, candidates, last: &Last::at(last), releases: &releases })
 }
 
-fn choose(candidates: &[Candidate], acks: u32, last: u64) -> Result<Successor, String> {
+fn choose(candidates: &[Candidate], acks: u32, last: u64) -> Result<Successor, Obstacle> {
     elect(candidates, (acks, last), |election| election.choose())
 }
 
@@ -77,7 +78,7 @@ fn chosen(candidates: &[Candidate]) -> String {
 fn fate(master: &Seen, candidates: &[Candidate], known: (u32, u64), waited_s: u64) -> String {
     match elect(candidates, known, |it| restart(it, master, Duration::from_secs(waited_s))) {
         Restart::Admit(_) => "admit".to_owned(),
-        Restart::Wait(_) => "wait".to_owned(),
+        Restart::Wait(..) => "wait".to_owned(),
         Restart::Replace(successor) => successor.address,
     }
 }
@@ -184,7 +185,7 @@ fn a_replica_that_has_just_come_back_counts_before_it_is_in_step() {
     assert_eq!(beside(Candidate { link: Link::Other, ..back.clone() }).as_deref(), Ok("late"));
     for last in [0, 9] {
         let why = choose(std::slice::from_ref(&back), 0, last).expect_err("it may lack writes");
-        assert!(why.contains("never caught up"), "{why}");
+        assert_eq!(why.flaws()[0].1, Flaw::NeverCaughtUp);
     }
 }
 
@@ -209,19 +210,37 @@ fn a_master_promoted_by_someone_else_is_followed() {
 fn a_replica_that_is_not_eligible_is_never_chosen_and_the_reason_is_given() {
     let good = replica("a", 7, "");
     let past = Past::Replaced { epoch: 5, successor_tick: 7, has_successors_data: false };
-    for (candidate, words) in [
-        (Candidate { tenure: Tenure::New, ..good.clone() }, "never caught up"),
-        (Candidate { past, ..good.clone() }, "has yet to be synced"),
-        (away(good), "a: away"),
-        (replica("a", 0, ""), "none of the group's data"),
-        (replica("a", 7, "aof_enabled:1 aof_last_write_status:err"), "append-only file"),
-        (replica("a", 7, "slave_priority:0"), "replica-priority is 0"),
+    let alone = restarted(with(&seen(7, "role:master"), "a"));
+    for (candidate, last, flaw) in [
+        (Candidate { tenure: Tenure::New, ..good.clone() }, 9, Flaw::NeverCaughtUp),
+        (Candidate { past, ..good.clone() }, 7, Flaw::Deposed),
+        (away(good), 7, Flaw::Unknown("away".into())),
+        (replica("a", 0, ""), 7, Flaw::Empty),
+        (replica("a", 7, "aof_enabled:1 aof_last_write_status:err"), 7, Flaw::AofFails),
+        (replica("a", 7, "slave_priority:0"), 7, Flaw::PriorityZero),
+        (alone.clone(), 9, Flaw::Behind),
+        // After a reboot, the leader does not know how far the master came.
+        (alone, 0, Flaw::Detached),
     ] {
-        let advice = if candidate.seen().is_some() { "--force" } else { "Start one of these" };
-        let why = choose(&[candidate], 0, 7).expect_err("it is not eligible");
-        assert!(why.contains(words) && why.contains(advice), "{why}");
+        let obstacle = Obstacle::NoneEligible(vec![("a".into(), flaw)]);
+        assert_eq!(choose(&[candidate], 0, last), Err(obstacle));
     }
-    assert!(choose(&[], 0, 7).expect_err("there is none").contains("has no replica"));
+    assert_eq!(choose(&[], 0, 7), Err(Obstacle::NoReplica));
+}
+
+#[test]
+fn a_restarted_master_says_whether_it_waits_for_good_or_for_how_long() {
+    let left = |info, acks| {
+        let (master, waited) = (master(7, info), Duration::from_secs(10));
+        match elect(&[away(replica("a", 7, ""))], (acks, 0), |it| restart(it, &master, waited)) {
+            Restart::Wait(flaws, left) if flaws.len() == 1 => left.map(|left| left.as_secs()),
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(
+        [left("aof_enabled:1", 0), left("aof_enabled:1", 1), left("", 0)],
+        [Some(50), None, None]
+    );
 }
 
 #[test]
@@ -252,8 +271,13 @@ fn a_replica_has_all_confirmed_writes_if_fewer_than_write_acks_replicas_may_have
     let silent = away(at("b", 9, 50, ""));
     let came_back = restarted(replica("d", 3, "master_replid:y"));
     let never = at("e", 9, 51, "slave_priority:0");
-    for (one, words) in [(&silent, "b: away"), (&came_back, "restarted"), (&never, "has more")] {
-        assert!(judged(1, one).expect_err("it may have one alone").contains(words));
+    for (one, flaws) in [
+        (&silent, vec![Flaw::Unknown("away".into())]),
+        (&came_back, vec![Flaw::Restarted]),
+        (&never, vec![Flaw::HasMore, Flaw::PriorityZero]),
+    ] {
+        let flaws = flaws.into_iter().map(|flaw| (one.address.clone(), flaw)).collect();
+        assert_eq!(judged(1, one), Err(Obstacle::Confirmed(flaws)));
         assert!(judged(0, one).is_ok() && judged(2, one).is_ok());
     }
     assert!(judged(1, &at("c", 3, 7, "")).is_ok(), "it says how little it has");

@@ -11,6 +11,7 @@ use codis_proto::meta::v1 as pb;
 
 use crate::failover::decide::candidate::{Candidate, Data, Past, Tenure};
 use crate::failover::decide::choice::{Election, Entry, Successor};
+use crate::failover::decide::flaw::{Flaw, Flaws};
 use crate::failover::decide::lineage::{
     Age, BEHIND_MAX, compare, has_started_empty, has_sync_file, is_close_call, lead,
 };
@@ -73,8 +74,9 @@ pub(crate) enum Restart {
     Admit(Admission),
     /// A replica has more data.
     Replace(Successor),
-    /// Evidence is missing. With the servers that may have more data, and why.
-    Wait(String),
+    /// Evidence is missing. With the servers that may have more data, and how much longer they are
+    /// waited for; `None` for as long as it takes.
+    Wait(Flaws, Option<Duration>),
 }
 
 /// What shows that the winner has the group's newest data.
@@ -112,21 +114,25 @@ fn patience(proof: Proof, absence: Absence, after: Duration) -> Option<Duration>
 pub(crate) fn restart(election: Election<'_>, master: &Seen, waited: Duration) -> Restart {
     let richer = match richer(election, master) {
         Ok(richer) => richer,
-        Err(why) => return Restart::Wait(why),
+        Err(undated) => return Restart::Wait(vec![(undated.address.clone(), Flaw::Undated)], None),
     };
     let best = election.select(&richer);
     if let (None, Some((one, _))) = (&best, richer.first()) {
-        let flaw = one.sound().err().unwrap_or_default();
-        return Restart::Wait(format!("{}: it has more, but {flaw}", one.address));
+        let flaws = [Flaw::HasMore].into_iter().chain(one.sound().err());
+        return Restart::Wait(flaws.map(|flaw| (one.address.clone(), flaw)).collect(), None);
     }
     let winner = best.as_ref().map_or(master, |(_, seen)| seen);
     let is_rival = |(_, seen): &&Entry<'_>| compare(seen, winner).is_none_or(Ordering::is_gt);
     if let Some((one, _)) = richer.iter().find(is_rival).filter(|_| election.group.acks > 0) {
-        return Restart::Wait(format!("{}: it may have other confirmed writes", one.address));
+        return Restart::Wait(vec![(one.address.clone(), Flaw::Undated)], None);
     }
-    let blocking = blocking(election, master, winner, waited);
+    let (blocking, left) = blocking(election, master, winner, waited);
     match best {
-        _ if !blocking.is_empty() => Restart::Wait(blocking.join("; ")),
+        // Without automatic failovers, an operator is needed after the wait too.
+        Some(_) if !blocking.is_empty() && election.group.after.is_zero() => {
+            Restart::Wait(blocking, None)
+        }
+        _ if !blocking.is_empty() => Restart::Wait(blocking, left),
         Some((successor, _)) => Restart::Replace(successor),
         None => Restart::Admit(Admission::new(&election.group.master.address, master)),
     }
@@ -137,21 +143,32 @@ pub(crate) fn has_most(others: Election<'_>, master: &Seen) -> bool {
     richer(others, master).is_ok_and(|richer| richer.is_empty()) && !may_miss_acks(others, master)
 }
 
-/// The servers that do not answer, and for which the winner must still wait, with the reasons.
-fn blocking(election: Election<'_>, master: &Seen, winner: &Seen, waited: Duration) -> Vec<String> {
+/// The servers that do not answer, and for which the winner must still wait. Also returns for how
+/// much longer, as in [`Restart::Wait`].
+fn blocking(
+    election: Election<'_>,
+    master: &Seen,
+    winner: &Seen,
+    waited: Duration,
+) -> (Flaws, Option<Duration>) {
     let Election { group, candidates, .. } = election;
     let may_miss_acks = may_miss_acks(election, master);
-    let blocks = |one: &&Candidate| {
-        let Some(absence) = absence(one, master, candidates) else { return false };
+    let (mut flaws, mut longest) = (Flaws::new(), Some(Duration::ZERO));
+    for one in candidates {
+        let Some(absence) = absence(one, master, candidates) else { continue };
         let proof = proof(election, (master, winner), absence, waited);
         // A server that loads its data will answer, and a confirmed write must never be lost.
         let is_needed = matches!(one.data, Data::Loading) || group.acks > 0;
-        may_miss_acks && absence == Absence::Awaited
-            || proof == Proof::Durable && is_needed
-            || patience(proof, absence, group.after).is_none_or(|patience| waited < patience)
-    };
-    let why = |one: &Candidate| Some(format!("{}: {}", one.address, one.whole().err()?));
-    candidates.iter().filter(blocks).filter_map(why).collect()
+        let is_endless =
+            may_miss_acks && absence == Absence::Awaited || proof == Proof::Durable && is_needed;
+        let patience = patience(proof, absence, group.after).filter(|_| !is_endless);
+        let left = patience.map(|patience| patience.saturating_sub(waited));
+        if let Some(flaw) = one.whole().err().filter(|_| left != Some(Duration::ZERO)) {
+            flaws.push((one.address.clone(), flaw));
+            longest = longest.zip(left).map(|(longest, left)| longest.max(left));
+        }
+    }
+    (flaws, longest)
 }
 
 /// Whether a confirmed write may exist only on servers that do not answer.
@@ -219,11 +236,9 @@ fn has_successor(one: &Candidate, master: &Seen, candidates: &[Candidate]) -> bo
     servers.any(|seen| seen.order() > epoch && has_data(seen))
 }
 
-/// The candidates that have more data than the master, or why one cannot be compared. The master's
+/// The candidates that have more data than the master, or one that cannot be compared. The master's
 /// data is known, so any of them is better, however much it lacks.
-fn richer<'a>(election: Election<'a>, master: &Seen) -> Result<Vec<Entry<'a>>, String> {
-    let undated =
-        |one: &Candidate| format!("{}: the age of its data cannot be compared", one.address);
+fn richer<'a>(election: Election<'a>, master: &Seen) -> Result<Vec<Entry<'a>>, &'a Candidate> {
     let (mut richer, mut others) = (Vec::new(), Vec::new());
     for one in election.candidates {
         // A replaced master may have written more to the history that it has in common with the
@@ -244,7 +259,7 @@ fn richer<'a>(election: Election<'a>, master: &Seen) -> Result<Vec<Entry<'a>>, S
         match has_more((one, seen), master, election) {
             Some(true) => richer.push((one, seen)),
             Some(false) => others.push(seen),
-            None => return Err(undated(one)),
+            None => return Err(one),
         }
     }
     // A third server may settle what a direct comparison cannot.
@@ -256,7 +271,7 @@ fn richer<'a>(election: Election<'a>, master: &Seen) -> Result<Vec<Entry<'a>>, S
         election.group.acks > 0 && is_unrelated(&master) && others.iter().any(is_unrelated)
     };
     match richer.iter().find(is_doubtful) {
-        Some((one, _)) => Err(undated(one)),
+        Some((one, _)) => Err(one),
         None => Ok(richer),
     }
 }

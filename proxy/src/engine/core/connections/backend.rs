@@ -17,6 +17,7 @@ use crate::slots::SlotSet;
 use crate::stats::{BackendMetrics, BackendState};
 use crate::topology::{Address, Process, WriteAcks};
 use ahash::AHashSet;
+use codis_conventions::server_errors::Condition;
 use codis_service::backoff::Backoff;
 use codis_state::scripts::Digest;
 use std::collections::VecDeque;
@@ -630,8 +631,9 @@ impl Refusal {
     /// `None` if the reply is not a temporary error.
     pub(crate) fn of(reply: &[u8]) -> Option<Self> {
         let text = String::from_utf8_lossy(read::error(reply)?);
-        let is_busy = text.starts_with("BUSY ");
-        (is_busy || text.starts_with("LOADING ")).then(|| Self { text: text.into(), is_busy })
+        let condition = Condition::of_reply(reply)?;
+        let is_busy = condition == Condition::Busy;
+        (is_busy || condition == Condition::Loading).then(|| Self { text: text.into(), is_busy })
     }
 }
 

@@ -14,6 +14,7 @@ use crate::ids::BackendId;
 use crate::resp::Request;
 use crate::resp::request::{Parsed, Progress, parse};
 use crate::slots::SlotSet;
+use codis_conventions::server_errors::Condition;
 
 /// How long a replica that cannot answer gets no reads, in microseconds.
 const BACKOFF_US: u64 = 1_000_000;
@@ -40,8 +41,10 @@ impl Core {
         reply: &[u8],
     ) -> bool {
         let replica = &mut self.backends[backend];
-        let refused = reply.starts_with(b"-LOADING") || reply.starts_with(b"-MASTERDOWN");
-        if !replica.replica || !refused {
+        let is_refused = || {
+            matches!(Condition::of_reply(reply), Some(Condition::Loading | Condition::MasterDown))
+        };
+        if !replica.replica || !is_refused() {
             return false;
         }
         replica.times.backoff_until_us = self.now_us + BACKOFF_US;

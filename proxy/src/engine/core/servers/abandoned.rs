@@ -19,6 +19,7 @@ use crate::engine::effect::Effect;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{encode, read, write};
 use codis_conventions::info;
+use codis_conventions::server_errors::Condition;
 use std::net::SocketAddr;
 
 /// The pause after a server was too busy for a kill, in microseconds.
@@ -144,7 +145,9 @@ impl Core {
         let is_answered = |kill: &Kill| kill.sent_on == Some(backend);
         let Some(place) = abandoned.kills.iter().position(is_answered) else { return };
         match read::error(reply).map(String::from_utf8_lossy) {
-            Some(error) if error.starts_with("BUSY ") || error.starts_with("LOADING ") => {
+            Some(error)
+                if matches!(Condition::of(&*error), Some(Condition::Busy | Condition::Loading)) =>
+            {
                 // Replies are matched by their order, so it moves behind those in flight.
                 let kill = Kill { sent_on: None, ..abandoned.kills.remove(place) };
                 abandoned.kills.push(kill);

@@ -31,6 +31,7 @@ use crate::resp::{Protocol, write};
 use codis_conventions::copies::FenceCopy;
 use codis_conventions::fence::{self, Fence};
 use codis_conventions::reserved::{FENCE_KEY, PREFIX};
+use codis_conventions::server_errors::Condition;
 use codis_conventions::text::without_arguments;
 use codis_conventions::{connection, info};
 use std::sync::Arc;
@@ -132,10 +133,10 @@ fn run_of(reply: &[u8]) -> &str {
 }
 
 /// The copy of the fence in a server's reply to ACL USERS. An error has none.
-fn fence_copy(reply: &[u8], run: &str, password: &str) -> FenceCopy {
+fn fence_copy(reply: &[u8], run: &str) -> FenceCopy {
     let lines = reply.split(|byte| *byte == b'\n').filter_map(|line| str::from_utf8(line).ok());
     let users = lines.filter(|line| line.starts_with(PREFIX)).map(str::trim_end);
-    FenceCopy::of(users, run, &fence::secret_of(password))
+    FenceCopy::of(users, run)
 }
 
 /// Shortens an incomplete reply to ACL USERS to the reserved users, if that is what `backend` waits
@@ -159,12 +160,13 @@ fn knows_no_resp3(reply: &[u8]) -> bool {
 
 /// Whether a server's reply means that the command is unknown or not permitted.
 fn is_unavailable(reply: &[u8]) -> bool {
-    reply.starts_with(b"-ERR unknown command") || reply.starts_with(b"-NOPERM")
+    reply.starts_with(b"-ERR unknown command")
+        || Condition::of_reply(reply) == Some(Condition::NoPermission)
 }
 
 /// Whether a server closes the connection after this error, instead of repeating it.
 fn ends_connection(reply: &[u8]) -> bool {
-    reply.starts_with(b"-DENIED ") || reply.starts_with(b"-ERR max number of clients")
+    reply.starts_with(b"-DENIED ") || Condition::of_reply(reply) == Some(Condition::TooManyClients)
 }
 
 /// The connection's client id, from the reply to CLIENT ID.
@@ -175,10 +177,9 @@ fn client_id(reply: &[u8]) -> Option<i64> {
 /// The reason for a failed handshake, from the error reply.
 pub(super) fn refusal(reply: &[u8]) -> String {
     let text = String::from_utf8_lossy(reply);
-    let password = ["-NOAUTH", "-WRONGPASS", "-ERR AUTH", "-ERR invalid password"];
-    let hint = match password.iter().any(|start| text.starts_with(start)) {
-        true => " (see product_auth)",
-        false => "",
+    let hint = match Condition::of_reply(reply) {
+        Some(Condition::Password) => " (see product_auth)",
+        _ => "",
     };
     format!(
         "the server refused the handshake: -{}{hint}",
@@ -238,8 +239,7 @@ impl Core {
                 None => Err(refusal(&reply)),
             }
         } else if target.handshake.greeted.users && missing == target.handshake.greeted.fence + 1 {
-            target.handshake.greeted.copy =
-                fence_copy(&reply, &target.handshake.greeted_run, &self.settings.product_auth);
+            target.handshake.greeted.copy = fence_copy(&reply, &target.handshake.greeted_run);
             // Without ACL, the key decides. An error that passes may hide a copy.
             if Refusal::of(&reply).is_some() { Err(refusal(&reply)) } else { Ok(()) }
         } else if target.handshake.greeted.run && missing == before {
@@ -293,8 +293,11 @@ impl Core {
                 if refusal.as_ref().is_some_and(|refusal| refusal.is_busy) {
                     self.busy_us = Some(self.now_us);
                 }
+                let condition = Condition::of_reply(&reply);
+                self.note_refused_connection(backend, condition);
                 let handshake = &mut self.backends[backend].handshake;
-                handshake.is_refused = reply.starts_with(b"-") && !reply.starts_with(b"-LOADING");
+                handshake.is_refused =
+                    reply.starts_with(b"-") && condition != Some(Condition::Loading);
                 handshake.refusal = refusal;
                 self.fail_backend(backend, &reason);
             }

@@ -3,6 +3,7 @@
 use super::Part;
 use crate::engine::core::servers::notes::{is_note, read_note};
 use crate::resp::{Protocol, encode, read, write};
+use codis_conventions::server_errors::Condition;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The error of LATENCY GRAPH on a server that has no samples of the event.
@@ -112,7 +113,7 @@ fn killed(parts: &[Part]) -> Vec<u8> {
 /// PING while a script keeps a master busy. It is an error only if all masters are busy.
 fn ponged(parts: &[Part]) -> Vec<u8> {
     let alive = parts.iter().find(|part| read::error(&part.reply).is_none());
-    let busy = parts.iter().find(|part| part.reply.starts_with(b"-BUSY"));
+    let busy = parts.iter().find(|part| Condition::of_reply(&part.reply) == Some(Condition::Busy));
     alive.or(busy).map_or_else(|| b"+PONG\r\n".to_vec(), |part| part.reply.clone())
 }
 

@@ -1,10 +1,11 @@
 //! The rules that find the problems of `status` in the state and in the facts of servers.
 //! `meta/problems` has their severities and texts.
 
+mod choice;
 mod losses;
 mod outage;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use codis_conventions::shell::word;
 use codis_problems::{Code, Effect, Problem, Severity, problem, role};
@@ -25,7 +26,10 @@ const SERVERS_MAX: usize = 20;
 
 /// The leader's problems that add nothing to a problem that [`diagnose`] has found with the same
 /// server.
-const REDUNDANT: [Code; 7] = [
+const REDUNDANT: [Code; 10] = [
+    Code::ServerBusy,
+    Code::MasterRefusesPassword,
+    Code::MasterAtMaxclients,
     Code::ServerSilent,
     Code::ServerRefuses,
     Code::MasterDemoted,
@@ -56,8 +60,11 @@ pub(super) fn of(
         !(acknowledged.contains(server_of(one)) && OF_RESTARTS.iter().any(|code| code.is_of(one)))
     };
     troubles.retain(is_open);
+    troubles.extend(refused_connections(status));
+    let declined: Vec<_> = troubles.extract_if(.., |it| Code::ReplicaIsMaster.is_of(it)).collect();
+    let advised = diagnosed.clone().map(|one| unless_automatic(status, one, &declined));
     let (mut of_servers, mut of_groups) =
-        (diagnosed.clone().cloned().chain(remarks.flatten().filter(is_open)).collect(), Vec::new());
+        (advised.chain(remarks.flatten().filter(is_open)).collect(), Vec::new());
     groups(status).for_each(|one| group(one, &mut of_groups));
 
     // This finding is from the time when the master still answered the leader.
@@ -74,6 +81,11 @@ pub(super) fn of(
     troubles.iter_mut().for_each(|one| weigh(one, masters.contains(server_of(one))));
     found.extend(failing_proxies(status, &mut troubles));
     let outages = outage::sum_up(status, [&mut of_servers, &mut of_groups, &mut troubles]);
+    // These are of groups without slots, or of masters that may still serve.
+    for one in &mut troubles {
+        let gid = one.subject.as_ref().map(|subject| subject.gid);
+        groups(status).filter(|it| Some(it.gid) == gid).for_each(|it| choice::offer(it, one));
+    }
     found.extend(
         [shortened(outages), shortened(of_servers), of_groups, shortened(troubles)].concat(),
     );
@@ -87,6 +99,42 @@ pub(super) fn of(
     // The sort is stable: within one severity, the order above remains.
     found.sort_by_key(Problem::severity);
     found
+}
+
+/// The leader syncs a replica that is a master by itself, if nothing would be lost. So a sync is
+/// advised only once it has `declined`. Under cluster version 1, it never does.
+fn unless_automatic(status: &api::Status, found: &Problem, declined: &[Problem]) -> Problem {
+    let is_v1 = status.upgrade.as_ref().is_some_and(|it| it.cluster_version == version::V1);
+    let server = server_of(found);
+    if !Code::ReplicaIsMaster.is_of(found)
+        || is_v1
+        || declined.iter().any(|it| server_of(it) == server)
+    {
+        return found.clone();
+    }
+    let [group, master] = ["group", "master"].map(|name| &found.arguments[name]);
+    problem!(ReplicaAwaitsSync { server, group, master })
+}
+
+/// The masters that refuse new connections of proxies which still reach others.
+fn refused_connections(status: &api::Status) -> Vec<Problem> {
+    let mut by_master: BTreeMap<(&str, bool), Vec<String>> = BTreeMap::new();
+    for proxy in status.proxies.iter().flat_map(|all| &all.proxies).filter(|it| it.connected) {
+        let (Some(model), Some(stats)) = (&proxy.model, &proxy.stats) else { continue };
+        for refused in stats.refused_connections.iter().filter(|_| !stats.reaches_no_master) {
+            let proxies = by_master.entry((&refused.address, refused.at_maxclients)).or_default();
+            proxies.push(model.proxy_addr.clone());
+        }
+    }
+    let problem = |((server, at_maxclients), proxies): ((&str, bool), Vec<String>)| {
+        let is_its = |it: &&api::Group| it.servers.first().is_some_and(|it| it.addr == server);
+        let (group, proxies) = (groups(status).find(is_its)?.gid, some_of(&proxies));
+        Some(match at_maxclients {
+            true => problem!(MasterAtMaxclients { server, group, proxies }),
+            false => problem!(MasterRefusesPassword { server, group, proxies }),
+        })
+    };
+    by_master.into_iter().filter_map(problem).collect()
 }
 
 /// The problems that only the state shows.
@@ -173,7 +221,7 @@ fn server(group: u32, it: &api::Server, wanted: Option<&api::Server>) -> Option<
         let is_replica = || Some(problem!(MasterIsReplica { server, group, follows }));
         return if is_master { facts.problem.clone() } else { is_replica() };
     };
-    let (master, reason) = (&wanted.addr, &it.sync_failure);
+    let (master, reason, quoted) = (&wanted.addr, &it.sync_failure, word(server));
     // Unless the master serves, this server may have the only copy of the data: advise no sync.
     let serves = wanted.facts.as_ref().filter(|facts| facts.error.is_empty()).map(is_serving);
     let strays = !follows.eq_ignore_ascii_case(master);
@@ -184,10 +232,10 @@ fn server(group: u32, it: &api::Server, wanted: Option<&api::Server>) -> Option<
         _ if it.deposed.as_ref().is_some_and(|deposed| deposed.kept) => {
             problem!(ReplicaUnsynced { server, group, reason })
         }
-        Some(true) if is_master => problem!(ReplicaIsMaster { server, group, master }),
+        Some(true) if is_master => problem!(ReplicaIsMaster { server, group, master, quoted }),
         Some(_) if is_master => problem!(ReplicaIsMasterWhileMasterWaits { server, group, master }),
         None if is_master => problem!(ReplicaIsMasterWhileMasterSilent { server, group, master }),
-        Some(true) if strays => problem!(ReplicaStrays { server, group, follows, master }),
+        Some(true) if strays => problem!(ReplicaStrays { server, group, follows, master, quoted }),
         Some(_) if strays => {
             problem!(ReplicaStraysWhileMasterWaits { server, group, follows, master })
         }
@@ -196,7 +244,7 @@ fn server(group: u32, it: &api::Server, wanted: Option<&api::Server>) -> Option<
         }
         _ if !facts.master_link_up => problem!(ReplicaDisconnected { server, group }),
         _ if !reason.is_empty() => problem!(ReplicaUnsynced { server, group, reason }),
-        _ if it.incomplete => problem!(ReplicaIncomplete { server, group, quoted: word(server) }),
+        _ if it.incomplete => problem!(ReplicaIncomplete { server, group, quoted }),
         _ => facts.problem.clone()?,
     })
 }

@@ -1,11 +1,11 @@
 //! One problem for each group whose clients get errors, with the effect first.
 
-use codis_problems::{Code, Effect, Phrase, Problem, Severity, lead_with, phrase, problem, role};
+use codis_problems::{Code, Effect, Phrase, Problem, Severity, lead_with, phrase, problem};
 use codis_proto::admin::v1 as api;
 use codis_raft::node::unix_ms;
 use codis_state::limits::SLOT_COUNT;
 
-use super::{groups, server_of};
+use super::{choice, groups, server_of};
 use crate::clock::recent_text;
 
 /// Problems with a master that do not show that its clients get errors, or not all of them.
@@ -17,7 +17,8 @@ const UNCERTAIN: [Code; 4] = [
 ];
 
 /// Problems with a master that need no summary.
-const COMPLETE: [Code; 2] = [Code::MasterOutdated, Code::FailoverWaits];
+const COMPLETE: [Code; 3] =
+    [Code::MasterOutdated, Code::FailoverWaits, Code::RestartedMasterResumes];
 
 /// Takes the findings about failing groups out of `lists`, and returns one problem for each group.
 pub(super) fn sum_up(status: &api::Status, mut lists: [&mut Vec<Problem>; 3]) -> Vec<Problem> {
@@ -54,9 +55,9 @@ pub(super) fn sum_up(status: &api::Status, mut lists: [&mut Vec<Problem>; 3]) ->
         };
         causes.sort_by_key(worst);
         let mut problem = summary.unwrap_or_else(|| causes.remove(0));
-        if offers_choice(&problem) {
-            problem.details = group.servers.iter().map(|server| position(group, server)).collect();
-        }
+        let flaws = causes.iter().flat_map(|cause| &cause.details).cloned();
+        problem.details.extend(flaws);
+        choice::offer(group, &mut problem);
         (problem.since_unix_ms, problem.causes) = (since.unwrap_or(0), causes);
         // The leader does not know since when too few replicas follow.
         if let Some(impact) = since.and_then(|since| impact(status, group, problem.effect(), since))
@@ -88,35 +89,6 @@ fn summary(status: &api::Status, of: &api::Group, has: impl Fn(Code) -> bool) ->
         _ if has(Code::MasterDown) => problem!(MasterLacksSuccessor { server, group }),
         _ => problem!(MasterBeingReplaced { server, group }),
     })
-}
-
-/// Whether an operator may have to choose a replica.
-fn offers_choice(problem: &Problem) -> bool {
-    use Code::*;
-    [
-        MasterLeftToOperator,
-        MasterLeftToSentinels,
-        MasterLacksSuccessor,
-        RestartedMasterWaits,
-        MasterOutdated,
-        FailoverWaits,
-    ]
-    .iter()
-    .any(|code| code.is_of(problem))
-}
-
-fn position(of: &api::Group, it: &api::Server) -> Problem {
-    let (server, is_master) =
-        (&it.addr, of.servers.first().is_some_and(|first| first.addr == it.addr));
-    let Some(facts) = it.facts.as_ref().filter(|facts| !facts.role.is_empty()) else {
-        return problem!(UnknownPosition { role: role(is_master), server });
-    };
-    let (offset, keys) = (facts.replication_offset, facts.keys);
-    match (facts.error.is_empty(), is_master) {
-        (false, _) => problem!(LastPosition { role: role(is_master), server, offset, keys }),
-        (true, true) => problem!(MasterPosition { server, offset, keys }),
-        (true, false) => problem!(ReplicaPosition { server, group: of.gid, offset, keys }),
-    }
 }
 
 /// The slots of a group and its share of the keys. Without the keys of every master, that is its

@@ -230,7 +230,7 @@ fn a_sync_is_advised_only_while_the_master_serves() {
     let serves = facts("master", "", false);
     let info = [(codis_reconcile::FINDINGS.to_owned(), "not-admitted".to_owned())].into();
     for (master, end) in [
-        (serves.clone(), "b:2: sync it"),
+        (serves.clone(), "--confirm`"),
         (api::ServerFacts { info, ..serves.clone() }, "b:2, which serves no clients yet"),
         (api::ServerFacts { error: "no".into(), ..serves }, "b:2, which does not answer"),
     ] {
@@ -238,7 +238,7 @@ fn a_sync_is_advised_only_while_the_master_serves() {
         for it in [facts("master", "", false), facts("slave", "c:3", true)] {
             let problem = super::server(1, &server(Some(it)), Some(&master)).expect(end);
             assert!(problem.text.ends_with(end), "{problem:?}");
-            assert_eq!(problem.remedy() == Remedy::SyncServer, end.ends_with("sync it"));
+            assert_eq!(problem.remedy() == Remedy::SyncServer, end.ends_with("--confirm`"));
         }
     }
 }
@@ -279,5 +279,51 @@ fn a_certain_loss_is_a_risk_until_the_old_master_follows_again() {
         };
         let problem = losses::of(&group).next().expect("it is named");
         assert!(problem.severity() == severity && problem.text.contains(words), "{problem:?}");
+    }
+}
+
+#[test]
+fn a_sync_is_advised_only_once_the_leader_has_declined_it() {
+    let mut status = sound();
+    let stray = api::Server { addr: "b:1".into(), ..server(Some(facts("master", "", false))) };
+    status.groups.iter_mut().for_each(|all| all.groups[0].servers.push(stray.clone()));
+    let codes = |troubles| {
+        let found = of(status.clone(), Vec::new(), troubles);
+        found.into_iter().map(|problem| problem.code).collect::<Vec<_>>()
+    };
+    assert_eq!(codes(Vec::new()), ["ReplicaAwaitsSync"]);
+    let declined =
+        problem!(ReplicaIsMaster { server: "b:1", group: 1, master: "a:1", quoted: "b:1" });
+    assert_eq!(codes(vec![declined.clone()]), ["ReplicaIsMaster"]);
+    assert_eq!(of(sound(), Vec::new(), vec![declined]), [], "it has been synced since");
+}
+
+#[test]
+fn a_restarted_master_gets_commands_only_if_it_does_not_resume_by_itself() {
+    let mut status = sound();
+    let down = api::ServerFacts { error: "refused".into(), ..Default::default() };
+    let down = api::Server { addr: "b:1".into(), ..server(Some(down)) };
+    status.groups.iter_mut().for_each(|all| all.groups[0].servers.push(down.clone()));
+    let shown = |trouble| {
+        let details = vec![problem!(CandidateUnknown { server: "b:1", group: 1, reason: "no" })];
+        let found = of(status.clone(), Vec::new(), vec![Problem { details, ..trouble }]);
+        assert_eq!(found.len(), 1, "{found:?}");
+        texts(found.iter().chain(&found[0].details)).join("\n")
+    };
+    let resumes = shown(problem!(RestartedMasterResumes { server: "a:1", group: 1, seconds: 9 }));
+    assert!(resumes.contains("or in 9 s") && !resumes.contains("codis-admin"), "{resumes}");
+    let waits = shown(problem!(MasterAwaitsReplica { server: "a:1", group: 1, reason: "" }));
+    assert!(waits.ends_with("`codis-admin group del --gid 1 --addr b:1 --confirm`"), "{waits}");
+    assert!(waits.contains("its offset is unknown") && !waits.contains("promote"), "{waits}");
+}
+
+#[test]
+fn no_text_offers_a_command_with_a_placeholder() {
+    for entry in codis_problems::catalogue::ENTRIES {
+        let words: Vec<&str> = entry.english.split([' ', '`']).collect();
+        let is_placeholder = |pair: &[&str]| {
+            pair[0].starts_with("--") && pair[1].starts_with(|it: char| it.is_ascii_uppercase())
+        };
+        assert!(!words.windows(2).any(is_placeholder), "{}", entry.code);
     }
 }

@@ -16,6 +16,7 @@
 
 mod isolation;
 mod lag;
+mod refused;
 mod renew;
 mod replicas;
 mod report;
@@ -31,6 +32,7 @@ use crate::engine::core::servers::table::Route;
 use crate::engine::core::{Backend, Core, InFlight, Kind, Role, Server};
 use crate::ids::BackendId;
 use crate::slots::SlotSet;
+use codis_conventions::server_errors::Condition;
 use codis_service::lag::Offsets;
 use isolation::Isolation;
 use lag::Freshness;
@@ -57,6 +59,8 @@ pub(crate) struct Health {
     pub(crate) run: Box<str>,
     /// Why it counts as not responding, until it responds.
     pub(crate) silence: Option<String>,
+    /// When it last refused a connection, and why.
+    refused: Option<(u64, Condition)>,
     /// If it is a master: how many replicas are connected.
     pub(crate) online_replicas: u8,
     /// If it is a master: since when it has had fewer replicas than `write_acks` requires.

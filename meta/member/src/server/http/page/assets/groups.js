@@ -188,6 +188,23 @@ export function sync(gid, addr) {
   });
 }
 
+/**
+ * @param {number | string} gid
+ * @param {string} addr
+ * @param {() => void} [close] Closes the dialog of the server.
+ */
+export function takeOut(gid, addr, close) {
+  ask({
+    title: t('Take {0} out of group {1}', addr, gid), action: t('Take out'), danger: true,
+    text: t('The server keeps running and keeps its data. Proxies no longer use it.'),
+    run: async () => {
+      const changed = await make('server_remove', { group: Number(gid), address: addr });
+      close?.();
+      return report(t('{0} was removed from group {1}.', addr, gid), changed);
+    },
+  });
+}
+
 function setAddress(addr, close) {
   ask({
     title: t('Change the address of {0}', addr), action: t('Save'),
@@ -237,15 +254,6 @@ export function openServer(gid, addr) {
       ]),
       [t('Data center'), server.datacenter ?? '–'], [t('Version'), server.version ?? '–'],
     ];
-    const remove = () => ask({
-      title: t('Take {0} out of group {1}', addr, gid), action: t('Take out'), danger: true,
-      text: t('The server keeps running and keeps its data. Proxies no longer use it.'),
-      run: async () => {
-        const changed = await make('server_remove', { group: Number(gid), address: addr });
-        close();
-        return report(t('{0} was removed from group {1}.', addr, gid), changed);
-      },
-    });
     const setReads = async () => {
       try {
         await make('server_set_replica_reads',
@@ -270,7 +278,8 @@ export function openServer(gid, addr) {
         option(t('Follow it to another address'), t('Change address…'),
           () => setAddress(addr, close)),
         option(t('Clear marks of another metadata group'), t('Take over…'), () => takeOver(addr)),
-        option(t('Take it out of the group'), t('Take out…'), remove, true)),
+        option(t('Take it out of the group'), t('Take out…'),
+          () => takeOut(gid, addr, close), true)),
     ];
   });
 }

@@ -3,7 +3,7 @@
 import { changer } from './dialogs.js';
 import { h } from './dom.js';
 import { moment } from './format.js';
-import { openGroup, openServer, promote, sync, takeOver } from './groups.js';
+import { openGroup, openServer, promote, sync, takeOut, takeOver } from './groups.js';
 import { groups, product } from './live.js';
 import { addProxy } from './proxies.js';
 import { createProduct } from './shape.js';
@@ -53,6 +53,8 @@ const STEPS = {
     fixer(t('Take over…'), () => takeOver(problem.subject.server))],
   REMEDY_PROMOTE_SERVER: ({ subject: { gid, server } }) =>
     fixer(t('Promote…'), () => promote(gid, server, true)),
+  REMEDY_REMOVE_SERVER: ({ subject: { gid, server } }) =>
+    fixer(t('Take out…'), () => takeOut(gid, server)),
   REMEDY_WIPE_SERVER: (problem) => fixer(t('Wipe…'), () => wipeSpare(problem)),
   REMEDY_CHECK_GROUP: ({ subject }) =>
     shower(t('Show group'), () => openGroup(String(subject.gid))),
@@ -89,8 +91,11 @@ export const detailList = ({ details = [] }) => details.length > 0
  * @param {boolean} severe
  */
 export function problemItem(problem, severe) {
-  const { impact, since_unix_ms: since, causes = [] } = problem;
-  return h('li', { class: severe ? 'bad' : 'warn' },
+  const { impact, since_unix_ms: since } = problem;
+  // The details of a cause say the same as its text, and are shown already.
+  const causes = (problem.causes ?? []).filter((cause) => !cause.details?.length);
+  // Only what clients notice is red.
+  return h('li', { class: severe && problem.severity !== 'SEVERITY_RISK' ? 'bad' : 'warn' },
     h('span', { class: 'sign', 'aria-hidden': 'true' }, severe ? '▲' : '●'),
     h('span', { class: 'grow' },
       h('span', { class: 'hidden' }, severe ? t('Problem: ') : t('Note: ')), said(problem),

@@ -1,0 +1,85 @@
+//! Why a replica cannot replace its master, or keeps another server from it.
+
+use codis_problems::{Problem, problem};
+
+/// See the module documentation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Flaw {
+    /// Nothing is known about its data. With the error of the last attempt to find out.
+    Unknown(String),
+    Loading,
+    Empty,
+    AofFails,
+    PriorityZero,
+    Skipped,
+    Deposed,
+    /// It is known to lack writes.
+    Behind,
+    /// It may lack writes, or have more than the others: its age cannot be compared.
+    Undated,
+    NeverCaughtUp,
+    Restarted,
+    Detached,
+    HasMore,
+}
+
+impl Flaw {
+    /// What operators are told about the replica at `server`.
+    pub(crate) fn of(&self, server: &str, group: u32) -> Problem {
+        match self {
+            Self::Unknown(reason) => problem!(CandidateUnknown { server, group, reason }),
+            Self::Loading => problem!(CandidateLoads { server, group }),
+            Self::Empty => problem!(CandidateEmpty { server, group }),
+            Self::AofFails => problem!(CandidateAofFails { server, group }),
+            Self::PriorityZero => problem!(CandidatePriorityZero { server, group }),
+            Self::Skipped => problem!(CandidateSkipped { server, group }),
+            Self::Deposed => problem!(CandidateDeposed { server, group }),
+            Self::Behind => problem!(CandidateBehind { server, group }),
+            Self::Undated => problem!(CandidateUndated { server, group }),
+            Self::NeverCaughtUp => problem!(CandidateNeverCaughtUp { server, group }),
+            Self::Restarted => problem!(CandidateRestarted { server, group }),
+            Self::Detached => problem!(CandidateDetached { server, group }),
+            Self::HasMore => problem!(CandidateHasMore { server, group }),
+        }
+    }
+}
+
+/// Replicas by their address, with what stands in the way. One can have several flaws.
+pub(crate) type Flaws = Vec<(String, Flaw)>;
+
+/// One problem for each flaw.
+pub(crate) fn details(flaws: &[(String, Flaw)], group: u32) -> Vec<Problem> {
+    flaws.iter().map(|(server, flaw)| flaw.of(server, group)).collect()
+}
+
+/// Why a master that is down has no successor.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// `failover_after` is 0.
+    Manual,
+    NoReplica,
+    NoneEligible(Flaws),
+    /// These replicas may have a write that `write_acks` has confirmed, and the best one lacks.
+    Confirmed(Flaws),
+}
+
+impl Obstacle {
+    pub(crate) fn flaws(&self) -> &[(String, Flaw)] {
+        match self {
+            Self::Manual | Self::NoReplica => &[],
+            Self::NoneEligible(flaws) | Self::Confirmed(flaws) => flaws,
+        }
+    }
+
+    /// The argument `obstacle` of the problem `MasterDown`.
+    pub(crate) fn text(&self) -> &'static str {
+        match self {
+            Self::Manual => "automatic failovers are off (failover_after is 0)",
+            Self::NoReplica => "the group has no replica: start the master again",
+            Self::NoneEligible(_) => "no replica can replace it",
+            Self::Confirmed(_) => {
+                "a confirmed write (write_acks) may be on a server that cannot be compared"
+            }
+        }
+    }
+}
