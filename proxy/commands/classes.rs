@@ -294,6 +294,7 @@ pub(crate) const LOCAL: &[(&str, &str, &str)] = &[
          time",
     ),
     ("asking", "Cluster", CLUSTER_PORT),
+    ("cluster|help", "Cluster", CLUSTER_PORT),
     ("cluster|info", "Cluster", CLUSTER_PORT),
     ("cluster|keyslot", "Cluster", CLUSTER_PORT),
     ("cluster|myid", "Cluster", CLUSTER_PORT),
@@ -371,7 +372,7 @@ pub(crate) const UNSUPPORTED: &[(&str, &str)] = &[
          cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|slot-stats \
          cluster|cancelslotmigrations cluster|flushslot cluster|getslotmigrations \
          cluster|migrateslots cluster|migration cluster|syncslots clusterscan trimslots",
-        "only nodes of a Redis Cluster support it",
+        "it needs the slots and nodes of a real Redis Cluster",
     ),
     (
         "failover migrate module|load module|loadex module|unload \

@@ -5,6 +5,7 @@ logs. See ../README.md.
 """
 
 import faulthandler
+import subprocess
 import sys
 import time
 from collections import Counter
@@ -174,6 +175,14 @@ class Test:
         self.check_writes(may_repeat=True)
         self.check_lists_of_keys()
 
+    def redis_benchmark_runs_in_cluster_mode(self):
+        """It adds keys, so this step comes last."""
+        address = ["-h", self.first.host, "-p", str(self.first.cluster)]
+        load = ["--cluster", "--csv", "-n", "2000", "-t", "set,get,mset"]
+        command = ["redis-benchmark", *address, *load]
+        ran = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
+        assert "Cluster has 2 master nodes" in ran.stdout and '"MSET' in ran.stdout, ran
+
     def run(self):
         for step in (
             self.without_faults,
@@ -181,6 +190,7 @@ class Test:
             self.slots_move,
             self.a_proxy_drains,
             self.a_proxy_is_killed,
+            self.redis_benchmark_runs_in_cluster_mode,
         ):
             print(f"faults: {step.__name__.replace('_', ' ')}", flush=True)
             step()

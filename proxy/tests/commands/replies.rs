@@ -201,7 +201,8 @@ fn help_matches_the_servers() {
             assert_same(&ours, &redis.ask(&[container, "HELP"]), container);
         }
     }
-    let helps = COMMANDS.iter().filter(help).count();
+    // CLUSTER HELP depends on the port.
+    let helps = COMMANDS.iter().filter(help).count() + 1;
     assert_eq!(helps, COMMANDS.iter().filter(|command| command.container()).count());
 }
 

@@ -1,7 +1,9 @@
 //! The cluster port, the Sentinel port and the PROXY protocol of a proxy without a metadata group.
 
 use crate::cluster::Cluster;
-use codis_testbed::{Client, Redis, RedisOptions, Value, eventually, free_port};
+use codis_testbed::{
+    Client, ProxyOptions, Redis, RedisOptions, Value, eventually, free_port, sized,
+};
 
 /// A proxy that also listens on the setting `key`, and the port.
 fn with_port(key: &str, settings: &str) -> (Cluster, u16) {
@@ -33,6 +35,7 @@ fn the_ordinary_port_refuses_cluster_and_sentinel_as_redis_does_and_names_the_se
     for (line, setting) in [
         ("CLUSTER SLOTS", "proxy_cluster_addr"),
         ("CLUSTER MEET 127.0.0.1 1", "proxy_cluster_addr"),
+        ("CLUSTER HELP", "proxy_cluster_addr"),
         ("ASKING", "proxy_cluster_addr"),
         ("SENTINEL masters", "proxy_sentinel_addr"),
     ] {
@@ -69,6 +72,7 @@ fn a_single_proxy_is_a_cluster_of_one_node_at_its_announced_address() {
              replication-offset 0 health online"
         )
     );
+    assert!(texts(&client.run("CLUSTER HELP")).concat().contains("KEYSLOT"));
     assert!(client.run("CLUSTER INFO").text().starts_with("cluster_state:ok\r\n"));
     let info = client.run("INFO").text();
     assert!(info.contains("cluster_enabled:1\r\n") && info.contains("redis_mode:cluster\r\n"));
@@ -105,7 +109,10 @@ fn the_sentinel_port_names_the_proxy_and_serves_no_data() {
     assert_eq!(client.run("SENTINEL get-master-addr-by-name other"), Value::NullArray);
     assert_eq!(error(&mut client, "SENTINEL MASTER other"), "ERR No such master with that name");
     assert_eq!(client.run("ROLE").items()[0].text(), "sentinel");
-    assert!(client.run("HELLO 3").items().contains(&Value::bulk("sentinel")));
+    let hello = client.run("HELLO 3");
+    assert!(hello.items().contains(&Value::bulk("sentinel")));
+    let version = format!("redis_version:{}\r\n", hello.items()[3].text());
+    assert!(connect(port).run("INFO server").text().contains(&version), "{version}");
     // Neither a login nor a change of the users opens it.
     assert_eq!(client.run("AUTH default any"), Value::ok());
     for password in ["x", ""] {
@@ -182,4 +189,38 @@ fn nobody_but_a_load_balancer_can_name_a_client() {
     client.send("PROXY TCP4 192.0.2.9 192.0.2.1 5000 1\r\n");
     assert!(client.read().error().is_some_and(|text| text.starts_with("ERR unknown command")));
     assert!(client.run("CLIENT INFO").text().contains(" addr=127.0.0.1:"));
+}
+
+#[test]
+fn a_header_without_an_end_is_refused() {
+    let cluster = Cluster::with(|options| options.set("proxy_protocol_from = [\"127.0.0.0/8\"]"));
+    let mut oversized = header_v2(0);
+    oversized[14..16].fill(0xff);
+    let endless = [&b"PROXY TCP4 "[..], &[b'1'; 200]].concat();
+    // The proxy waits 5 s for a header that has only begun.
+    for header in [endless, oversized].into_iter().chain(sized(None, Some(b"PROXY ".to_vec()))) {
+        let mut client = cluster.client();
+        client.send(&header);
+        assert!(client.is_closed(), "{}", header.escape_ascii());
+    }
+}
+
+#[test]
+fn the_cluster_port_has_the_users_and_the_limit_of_clients_of_the_ordinary_port() {
+    let port = free_port();
+    let cluster = Cluster::with(|options| {
+        let tables =
+            "[[users]]\nname = 'app'\nno_password = true\ncommands = '+get'\nkeys = ['a*']\n";
+        let options = options.set(&format!("proxy_cluster_addr = '127.0.0.1:{port}'")).shards(1);
+        ProxyOptions { tables: tables.to_owned(), ..options }
+    });
+    let (mut ordinary, mut client) = (cluster.client(), connect(port));
+    assert_eq!(client.run("AUTH app any"), Value::ok());
+    assert!(client.run("GET a").is_null());
+    for line in ["GET b", "SET a 1"] {
+        assert!(error(&mut client, line).starts_with("NOPERM"), "{line}");
+    }
+    assert_eq!(ordinary.run("CONFIG SET maxclients 2"), Value::ok());
+    let refusal = connect(port).read().error();
+    assert_eq!(refusal.as_deref(), Some("ERR max number of clients reached"));
 }

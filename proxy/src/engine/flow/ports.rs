@@ -72,7 +72,10 @@ impl Engine {
                 _ => Err(SYNTAX.into()),
             },
             Local::Role => Ok(sentinel::role(&self.core)),
-            Local::Info => Ok(sentinel::info(&self.core, self.modes.view(), protocol, request)),
+            Local::Info => {
+                let version = self.versions.reported(&self.core);
+                Ok(sentinel::info(&self.core, self.modes.view(), &version, protocol, request))
+            }
             _ => return self.refuse_unresolved(session, request, LookupError::UnknownCommand),
         };
         self.core.answer(session, id, answer)

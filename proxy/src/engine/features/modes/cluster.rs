@@ -15,6 +15,11 @@ use std::fmt::Write;
 const DISABLED: &str = "ERR This instance has cluster support disabled: for clients in cluster \
                         mode, set proxy_cluster_addr and connect to that port";
 
+const HELP: [&str; 2] = [
+    "CLUSTER <subcommand> [<arg> [value] [opt] ...]. Each proxy appears as a master. Subcommands are:",
+    "HELP, INFO, KEYSLOT <key>, MYID, MYSHARDID, NODES, REPLICAS <node-id>, SHARDS, SLOTS",
+];
+
 /// The epoch of all nodes. It never changes, because no key changes its node in a way that
 /// matters: valkey-glide would scan a node again.
 const EPOCH: u32 = 1;
@@ -48,6 +53,10 @@ fn answer(core: &Core, call: Call<'_>, view: &View, me: &Endpoint) -> Answer {
     let target = &core.sessions[session];
     let mut out = Vec::new();
     match id {
+        ids::CLUSTER_HELP => {
+            write::array(&mut out, HELP.len());
+            HELP.iter().for_each(|line| write::simple(&mut out, line));
+        }
         ids::CLUSTER_SLOTS => slots(&mut out, view, target.protocol),
         ids::CLUSTER_SHARDS => {
             shards(&mut out, view, target.protocol, target.entrance.is_encrypted)

@@ -286,7 +286,13 @@ pub(crate) fn role(core: &Core) -> Vec<u8> {
 }
 
 /// The reply to INFO. It has two sections, because the client may have given no password.
-pub(crate) fn info(core: &Core, view: &View, protocol: Protocol, request: &Request<'_>) -> Vec<u8> {
+pub(crate) fn info(
+    core: &Core,
+    view: &View,
+    version: &str,
+    protocol: Protocol,
+    request: &Request<'_>,
+) -> Vec<u8> {
     let is_wanted = |section: &str| {
         let names = [section, "all", "default", "everything"];
         let is_named =
@@ -297,7 +303,7 @@ pub(crate) fn info(core: &Core, view: &View, protocol: Protocol, request: &Reque
     if let Some(me) = view.sentinel.as_ref().filter(|_| is_wanted("server")) {
         sections.push(format!(
             "# Server\r\nredis_version:{}\r\nredis_mode:sentinel\r\nrun_id:{}\r\ntcp_port:{}\r\n",
-            config.session_redis_version,
+            version,
             me.id(),
             me.port
         ));
