@@ -47,7 +47,12 @@ fn main() {
     println!("| |{sizes}\n|---|{}", "--:|".repeat(columns.len()));
     for (row, title) in ROWS.iter().enumerate() {
         let cell = |rounds: &Vec<[f64; 10]>| {
-            format!(" {:.1} |", median_of(rounds.iter().map(|it| it[row])))
+            let values = rounds.iter().map(|it| it[row]);
+            let is_peak = title.starts_with("longest") || title.starts_with("most");
+            format!(
+                " {:.1} |",
+                if is_peak { values.fold(0.0, f64::max) } else { median_of(values) }
+            )
         };
         println!("| {title} |{}", columns.iter().map(cell).collect::<String>());
     }

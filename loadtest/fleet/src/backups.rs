@@ -49,7 +49,7 @@ pub(crate) fn run(cluster: &mut Cluster, clients: &Clients, choices: u64) -> Che
             None => migrate(cluster, 400..=623, gid)?,
         }
         let after = operator::heal(cluster, clients)?;
-        if after.replication_ids != before.replication_ids {
+        if after.replication_ids != before.replication_ids && !cluster.setup.write_acks {
             losses.push((from_ms, unix_ms()));
         }
         catch_up(cluster)?;

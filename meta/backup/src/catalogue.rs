@@ -1,19 +1,22 @@
 //! The series in a store, and the times that they can restore.
 
-use crate::format::{Flush, Head, MARK_AGE_MS_MAX, Mark, Owner, Segment};
+use crate::format::{Flush, Head, MARK_AGE_MS_MAX, Mark, OWNER_FILE, Owner, Segment};
 use crate::names::{self, SegmentName, SeriesName};
-use crate::{BackupError, Layout, Result, Store, moment};
+use crate::{BackupError, Kind, Layout, Result, Store, moment};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use std::collections::BTreeMap;
 
 /// How many requests to a store run together.
 pub(crate) const REQUESTS_MAX: usize = 8;
 
+/// A series that is being made has stored a segment of its log after this long.
+const LOG_BEGINS_MS_MAX: u64 = 60_000;
+
 /// The content of a store.
 #[derive(Debug)]
 pub struct Catalogue {
-    /// Whose backups these are.
-    pub owner: Owner,
+    /// Whose backups these are, or why that is unknown. They can be restored without it.
+    pub owner: Result<Owner>,
     /// The oldest first.
     pub series: Vec<Series>,
 }
@@ -149,6 +152,15 @@ impl Series {
         let Some(last) = self.log.iter().rfind(|name| name.has_marks()) else { return Ok(()) };
         self.check_snapshots(store, &Segment::read(store, &self.name, *last).await?.head)
     }
+
+    /// The same for a series that was completed, and so must have a moment.
+    pub(crate) async fn check_complete(&self, store: &Store) -> Result<()> {
+        self.check(store).await?;
+        match self.ranges().is_empty() {
+            true => Err(store.damaged(&self.name.to_string(), "is missing, or has lost its log")),
+            false => Ok(()),
+        }
+    }
 }
 
 impl Catalogue {
@@ -157,17 +169,50 @@ impl Catalogue {
     /// # Errors
     /// It cannot be read, or has no backups.
     pub async fn read(store: &Store) -> Result<Self> {
-        let owner = Owner::of(store).await?.ok_or_else(|| {
-            let url = store.url("");
-            let hint = match url.starts_with("file:") {
-                true => ". A folder is written on the machine of the leading member",
-                false => "",
-            };
-            format!("{url} has no backups{hint}")
-        })?;
-        let series =
-            stream::iter(Series::names(store).await?).map(|name| Series::read(store, name));
+        let names = Series::names(store).await?;
+        let owner = match Owner::of(store).await {
+            Ok(Some(owner)) => Ok(owner),
+            Ok(None) if names.is_empty() => {
+                let url = store.url("");
+                let hint = match url.starts_with("file:") {
+                    true => ". A folder is written on the machine of the leading member",
+                    false => "",
+                };
+                return Err(format!("{url} has no backups{hint}").into());
+            }
+            Ok(None) => Err(store.damaged(OWNER_FILE, "is missing")),
+            Err(damage @ BackupError::Damaged { .. }) if !names.is_empty() => Err(damage),
+            Err(error) => return Err(error),
+        };
+        let series = stream::iter(names).map(|name| Series::read(store, name));
         Ok(Self { owner, series: series.buffered(REQUESTS_MAX).try_collect().await? })
+    }
+
+    /// The name of the product, as far as it is known.
+    #[must_use]
+    pub fn product(&self) -> &str {
+        self.owner.as_ref().map_or("(unknown)", |owner| &owner.product)
+    }
+
+    /// Like [`Series::check`], but also finds a manual backup that has lost all of its log. One that
+    /// is being made has a log before a later one is complete.
+    ///
+    /// # Errors
+    /// A file is missing or has the wrong size.
+    pub async fn check(&self, store: &Store, series: &Series) -> Result<()> {
+        let is_later = |other: &Series| other.name > series.name && !other.ranges().is_empty();
+        let is_old = series.name < SeriesName::new(moment::now() - LOG_BEGINS_MS_MAX, Kind::Manual);
+        let has_only_snapshots =
+            series.log.is_empty() && series.others.keys().any(|file| file.starts_with("group-"));
+        let has_ended = is_old || self.series.iter().any(is_later);
+        match series.name.kind == Kind::Manual && has_only_snapshots && has_ended {
+            true => {
+                let what = "has lost its log, or was interrupted before it had one. Only its snapshots \
+                            can be imported; remove its folder if you do not need them";
+                Err(store.damaged(&series.name.to_string(), what))
+            }
+            false => series.check(store).await,
+        }
     }
 
     /// The last moment that is not after `at`, or the last of all. Where series overlap, `only`

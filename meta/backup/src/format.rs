@@ -4,7 +4,7 @@
 
 use crate::layout::Layout;
 use crate::names::{SegmentName, SeriesName};
-use crate::{BackupError, Result, Store};
+use crate::{BackupError, Result, Series, Store};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -13,7 +13,7 @@ use std::io::{self, Write as _};
 pub const VERSION: u32 = 1;
 
 /// The file that says whose backups a store has.
-const OWNER_FILE: &str = "codis-backup.json";
+pub(crate) const OWNER_FILE: &str = "codis-backup.json";
 
 /// A time can be restored if there is a mark at most this much earlier, in milliseconds.
 pub(crate) const MARK_AGE_MS_MAX: u64 = 2000;
@@ -48,6 +48,16 @@ impl Owner {
         let mut found = Self::of(store).await?;
         if found.is_none() {
             store.make_folder("").await?;
+            // They may be of another product, and retention would delete them.
+            for name in Series::names(store).await? {
+                if !Series::read(store, name).await?.ranges().is_empty() {
+                    return Err(BackupError::Other(format!(
+                        "{} has backups, but lacks the file {OWNER_FILE} that says whose they are: \
+                         put it back, or choose another folder or prefix",
+                        store.url("")
+                    )));
+                }
+            }
             let text = serde_json::to_vec(self).map_err(|error| error.to_string())?;
             let created = store.create(OWNER_FILE, text).await;
             // Another product may have been faster.

@@ -92,6 +92,9 @@ impl Source {
     }
 }
 
+const LACKS_OWNER: &str = "the backups can be restored, but codis-backup.json is missing or damaged, \
+                           so no more can be added: put it back, or choose another folder or prefix";
+
 fn url(text: &str) -> Result<String, String> {
     Location::parse(text).map(|_| text.to_owned())
 }
@@ -189,11 +192,7 @@ impl Session {
 
     async fn list_backups(&self, from: &Source) -> Result<(), Failure> {
         let (store, catalogue) = from.open().await?;
-        let mut listed = Listed::new(&catalogue.owner);
-        for series in &catalogue.series {
-            let (checked, flushes) = (series.check(&store).await, series.flushes(&store).await);
-            listed.add(series, checked.and(flushes.clone().map(drop)), flushes.unwrap_or_default());
-        }
+        let listed = Listed::of(&store, &catalogue).await;
         self.output.json_line(&listed);
         self.output.said(&listed.text());
         Ok(())
@@ -203,7 +202,10 @@ impl Session {
         let (store, catalogue) = from.open().await?;
         let (mut intact, mut failed) = (0, 0);
         for series in &catalogue.series {
-            let verified = codis_backup::restore::verify(&store, series).await;
+            let verified = match catalogue.check(&store, series).await {
+                Ok(()) => codis_backup::restore::verify(&store, series).await,
+                Err(damage) => Err(damage),
+            };
             intact += usize::from(verified.as_ref().is_ok_and(|found| found.moments > 0));
             failed += usize::from(verified.is_err());
             let (json, text) = backups::verified(series, &verified);
@@ -212,7 +214,7 @@ impl Session {
         }
         match (intact, failed) {
             (0, 0) => Err(Failure::Said("the store has no complete backup".to_owned())),
-            (_, 0) => Ok(()),
+            (_, 0) => catalogue.owner.map(drop).map_err(|_| Failure::Said(LACKS_OWNER.to_owned())),
             _ => Err(Failure::Said(format!(
                 "{} damaged or unreadable, {intact} intact",
                 count(failed, "backup")

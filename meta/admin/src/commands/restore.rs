@@ -3,11 +3,12 @@
 use super::Session;
 use super::backup::Source;
 use super::import::{NAMED_MAX, OnConflict, Scope, lacking, which};
+use super::stops::Stops;
 use crate::cli::Consent;
-use crate::output::backups::{self, Plan};
+use crate::output::backups::{self, Listed, Plan};
 use crate::{Failure, confirm};
 use clap::Args;
-use codis_backup::restore::{Exported, Options};
+use codis_backup::restore::Options;
 use codis_backup::{Layout, moment};
 use codis_conventions::shell;
 use codis_conventions::text::count;
@@ -19,7 +20,7 @@ use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 /// Which moment of a store is read, and how.
 #[derive(Debug, Args)]
@@ -35,6 +36,10 @@ struct Moment {
     /// Use only this backup of `backup list`
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
+
+    /// Only the keys of this database, and no function libraries; can be repeated
+    #[arg(long, value_name = "NUMBER")]
+    only_db: Vec<u64>,
 
     /// The command that starts a temporary server, which replays the writes after the snapshots; by
     /// default, redis-server or valkey-server
@@ -106,18 +111,29 @@ impl Moment {
         let (store, catalogue) = self.source.open().await?;
         let point = catalogue.point(&store, self.at, self.name.as_deref()).await?;
         let options = Options {
-            takes: &|key| scope.takes(key),
-            takes_libraries: scope.takes_all(),
+            takes: &|database, key| {
+                (self.only_db.is_empty() || self.only_db.contains(&database)) && scope.takes(key)
+            },
+            takes_libraries: scope.takes_all() && self.only_db.is_empty(),
             replay_server: self.replay_server.as_deref(),
             folder: &self.spool_dir,
         };
-        // So the temporary server and its files are removed.
-        let exported: Exported = tokio::select! {
-            exported = codis_backup::restore::export(&store, &point, &options, file) => exported?,
-            _ = tokio::signal::ctrl_c() => return Err(Failure::Said("nothing was done".to_owned())),
-        };
-        Ok((Plan::new(&catalogue.owner, &point, exported), point.layout().clone()))
+        let exported = codis_backup::restore::export(&store, &point, &options, file).await?;
+        let mut plan = Plan::new(catalogue.product(), &point, exported);
+        if self.at.is_none() && self.name.is_none() {
+            plan.last_flush = Listed::of(&store, &catalogue).await.last_flush();
+        }
+        Ok((plan, point.layout().clone()))
     }
+}
+
+/// Asks in a thread of its own, so that signals are handled meanwhile.
+async fn ask(is_given: bool) -> Result<(), Failure> {
+    let (answer, answered) = oneshot::channel();
+    std::thread::spawn(move || {
+        answer.send(confirm::ask("this writes the keys to the product", is_given))
+    });
+    answered.await.unwrap_or_else(|_| Err(Failure::Said("nothing was done".to_owned())))
 }
 
 impl Session {
@@ -132,7 +148,8 @@ impl Session {
         let folder = rdb.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
         let file =
             tempfile::NamedTempFile::new_in(folder).map_err(|it| cannot_create(&rdb, &it))?;
-        let (plan, _) = moment.export(&scope, (file.as_file(), folder)).await?;
+        let (plan, _) =
+            Stops::new()?.interrupt(moment.export(&scope, (file.as_file(), folder))).await?;
         file.as_file().sync_all().map_err(|error| cannot_write(&rdb, error))?;
         file.persist_noclobber(&rdb).map_err(|error| cannot_write(&rdb, error.error))?;
         self.output.json_line(&plan);
@@ -148,13 +165,18 @@ impl Session {
         // It has no name, so that it is gone however this process ends.
         let file = tempfile::tempfile_in(folder).map_err(|it| cannot_create(folder, &it))?;
         let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
-        let (mut plan, layout) = moment.export(&settings.scope, (&file, folder)).await?;
+        let mut stops = Stops::new()?;
+        let (mut plan, layout) =
+            stops.interrupt(moment.export(&settings.scope, (&file, folder))).await?;
         plan.move_databases(|database| settings.scope.database(database))?;
-        let conflicts = codis_import::conflicts(&path, &settings).await?;
+        let conflicts =
+            stops.interrupt(async { Ok(codis_import::conflicts(&path, &settings).await?) });
+        let conflicts = conflicts.await?;
         let mut rules = (Vec::new(), Vec::new());
         if conflicts.is_none()
             && scope.filter.is_empty()
             && scope.db.is_empty()
+            && moment.only_db.is_empty()
             && scope.to.is_empty()
         {
             rules = self.missing_rules(&layout).await?;
@@ -172,9 +194,9 @@ impl Session {
         if on_conflict == OnConflict::Stop {
             self.refuse_conflicts(plan.conflicts.as_ref(), "nothing was done")?;
         }
-        confirm::ask("this writes the keys to the product", consent.confirm)?;
+        stops.interrupt(ask(consent.confirm)).await?;
         if !rules.1.is_empty() {
-            self.edit(rules.0, rules.1, false).await?;
+            stops.interrupt(self.edit(rules.0, rules.1, false)).await?;
         }
         // Keys that an interrupted restore has written are skipped.
         settings.on_conflict = match on_conflict {
@@ -198,8 +220,8 @@ impl Session {
         found.named.iter().take(NAMED_MAX).for_each(|conflict| self.output.said(conflict));
         Err(Failure::Said(format!(
             "the product has {} with another value than the backup; {outcome}. Use --on-conflict \
-             skip to keep them, --on-conflict replace to overwrite them, or --db to restore \
-             into another database",
+             skip to keep them, --on-conflict replace to overwrite them, --only-db or \
+             --filter to restore less, or --db to restore into another database",
             count(found.count, "item")
         )))
     }

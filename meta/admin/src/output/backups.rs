@@ -3,10 +3,10 @@
 use super::moves::time;
 use super::tables::{bytes, table};
 use crate::Failure;
-use codis_backup::format::{Flush, Owner};
+use codis_backup::format::Flush;
 use codis_backup::moment::{self, next_second};
 use codis_backup::restore::{Exported, Verified};
-use codis_backup::{Kind, Point, Result as BackupResult, Series};
+use codis_backup::{Catalogue, Kind, Point, Result as BackupResult, Series, Store};
 use codis_conventions::text::count;
 use codis_import::{Differences, OnConflict, printable};
 use codis_proto::admin::v1 as api;
@@ -85,6 +85,8 @@ pub(crate) fn status(status: &api::BackupStatus) -> Vec<String> {
 #[derive(Debug, Serialize)]
 pub(crate) struct Listed {
     product: String,
+    /// Why the product is unknown.
+    damage: Option<String>,
     backups: Vec<ListedSeries>,
     flushes: Vec<ListedFlush>,
 }
@@ -118,12 +120,39 @@ struct ListedFlush {
     before: Option<String>,
 }
 
+impl ListedFlush {
+    fn text(&self) -> String {
+        let Self { time, command, database, group, before, .. } = self;
+        let of = database.map(|number| format!(" of database {number}")).unwrap_or_default();
+        let before = before.as_ref().map(|it| format!(": the data before it is --at '{it}'"));
+        let what = match group {
+            Some(group) => format!("group {group} restarted, and may have lost data,"),
+            None => format!("{}{of}", command.unwrap_or_default()),
+        };
+        format!("{what} at {time}{}", before.unwrap_or_default())
+    }
+}
+
 impl Listed {
-    pub(crate) fn new(owner: &Owner) -> Self {
-        Self { product: owner.product.clone(), backups: Vec::new(), flushes: Vec::new() }
+    /// Reads what the list shows.
+    pub(crate) async fn of(store: &Store, catalogue: &Catalogue) -> Self {
+        let damage = catalogue.owner.as_ref().err().map(ToString::to_string);
+        let product = catalogue.product().to_owned();
+        let mut listed = Self { product, damage, backups: Vec::new(), flushes: Vec::new() };
+        for series in &catalogue.series {
+            let (checked, flushes) =
+                (catalogue.check(store, series).await, series.flushes(store).await);
+            listed.add(series, checked.and(flushes.clone().map(drop)), flushes.unwrap_or_default());
+        }
+        listed
     }
 
-    pub(crate) fn add(&mut self, series: &Series, checked: BackupResult<()>, flushes: Vec<Flush>) {
+    /// The line about the last flush.
+    pub(crate) fn last_flush(&self) -> Option<String> {
+        self.flushes.iter().max_by_key(|it| it.flush.unix_ms).map(ListedFlush::text)
+    }
+
+    fn add(&mut self, series: &Series, checked: BackupResult<()>, flushes: Vec<Flush>) {
         // Marks are made just before the full second that they stand for.
         let second = |unix_ms| moment::text(next_second(unix_ms));
         let range = |(from, to)| match from == to {
@@ -168,16 +197,9 @@ impl Listed {
             table.add_row([series.name.clone(), ranges, bytes(series.bytes)]);
         }
         let mut lines = vec![format!("backups of product {}\n{table}", printable(&self.product))];
-        for ListedFlush { time, command, database, group, before, .. } in &self.flushes {
-            let of = database.map(|number| format!(" of database {number}")).unwrap_or_default();
-            let before = before.as_ref().map(|it| format!(": the data before it is --at '{it}'"));
-            let what = match group {
-                Some(group) => format!("group {group} restarted, and may have lost data,"),
-                None => format!("{}{of}", command.unwrap_or_default()),
-            };
-            lines.push(format!("{what} at {time}{}", before.unwrap_or_default()));
-        }
+        lines.extend(self.flushes.iter().map(ListedFlush::text));
         let damages = self.backups.iter().filter_map(|series| series.damage.as_deref());
+        let damages = damages.chain(self.damage.as_deref());
         lines.extend(damages.map(|damage| format!("warning: {}", printable(damage))));
         lines.join("\n")
     }
@@ -190,7 +212,10 @@ pub(crate) fn verified(series: &Series, verified: &BackupResult<Verified>) -> (V
         Ok(Verified { moments: 0, .. }) => "not complete".to_owned(),
         Ok(Verified { snapshots, keys, moments }) => {
             let (snapshots, keys) = (count(snapshots, "snapshot"), count(keys, "key"));
-            format!("intact: {snapshots} with {keys}, and {}", count(moments, "moment"))
+            // A log that has lost its end looks like a shorter one.
+            let last = series.ranges().last().map(|(_, last_ms)| moment::text(*last_ms));
+            let (moments, last) = (count(moments, "moment"), last.unwrap_or_default());
+            format!("intact: {snapshots} with {keys}, and {moments} up to {last}")
         }
         Err(codis_backup::BackupError::Damaged { url, what }) => {
             printable(&format!("{url} {what}"))
@@ -219,12 +244,14 @@ pub(crate) struct Plan {
     pub(crate) new_rules: usize,
     /// Commands for the settings that differ.
     pub(crate) settings: Vec<String>,
+    /// The last flush, if the operator has chosen no time and may want the data before it.
+    pub(crate) last_flush: Option<String>,
 }
 
 impl Plan {
-    pub(crate) fn new(owner: &Owner, point: &Point<'_>, exported: Exported) -> Self {
+    pub(crate) fn new(product: &str, point: &Point<'_>, exported: Exported) -> Self {
         Self {
-            product: owner.product.clone(),
+            product: product.to_owned(),
             backup: point.series.name.to_string(),
             time: moment::text(point.unix_ms()),
             unix_ms: point.unix_ms(),
@@ -233,6 +260,7 @@ impl Plan {
             conflicts: None,
             new_rules: 0,
             settings: Vec::new(),
+            last_flush: None,
         }
     }
 
@@ -280,6 +308,7 @@ impl Plan {
         ] {
             lines.extend(applies.then(|| format!("  {line}")));
         }
+        lines.extend(self.last_flush.iter().map(|it| format!("note: {it}")));
         lines.join("\n")
     }
 }

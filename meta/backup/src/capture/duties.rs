@@ -2,7 +2,7 @@
 
 use super::run::Running;
 use super::{Shared, retention};
-use crate::{BackupError, Kind, Result, SeriesName, Store, moment};
+use crate::{BackupError, Kind, Result, Series, SeriesName, Store, moment};
 use codis_proto::meta::v1 as pb;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,6 +17,9 @@ const LOG_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// How long a series continues beside its successor, so that its last marks are stored.
 const OVERLAP: Duration = Duration::from_secs(3);
+
+/// How often the last scheduled backup is looked for in its store.
+const WATCH_EVERY: Duration = Duration::from_secs(60);
 
 /// A series with its first mark, which is still being written.
 struct Made {
@@ -63,6 +66,22 @@ async fn prune(shared: &Shared, newest: &pb::BackupResult, keep: Option<Duration
     };
     if let Err(error) = pruned.await {
         tracing::warn!("old backups are not deleted: {error}");
+    }
+}
+
+/// Returns when a backup is missing or damaged. A store that does not answer shows neither.
+async fn until_lost(shared: &Shared, backup: Option<&pb::BackupResult>) -> BackupError {
+    let named = backup.and_then(|it| Some((&it.url, SeriesName::parse(&it.series)?)));
+    let Some((url, name)) = named else { return std::future::pending().await };
+    loop {
+        let checked = async {
+            let store = shared.product.view(true).await?.claim(url).await?;
+            Series::read(&store, name.clone()).await?.check_complete(&store).await
+        };
+        match checked.await {
+            Err(damage @ BackupError::Damaged { .. }) => return damage,
+            _ => sleep(WATCH_EVERY).await,
+        }
     }
 }
 
@@ -127,6 +146,10 @@ async fn follow(
         tokio::select! {
             () = sleep(left) => {}
             _ = log.join_next(), if plan.continuous => {}
+            damage = until_lost(shared, last.as_ref()), if !plan.continuous => {
+                tracing::error!("the last backup is lost, so another one is made: {damage}");
+                *shared.failure.lock() = damage.to_string();
+            }
         }
         match make(shared, &plan.url, kind).await {
             Ok(Made { running, result }) => {

@@ -19,8 +19,8 @@ pub(super) async fn delete(store: &Store, series: &SeriesName) -> Result<()> {
     store.delete(&folder, files).await
 }
 
-/// Deletes series before `newest`, if that is intact: those that were never completed, and with
-/// `keep` the scheduled ones whose last moment is older than that.
+/// Deletes series before `newest`, if that is intact: those that were never completed, and the
+/// scheduled ones that are not needed to go back as far as `keep`.
 pub(super) async fn prune(
     store: &Store,
     newest: &str,
@@ -34,12 +34,19 @@ pub(super) async fn prune(
     }
     good.check(store).await?;
     let oldest_ms = keep.map_or(0, |keep| moment::now().saturating_sub(keep.as_millis() as u64));
-    for name in Series::names(store).await? {
+    let reaches_back = |it: &Series| it.ranges().first().is_some_and(|(ms, _)| *ms <= oldest_ms);
+    // Until a later series reaches back that far, an earlier one has the data of that time.
+    let mut is_covered = reaches_back(&good);
+    for name in Series::names(store).await?.into_iter().rev() {
         if name >= newest || running.contains(&name) {
             continue;
         }
         let series = Series::read(store, name).await?;
         let is_needless = match series.ranges().last() {
+            Some(_) if !is_covered => {
+                is_covered = reaches_back(&series) && series.check(store).await.is_ok();
+                false
+            }
             Some((_, last_ms)) => series.name.kind != Kind::Manual && *last_ms < oldest_ms,
             // A manual backup that has lost its log may still be worth something.
             None => {

@@ -31,8 +31,8 @@ use std::path::Path;
 
 /// How data is read from a backup.
 pub struct Options<'a> {
-    /// Whether a key is wanted.
-    pub takes: &'a dyn Fn(&[u8]) -> bool,
+    /// Whether a key of a database is wanted.
+    pub takes: &'a dyn Fn(u64, &[u8]) -> bool,
     /// Whether the function libraries are.
     pub takes_libraries: bool,
     /// The command that starts the server which replays writes. By default, `redis-server` or
@@ -133,7 +133,7 @@ impl Output<'_> {
     fn counts(&mut self, key: &Key<'_>, sorter: &Sorter) -> bool {
         if is_reserved(key.name)
             || key.name.starts_with(LENT_PREFIX)
-            || !(self.options.takes)(key.name)
+            || !(self.options.takes)(key.database, key.name)
         {
             return false;
         }

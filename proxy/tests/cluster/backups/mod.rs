@@ -139,6 +139,8 @@ fn after_a_flushall_the_list_names_the_time_that_restores_all_data() {
     let (from, before) = (from(&url), flush["before"].as_str().expect("a time"));
     assert_eq!(exported(&bed.admin, &format!("{from} --at \"{at_first}\"")), early);
     assert_eq!(exported(&bed.admin, &from).into_keys().collect::<Vec<_>>(), [(0, "after".into())]);
+    let latest = bed.admin.try_run(&format!("backup restore {from}")).out;
+    assert!(latest.contains(&format!("the data before it is --at '{before}'")), "{latest}");
     let restore = format!("backup restore {from} --at \"{before}\"");
     assert!(bed.admin.refused(&restore).contains("--confirm"));
     assert_eq!(content(&mut client).len(), 1);
@@ -225,6 +227,12 @@ fn a_restore_continues_an_earlier_one_and_overwrites_only_if_it_is_told_to() {
     bed.admin.run(&format!("{restore} --on-conflict replace"));
     assert_eq!(content(&mut client), expected);
 
+    write(&mut client, &["SELECT 1", "FLUSHDB", "SELECT 0", "DEL s:1", "SET s:2 changed"]);
+    bed.admin.run(&format!("{restore} --only-db 1"));
+    assert_eq!(client.run("MGET s:1 s:2").items()[1], Value::bulk("changed"));
+    assert_eq!(content(&mut client).len(), expected.len() - 1, "only s:1 is missing");
+    bed.admin.run(&format!("{restore} --on-conflict replace"));
+
     assert!(bed.admin.refused(&format!("{restore} --db 0=1")).contains("two databases"));
     bed.admin.run(&format!("{restore} --filter s:1* --db 0=3"));
     assert_eq!(client.pipeline(&["SELECT 3", "DBSIZE"])[1].integer(), 11);
@@ -250,6 +258,35 @@ fn retention_deletes_old_scheduled_backups_but_no_manual_one_and_not_the_last() 
         seen.extend(now.iter().filter(|name| !seen.contains(*name)).cloned().collect::<Vec<_>>());
         seen.iter().any(|name| !now.contains(name))
     });
+}
+
+#[test]
+fn retention_keeps_the_backup_that_has_the_oldest_time_to_keep() {
+    let (bed, store) = (Bed::start(1), Folder::new());
+    let url = store.url();
+    let last = || json(&bed.admin, "backup status")["stored"]["last_scheduled"]["series"].clone();
+    // Each new backup is younger than `keep`, so only the one before it goes back that far.
+    bed.admin.run(&format!("backup schedule --to {url} --every 2s --keep 1s"));
+    eventually("there is one", || !last().is_null());
+    let first = store.path().join(last().as_str().expect("a name"));
+    eventually("the first one is deleted", || !first.exists());
+    let rest = json(&bed.admin, &format!("backup list --from {url}"));
+    assert!(rest["backups"][1].is_object(), "{rest}");
+}
+
+#[test]
+fn a_scheduled_backup_that_is_gone_from_its_store_is_made_again() {
+    let (bed, store) = (Bed::start(1), Folder::new());
+    let schedule = format!("backup schedule --to {}", store.url());
+    let last = || json(&bed.admin, "backup status")["stored"]["last_scheduled"]["series"].clone();
+    bed.admin.run(&schedule);
+    eventually("there is one", || !last().is_null());
+    let first = last();
+    std::fs::rename(store.path(), store.0.path().join("gone")).expect("it exists");
+    // The leader looks at once, and then every minute.
+    bed.admin.run(&schedule);
+    eventually("there is another", || last() != first);
+    bed.admin.run(&format!("backup verify --from {}", store.url()));
 }
 
 #[test]

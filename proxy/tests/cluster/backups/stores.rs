@@ -36,8 +36,17 @@ fn a_damaged_file_is_named_nothing_is_restored_from_it_and_other_backups_still_w
         }
         fs::write(path, whole).expect("it can be written");
     }
+    let (verify, owner) = (format!("backup verify --from {url}"), "codis-backup.json");
+    fs::write(store.path().join(owner), "{").expect("it can be written");
+    assert!(bed.admin.refused(&verify).contains(owner));
+    fs::remove_file(store.path().join(owner)).expect("it exists");
+    assert!(bed.admin.refused(&format!("backup create --to {url} --wait")).contains(owner));
     bed.admin.run(&restore(&first));
     assert_eq!(content(&mut client), expected);
+    for path in earlier.iter().filter(|path| path.to_string_lossy().contains("/log-")) {
+        fs::remove_file(path).expect("it exists");
+    }
+    assert!(bed.admin.try_run(&verify).out.contains("has lost its log"));
 }
 
 #[test]
