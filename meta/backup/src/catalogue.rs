@@ -194,8 +194,8 @@ impl Catalogue {
         self.owner.as_ref().map_or("(unknown)", |owner| &owner.product)
     }
 
-    /// Like [`Series::check`], but also finds a manual backup that has lost all of its log. One that
-    /// is being made has a log before a later one is complete.
+    /// Like [`Series::check`], but also finds a manual backup that has lost all of its log. One
+    /// that is being made has a log before a later one is complete.
     ///
     /// # Errors
     /// A file is missing or has the wrong size.

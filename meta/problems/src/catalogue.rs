@@ -341,8 +341,8 @@ table! { (Severity, Effect, Remedy);
         "{server} was the master before, and has yet to be synced"
         "{server} 曾是主节点，尚未同步";
     CandidateBehind { server, group } Note None None
-        "{server} lacks the newest writes"
-        "{server} 缺少最新的写入";
+        "{server} has older data than its master had, and may lack the newest writes"
+        "{server} 的数据比主节点此前的数据旧，可能缺少最新的写入";
     CandidateUndated { server, group } Note None None
         "it is unknown whether the data of {server} is older or newer than that of the others"
         "无法确定 {server} 的数据比其他节点更旧还是更新";

@@ -23,7 +23,8 @@ pub(super) enum About {
     Unprotected(String),
     /// A replaced master whose script cannot be ended, by its address.
     Script(String),
-    /// A replica that the leader does not sync, because it may have data of its own, by its address.
+    /// A replica that the leader does not sync, because it may have data of its own, by its
+    /// address.
     Unsynced(String),
     /// A server, by its address.
     Server(String),

@@ -43,8 +43,8 @@ settings! {
         /// The product that the proxy belongs to. The name consists of letters, digits, "_", "-"
         /// and ".".
         (Restart) product_name: String = "codis-demo".into();
-        /// The password of the product's Redis servers. Empty for none. A reload replaces it, unless
-        /// the proxy embeds a member, or one of the two passwords is empty.
+        /// The password of the product's Redis servers. Empty for none. A reload replaces it,
+        /// unless the proxy embeds a member, or one of the two passwords is empty.
         (Restart) product_auth: Secret = Secret::default();
         /// The password that clients must give with AUTH before any other command. Empty for none.
         /// A new password applies to the next AUTH; sessions that are logged in stay so.

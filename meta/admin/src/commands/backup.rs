@@ -92,8 +92,9 @@ impl Source {
     }
 }
 
-const LACKS_OWNER: &str = "the backups can be restored, but codis-backup.json is missing or damaged, \
-                           so no more can be added: put it back, or choose another folder or prefix";
+const LACKS_OWNER: &str = "the backups can be restored, but codis-backup.json is missing or \
+                           damaged, so no more can be added: put it back, or choose another folder \
+                           or prefix";
 
 fn url(text: &str) -> Result<String, String> {
     Location::parse(text).map(|_| text.to_owned())

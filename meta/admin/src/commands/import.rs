@@ -241,7 +241,7 @@ impl Session {
                 () = stops.next() => {
                     // An import from a file does not listen for this, so it ends at once.
                     if *stop.borrow() || stop.send(true).is_err() {
-                        let text = "the import was stopped before it was complete";
+                        let text = "it was stopped before it was complete";
                         return Err(Failure::Said(text.into()));
                     }
                     bar.say(&self.output, "copying the remaining data; press Ctrl-C again to stop \

@@ -205,7 +205,8 @@ impl Session {
         };
         let progress = Arc::new(Progress::default());
         let work = codis_import::import_own_file(&path, &settings, progress.clone());
-        self.show(work, &progress, &watch::channel(false).0).await?;
+        // Nobody listens to this channel, so the first signal ends it.
+        self.show(work, &progress, &watch::Sender::new(false)).await?;
         lacking(&progress)?;
         if on_conflict == OnConflict::Stop && progress.seen().skipped > 0 {
             let conflicts = codis_import::conflicts(&path, &settings).await?;

@@ -30,7 +30,7 @@ impl Stops {
     ) -> Result<T, Failure> {
         tokio::select! {
             done = work => done,
-            () = self.next() => Err(Failure::Said("it was stopped before it wrote any key".to_owned())),
+            () = self.next() => Err(Failure::Said("stopped before any key was written".to_owned())),
         }
     }
 }

@@ -143,7 +143,9 @@ pub(crate) fn at_stake(group: Option<&api::Group>, addr: &str) -> String {
         (true, "slave") if target.master_link_up => {
             format!("{name} responds: its last writes are copied first, so none should be lost")
         }
-        (_, "slave") => format!(
+        // The lag of a replica grows while its master is silent, although nothing is written.
+        (false, "slave") => format!("writes of {name} that {addr} has not received are lost"),
+        (true, "slave") => format!(
             "writes of {name} that {addr} has not received are lost; {addr} was {:.1} s behind at \
              the last check",
             target.lag_ms as f64 / 1000.0

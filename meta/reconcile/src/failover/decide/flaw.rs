@@ -13,7 +13,7 @@ pub(crate) enum Flaw {
     PriorityZero,
     Skipped,
     Deposed,
-    /// It is known to lack writes.
+    /// Its tick is behind that of the master.
     Behind,
     /// It may lack writes, or have more than the others: its age cannot be compared.
     Undated,

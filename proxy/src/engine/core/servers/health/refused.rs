@@ -1,5 +1,5 @@
-//! Masters that refuse new connections. The shared ones may still work, so only requests that need a
-//! dedicated connection fail, and no other check notices it.
+//! Masters that refuse new connections. The shared ones may still work, so only requests that need
+//! a dedicated connection fail, and no other check notices it.
 
 use crate::engine::core::Core;
 use crate::ids::BackendId;
