@@ -5,11 +5,12 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use codis_problems::{problem, unavailable};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::service::Interceptor as _;
 use tower::ServiceExt as _;
 
+use super::PERIOD_MAX;
 use crate::server::ANSWER_BYTES_MAX;
 use crate::transport::Peers;
 use codis_raft::node::Node;
@@ -22,9 +23,8 @@ pub(in crate::server) const FRAME_PATH: &str = "/api/live/frame/{after}";
 /// Samples of the last hour, after this time.
 pub(in crate::server) const HOUR_PATH: &str = "/api/live/hour/{after}";
 
-/// How long the leader may take to answer. It replies when there is news, which can take about a
-/// second.
-const TIMEOUT: Duration = Duration::from_secs(4);
+/// How long the leader may take to answer, once it has news.
+const PATIENCE: Duration = Duration::from_secs(4);
 
 /// Requests one of these paths, and returns the body as received.
 ///
@@ -59,5 +59,29 @@ pub(super) async fn ask(
         let body = to_bytes(Body::new(answer.into_body()), ANSWER_BYTES_MAX).await;
         Ok(body.map_err(|error| failed(error.to_string()))?.to_vec())
     };
-    timeout(TIMEOUT, answer).await.unwrap_or_else(|_| Err(failed("does not answer".to_owned())))
+    let mut standing = node.standing();
+    let is_replaced = async { drop(standing.wait_for(|now| now.leader != leader).await) };
+    tokio::select! {
+        answer = answer => answer,
+        () = silence(is_replaced) => Err(failed("does not answer".to_owned())),
+    }
+}
+
+/// Waits until a leader that has not answered counts as silent. A large or busy one has news only
+/// after [`PERIOD_MAX`], so it gets that time too, unless it is replaced.
+async fn silence(is_replaced: impl Future<Output = ()>) {
+    sleep(PATIENCE).await;
+    let _ = timeout(PERIOD_MAX, is_replaced).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_is_slow_to_have_news_is_not_called_silent() {
+        let slowest = PERIOD_MAX + Duration::from_secs(1);
+        assert!(timeout(slowest, silence(std::future::pending())).await.is_err());
+        assert!(timeout(PERIOD_MAX, silence(async {})).await.is_ok());
+    }
 }
