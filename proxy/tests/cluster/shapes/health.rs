@@ -90,7 +90,7 @@ fn a_master_that_refuses_only_new_connections_is_a_problem() {
     assert!(client.run("GET a").is_null());
     direct.run("CONFIG SET maxclients 1");
     eventually("status reports it", || {
-        assert!(client.run("WATCH a").error().is_some() && client.run("GET a").is_null());
+        assert!(client.run("BLPOP q 1").error().is_some() && client.run("GET a").is_null());
         problems(admin).iter().any(|problem| problem["code"] == "MasterAtMaxclients")
     });
     assert_eq!(admin.try_run("status --check").code, Some(1));
