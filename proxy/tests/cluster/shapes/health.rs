@@ -55,6 +55,11 @@ fn an_operator_who_must_choose_a_replica_sees_its_position() {
     let set = admin.try_run("config set failover_after=0");
     assert!(set.code == Some(0) && set.err.contains("warning: with failover_after = 0"), "{set:?}");
     let group = groups(admin)[0].1.clone();
+    // A replica has no position before it has received the first tick.
+    eventually("the replica has an offset", || {
+        let replica = &json(admin, "group list")["groups"][0]["servers"][1];
+        replica["facts"]["replication_offset"].as_u64() > Some(0)
+    });
     servers.retain(|server| server.address() != group[0]);
     problem(admin, "MasterLeftToOperator");
     let status = admin.run("status");
