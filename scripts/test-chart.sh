@@ -36,9 +36,45 @@ fail() {
 }
 helm() { scripts/helm.sh "$1" packaging/helm/codis "${@:2}"; }
 
+# Prints which of the members, proxies and servers restart between two sets of values.
+restarted() {
+    local values
+    for values in "$1" "$2"; do
+        helm template --set "groups=1,$values" |
+            awk '/^# Source:/ { file = $3 } /checksum\/config/ { print file, $0 }'
+    done | sort | uniq -u | sed 's|.*/\(.*\)\.yaml .*|\1|' | uniq | xargs
+}
+
+passwords() {
+    local from to wanted found
+    while read -r from to wanted; do
+        found=$(restarted "$from" "$to")
+        [ "$found" = "$wanted" ] || fail "$to restarts '$found' instead of '$wanted'"
+    done <<END
+auth.product= auth.productAlso=new members
+auth.product=old auth.product=new members proxies
+auth.session=old auth.session=new proxies
+auth.existingSecret=own auth.existingSecret=own,auth.revision=1 members proxies
+END
+
+    # Without a cluster, `lookup` finds nothing. In this copy, it finds the Secret after step 1.
+    cp -r packaging/helm/codis "$scratch/chart"
+    found='dict "data" (dict "auth" (b64enc "old") "auth-also" (b64enc "new"))'
+    sed -i "s/lookup .* \$name)/$found)/" "$scratch/chart/templates/secrets.yaml"
+    while read -r to wanted; do
+        found=$(scripts/helm.sh template "$scratch/chart" --set "$to" 2>&1) || true
+        [[ $found == *"$wanted"* ]] || fail "$to does not give '$wanted'"
+    done <<END
+auth.product=new,auth.productAlso=old auth-also: "$(printf old | base64)"
+auth.product=other,auth.productAlso=old do not accept the new auth.product
+auth.product=new still use the old password
+END
+}
+
 manifests() {
     local file wrong all=tls.enabled=true,monitoring.serviceMonitor=true,monitoring.alerts=true
     all+=,server.antiAffinity=preferred,server.storageClass=fast,server.nodeSelector.disk=ssd
+    all+=,auth.productAlso=next
     all+=',auth.viewer=look,imagePullSecrets[0].name=pull,proxy.tolerations[0].operator=Exists'
     mkdir "$scratch/plain"
     scripts/render-manifests.sh "$scratch/plain" 2>"$scratch/log" || fail "$(cat "$scratch/log")"
@@ -49,9 +85,10 @@ manifests() {
         fail "run scripts/render-manifests.sh"
     helm lint --strict --quiet
     helm lint --strict --quiet --set "$all"
-    for wrong in groups=0 group=4 replicas=one server.program=other; do
+    for wrong in groups=0 group=4 replicas=one server.program=other $'auth.productAlso=a\n'; do
         ! helm template --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"
     done
+    passwords
     helm template --set "$all" >"$scratch/all.yaml"
     diff <(grep -o 'alert: .*' "$scratch/all.yaml") \
         <(grep -o 'alert: .*' docs/monitoring/alerts.yml) ||

@@ -19,7 +19,7 @@ x-codis: &codis
   restart: unless-stopped
 
 x-server: &server
-  image: docker.io/valkey/valkey:8.1
+  image: docker.io/valkey/valkey:9.1
   environment:
     REDISCLI_AUTH: ${CODIS_AUTH}
   # The password goes through standard input, because a command line is public. As \xNN, it can have any character.

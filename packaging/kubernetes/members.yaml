@@ -81,6 +81,9 @@ spec:
             - name: CODIS_PRODUCT_AUTH
               valueFrom:
                 secretKeyRef: {name: codis, key: auth}
+            - name: CODIS_PRODUCT_AUTH_ALSO
+              valueFrom:
+                secretKeyRef: {name: codis, key: auth-also, optional: true}
             - name: CODIS_VIEWER_AUTH
               valueFrom:
                 secretKeyRef: {name: codis, key: viewer-auth, optional: true}

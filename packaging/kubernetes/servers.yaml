@@ -22,6 +22,10 @@ data:
     # The readiness probe of a server. A rollout stops the group's next server when this succeeds.
     set -eu
   
+    # The variable has the password with which the server started. Kubernetes keeps the file up to date.
+    REDISCLI_AUTH=$(cat /etc/codis-auth/auth)
+    export REDISCLI_AUTH
+  
     # shellcheck disable=SC2086 # several options
     ask() { "$SERVER_PROGRAM-cli" ${CLI_OPTIONS:-} "$@" | tr -d '\r'; }
     field() { echo "$2" | sed -n "s/^$1://p"; }
@@ -47,6 +51,43 @@ data:
         [ "$(field slave_repl_offset "$(ask info replication)")" -ge "$written" ] && exit 0
     done
     fail "the replica lags by more than a second"
+  set-passwords.sh: |
+    #!/bin/sh
+    # Makes running servers accept exactly the passwords of the Secret: set-passwords.sh HOST...
+    # Commands go through standard input, because a command line is public.
+    set -eu
+  
+    # shellcheck disable=SC2086 # several options
+    ask() { timeout 5 "$SERVER_PROGRAM-cli" ${CLI_OPTIONS:-} -h "$host" "$@"; }
+    hashed() { printf %s "$1" | sha256sum | cut -d ' ' -f 1; }
+  
+    set_passwords() {
+        hashes="#$(hashed "$REDISCLI_AUTH")"
+        if [ -n "${AUTH_ALSO:-}" ]; then
+            hashes="$hashes #$(hashed "$AUTH_ALSO")"
+        else
+            [ "$(ask ping)" = PONG ] || return 1
+            user=$(ask acl getuser default) || return 1
+            # No change is under way.
+            [ "$(echo "$user" | grep -cE '^[0-9a-f]{64}$')" -gt 1 ] || return 0
+            # Only now, because it removes all other passwords. Until now, either value was valid.
+            [ "$(printf %s "$REDISCLI_AUTH" | ask -x config set requirepass)" = OK ] || return 1
+        fi
+        [ "$(echo "acl setuser default resetpass $hashes" | ask)" = OK ]
+    }
+  
+    for host in "$@"; do
+        # It may be restarting.
+        deadline=$(($(date +%s) + 120))
+        until set_passwords; do
+            if [ "$(date +%s)" -ge "$deadline" ]; then
+                echo "cannot set the passwords of $host: check its pod, and repeat this upgrade" >&2
+                exit 1
+            fi
+            sleep 1
+        done
+        echo "$host has the passwords of the Secret"
+    done
   start-server.sh: |
     #!/bin/sh
     # Starts a server. Its password goes through standard input, because a command line is public.
@@ -54,10 +95,19 @@ data:
   
     # As \xNN, any character can be in the password.
     password=$(printf %s "$REDISCLI_AUTH" | od -An -v -tx1 | tr -d '\n' | sed 's/ /\\x/g')
+  
+    # requirepass takes only one password. A line `user default` overrides it, and takes several.
+    both=
+    if [ -n "${AUTH_ALSO:-}" ]; then
+        hashed() { printf %s "$1" | sha256sum | cut -d ' ' -f 1; }
+        both="user default on #$(hashed "$REDISCLI_AUTH") #$(hashed "$AUTH_ALSO") ~* &* +@all"
+    fi
+  
     exec "$SERVER_PROGRAM-server" - <<END
     include /etc/codis/server.conf
     requirepass "$password"
     masterauth "$password"
+    $both
     END
 ---
 apiVersion: v1
@@ -87,7 +137,7 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: codis-server, codis/group: "1"}
-      annotations: {checksum/config: "d5118144c519b5d1"}
+      annotations: {checksum/config: "4b2d7cdeb8dc6c66"}
     spec:
       # A master waits for its replicas before it exits, and saves its data.
       terminationGracePeriodSeconds: 120
@@ -124,7 +174,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: codis-server, codis/group: "1"}
       containers:
         - name: server
-          image: docker.io/valkey/valkey:8.1
+          image: docker.io/valkey/valkey:9.1
           # Snapshots, no append-only file: the leader recognizes a replica that starts from a snapshot.
           command: [sh, /etc/codis/start-server.sh]
           workingDir: /data
@@ -133,6 +183,9 @@ spec:
             - name: REDISCLI_AUTH
               valueFrom:
                 secretKeyRef: {name: codis, key: auth}
+            - name: AUTH_ALSO
+              valueFrom:
+                secretKeyRef: {name: codis, key: auth-also, optional: true}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:
@@ -152,9 +205,14 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /etc/codis}
+            - {name: auth, mountPath: /etc/codis-auth}
       volumes:
         - name: config
           configMap: {name: codis-server}
+        - name: auth
+          secret:
+            secretName: codis
+            items: [{key: auth, path: auth}]
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -178,7 +236,7 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: codis-server, codis/group: "2"}
-      annotations: {checksum/config: "d5118144c519b5d1"}
+      annotations: {checksum/config: "4b2d7cdeb8dc6c66"}
     spec:
       # A master waits for its replicas before it exits, and saves its data.
       terminationGracePeriodSeconds: 120
@@ -215,7 +273,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: codis-server, codis/group: "2"}
       containers:
         - name: server
-          image: docker.io/valkey/valkey:8.1
+          image: docker.io/valkey/valkey:9.1
           # Snapshots, no append-only file: the leader recognizes a replica that starts from a snapshot.
           command: [sh, /etc/codis/start-server.sh]
           workingDir: /data
@@ -224,6 +282,9 @@ spec:
             - name: REDISCLI_AUTH
               valueFrom:
                 secretKeyRef: {name: codis, key: auth}
+            - name: AUTH_ALSO
+              valueFrom:
+                secretKeyRef: {name: codis, key: auth-also, optional: true}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:
@@ -243,9 +304,14 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /etc/codis}
+            - {name: auth, mountPath: /etc/codis-auth}
       volumes:
         - name: config
           configMap: {name: codis-server}
+        - name: auth
+          secret:
+            secretName: codis
+            items: [{key: auth, path: auth}]
   volumeClaimTemplates:
     - metadata:
         name: data

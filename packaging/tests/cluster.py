@@ -111,9 +111,8 @@ class Cluster:
         """Like `helm upgrade --install --wait`."""
         jobs = [it for it in objects if it["kind"] == "Job"]
         hooks = [it for it in jobs if "helm.sh/hook" in it["metadata"].get("annotations", {})]
-        for hook in hooks if self.owners else []:
-            assert "pre-upgrade" in hook["metadata"]["annotations"]["helm.sh/hook"]
-            self.run_job(hook)
+        due = hooks if self.owners else []
+        self.run_hooks(due, "pre-upgrade")
         for it in objects:
             self.store(it)
         kinds = ("StatefulSet", "Deployment")
@@ -126,13 +125,22 @@ class Cluster:
                 if job not in hooks:
                     self.run_job(job)
             list(rollouts)
+        self.run_hooks(due, "post-upgrade")
+
+    def run_hooks(self, hooks: list[Object], event: str) -> None:
+        for hook in hooks:
+            if event in hook["metadata"]["annotations"]["helm.sh/hook"].split(","):
+                self.run_job(hook)
 
     def store(self, it: Object) -> None:
         folder = Path(it["kind"], it["metadata"]["name"])
         # Without a cluster, Helm cannot read back what it has generated.
-        if "data" not in it or (it["kind"] == "Secret" and folder.exists()):
+        if "data" not in it or (it.get("type") == "kubernetes.io/tls" and folder.exists()):
             return
         folder.mkdir(parents=True, exist_ok=True)
+        for path in folder.iterdir():
+            if path.name not in it["data"]:
+                path.unlink()
         for name, text in it["data"].items():
             data = base64.b64decode(text) if it["kind"] == "Secret" else text.encode()
             Path("new").write_bytes(data)

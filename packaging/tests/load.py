@@ -64,12 +64,16 @@ def listen(connect: Connect) -> str:
 
 
 @contextlib.contextmanager
-def checked_load(connect: Connect) -> Iterator[None]:
-    """Repeats short checks, and writes keys that must all exist at the end."""
+def checked_load(connect: Connect) -> Iterator[list[bytes]]:
+    """Repeats short checks, and writes keys that must all exist at the end.
+
+    Yields the error replies to these writes.
+    """
     command = [f"{os.environ['PROGRAMS']}/codis-loadtest", "check", "--target", listen(connect)]
     command += ["--duration=3s", "--clients=4", "--rate=400"]
     done = threading.Event()
     written: list[str] = []
+    errors: list[bytes] = []
 
     def check() -> None:
         while not done.is_set():
@@ -81,15 +85,17 @@ def checked_load(connect: Connect) -> Iterator[None]:
             with contextlib.suppress(OSError), connect() as link:
                 while not done.is_set():
                     key = os.urandom(8).hex()
-                    if call(link, "SET", key, "1") == b"+OK":
+                    if (reply := call(link, "SET", key, "1")) == b"+OK":
                         written.append(key)
+                    else:
+                        errors.append(reply)
                     time.sleep(0.005)
 
     with ThreadPoolExecutor() as threads:
         clients = [threads.submit(check), threads.submit(write)]
         try:
             eventually("keys are written", lambda: len(written) > 50)
-            yield
+            yield errors
         finally:
             done.set()
         for client in clients:

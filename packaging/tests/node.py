@@ -12,7 +12,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 PATIENCE_S = 90
-MOUNT_POINTS = "usr dev proc sys data var/lib/codis etc/codis etc/codis-tls opt/codis opt/server"
+MOUNT_POINTS = "usr dev proc sys data var/lib/codis opt/codis opt/server"
+MOUNT_POINTS += " etc/codis etc/codis-auth etc/codis-tls"
 
 
 def shell(script: str) -> None:
@@ -103,9 +104,9 @@ class Container:
                 self.enter + command, env=self.env, stdout=log, stderr=log
             )
 
-    def run(self, *command: str) -> subprocess.CompletedProcess[str]:
+    def run(self, *command: str, **env: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            [*self.enter, *command], env=self.env, capture_output=True, text=True, timeout=60
+            [*self.enter, *command], env=self.env | env, capture_output=True, text=True, timeout=60
         )
 
     def wait(self) -> None:

@@ -12,6 +12,7 @@ from load import call, checked_load, log_in
 from node import Container, Node, assert_off_command_lines, eventually
 
 PASSWORD = 'a "hard" pass\'word $HOME \\n é'
+NEW_PASSWORD = "the #next `one` > ü"
 SESSION_PASSWORD = "of applications"
 
 
@@ -39,8 +40,8 @@ def upgrade(cluster: Cluster, values: Object, **changes: object) -> None:
         return servers == wanted and sum(slots) == 1024 and max(slots) - min(slots) <= 1
 
     eventually("the groups have their servers and slots", has_converged)
-    assert_off_command_lines(PASSWORD)
-    assert_off_command_lines(SESSION_PASSWORD)
+    for password in (PASSWORD, NEW_PASSWORD, SESSION_PASSWORD):
+        assert_off_command_lines(password)
     print("deployed", changes or "the first release", flush=True)
 
 
@@ -51,14 +52,20 @@ def connect(cluster: Cluster) -> socket.socket:
     return log_in(ready, port, SESSION_PASSWORD, tls)
 
 
+def stop_replica(cluster: Cluster) -> int:
+    """Stops the replica of group 1, and returns its index."""
+    servers = cluster.pods["codis-group-1"]
+    role = ("sh", "-c", "REDISCLI_AUTH=$(cat /etc/codis-auth/auth) valkey-cli role")
+    (index,) = (at for at, it in enumerate(servers) if "slave" in it.run(*role).stdout[:5])
+    servers[index].stop()
+    return index
+
+
 def restart_replica_without_leader(cluster: Cluster) -> None:
     members, servers = cluster.pods["codis-meta"], cluster.pods["codis-group-1"]
-    (index,) = (
-        at for at, it in enumerate(servers) if "slave" in it.run("valkey-cli", "role").stdout[:5]
-    )
     for member in members:
         member.process.send_signal(signal.SIGSTOP)
-    servers[index].stop()
+    index = stop_replica(cluster)
     replica = servers[index] = cluster.start("codis-group-1", index)
     eventually("it answers", lambda: replica.run("valkey-cli", "role").stdout.startswith("master"))
     assert not replica.is_ready(), "a replica that calls itself a master is ready"
@@ -100,6 +107,38 @@ def ipv6_and_tls() -> None:
         upgrade(cluster, values, replicas=1)
         restart_all(cluster, values)
         upgrade(cluster, values, replicas=0)
+
+
+def assert_accepted(cluster: Cluster, passwords: set[str]) -> None:
+    """Checks that each server and member accepts exactly these of the two passwords."""
+    servers = [pod for name, pods in cluster.pods.items() if "-group-" in name for pod in pods]
+    for password in (PASSWORD, NEW_PASSWORD):
+        for pod in servers:
+            with socket.create_connection((pod.address, 6379), timeout=20) as link:
+                accepts = call(link, "AUTH", password) == b"+OK"
+            assert accepts == (password in passwords), f"{pod.host}, {password}: {accepts}"
+        for pod in cluster.pods["codis-meta"]:
+            env = {"CODIS_AUTH": password, "CODIS_META": f"{pod.host}:18080"}
+            accepts = pod.run("codis-admin", "group", "list", **env).returncode == 0
+            assert accepts == (password in passwords), f"{pod.host}, {password}: {accepts}"
+
+
+def changes_the_password() -> None:
+    values: Object = {}
+    cluster = install(False, values)
+    with checked_load(lambda: connect(cluster)) as errors:
+        for own, also in ((PASSWORD, NEW_PASSWORD), (NEW_PASSWORD, PASSWORD), (NEW_PASSWORD, "")):
+            upgrade(cluster, values, auth=values["auth"] | {"product": own, "productAlso": also})
+            assert_accepted(cluster, {own, also})
+            # A server that starts meanwhile must accept the same passwords.
+            index = stop_replica(cluster)
+            replica = cluster.pods["codis-group-1"][index] = cluster.start("codis-group-1", index)
+            replica.await_ready()
+            assert_accepted(cluster, {own, also})
+    assert not errors, errors
+    for pod in cluster.pods["codis-group-2"]:
+        assert pod.is_ready(), f"the probe of {pod.host} fails with the new password"
+    cluster.pods["codis-meta"][0].run("codis-admin", "status", "--check").check_returncode()
 
 
 def compose() -> None:

@@ -67,6 +67,11 @@ fn the_helm_chart_works_with_ipv6_and_tls() {
 }
 
 #[test]
+fn the_helm_chart_works_through_a_change_of_the_password() {
+    passes_in_namespaces("scripts/test-chart.sh changes_the_password");
+}
+
+#[test]
 fn the_compose_file_starts_a_product() {
     passes_in_namespaces("scripts/test-chart.sh compose");
 }

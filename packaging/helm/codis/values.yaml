@@ -18,11 +18,19 @@ serverSettings: {}
 # `placement` lists all placement rules, such as [{program: "*"}, {keys: "cart:<user>:*", tag: "<user>"}].
 # Without it, the chart leaves the rules alone.
 
+# A changed password restarts the members and proxies that use it. Their pods show its checksum, so choose long random
+# passwords. Servers keep running: the Job `codis-passwords` changes theirs.
 auth:
-  # A Secret with the key `auth`, and optionally `session-auth` and `viewer-auth`. It replaces the values below.
+  # A Secret with the key `auth`, and optionally `auth-also`, `session-auth` and `viewer-auth`. It replaces the
+  # passwords below.
   existingSecret: ""
+  # Raise it after each change of that Secret, to put the change into effect.
+  revision: 0
   # The password of servers, members and operators. If empty, it is generated once.
   product: ""
+  # A password that servers and members also accept, while `product` is changed. The servers need Redis 6.2 or newer,
+  # and neither `aclfile` nor `user default` in `server.config`.
+  productAlso: ""
   # The password of applications. If empty, it is generated once.
   session: ""
   # The password of the web page's read-only login. If empty, there is no such login.
@@ -74,7 +82,7 @@ proxy:
   tolerations: []
 
 server:
-  image: docker.io/valkey/valkey:8.1
+  image: docker.io/valkey/valkey:9.1
   # valkey or redis: the image has PROGRAM-server and PROGRAM-cli.
   program: valkey
   # Below the container's limit, because snapshots and buffers need memory too.

@@ -2,6 +2,10 @@
 # The readiness probe of a server. A rollout stops the group's next server when this succeeds.
 set -eu
 
+# The variable has the password with which the server started. Kubernetes keeps the file up to date.
+REDISCLI_AUTH=$(cat /etc/codis-auth/auth)
+export REDISCLI_AUTH
+
 # shellcheck disable=SC2086 # several options
 ask() { "$SERVER_PROGRAM-cli" ${CLI_OPTIONS:-} "$@" | tr -d '\r'; }
 field() { echo "$2" | sed -n "s/^$1://p"; }

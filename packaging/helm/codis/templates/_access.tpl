@@ -14,6 +14,19 @@
       {{- if ne $key "auth" }}, optional: true{{ end }}}
 {{- end }}
 
+{{/*
+A pod's annotations, which restart it when its configuration or its passwords change. Takes the root, the text of the
+configuration, and names of values in `auth`. Generated passwords are left out, because they never change.
+*/}}
+{{- define "codis.checksums" -}}
+{{- $root := first . }}{{ $auth := $root.Values.auth }}{{ $given := dict -}}
+{{- range $name := ternary (list "revision") (append (slice . 2) "revision") (not (empty $auth.existingSecret)) }}
+{{- with get $auth $name }}{{ $_ := set $given $name . }}{{ end }}
+{{- end -}}
+checksum/config: {{ index . 1 | sha256sum | trunc 16 | quote }}
+{{- with $given }}, checksum/auth: {{ toJson (list $root.Release.Name .) | sha256sum | trunc 8 | quote }}{{ end }}
+{{- end }}
+
 {{/* The variables of codis-admin. */}}
 {{- define "codis.adminEnv" -}}
 {{ include "codis.password" (list . "CODIS_AUTH" "auth") }}
@@ -24,21 +37,44 @@
 {{- end }}
 {{- end }}
 
+{{/* The variables of the scripts in files/. */}}
+{{- define "codis.serverEnv" -}}
+- {name: SERVER_PROGRAM, value: {{ .Values.server.program }}}
+{{ include "codis.password" (list . "REDISCLI_AUTH" "auth") }}
+{{ include "codis.password" (list . "AUTH_ALSO" "auth-also") }}
+{{- if .Values.tls.enabled }}
+- name: CLI_OPTIONS
+  value: --tls --cacert /etc/codis-tls/ca.crt --cert /etc/codis-tls/tls.crt --key /etc/codis-tls/tls.key
+{{- end }}
+{{- end }}
+
 {{- define "codis.tlsSecret" -}}
 {{ .Values.tls.existingSecret | default (print .Release.Name "-tls") }}
 {{- end }}
 
-{{/* The end of a pod's only container, and its volumes. Takes the root, a ConfigMap's name and the data's path. */}}
+{{/*
+The end of a pod's only container, and its volumes. Takes the root, a ConfigMap's name and the data's path. A fourth
+argument adds the product's password as a file.
+*/}}
 {{- define "codis.volumes" -}}
 {{- $root := index . 0 }}    volumeMounts:
       - {name: data, mountPath: {{ index . 2 }}}
       - {name: config, mountPath: /etc/codis}
+      {{- if gt (len .) 3 }}
+      - {name: auth, mountPath: /etc/codis-auth}
+      {{- end }}
       {{- if $root.Values.tls.enabled }}
       - {name: tls, mountPath: /etc/codis-tls}
       {{- end }}
 volumes:
   - name: config
     configMap: {name: {{ index . 1 }}}
+  {{- if gt (len .) 3 }}
+  - name: auth
+    secret:
+      secretName: {{ $root.Values.auth.existingSecret | default $root.Release.Name }}
+      items: [{key: auth, path: auth}]
+  {{- end }}
   {{- if $root.Values.tls.enabled }}
   - name: tls
     secret: {secretName: {{ include "codis.tlsSecret" $root }}}

@@ -40,7 +40,7 @@ spec:
   template:
     metadata:
       labels: { {{- $label -}} }
-      annotations: {checksum/config: {{ sha256sum .Values.meta.config | trunc 16 | quote }}}
+      annotations: { {{- include "codis.checksums" (list . .Values.meta.config "product" "productAlso" "viewer") -}} }
     spec:
       terminationGracePeriodSeconds: 30
       {{- include "codis.pod" (list . .Values.meta 10001) | nindent 6 }}
@@ -56,6 +56,7 @@ spec:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             {{- include "codis.password" (list . "CODIS_PRODUCT_AUTH" "auth") | nindent 12 }}
+            {{- include "codis.password" (list . "CODIS_PRODUCT_AUTH_ALSO" "auth-also") | nindent 12 }}
             {{- include "codis.password" (list . "CODIS_VIEWER_AUTH" "viewer-auth") | nindent 12 }}
             # For codis-admin in this container.
             {{- include "codis.adminEnv" . | nindent 12 }}

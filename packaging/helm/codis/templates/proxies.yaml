@@ -50,7 +50,7 @@ spec:
   template:
     metadata:
       labels: { {{- $label -}} }
-      annotations: {checksum/config: {{ sha256sum .Values.proxy.config | trunc 16 | quote }}}
+      annotations: { {{- include "codis.checksums" (list . .Values.proxy.config "product" "session") -}} }
     spec:
       # The pause before the stop, and shutdown_timeout.
       terminationGracePeriodSeconds: {{ add .Values.proxy.drainSeconds 20 }}

@@ -2,6 +2,15 @@
 {{- $name := .Release.Name }}
 {{- if not .Values.auth.existingSecret }}
 {{- $old := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
+{{- $new := b64enc .Values.auth.product }}{{ $also := .Values.auth.productAlso | default "" | b64enc }}
+{{- /* Old and new pods run together during a rollout, so each must accept the password of the other. */}}
+{{- if and $new $old.auth (ne $new (get $old "auth")) }}
+  {{- if ne $new (get $old "auth-also") }}
+    {{- fail "the running pods do not accept the new auth.product: upgrade with it as auth.productAlso first" }}
+  {{- else if ne $also $old.auth }}
+    {{- fail "the running pods still use the old password: set auth.productAlso to it in this upgrade" }}
+  {{- end }}
+{{- end }}
 ---
 apiVersion: v1
 kind: Secret
@@ -10,6 +19,9 @@ metadata:
 data:
   {{- range $key, $given := dict "auth" .Values.auth.product "session-auth" .Values.auth.session }}
   {{ $key }}: {{ b64enc $given | default (get $old $key) | default (randAlphaNum 32 | b64enc) | quote }}
+  {{- end }}
+  {{- with $also }}
+  auth-also: {{ quote . }}
   {{- end }}
   {{- with .Values.auth.viewer }}
   viewer-auth: {{ b64enc . | quote }}

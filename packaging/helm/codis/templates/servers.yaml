@@ -70,13 +70,7 @@ spec:
           # Snapshots, no append-only file: the leader recognizes a replica that starts from a snapshot.
           command: [sh, /etc/codis/start-server.sh]
           workingDir: /data
-          env:
-            - {name: SERVER_PROGRAM, value: {{ $.Values.server.program }}}
-            {{- include "codis.password" (list $ "REDISCLI_AUTH" "auth") | nindent 12 }}
-            {{- if $.Values.tls.enabled }}
-            - name: CLI_OPTIONS
-              value: --tls --cacert /etc/codis-tls/ca.crt --cert /etc/codis-tls/tls.crt --key /etc/codis-tls/tls.key
-            {{- end }}
+          env: {{- include "codis.serverEnv" $ | nindent 12 }}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:
@@ -84,6 +78,6 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 4
           {{- include "codis.container" $.Values.server | nindent 10 }}
-          {{- include "codis.volumes" (list $ $name "/data") | nindent 6 }}
+          {{- include "codis.volumes" (list $ $name "/data" "with the password") | nindent 6 }}
   {{- include "codis.claim" $.Values.server | nindent 2 }}
 {{- end }}
