@@ -62,7 +62,8 @@ async fn prune(shared: &Shared, newest: &pb::BackupResult, keep: Option<Duration
     let pruned = async {
         let store = shared.product.view(true).await?.claim(&newest.url).await?;
         let running: Vec<_> = shared.runs().iter().map(|run| run.series.clone()).collect();
-        retention::prune(&store, &newest.series, &running, keep).await
+        let oldest_ms = keep.map_or(0, |it| moment::now().saturating_sub(it.as_millis() as u64));
+        retention::prune(&store, &newest.series, &running, oldest_ms).await
     };
     if let Err(error) = pruned.await {
         tracing::warn!("old backups are not deleted: {error}");

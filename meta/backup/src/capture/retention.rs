@@ -1,8 +1,9 @@
 //! Deletes series that are no longer needed. No series needs the files of another.
 
 use crate::names::SegmentName;
-use crate::{Kind, Result, Series, SeriesName, Store, moment};
-use std::time::Duration;
+use crate::restore::verify;
+use crate::{Kind, Result, Series, SeriesName, Store};
+use std::collections::VecDeque;
 
 /// Deletes the files of a series, and no others that its folder may have.
 pub(super) async fn delete(store: &Store, series: &SeriesName) -> Result<()> {
@@ -19,13 +20,43 @@ pub(super) async fn delete(store: &Store, series: &SeriesName) -> Result<()> {
     store.delete(&folder, files).await
 }
 
+/// The series that go back as far as the retention must.
+#[derive(Default)]
+struct Cover {
+    /// The newest comes first.
+    unread: VecDeque<Series>,
+    is_verified: bool,
+}
+
+impl Cover {
+    fn offer(&mut self, series: Series, oldest_ms: u64) {
+        if series.ranges().first().is_some_and(|(ms, _)| *ms <= oldest_ms) {
+            self.unread.push_back(series);
+        }
+    }
+
+    /// Whether one of them can be restored. Only reading all of its files shows that, so this is
+    /// asked just before an older series is deleted.
+    async fn is_intact(&mut self, store: &Store) -> bool {
+        while !self.is_verified
+            && let Some(series) = self.unread.pop_front()
+        {
+            match verify(store, &series).await {
+                Ok(_) => self.is_verified = true,
+                Err(error) => tracing::warn!("an older backup is kept: {error}"),
+            }
+        }
+        self.is_verified
+    }
+}
+
 /// Deletes series before `newest`, if that is intact: those that were never completed, and the
-/// scheduled ones that are not needed to go back as far as `keep`.
+/// scheduled ones that are not needed to go back to `oldest_ms`.
 pub(super) async fn prune(
     store: &Store,
     newest: &str,
     running: &[SeriesName],
-    keep: Option<Duration>,
+    oldest_ms: u64,
 ) -> Result<()> {
     let Some(newest) = SeriesName::parse(newest) else { return Ok(()) };
     let good = Series::read(store, newest.clone()).await?;
@@ -33,21 +64,19 @@ pub(super) async fn prune(
         return Ok(());
     }
     good.check(store).await?;
-    let oldest_ms = keep.map_or(0, |keep| moment::now().saturating_sub(keep.as_millis() as u64));
-    let reaches_back = |it: &Series| it.ranges().first().is_some_and(|(ms, _)| *ms <= oldest_ms);
     // Until a later series reaches back that far, an earlier one has the data of that time.
-    let mut is_covered = reaches_back(&good);
+    let mut cover = Cover::default();
+    cover.offer(good, oldest_ms);
     for name in Series::names(store).await?.into_iter().rev() {
         if name >= newest || running.contains(&name) {
             continue;
         }
         let series = Series::read(store, name).await?;
         let is_needless = match series.ranges().last() {
-            Some(_) if !is_covered => {
-                is_covered = reaches_back(&series) && series.check(store).await.is_ok();
-                false
+            Some((_, last_ms)) => {
+                let is_old = series.name.kind != Kind::Manual && *last_ms < oldest_ms;
+                is_old && cover.is_intact(store).await
             }
-            Some((_, last_ms)) => series.name.kind != Kind::Manual && *last_ms < oldest_ms,
             // A manual backup that has lost its log may still be worth something.
             None => {
                 series.missing.is_none()
@@ -57,7 +86,39 @@ pub(super) async fn prune(
         if is_needless {
             tracing::info!("deleting the backup {}", store.url(&series.name.to_string()));
             delete(store, &series.name).await?;
+        } else {
+            cover.offer(series, oldest_ms);
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[tokio::test]
+    async fn a_backup_is_deleted_only_if_a_later_one_can_be_read() {
+        let names = ["20261227T052007.000Z-continuous", "20261227T052008.220Z-continuous"];
+        let folder = tempfile::tempdir().expect("a folder");
+        let [older, newer] = names.map(|name| folder.path().join(name));
+        for copy in [&older, &newer] {
+            fs::create_dir(copy).expect("it is new");
+            let files = fs::read_dir(format!("testdata/format-1/{}", names[1])).expect("a fixture");
+            for file in files.flatten() {
+                fs::copy(file.path(), copy.join(file.file_name())).expect("there is room");
+            }
+        }
+        let store = Store::open(&format!("file://{}", folder.path().display())).expect("a URL");
+        let snapshot = newer.join("group-1-1798348808233.rdb.zst");
+        let whole = fs::read(&snapshot).expect("a file");
+        let mut altered = whole.clone();
+        altered[whole.len() / 2] ^= 1;
+        for (content, is_kept) in [(altered, true), (whole, false)] {
+            fs::write(&snapshot, content).expect("it can be written");
+            prune(&store, names[1], &[], u64::MAX).await.expect("it can be read");
+            assert_eq!(older.exists(), is_kept);
+        }
+    }
 }
