@@ -1,7 +1,7 @@
 # `make` alone lists the targets.
 .DEFAULT_GOAL := help
 .PHONY: help run test test-full lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
-	bench-backup bench-instructions soak fleet clients fuzz \
+	bench-backup bench-write-acks bench-instructions soak fleet clients fuzz \
 	proto commands settings problems metrics interfaces package fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
@@ -65,8 +65,12 @@ bench-hot-keys: ## Compare one Redis with a proxy that caches hot keys; about se
 bench-scripts: ## Measure what the checks of script_keys cost the servers; under a minute
 	@scripts/bench-scripts.sh
 
-bench-failover: ## Compare failover with Sentinel: gaps, errors and losses; two hours, or minutes with FAULT=killed
-	@scripts/bench-cluster.sh failover $(if $(FAULT),--alone --rounds 20 --faults $(FAULT))
+bench-write-acks: ## Compare writes per second with and without write_acks; about a minute
+	@scripts/bench-write-acks.sh
+
+bench-failover: ## Compare failover with Sentinel; two hours, or minutes with ROUNDS=10 or FAULT=killed
+	@scripts/bench-cluster.sh failover $(if $(FAULT),--alone --faults $(FAULT)) \
+		$(if $(ROUNDS)$(FAULT),--rounds $(or $(ROUNDS),20))
 
 package: ## Build a Debian package in target/package; see docs/operating/install.md for other ways to install
 	@scripts/package.sh

@@ -7,30 +7,11 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-scripts/install.sh redis-server=redis-server redis-cli=redis-tools redis-benchmark=redis-tools jq=jq
-loadtest=${CODIS_LOADTEST_BINARY:-}
-if [ -z "$loadtest" ]; then
-    cargo build --release --locked --workspace --bins
-    loadtest=${CARGO_TARGET_DIR:-target}/release/codis-loadtest
-fi
+scripts/install.sh redis-cli=redis-tools redis-benchmark=redis-tools
+# shellcheck source=scripts/bench-product.sh
+. scripts/bench-product.sh --groups 2
 rounds=${ROUNDS:-11}
 calls=${CALLS:-2000}
-
-scratch=$(mktemp -d)
-"$loadtest" cluster --redis-server "${SERVER:-redis-server}" --json \
-    >"$scratch/cluster" 2>"$scratch/log" &
-cluster=$!
-trap '{ kill "$cluster" && wait "$cluster"; } 2>/dev/null || true; rm -rf "$scratch"' EXIT
-fail() {
-    echo "error: $*" >&2
-    exit 1
-}
-until [ -s "$scratch/cluster" ]; do
-    kill -0 "$cluster" 2>/dev/null || fail "the cluster did not start: $(cat "$scratch/log")"
-    sleep 0.05
-done
-proxy=$(jq -r '.proxies[0].address' "$scratch/cluster")
-member=$(jq -r '.members[0]' "$scratch/cluster")
 processes=()
 for server in $(jq -r '.groups[].servers[]' "$scratch/cluster"); do
     processes+=("$(redis-cli -u "redis://$server" INFO server | grep ^process_id: | tr -dc 0-9)")
@@ -72,7 +53,7 @@ return id"
 # use SETTING: sets script_keys, and checks that the proxy applies it.
 use() {
     local probe="for i = 1, 20 do redis.call('exists', 'probe' .. i) end" reply found=off
-    "$(dirname "$loadtest")/codis-admin" --meta "$member" config set "script_keys=$1" >/dev/null
+    admin config set "script_keys=$1" >/dev/null
     reply=$(redis-cli -u "redis://$proxy" EVAL "$probe" 1 probe)
     [[ $reply != *"non local key"* ]] || found=refuse
     [ "$found" = "$1" ] || fail "the proxy does not apply script_keys=$1"
