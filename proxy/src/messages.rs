@@ -350,6 +350,8 @@ pub enum Question {
     Info,
     /// The same on the cluster port.
     InfoOfNode,
+    /// `CONFIG GET pattern ...` on the cluster port.
+    ConfigGetOfNode,
     /// `CLIENT LIST [...]`
     ClientList,
     /// Whether a client with the id in the only argument exists; used by `CLIENT TRACKING ON

@@ -76,6 +76,7 @@ fn a_single_proxy_is_a_cluster_of_one_node_at_its_announced_address() {
     assert!(client.run("CLUSTER INFO").text().starts_with("cluster_state:ok\r\n"));
     let info = client.run("INFO").text();
     assert!(info.contains("cluster_enabled:1\r\n") && info.contains("redis_mode:cluster\r\n"));
+    assert_eq!(texts(&client.run("CONFIG GET cluster-enabled")), ["cluster-enabled", "yes"]);
     assert_eq!(client.pipeline(&["READONLY", "ASKING", "MSET a 1 b 2"]), vec![Value::ok(); 3]);
     assert_eq!(client.run("DBSIZE").integer(), 2);
     assert!(error(&mut client, "CLUSTER MEET 127.0.0.1 1").contains("not supported"));

@@ -123,9 +123,14 @@ pub(super) async fn get(
     state: &State,
     patterns: &[Vec<u8>],
     protocol: Protocol,
+    is_node: bool,
 ) -> Result<Vec<u8>, Refusal> {
     let config = state.config();
-    let aliases = ALIASES.iter().map(|alias| (alias.name.to_owned(), (alias.get)(&config)));
+    let value = |alias: &Alias| match alias.name {
+        "cluster-enabled" if is_node => "yes".to_owned(),
+        _ => (alias.get)(&config),
+    };
+    let aliases = ALIASES.iter().map(|alias| (alias.name.to_owned(), value(alias)));
     let own: Vec<(String, String)> = aliases.chain(config.entries()).collect();
     let matches = |pattern: &[u8], name: &str| glob_matches(pattern, name.as_bytes());
     // Redis writes names with hyphens, so a pattern such as `backend_*` needs no server.

@@ -64,7 +64,8 @@ pub(super) async fn answer(
         Question::ClientPause => clients::pause(state, options).await,
         Question::ClientUnpause => clients::unpause(state).await,
         Question::ClientUnblock => clients::unblock(state, options).await,
-        Question::ConfigGet => config::get(state, options, protocol).await,
+        Question::ConfigGet => config::get(state, options, protocol, false).await,
+        Question::ConfigGetOfNode => config::get(state, options, protocol, true).await,
         Question::ConfigSet => config::set(state, options).await,
         Question::ConfigRewrite => config::rewrite(state),
         Question::ConfigResetStat => {

@@ -36,14 +36,16 @@ fn role() -> Vec<u8> {
 }
 
 /// The question for the control thread, for commands that need every shard.
-fn question(local: Local) -> Option<Question> {
+fn question(local: Local, is_node: bool) -> Option<Question> {
     Some(match local {
+        Local::Info if is_node => Question::InfoOfNode,
         Local::Info => Question::Info,
         Local::ClientList => Question::ClientList,
         Local::ClientKill => Question::ClientKill,
         Local::ClientUnblock => Question::ClientUnblock,
         Local::ClientPause => Question::ClientPause,
         Local::ClientUnpause => Question::ClientUnpause,
+        Local::ConfigGet if is_node => Question::ConfigGetOfNode,
         Local::ConfigGet => Question::ConfigGet,
         Local::ConfigSet => Question::ConfigSet,
         Local::ConfigResetStat => Question::ConfigResetStat,
@@ -89,10 +91,7 @@ fn printable(bytes: &[u8]) -> Option<String> {
 pub(crate) fn run(core: &mut Core, call: Call<'_>, local: Local) -> Flow {
     let Call { session, id, request } = call;
     let is_node = core.sessions[session].entrance.port == Port::Cluster;
-    if is_node && local == Local::Info {
-        return ask(core, call, Question::InfoOfNode);
-    }
-    if let Some(question) = question(local) {
+    if let Some(question) = question(local, is_node) {
         return ask(core, call, question);
     }
     let protocol = core.sessions[session].protocol;
