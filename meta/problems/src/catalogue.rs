@@ -23,6 +23,10 @@ table! { (Severity, Effect, Remedy);
         "{role} {server} of group {group} runs a script that does not end, and refuses all requests. Send it SCRIPT \
          KILL or FUNCTION KILL"
         "组 {group} 的{role} {server} 正在运行一个迟迟不结束的脚本，并拒绝所有请求。请向它发送 SCRIPT KILL 或 FUNCTION KILL";
+    ServerAtMaxclients { role, server, group } Risk Errors CheckServer
+        "{role} {server} of group {group} has reached its maxclients: the leader cannot check it, and requests that \
+         need a new connection fail. Raise it"
+        "组 {group} 的{role} {server} 已达到 maxclients：领导者无法检查它，需要新连接的请求会失败。请调高该值";
     MasterRefusesPassword { server, group, proxies } Risk Errors CheckServer
         "requests that need a new connection fail at {proxies}, such as BLPOP and WATCH: the master {server} of group \
          {group} refuses their product_auth. Give both the same password"
@@ -73,8 +77,8 @@ table! { (Severity, Effect, Remedy);
         "replica {server} of group {group} has lost the connection to its master"
         "组 {group} 的从节点 {server} 与主节点失去连接";
     ReplicaUnsynced { server, group, reason } Risk None CheckServer
-        "replica {server} of group {group} could not be synced ({reason})"
-        "组 {group} 的从节点 {server} 同步失败（{reason}）";
+        "replica {server} of group {group} could not be synced: {reason}"
+        "组 {group} 的从节点 {server} 同步失败：{reason}";
     ReplicaIncomplete { server, group, quoted } Risk None CheckServer
         "replica {server} of group {group} lacks writes, because it could not run commands of its master: see its \
          log. Give it the master's release, modules and commands, then run `codis-admin group sync --addr {quoted}`"
@@ -181,10 +185,9 @@ table! { (Severity, Effect, Remedy);
          `codis-admin group take-over --addr {quoted}` 可查看并清除其遗留内容";
     ServerTwice { server, group, other, other_group } Risk None CheckServer
         "{server} of group {group} and {other} of group {other_group} lead to one server: slots cannot move, and no \
-         server can be synced or promoted there. Correct the host names, or remove the wrong address from its group \
-         (`codis-admin group del`)"
+         server can be synced or promoted there. Correct the host names, or remove the wrong address from its group"
         "组 {group} 的 {server} 与组 {other_group} 的 {other} 指向同一台服务器：槽位无法迁移，也无法同步或提升服务器。\
-         请更正主机名，或将错误的地址移出其组（`codis-admin group del`）";
+         请更正主机名，或将错误的地址移出其组";
 
     // What the leader finds, or cannot do, on servers.
     MasterDown { server, group, reason, obstacle } Risk Errors CheckServer
@@ -253,13 +256,13 @@ table! { (Severity, Effect, Remedy);
         "组 {group} 的 {server} 没有跟随主节点：请先确认该组的主节点拥有全部数据，\
          再用 `codis-admin group sync --addr {quoted} --confirm` 使其成为从节点，这会替换它的数据";
     ReplicaUnprotected { server, group, reason } Risk None CheckServer
-        "{server} of group {group} is not protected: if its master is restarted without its data, it copies that \
-         ({reason})"
-        "组 {group} 的 {server} 未受保护：如果主节点重启后丢失数据，它会复制空数据（{reason}）";
+        "{server} of group {group} is not protected: if its master is restarted without its data, it copies that. \
+         The cause: {reason}"
+        "组 {group} 的 {server} 未受保护：如果主节点重启后丢失数据，它会复制空数据。原因：{reason}";
     ScriptRunning { server, group, reason } Risk None CheckServer
-        "{server} cannot follow its successor, because it still runs the script for which it was replaced ({reason}). \
+        "{server} cannot follow its successor, because it still runs the script for which it was replaced: {reason}. \
          Send it SHUTDOWN NOSAVE, and start it again"
-        "{server} 无法跟随其继任者，因为它仍在运行导致其被替换的脚本（{reason}）。请向它发送 SHUTDOWN NOSAVE 后重新启动";
+        "{server} 无法跟随其继任者，因为它仍在运行导致其被替换的脚本：{reason}。请向它发送 SHUTDOWN NOSAVE 后重新启动";
     SentinelOutOfSync { sentinel, reason } Risk None ListSentinels
         "the sentinel {sentinel} is out of sync: {reason}"
         "哨兵 {sentinel} 未同步：{reason}";
@@ -268,12 +271,13 @@ table! { (Severity, Effect, Remedy);
     OnlyServerDown { server, group } Outage Errors CheckServer
         "{server}, the only server of group {group}, is down. Start it."
         "组 {group} 唯一的服务器 {server} 已宕机。请启动它。";
+    // One server may not be enough: without an append-only file, it waits for the others.
     BothServersDown { group } Outage Errors CheckGroup
-        "both servers of group {group} are down. Start one of them."
-        "组 {group} 的两台服务器都已宕机。请启动其中一台。";
+        "both servers of group {group} are down. Start them."
+        "组 {group} 的两台服务器都已宕机。请启动它们。";
     AllServersDown { group, count } Outage Errors CheckGroup
-        "all {count} servers of group {group} are down. Start one of them."
-        "组 {group} 的 {count} 台服务器全部宕机。请启动其中一台。";
+        "all {count} servers of group {group} are down. Start them."
+        "组 {group} 的 {count} 台服务器全部宕机。请启动它们。";
     MasterBeingReplaced { server, group } Outage Delays CheckGroup
         "the master {server} of group {group} is down. A replica is about to take over."
         "组 {group} 的主节点 {server} 已宕机。从节点即将接替。";

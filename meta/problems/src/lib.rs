@@ -4,7 +4,8 @@
 //! finds it. Then run `make problems` for the reference page. The compiler checks the arguments of
 //! the rule against the row, and a test checks both texts against them.
 //!
-//! [`phrases`] has the texts that are no problems. This crate finds no problems itself.
+//! [`reasons`] has what problems give as their `reason`, and [`phrases`] has the texts that are no
+//! problems. This crate finds no problems itself.
 
 use std::collections::BTreeMap;
 
@@ -68,8 +69,12 @@ macro_rules! table {
 
 pub mod catalogue;
 pub mod phrases;
+mod reason;
+pub mod reasons;
 
 pub use catalogue::Code;
+use reason::fill_chinese;
+pub use reason::{NESTED, Reason, templates};
 
 type Values = BTreeMap<String, String>;
 
@@ -84,6 +89,12 @@ macro_rules! problem {
 #[macro_export]
 macro_rules! phrase {
     ($($row:tt)*) => { $crate::Phrase::from($crate::arguments!(phrases $($row)*)) };
+}
+
+/// Makes a [`Reason`], in the same way as [`problem!`].
+#[macro_export]
+macro_rules! reason {
+    ($($row:tt)*) => { $crate::Reason::from($crate::arguments!(reasons $($row)*)) };
 }
 
 #[doc(hidden)]
@@ -173,7 +184,7 @@ pub fn chinese(problem: &Problem) -> String {
         let entry = phrases::ENTRIES.iter().find(|entry| entry.code == impact.code)?;
         Some(fill(entry.chinese, &impact.arguments))
     });
-    impact.unwrap_or_default() + &fill(entry.chinese, &arguments)
+    impact.unwrap_or_default() + &fill_chinese(entry.chinese, arguments)
 }
 
 /// The text of a server's problem without the server's name, for a row that has the name already.

@@ -5,7 +5,7 @@ use std::{env, fs};
 
 use codis_problems::{
     Code, Effect, Entry, Notes as _, Remedy, Severity, Subject, attach, attached, catalogue,
-    english, phrase, phrases, predicate, problem,
+    chinese, english, phrase, phrases, predicate, problem, reason, reasons,
 };
 use codis_proto::admin::v1 as api;
 
@@ -37,11 +37,46 @@ fn fault<Class>(entry: &Entry<Class>) -> Option<&'static str> {
 fn every_code_is_unique_and_has_both_texts_with_all_its_arguments() {
     let problems = catalogue::ENTRIES.iter().map(|entry| (entry.code, fault(entry)));
     let phrases = phrases::ENTRIES.iter().map(|entry| (entry.code, fault(entry)));
+    for entry in reasons::ENTRIES {
+        assert_eq!(fault(entry), None, "{}", entry.code);
+    }
     let mut codes = BTreeSet::new();
     for (code, fault) in problems.chain(phrases) {
         assert_eq!(fault, None, "{code}");
         assert!(codes.insert(code), "{code} is in both tables");
     }
+}
+
+/// The Chinese of a reason that was stored in English.
+fn translated(reason: impl ToString) -> String {
+    let text = chinese(&problem!(FenceNotRenewed { server: "a:1", group: 1, reason }));
+    text.strip_prefix("无法更新屏障：").expect("the reason comes last").to_owned()
+}
+
+#[test]
+fn every_reason_is_recognised_by_its_english_text() {
+    for entry in reasons::ENTRIES.iter().filter(|entry| entry.code != "Quote") {
+        let filled = |text: &str, reason: &str| {
+            let text = text.replace("{reason}", reason);
+            entry
+                .arguments
+                .iter()
+                .fold(text, |text, name| text.replace(&format!("{{{name}}}"), name))
+        };
+        let english = filled(entry.english, "b:1 does not answer (connection refused)");
+        assert_eq!(translated(english), filled(entry.chinese, "b:1 没有响应（连接被拒绝）"));
+    }
+}
+
+#[test]
+fn the_words_of_servers_and_users_are_not_translated() {
+    let error = "ERR b:1 does not answer";
+    assert_eq!(translated(error), error);
+    let refused = reason!(KeyRefused { server: "a:1", key: "paused", error: "waiting" });
+    assert_eq!(translated(refused), "a:1 不接受键 paused：waiting");
+    let steps = reason!(LastStep { step: "ended", ms: 9 });
+    let steps = reason!(EarlierStep { step: "switched", ms: 5, steps });
+    assert_eq!(translated(steps), "5 毫秒后完成切换，9 毫秒后结束");
 }
 
 #[test]

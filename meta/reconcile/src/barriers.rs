@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::barrier::{self, Waiting};
 use codis_state::settings::{self, Setting};
@@ -48,7 +49,7 @@ impl Barrier {
 /// The result of a barrier's fences so far.
 #[derive(Debug, Default)]
 pub(super) struct Fencing {
-    failure: Option<String>,
+    failure: Option<Reason>,
 }
 
 /// Waits for a change of the state, or fences. The result is the reason to give up the barrier, if
@@ -65,9 +66,9 @@ pub(super) async fn bring_about<M: Member, S: Servers, Slept: Future<Output = ()
     left: Duration,
     fencing: &mut Fencing,
     applied: u64,
-) -> Result<Option<String>, Lost> {
+) -> Result<Option<Reason>, Lost> {
     if left.is_zero() {
-        return Ok(Some(reason(&barrier.waiting, fencing)));
+        return Ok(Some(failure(&barrier.waiting, fencing)));
     }
     let grace = left.saturating_sub(barrier.length / 2);
     if !grace.is_zero() && !barrier.waiting.tokens.is_empty() {
@@ -82,22 +83,17 @@ pub(super) async fn bring_about<M: Member, S: Servers, Slept: Future<Output = ()
             fencing.failure = Some(why);
             sleep(PAUSE.min(left)).await;
         }
-        Either::Right(_) => fencing.failure = Some("the masters did not answer in time".to_owned()),
+        Either::Right(_) => fencing.failure = Some(reason!(MastersLate {})),
     }
     Ok(None)
 }
 
-fn reason(waiting: &Waiting, fencing: &Fencing) -> String {
+fn failure(waiting: &Waiting, fencing: &Fencing) -> Reason {
     let named: Vec<&str> = waiting.tokens.iter().take(NAMED_MAX).map(String::as_str).collect();
-    let more = waiting.tokens.len().saturating_sub(NAMED_MAX);
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    let why = fencing.failure.as_deref().unwrap_or("there was no time left");
-    if named.is_empty() {
-        return format!("proxies with an older topology could not be shut out: {why}");
+    let more = if waiting.tokens.len() > NAMED_MAX { ", ..." } else { "" };
+    let reason = fencing.failure.clone().unwrap_or_else(|| reason!(NoTimeLeft {}));
+    match named.is_empty() {
+        true => reason!(OlderProxiesStay { reason }),
+        false => reason!(LateProxiesStay { proxies: named.join(", ") + more, reason }),
     }
-    format!(
-        "these proxies did not acknowledge in time: {}{more}; and they could not be shut out: \
-         {why}",
-        named.join(", ")
-    )
 }

@@ -151,6 +151,9 @@ pub(super) fn failure(role: &str, server: &str, group: u32, error: &ServerError)
         ServerError::Refused { why, .. } if Condition::Busy.is_in(why) => {
             problem!(ServerBusy { role, server, group })
         }
+        ServerError::Refused { why, .. } if Condition::TooManyClients.is_in(why) => {
+            problem!(ServerAtMaxclients { role, server, group })
+        }
         ServerError::Refused { what, why, .. } => {
             problem!(ServerRefuses { role, server, group, command: what, reason: why })
         }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use codis_conventions::connection::process_v1;
-use codis_problems::problem;
+use codis_problems::{Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::barrier;
 use codis_state::version::V1;
@@ -81,11 +81,11 @@ pub(super) async fn fence<M: Member, S: Servers>(
             Err(RefusalCode::EpochConflict | RefusalCode::GroupUnknown) => {}
             Err(code) => {
                 let code = code.as_str_name();
-                return Err(AttemptError::Failed(format!("the state refused the fence ({code})")));
+                return Err(AttemptError::Failed(reason!(FenceRefused { code })));
             }
         }
     }
-    Err(AttemptError::Failed("masters change faster than they can be fenced".into()))
+    Err(AttemptError::Failed(reason!(MastersChange {})))
 }
 
 /// A fence of cluster version 1: shuts the proxies with these tokens out of every master. The
@@ -120,12 +120,9 @@ async fn shut_out<S: Servers>(
     }
     let outcomes = stream::iter(calls).buffer_unordered(MASTERS_AT_A_TIME);
     let outcomes: Vec<_> = outcomes.collect().await;
-    let failures: Vec<String> =
-        outcomes.into_iter().filter_map(|outcome| Some(outcome.err()?.to_string())).collect();
-    if failures.is_empty() {
-        return Ok(());
-    }
-    Err(AttemptError::Failed(format!("could not fence every master: {}", failures.join("; "))))
+    let failures = outcomes.iter().filter_map(|outcome| outcome.as_ref().err().map(Reason::from));
+    // The same one each time, so that the log does not repeat it.
+    failures.min().map_or(Ok(()), |reason| Err(reason!(MasterNotFenced { reason }).into()))
 }
 
 pub(super) async fn shut_out_of<S: Servers>(

@@ -6,6 +6,7 @@
 //! and after: any other address that leads to it has reported that run id meanwhile. Servers that
 //! are looked at together share a poll.
 
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::identity;
 
@@ -16,16 +17,23 @@ use super::server::{Masters, ServerError, Servers};
 
 /// Why a server may also be in the groups under another address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", Reason::from(self))]
 pub(super) enum Doubt {
     /// See [`Lost`].
-    #[error(transparent)]
     Lost(#[from] Lost),
     /// It is unknown at the moment.
-    #[error("{0}")]
-    Passing(String),
+    Passing(Reason),
     /// It is in the groups under another address.
-    #[error("{0}")]
-    Twin(String),
+    Twin(Reason),
+}
+
+impl From<&Doubt> for Reason {
+    fn from(doubt: &Doubt) -> Reason {
+        match doubt {
+            Doubt::Lost(_) => reason!(NotLeader {}),
+            Doubt::Passing(reason) | Doubt::Twin(reason) => reason.clone(),
+        }
+    }
 }
 
 /// Ensures that the server at `address`, which has just reported `run_id`, has no other address in
@@ -43,7 +51,7 @@ pub(super) async fn ensure_single<M: Member, S: Masters>(
         let found = twins.iter().find(|twins| twins.servers.iter().any(|(_, one)| *one == own));
         let mut servers = state.groups.values().flat_map(|group| &group.servers);
         let record = servers.find(|server| server.address == own).cloned();
-        found.map_or(Ok(record), |twins| Err(Doubt::Twin(twins.problem().text)))
+        found.map_or(Ok(record), |twins| Err(Doubt::Twin(twins.problem().into())))
     });
     record.await?
 }
@@ -56,11 +64,11 @@ pub(super) async fn same_run<M: Member, S: Servers>(
     run_id: &str,
 ) -> Result<(), Doubt> {
     let now = context.servers.look(address).await;
-    let now = now.map_err(|error| Doubt::Passing(error.to_string()))?;
+    let now = now.map_err(|error| Doubt::Passing(Reason::from(&error)))?;
     if now.info("run_id") == run_id {
         return Ok(());
     }
-    Err(Doubt::Passing(format!("{address} has been restarted just now: try again")))
+    Err(Doubt::Passing(reason!(RestartedMeanwhile { server: address })))
 }
 
 /// Whether an address leads to a server of another group than `group`.

@@ -14,7 +14,7 @@
 use codis_replication::rdb::{Release, SHARED_VERSION_MAX, VALKEY_VERSION_MIN, Vendor};
 use std::collections::BTreeMap;
 
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Reason, problem, reason};
 use codis_proto::admin::v1::ServerFacts;
 
 use super::server::Seen;
@@ -161,17 +161,13 @@ fn can_read(
 pub(super) fn unreadable(
     (address, replica): (&str, &ServerFacts),
     (master_address, master): (&str, &ServerFacts),
-) -> Option<String> {
+) -> Option<Reason> {
     if can_follow(replica, master) {
         return None;
     }
     let (replica, master) = (Program::of(replica)?, Program::of(master)?);
-    Some(format!(
-        "{address} runs {}, which cannot read the snapshots of {master_address} ({}): as a replica \
-         it would lose its data and stay empty",
-        replica.name(),
-        master.name()
-    ))
+    let (release, newer) = (replica.name(), master.name());
+    Some(reason!(Unreadable { server: address, release, master: master_address, newer }))
 }
 
 #[cfg(test)]
@@ -248,6 +244,7 @@ mod tests {
     fn the_refusal_to_follow_names_both_releases() {
         let why = unreadable(("a:1", &facts("7.0.15")), ("b:2", &facts("v8.1.0")));
         let why = why.expect("it cannot be read");
+        let why = why.to_string();
         assert!(why.contains("a:1 runs Redis 7.0") && why.contains("b:2 (Valkey 8.1)"), "{why}");
         assert_eq!(unreadable(("a:1", &facts("")), ("b:2", &facts("7.0.0"))), None);
     }

@@ -23,6 +23,7 @@
 use codis_conventions::info::field;
 use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, TICK_KEY};
 use codis_conventions::server_errors::Condition;
+use codis_problems::{Reason, reason};
 use codis_state::version::V4;
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -49,10 +50,6 @@ const CUT_OFF: &str = "cut off by codis: a replica of its group is to be the mas
 /// The port of its master for such a replica, if its login cannot be changed. Nothing can listen
 /// there.
 const NO_PORT: &str = "0";
-
-/// Why a replica cannot follow as that user.
-const NO_USERS: &str =
-    "it does not support users, which need Redis 6.0 or newer and the command CONFIG";
 
 /// The commands that the user may run: all that a replica sends to its master.
 const RIGHTS: [&str; 4] = ["+psync", "+sync", "+replconf", "+ping"];
@@ -199,9 +196,7 @@ impl RedisServers {
             Access::NoUsers => Ok((user == USER).then(|| ("", self.password.clone()))),
             Access::Closed => Err(ServerError::Silent {
                 address: master.to_owned(),
-                why:
-                    "replicas are not let in yet: it was restarted, and its data is being compared"
-                        .to_owned(),
+                why: reason!(ReplicasNotAdmitted {}),
             }),
         }
     }
@@ -384,7 +379,7 @@ impl Masters for RedisServers {
             true => Ok(()),
             false => Err(ServerError::Silent {
                 address: address.to_owned(),
-                why: "it has been restarted just now".to_owned(),
+                why: reason!(JustRestarted {}),
             }),
         }
     }
@@ -438,11 +433,9 @@ impl Masters for RedisServers {
         .await
     }
 
-    async fn protect(&self, replica: &str, master: &str) -> Result<Option<String>, ServerError> {
+    async fn protect(&self, replica: &str, master: &str) -> Result<Option<Reason>, ServerError> {
         let Access::Password(password) = self.access(master).await? else {
-            return Ok(Some(format!(
-                "{master} does not support users, which need Redis 6.0 or newer and the command ACL"
-            )));
+            return Ok(Some(reason!(MasterLacksUsers { server: master })));
         };
         let user = self.call(replica, "CONFIG SET masteruser", async |mut connection| {
             let user = master_user(&mut connection).await?;
@@ -474,16 +467,11 @@ impl Masters for RedisServers {
         });
         let (user, unsaved) = user.await?;
         Ok(match user {
-            Some(user) if user == USER => unsaved.map(|why| {
-                format!(
-                    "after a restart of its own, because its configuration file was not rewritten: \
-                     {why}. Remove `replicaof` there, and run `codis-admin group acknowledge \
-                     --addr {}`",
-                    codis_conventions::shell::word(replica)
-                )
+            Some(user) if user == USER => unsaved.map(|reason| {
+                reason!(FileStale { reason, quoted: codis_conventions::shell::word(replica) })
             }),
-            Some(user) => Some(format!("it follows as the user {user:?} of its own configuration")),
-            None => Some(NO_USERS.to_owned()),
+            Some(user) => Some(reason!(HasOwnUser { user: format!("{user:?}") })),
+            None => Some(reason!(ReplicaLacksUsers {})),
         })
     }
 }

@@ -55,7 +55,7 @@ mod work;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use codis_problems::Problem;
+use codis_problems::{Problem, Reason};
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
 use codis_state::placement::Placement;
@@ -349,7 +349,7 @@ impl DriveHandle {
     ///
     /// # Errors
     /// It did not answer. The message says why.
-    pub async fn look_at_sentinel(&self, sentinel: &str) -> Result<SentinelSeen, String> {
+    pub async fn look_at_sentinel(&self, sentinel: &str) -> Result<SentinelSeen, Reason> {
         sentinels::look(&self.running.context, sentinel).await
     }
 
@@ -358,7 +358,7 @@ impl DriveHandle {
     ///
     /// # Errors
     /// The sentinel did not do so. The message says why.
-    pub async fn forget_masters(&self, sentinel: &str) -> Result<(), String> {
+    pub async fn forget_masters(&self, sentinel: &str) -> Result<(), Reason> {
         sentinels::forget(&self.running.context, sentinel).await
     }
 

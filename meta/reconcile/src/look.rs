@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use codis_conventions::copies::ADMITTED;
 use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, RESERVED_KEYS, TICK_KEY};
 use codis_conventions::server_errors::Condition;
+use codis_problems::reason;
 use codis_proto::admin::v1::ServerFacts;
 
 use super::condition::{DISKLESS, FINDINGS, Finding, REPLIES_MAX, SETTINGS, SUBSCRIBERS_DEFAULT};
@@ -36,7 +37,7 @@ impl RedisServers {
     async fn look_at(&self, connection: &mut Client, address: &str) -> CallResult<Seen> {
         // The scripts below would hang, and with them all other calls on this connection.
         if process_of(connection).await?.shuts_down {
-            return Err(std::io::Error::other("it is shutting down").into());
+            return Err(std::io::Error::other(reason!(ShuttingDown {})).into());
         }
         // A server that wants a password answers more than ten arguments with a protocol error,
         // which would hide the reason. So some questions are two requests.

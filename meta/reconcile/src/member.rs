@@ -6,6 +6,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode;
 use pb::command::Change;
@@ -19,7 +20,7 @@ const STEP_MAX: Duration = Duration::from_secs(2);
 /// This member is no longer the leader, or the group does not answer. Unfinished work is left as it
 /// is for the next leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("this member is no longer the leader, or the group does not answer")]
+#[error("{}", reason!(NotLeader {}))]
 pub struct Lost;
 
 /// Why an attempt, such as a fence or a handover, did not succeed.
@@ -28,15 +29,9 @@ pub(crate) enum AttemptError {
     /// See [`Lost`].
     #[error(transparent)]
     Lost(#[from] Lost),
-    /// The message says where and why.
-    #[error("{0}")]
-    Failed(String),
-}
-
-impl From<String> for AttemptError {
-    fn from(why: String) -> Self {
-        Self::Failed(why)
-    }
+    /// The reason says where and why.
+    #[error(transparent)]
+    Failed(#[from] Reason),
 }
 
 /// See the module documentation.

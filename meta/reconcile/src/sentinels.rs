@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use codis_problems::problem;
+use codis_problems::{Reason, problem, reason};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::settings::{self, Setting};
@@ -246,14 +246,14 @@ async fn round<M: Member>(
         .await
     {
         Ok(answer) => answer,
-        Err(_) => Err(format!("it did not answer within {:?}", wanted.patience)),
+        Err(_) => Err(Reason::timeout(wanted.patience)),
     };
     let answers = join_all(wanted.sentinels.iter().map(ask)).await;
     let mut shown = BTreeMap::new();
     for (address, answer) in wanted.sentinels.iter().zip(&answers) {
         let names = answer.as_ref().map(BTreeMap::keys).into_iter().flatten();
         let masters = names.filter(|name| wanted.is_own(name)).cloned().collect();
-        let trouble = answer.as_ref().err().cloned().unwrap_or_default();
+        let trouble = answer.as_ref().err().map(Reason::to_string).unwrap_or_default();
         let sentinel = api::Sentinel { addr: address.clone(), masters, trouble, problem: None };
         shown.insert(address.clone(), sentinel);
     }
@@ -262,7 +262,7 @@ async fn round<M: Member>(
             continue;
         }
         let Some(master) = resolved(&group.servers[0]).await.first().copied() else {
-            let sentence = format!("sentinels cannot watch its address {}", group.servers[0]);
+            let sentence = reason!(CannotWatch { server: group.servers[0] }).to_string();
             shown.values_mut().for_each(|sentinel| sentinel.trouble.clone_from(&sentence));
             continue;
         };
@@ -271,7 +271,7 @@ async fn round<M: Member>(
             let told =
                 configure(sentinels, (address, watched), wanted, (group, master), password).await;
             if let (Err(why), Some(shown)) = (told, shown.get_mut(address)) {
-                shown.trouble = why;
+                shown.trouble = why.to_string();
             }
         }
     }
@@ -281,8 +281,8 @@ async fn round<M: Member>(
         for name in names.filter(|name| wanted.is_own(name) && !known(name)) {
             let removed = remove(sentinels, address, name).await;
             if let Some(shown) = shown.get_mut(address) {
-                let end = removed.err().map_or("now removed".to_owned(), |why| why);
-                shown.trouble = format!("it watched {name}, which is no group's master: {end}");
+                let reason = removed.err().unwrap_or_else(|| reason!(NowRemoved {}));
+                shown.trouble = reason!(WatchedStranger { name, reason }).to_string();
             }
         }
     }
@@ -299,7 +299,7 @@ fn show<M>(context: &Context<M, RedisServers>, sentinels: BTreeMap<String, api::
     *context.sentinels.lock() = Arc::new(sentinels);
 }
 
-type Answer = Result<BTreeMap<String, Watched>, String>;
+type Answer = Result<BTreeMap<String, Watched>, Reason>;
 
 /// Makes the group follow its sentinels, if they have made another server the master. Returns
 /// whether they have.
@@ -328,7 +328,7 @@ async fn follow_switch<M: Member>(
             continue;
         }
         if votes >= wanted.votes_needed() {
-            let reason = format!("{votes} of {} sentinels name it", wanted.sentinels.len());
+            let reason = reason!(NamedBySentinels { count: votes, total: wanted.sentinels.len() });
             failover::follow(context, group.id, replica, reason).await?;
         }
         // The other sentinels have not learned of it yet, and must not be reconfigured meanwhile.
@@ -344,7 +344,7 @@ async fn configure(
     wanted: &Wanted,
     (group, master): (&Group, SocketAddr),
     password: &str,
-) -> Result<(), String> {
+) -> Result<(), Reason> {
     let name = wanted.name(group);
     let mut options = wanted.options.clone();
     let known = watched.get(&name);
@@ -356,7 +356,7 @@ async fn configure(
         (Some(known), None) => {
             // It may name a new master that the group should follow.
             let ip = known.get("ip").map_or("", String::as_str);
-            return Err(format!("the name {ip:?} of its master cannot be resolved"));
+            return Err(reason!(NameUnresolved { name: format!("{ip:?}") }));
         }
         (Some(known), Some(address)) if address == master => {
             options = outdated(known, wanted.quorum, &wanted.options);
@@ -370,7 +370,7 @@ async fn configure(
             let (port, quorum) = (port.to_string(), quorum.to_string());
             let watch = ["SENTINEL", "MONITOR", &name, &ip, &port, &quorum];
             let done = command(sentinels, sentinel, "SENTINEL MONITOR", &watch).await;
-            done.map_err(|error| error.to_string())?;
+            done.map_err(|error| Reason::from(&error))?;
             options.insert(0, ("auth-pass", password.to_owned()));
             options.retain(|(_, value)| !value.is_empty());
         }
@@ -382,7 +382,7 @@ async fn configure(
                 // Sentinels do not report whether a password is set, so start over.
                 remove(sentinels, sentinel, &name).await?;
             }
-            return Err(format!("{option}: {error}"));
+            return Err(reason!(OptionRefused { option, reason: error }));
         }
     }
     Ok(())
@@ -408,7 +408,7 @@ async fn masters(sentinels: &RedisServers, address: &str) -> Answer {
         Ok(masters)
     };
     let masters = sentinels.call(address, "SENTINEL MASTERS", ask).await;
-    let masters = masters.map_err(|error| error.to_string())?.into_iter();
+    let masters = masters.map_err(|error| Reason::from(&error))?.into_iter();
     Ok(masters.filter_map(|one| Some((one.get("name")?.clone(), one))).collect())
 }
 
@@ -420,7 +420,7 @@ async fn masters(sentinels: &RedisServers, address: &str) -> Answer {
 pub async fn masters_named_by(
     sentinel: &str,
     product: &str,
-) -> Result<BTreeMap<u32, SocketAddr>, String> {
+) -> Result<BTreeMap<u32, SocketAddr>, Reason> {
     let masters = masters(&RedisServers::new(String::new()), sentinel).await?;
     let own = masters.iter().filter(|(name, _)| is_of(product, name));
     let group = |name: &str| name.rsplit_once('-')?.1.parse().ok();
@@ -437,9 +437,9 @@ pub async fn masters_named_by(
 pub(super) async fn look<M: Member>(
     context: &Context<M, RedisServers>,
     address: &str,
-) -> Result<SentinelSeen, String> {
+) -> Result<SentinelSeen, Reason> {
     let product = context.member.read_stale(|state| state.product.clone()).await;
-    let product = product.map_err(|lost| lost.to_string())?;
+    let product = product.map_err(|_| reason!(NotLeader {}))?;
     let sentinels = context.servers.without_password();
     let mut masters = masters(&sentinels, address).await?;
     masters.retain(|name, _| is_of(&product, name));
@@ -453,15 +453,15 @@ pub(super) async fn look<M: Member>(
         Ok((info, replicas.into_iter().map(all_watched).collect()))
     };
     let seen = sentinels.call(address, "SENTINEL SLAVES", ask).await;
-    let (info, replicas) = seen.map_err(|error| error.to_string())?;
+    let (info, replicas) = seen.map_err(|error| Reason::from(&error))?;
     let replicas = masters.keys().cloned().zip(replicas).collect();
     Ok(SentinelSeen { info: info::parse(&info).info, masters, replicas })
 }
 
-async fn remove(sentinels: &RedisServers, address: &str, name: &str) -> Result<(), String> {
+async fn remove(sentinels: &RedisServers, address: &str, name: &str) -> Result<(), Reason> {
     let forget = ["SENTINEL", "REMOVE", name];
     let done = command(sentinels, address, "SENTINEL REMOVE", &forget).await;
-    done.map_err(|error| error.to_string())
+    done.map_err(|error| Reason::from(&error))
 }
 
 /// Runs a command on a sentinel.
@@ -485,11 +485,11 @@ fn all_watched(list: Value) -> Vec<Watched> {
 pub(super) async fn forget<M: Member>(
     context: &Context<M, RedisServers>,
     address: &str,
-) -> Result<(), String> {
+) -> Result<(), Reason> {
     let sentinels = context.servers.without_password();
     let known = masters(&sentinels, address).await?;
     let product = context.member.read_stale(|state| state.product.clone()).await;
-    let product = product.map_err(|lost| lost.to_string())?;
+    let product = product.map_err(|_| reason!(NotLeader {}))?;
     for name in known.keys().filter(|name| is_of(&product, name)) {
         remove(&sentinels, address, name).await?;
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 
 use codis_conventions::connection;
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Reason, problem, reason};
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_state::identity::is_new_error;
@@ -262,17 +262,16 @@ pub enum Pulse {
 
 /// An operation on a server failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", Reason::from(self))]
 pub enum ServerError {
     /// No answer arrived, so it is unknown whether the command ran.
-    #[error("{address} does not answer ({why})")]
     Silent {
         /// The server's address.
         address: String,
         /// The error of the socket, or the timeout.
-        why: String,
+        why: Reason,
     },
     /// The server answered with an error.
-    #[error("{address} answered {what} with an error: {why}")]
     Refused {
         /// The server's address.
         address: String,
@@ -282,7 +281,6 @@ pub enum ServerError {
         why: String,
     },
     /// The server is marked by a newer promotion or sync, or lacks the order of this one.
-    #[error("{address} holds order {held} under its reserved key, this change is of order {order}")]
     Outranked {
         /// The server's address.
         address: String,
@@ -291,6 +289,22 @@ pub enum ServerError {
         /// The order of this change.
         order: u64,
     },
+}
+
+impl From<&ServerError> for Reason {
+    fn from(error: &ServerError) -> Reason {
+        match error {
+            ServerError::Silent { address: server, why: reason } => {
+                reason!(Silent { server, reason })
+            }
+            ServerError::Refused { address: server, what: command, why: error } => {
+                reason!(Refused { server, command, error })
+            }
+            ServerError::Outranked { address: server, held, order } => {
+                reason!(Outranked { server, held, order })
+            }
+        }
+    }
 }
 
 /// The Redis servers of the product, by address.
@@ -410,7 +424,7 @@ pub trait Masters: Servers {
         &self,
         replica: &str,
         master: &str,
-    ) -> impl Future<Output = Result<Option<String>, ServerError>> + Send;
+    ) -> impl Future<Output = Result<Option<Reason>, ServerError>> + Send;
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use pb::command::Change;
 use tokio::time::{Instant, sleep};
@@ -71,12 +72,12 @@ struct Attempt {
     progress: (u64, u64, bool),
     since: Instant,
     /// The last failure.
-    failure: String,
+    failure: Reason,
 }
 
 impl Attempt {
     fn new(order: u64) -> Attempt {
-        let failure = "it cannot connect to the master: see the server's log".to_owned();
+        let failure = reason!(CannotConnect {});
         Attempt { order, told: false, progress: (0, 0, false), since: Instant::now(), failure }
     }
 
@@ -118,7 +119,8 @@ pub(super) async fn drive<M: Member, S: Masters>(
             Some(attempt) if attempt.order == running.order => attempt,
             other => other.insert(Attempt::new(running.order)),
         };
-        if let Some(failure) = turn(context, &running, attempt).await? {
+        if let Some(ended) = turn(context, &running, attempt).await? {
+            let failure = ended.err().map(|reason| reason.to_string()).unwrap_or_default();
             let (address, order) = (running.server.address, running.order);
             let change = pb::GroupSyncFinish { address, order, failure };
             let _ = context.member.step(Change::GroupSyncFinish(change), 0).await?;
@@ -144,13 +146,12 @@ async fn pause<M: Member, S: Masters>(context: &Context<M, S>, id: u32) -> Resul
     }
 }
 
-/// Checks the progress of a sync and takes the next step. `None` while it is running. Otherwise its
-/// failure, which is empty if it succeeded.
+/// Checks the progress of a sync and takes the next step. `None` while it is running.
 async fn turn<M: Member, S: Masters>(
     context: &Context<M, S>,
     running: &Running,
     attempt: &mut Attempt,
-) -> Result<Option<String>, Lost> {
+) -> Result<Option<Result<(), Reason>>, Lost> {
     let Running { group, server, .. } = running;
     let (mut facts, told) = (observe::begin(context), attempt.told);
     let step = observe::until(context, &mut facts, |facts| decide(group, server, told, facts));
@@ -158,7 +159,7 @@ async fn turn<M: Member, S: Masters>(
     let seen = facts.server(&server.address).ok().and_then(|answer| answer.as_ref().ok());
     seen.inspect(|seen| attempt.note(seen));
     let objection = match (step, seen) {
-        (Ok(Step::Done), _) => return Ok(Some(String::new())),
+        (Ok(Step::Done), _) => return Ok(Some(Ok(()))),
         (Ok(Step::Follow(expendable)), Some(seen)) => {
             let followed = follow(context, running, &expendable, seen).await?;
             attempt.told |= followed.is_ok();
@@ -172,13 +173,15 @@ async fn turn<M: Member, S: Masters>(
         (step, _) => step.err(),
     };
     match objection {
-        Some(Objection::Refuse(failure)) => return Ok(Some(failure)),
+        Some(Objection::Refuse(failure)) => return Ok(Some(Err(failure))),
         Some(Objection::Wait(failure)) => attempt.failure = failure,
         None => {}
     }
     let patience = if attempt.told { STUCK_AFTER } else { BEGIN_MAX };
     let stuck = attempt.since.elapsed() >= patience;
-    Ok(stuck.then(|| format!("no progress for {patience:?}: {}", attempt.failure)))
+    Ok(stuck.then(|| {
+        Err(reason!(NoProgress { time: format!("{patience:?}"), reason: attempt.failure }))
+    }))
 }
 
 /// Writes the order on the master, and makes the server follow it.
@@ -198,7 +201,7 @@ async fn follow<M: Member, S: Masters>(
     let of_others = foreign(master, group.id, held, now);
     let marks = seen.marks.unwrap_or_default();
     if let Some(problem) = of_others.or_else(|| foreign(address, group.id, marks, now)) {
-        return Ok(Err(Objection::Refuse(problem.text)));
+        return Ok(Err(Objection::Refuse(problem.into())));
     }
     let followed = async {
         if !server.has_followed && server.deposed.is_none() && seen.is_master() {

@@ -58,14 +58,18 @@ impl Troubles {
                 }
             }
             Some(mut problem) => {
-                problem.since_unix_ms =
-                    problems.get(&about).map_or_else(unix_ms, |known| known.since_unix_ms);
+                let since = problems.get(&about).unwrap_or(&problem).since_unix_ms;
+                problem.since_unix_ms = if since == 0 { unix_ms() } else { since };
                 if !problems.get(&about).is_some_and(|known| is_alike(&known.text, &problem.text)) {
                     tracing::warn!("{}", problem.text);
                 }
                 problems.insert(about, problem);
             }
         }
+    }
+
+    pub(super) fn has(&self, about: &About) -> bool {
+        self.problems.lock().contains_key(about)
     }
 
     /// Logs an event of a group, and keeps it for [`NEWS_FOR`].

@@ -123,14 +123,13 @@ pub(super) async fn lead<M: Member, S: Masters>(context: &Arc<Context<M, S>>, te
 /// Keeps a task running for each group that has work.
 async fn drive_groups<M: Member, S: Masters>(context: &Arc<Context<M, S>>, term: u64) {
     let task = |id| drive_group(Arc::clone(context), id, term);
-    supervise(&context.member, groups_under_way, PAUSE, task).await;
+    supervise(&context.member, groups_under_way, task).await;
 }
 
-/// Keeps a `task` running for each of the `groups`. All tasks start again `pause` after a panic.
+/// Keeps a `task` running for each of the `groups`.
 pub(super) async fn supervise<Task: Future<Output = ()> + Send + 'static>(
     member: &impl Member,
     groups: fn(&pb::State) -> Vec<u32>,
-    pause: Duration,
     task: impl Fn(u32) -> Task,
 ) {
     let mut tasks = JoinSet::new();
@@ -144,11 +143,8 @@ pub(super) async fn supervise<Task: Future<Output = ()> + Send + 'static>(
         }
         tokio::select! {
             biased;
-            Some(ended) = tasks.join_next() => match ended {
-                Ok(id) => drop(running.remove(&id)),
-                // A task panicked, which has been reported: restart all of them.
-                Err(_) => { tasks.abort_all(); running.clear(); sleep(pause).await; }
-            },
+            // A panic ends the process, so every task returns its group.
+            Some(Ok(id)) = tasks.join_next() => drop(running.remove(&id)),
             () = member.applied_beyond(applied, LOOK_EVERY) => {}
         }
     }

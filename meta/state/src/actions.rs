@@ -15,6 +15,7 @@ use super::limits::SLOT_COUNT;
 use super::refusal::Refusal;
 use super::settings::{self, Setting};
 use super::{barrier, groups, identity, placement_rules, promotion, slots, sweeps, text, version};
+use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::SlotStep as Step;
@@ -276,7 +277,7 @@ pub(super) fn yield_to_failover(data: &mut pb::State, id: u32) {
             slot.action.as_mut().filter(|action| [from, action.target].contains(&id))
         {
             action.phase = Some(Phase::Pending(Pending {}));
-            action.failure = format!("group {id} got a new master meanwhile");
+            action.failure = reason!(NewMasterMeanwhile { group: id }).to_string();
         }
     }
 }

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeSet;
 
+use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use pb::PlacementStep as Step;
 use pb::RefusalCode as Code;
@@ -282,7 +283,7 @@ pub(super) fn yield_to_failover(data: &mut pb::State, id: u32) {
         && matches!(change.phase, Some(Phase::Preparing(_)))
     {
         change.phase = Some(Phase::Copying(Copying {}));
-        change.failure = format!("group {id} got a new master meanwhile");
+        change.failure = reason!(NewMasterMeanwhile { group: id }).to_string();
     }
 }
 

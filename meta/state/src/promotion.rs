@@ -16,6 +16,7 @@ use super::address::{self, Kind};
 use super::refusal::Refusal;
 use super::version::{V3, V4};
 use super::{actions, barrier, groups, identity, losses, placement_rules, sync, text};
+use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::promotion::{Failover, Finished, Phase, Prepared};
@@ -216,7 +217,7 @@ pub(super) fn abort(
     let group = groups::get_mut(data, change.group);
     let found = group.servers.iter_mut().find(|server| server.address == target);
     if let Some(server) = found.filter(|_| may_have_left) {
-        let reason = "its promotion to master was aborted".to_owned();
+        let reason = reason!(PromotionWasAborted {}).to_string();
         let epoch = change.epoch;
         let (unix_ms, spare) = (now, true);
         let deposed = pb::Deposed { epoch, tick, reason, unix_ms, spare, ..Default::default() };
@@ -258,7 +259,7 @@ pub(super) fn finish(
     let (loss, successor_tick) = replaced.map_or((None, 0), |it| (it.loss, it.successor_tick));
     for server in &mut group.servers {
         let is_absent = change.absent.contains(&server.address) && server.deposed.is_none();
-        let reason = "it did not answer when the group got a new master".to_owned();
+        let reason = reason!(AbsentAtPromotion {}).to_string();
         if let Some(why) = change.not_following.get(&server.address) {
             server.sync_failure = text::reason(why);
         } else if is_absent && (server.has_followed || server.address == promotion.previous) {
@@ -278,7 +279,7 @@ pub(super) fn finish(
             server.deposed = Some(deposed);
         } else if is_absent {
             // It may have data of its own, which only an operator may give up.
-            server.sync_failure = format!("{reason}: sync it when it is back");
+            server.sync_failure = reason!(SyncWhenBack { reason }).to_string();
         }
     }
     Ok(())

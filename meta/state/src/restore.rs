@@ -16,6 +16,7 @@
 
 use super::refusal::Refusal;
 use super::{actions, goal, invariants, old_versions, promotion, spares, version};
+use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::slot_action::{Pending, Phase};
@@ -29,7 +30,9 @@ pub const EPOCHS_SKIPPED: u64 = 1_000_000;
 pub const TERMS_SKIPPED: u64 = 1_000_000;
 
 /// Why changes at a barrier were rolled back.
-const ROLLED_BACK: &str = "it was at its barrier when the restored backup was taken";
+fn rolled_back() -> String {
+    reason!(AtBarrierInBackup {}).to_string()
+}
 
 pub(super) fn restore(
     data: &mut pb::State,
@@ -145,8 +148,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
         // facts.
         (server.deposed, server.in_step, server.replaced_by) = (None, false, 0);
         if server.sync.take().is_some() {
-            server.sync_failure =
-                format!("{ROLLED_BACK}: check which server is the master, and sync this one again");
+            server.sync_failure = reason!(CheckMasterAndSync { reason: rolled_back() }).to_string();
         }
     }
     restored.slots.iter_mut().filter(|slot| actions::is_preparing(slot)).for_each(roll_back);
@@ -158,7 +160,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
         if let Some(change) = &mut placement.change {
             // It may have ended since. Then the keys at their new places are not copies.
             change.phase = Some(pb::placement_change::Phase::Pending(Pending {}));
-            change.failure = ROLLED_BACK.into();
+            change.failure = rolled_back();
         }
     }
     restored.groups.values_mut().for_each(|group| group.sweeps.clear());
@@ -173,12 +175,12 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
 fn abort(group: &mut pb::Group, now: u64, hour: u64) {
     group.promotion = None;
     (group.promotion_failure_unix_ms, group.promotion_failure_hour) = (now, hour);
-    group.promotion_failure = format!("{ROLLED_BACK}: check which server is the master");
+    group.promotion_failure = reason!(CheckMaster { reason: rolled_back() }).to_string();
 }
 
 fn roll_back(slot: &mut pb::Slot) {
     if let Some(action) = slot.action.as_mut() {
         action.phase = Some(Phase::Pending(Pending {}));
-        action.failure = ROLLED_BACK.into();
+        action.failure = rolled_back();
     }
 }

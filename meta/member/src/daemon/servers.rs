@@ -96,11 +96,11 @@ impl Servers for DriveHandle {
     }
 
     async fn look_at_sentinel(&self, sentinel: &str) -> Result<SentinelSeen, String> {
-        DriveHandle::look_at_sentinel(self, sentinel).await
+        DriveHandle::look_at_sentinel(self, sentinel).await.map_err(|reason| reason.to_string())
     }
 
     async fn forget_masters(&self, sentinel: &str) -> Result<(), String> {
-        DriveHandle::forget_masters(self, sentinel).await
+        DriveHandle::forget_masters(self, sentinel).await.map_err(|reason| reason.to_string())
     }
 
     fn troubles(&self) -> Vec<Problem> {

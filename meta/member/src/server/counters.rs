@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 use parking_lot::Mutex;
 use pb::command::Change;
@@ -50,10 +50,15 @@ impl Failover {
     /// What happened and when.
     fn problem(&self, group: u32) -> Problem {
         let began = self.steps.first().map_or(0, |(_, at)| *at);
-        let after =
-            |(step, at): &(&str, u64)| format!("{step} after {} ms", at.saturating_sub(began));
-        let steps: Vec<String> = self.steps.iter().skip(1).map(after).collect();
-        let steps = if steps.is_empty() { "still running".to_owned() } else { steps.join(", ") };
+        let before = |later: Option<Reason>, (step, at): &(&str, u64)| {
+            let ms = at.saturating_sub(began);
+            Some(match later {
+                Some(steps) => reason!(EarlierStep { step, ms, steps }),
+                None => reason!(LastStep { step, ms }),
+            })
+        };
+        let steps = self.steps.iter().skip(1).rfold(None, before);
+        let steps = steps.unwrap_or_else(|| reason!(NoStepYet {}));
         let (successor, time) = (&self.target, time_text(began));
         problem!(Failover { group, successor, time, steps, reason: self.reason })
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
 use pb::command::Change;
@@ -45,7 +45,7 @@ pub(crate) enum Action {
     FailOver {
         successor: Successor,
         cut_off: bool,
-        reason: String,
+        reason: Reason,
     },
     /// Begins a failover that loses no write, because the master shuts down and still answers.
     HandOver(Successor),
@@ -68,7 +68,7 @@ pub(crate) enum Action {
     /// Records that a former master keeps its data until an operator decides.
     Keep {
         address: String,
-        why: String,
+        why: Reason,
     },
     /// Ends the script that a former master still runs.
     EndScript(String),
@@ -76,7 +76,7 @@ pub(crate) enum Action {
     Protect {
         address: String,
         run_id: String,
-        link: Result<String, String>,
+        link: Result<String, Reason>,
     },
 }
 
@@ -85,7 +85,7 @@ pub(crate) enum Action {
 pub(crate) struct Outcome {
     pub(crate) notes: Vec<Note>,
     /// After [`Action::CutOff`]: the replicas that could not be cut off, with the reason.
-    pub(crate) uncut: Option<BTreeMap<String, String>>,
+    pub(crate) uncut: Option<BTreeMap<String, Reason>>,
 }
 
 /// Carries out actions in their order.
@@ -118,11 +118,12 @@ pub(crate) async fn run<M: Member, S: Masters>(
             }
             Action::CutOff => outcome.uncut = Some(cut_off(context, group, HURRY).await),
             Action::FailOver { successor, cut_off, reason } => {
+                let reason = reason.to_string();
                 let how = pb::GroupFailover { reason, cut_off, ..Default::default() };
                 fail_over(context, group, successor, how).await?;
             }
             Action::HandOver(successor) => {
-                let reason = "it is shutting down".to_owned();
+                let reason = reason!(ShuttingDown {}).to_string();
                 let how = pb::GroupFailover { reason, shutdown: true, ..Default::default() };
                 fail_over(context, group, successor, how).await?;
             }
@@ -155,7 +156,8 @@ pub(crate) async fn run<M: Member, S: Masters>(
                 Err(error) => tracing::debug!("a replica cannot be reconnected: {error}"),
             },
             Action::Keep { address, why } => {
-                let seen = pb::ServersSeen { kept: [(address, why)].into(), ..Default::default() };
+                let kept = [(address, why.to_string())].into();
+                let seen = pb::ServersSeen { kept, ..Default::default() };
                 record(context, Change::ServersSeen(seen)).await?;
             }
             Action::EndScript(address) => end_script(context, group.id, address).await,
@@ -208,12 +210,12 @@ pub(crate) async fn cut_off<M, S: Masters>(
     context: &Context<M, S>,
     group: &Group,
     limit: Duration,
-) -> BTreeMap<String, String> {
+) -> BTreeMap<String, Reason> {
     let cut = async |server: &pb::Server| {
         let why = match timeout(limit, identity::cut_off(context, group.id, &server.address)).await
         {
-            Ok(cut) => cut.err()?.to_string(),
-            Err(_) => format!("it did not answer within {limit:?}"),
+            Ok(cut) => Reason::from(&cut.err()?),
+            Err(_) => Reason::timeout(limit),
         };
         Some((server.address.clone(), why))
     };
@@ -310,13 +312,13 @@ async fn protect<M, S: Masters>(
     context: &Context<M, S>,
     group: u32,
     (address, run_id): (String, String),
-    link: Result<String, String>,
+    link: Result<String, Reason>,
 ) -> Option<Note> {
     let why = match link {
         Ok(link) => context.servers.protect(&address, &link).await.ok()?,
         Err(why) => Some(why),
     };
-    let problem = |reason: &String| problem!(ReplicaUnprotected { server: address, group, reason });
+    let problem = |reason: &Reason| problem!(ReplicaUnprotected { server: address, group, reason });
     context.troubles.set(About::Unprotected(address.clone()), why.as_ref().map(problem));
     Some(Note::Protected { address, run_id, failed: why.is_some() })
 }

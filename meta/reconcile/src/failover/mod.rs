@@ -45,6 +45,7 @@ pub(crate) mod observe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
 use tokio::time::{Instant, sleep};
 
@@ -66,14 +67,11 @@ const PASS_EVERY_ILL: Duration = Duration::from_millis(100);
 /// Pauses of healthy groups end on a common grid, so that one wake-up of a thread serves many.
 const GRID_MS: u64 = 10;
 
-/// The pause after a task has panicked.
-const PANIC_PAUSE: Duration = Duration::from_secs(1);
-
 /// Keeps a task running for each group, until it is dropped.
 pub(super) async fn run<M: Member, S: Masters>(context: &Arc<Context<M, S>>) {
     let origin = Instant::now();
     let task = |id| watch(Arc::clone(context), id, origin);
-    work::supervise(&context.member, groups_with_a_master, PANIC_PAUSE, task).await;
+    work::supervise(&context.member, groups_with_a_master, task).await;
 }
 
 /// The task of a group without servers would end at once, and be started again without a pause.
@@ -166,7 +164,7 @@ pub(super) async fn follow<M: Member, S: Masters>(
     context: &Context<M, S>,
     id: u32,
     master: &str,
-    reason: String,
+    reason: Reason,
 ) -> Result<(), Lost> {
     let Some(group) = context.member.read_linearizable(move |state| Group::of(state, id)).await?
     else {

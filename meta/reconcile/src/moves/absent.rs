@@ -53,6 +53,8 @@ impl Absent {
 
 #[cfg(test)]
 mod tests {
+    use codis_problems::Reason;
+
     use super::*;
 
     #[test]
@@ -76,7 +78,8 @@ mod tests {
             acks: 0,
             held: false,
         };
-        let away = |address: &str| Trouble::Away { address: address.into(), why: "late".into() };
+        let away =
+            |address: &str| Trouble::Away { address: address.into(), why: Reason::quote("late") };
         let refused = |address: &str| {
             let (what, why) = ("EVAL".into(), "LOADING".into());
             Trouble::Refused { address: address.into(), what, why }
@@ -91,7 +94,7 @@ mod tests {
         assert_eq!(failed(30, &away(&to.address)), Some(30));
         assert_eq!(failed(40, &refused(&to.address)), None);
         assert_eq!(failed(50, &away(&to.address)), Some(0), "it has answered meanwhile");
-        assert_eq!(failed(60, &Trouble::Unfit("its replicas lag".into())), None);
+        assert_eq!(failed(60, &Trouble::Unfit(Reason::quote("its replicas lag"))), None);
         assert_eq!(failed(70, &away(&to.address)), Some(0));
     }
 }

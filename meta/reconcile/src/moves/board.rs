@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use codis_problems::{Problem, problem, texts};
+use codis_problems::{Problem, Reason, problem, texts};
 use codis_proto::admin::v1 as api;
 use parking_lot::Mutex;
 
@@ -58,7 +58,7 @@ struct Source {
     /// Whether the running attempt has copied anything.
     has_copied: bool,
     /// How many attempts have lost their copies since the last handover, and why the last one has.
-    restarts: Option<(u32, String)>,
+    restarts: Option<(u32, Reason)>,
 }
 
 /// The result of one step.
@@ -97,8 +97,8 @@ impl Board {
         });
     }
 
-    pub(super) fn doing(&self, group: u32, doing: &str) {
-        self.with(group, |source| doing.clone_into(&mut source.shown.doing));
+    pub(super) fn doing(&self, group: u32, doing: &Reason) {
+        self.with(group, |source| source.shown.doing = doing.to_string());
     }
 
     /// An attempt to move slots of the group begins.
@@ -107,7 +107,7 @@ impl Board {
     }
 
     /// The attempt has ended. With a `failure`, the next one copies everything again.
-    pub(super) fn attempted(&self, group: u32, failure: Option<String>) {
+    pub(super) fn attempted(&self, group: u32, failure: Option<Reason>) {
         self.with(group, |source| {
             source.progressed = None;
             if let Some(reason) = failure.filter(|_| source.has_copied) {
@@ -147,7 +147,7 @@ impl Board {
     }
 
     /// A target had no room for the keys of `group`.
-    pub(super) fn full(&self, group: u32, target: u32, reason: &str) {
+    pub(super) fn full(&self, group: u32, target: u32, reason: &Reason) {
         let problem = problem!(TargetFull { group, target, reason });
         self.with(group, |source| drop(source.full.insert(target, problem)));
     }
@@ -316,16 +316,16 @@ mod tests {
         let shown = |seconds| texts(&board.show(second * seconds).problems);
         board.enter(7, "a:1");
         board.attempt(7, second);
-        board.attempted(7, Some("nothing was copied".into()));
+        board.attempted(7, Some(Reason::quote("nothing was copied")));
         assert_eq!(shown(99), [""; 0]);
         board.attempt(7, second * 100);
-        board.doing(7, "copying");
+        board.doing(7, &Reason::quote("copying"));
         board.step(7, second * 105, Step { keys: 1, ..Step::default() }, 1);
         board.step(7, second * 110, Step::default(), 1);
         assert_eq!(shown(114), [""; 0]);
         let still = "the move from group 7 has copied nothing for 10 s. Its current step: copying";
         assert_eq!(shown(115), [still]);
-        board.attempted(7, Some("a flush".into()));
+        board.attempted(7, Some(Reason::quote("a flush")));
         board.attempt(7, second * 200);
         board.step(7, second * 200, Step { keys: 1, ..Step::default() }, 1);
         let again = "the move from group 7 had to start again (attempts that failed: 1): a flush";

@@ -23,6 +23,7 @@ mod notifications;
 mod pace;
 mod pieces;
 mod snapshot;
+mod times_to_live;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -101,6 +102,8 @@ pub(super) struct Copying<'p, 'm, M, S, N: Net> {
     large: BTreeMap<Named, Mirror>,
     /// Large keys whose copies start over, and which have not been measured yet.
     given_up: BTreeSet<Named>,
+    /// Large keys whose copies have a provisional time to live.
+    expiring: BTreeSet<Named>,
     busy: pieces::Busy,
     /// Large keys that have been copied once, and are counted as moved.
     arrived: BTreeSet<Named>,
@@ -179,6 +182,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             marks_handover,
             large: BTreeMap::new(),
             given_up: BTreeSet::new(),
+            expiring: BTreeSet::new(),
             busy: pieces::Busy::default(),
             arrived: BTreeSet::new(),
             last_large: Named::default(),

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::identity;
 use parking_lot::Mutex;
@@ -59,17 +59,17 @@ pub(super) struct Findings {
     /// One for each owner.
     pub(super) verdicts: Vec<Finding>,
     /// Why the group with the old copies could not be asked.
-    pub(super) silence: Option<String>,
+    pub(super) silence: Option<Reason>,
 }
 
 /// What an inquiry at one owner has found.
 enum Answer {
     /// The keys are safe at this master, which has this run id.
     Safe(GroupMaster, String),
-    /// They will be safe soon. The text says what is awaited.
-    Soon(String),
-    /// They may be lost. The text says why, and what to do.
-    Lost(String),
+    /// They will be safe soon. The reason says what is awaited.
+    Soon(Reason),
+    /// They may be lost. The reason says why, and what to do.
+    Lost(Reason),
 }
 
 /// A group that serves keys of which another group has old copies.
@@ -95,17 +95,12 @@ impl Owner {
     }
 
     /// What an operator can do if the old copies may be the only ones.
-    fn remedy(&self, holder: &GroupMaster) -> String {
-        let delete = "To delete them, set migration_durability=none";
+    fn remedy(&self, holder: &GroupMaster) -> Reason {
         if self.slots.is_empty() {
-            return format!("Copy the keys that you need from {}. {delete}", holder.address);
+            return reason!(CopyByHand { server: holder.address });
         }
-        format!(
-            "To serve the old copies, take the slots offline and assign them to group {}; some are \
-             gone if their deletion had begun. {delete}. The slots are {}",
-            holder.group,
-            codis_state::ranges(self.slots.clone())
-        )
+        let slots = codis_state::ranges(self.slots.clone());
+        reason!(ServeOldCopies { group: holder.group, slots })
     }
 }
 
@@ -121,7 +116,7 @@ struct Inquiry {
     /// The keys have been on the owner's disk, in this run or an earlier one.
     was_saved: bool,
     /// What the owner lacks, if its data may be older than the handover.
-    missing: Option<String>,
+    missing: Option<Reason>,
 }
 
 /// The open inquiries, by the group with the old copies and their owner.
@@ -243,18 +238,18 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 Some(Ok(Answer::Lost(why))) => (Some(Safety::Lost(why.clone())), Some(why)),
                 Some(Err(trouble @ (Trouble::Lost(_) | Trouble::Stale))) => return Err(trouble),
                 Some(Err(trouble)) if trouble.server() == Some(&holder.address) => {
-                    found.silence = Some(trouble.to_string());
-                    (None, Some(trouble.to_string()))
+                    found.silence = Some(Reason::from(&trouble));
+                    (None, Some(Reason::from(&trouble)))
                 }
                 Some(Err(trouble)) => {
-                    (Some(Safety::Pending(trouble.to_string())), Some(trouble.to_string()))
+                    (Some(Safety::Pending(Reason::from(&trouble))), Some(Reason::from(&trouble)))
                 }
             };
             match safety {
                 Some(Safety::Safe) => found.evidence.slots.extend(&owner.slots),
                 _ => found.is_partial = true,
             }
-            let keeps = |reason: String| problem!(OldCopiesKept { group: holder.group, reason });
+            let keeps = |reason: Reason| problem!(OldCopiesKept { group: holder.group, reason });
             found.obstacle = found.obstacle.or(obstacle.map(keeps));
             let Owner { group: owner, slots, receipts, .. } = owner;
             found.verdicts.push(Finding { owner, slots, receipts, safety });
@@ -272,12 +267,12 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     ) -> Result<Answer, Trouble> {
         let Some(place) = &owner.place else {
             return Ok(Answer::Lost(match owner.group {
-                0 => "their slots are offline: assign them to a group".to_owned(),
-                group => format!("group {group} has no servers. {}", owner.remedy(holder)),
+                0 => reason!(OwnerOffline {}),
+                group => reason!(OwnerWithoutServers { group, remedy: owner.remedy(holder) }),
             }));
         };
         if place.held {
-            return Ok(Answer::Soon(format!("the master of group {} is changing", place.group)));
+            return Ok(Answer::Soon(reason!(OwnerChanges { group: place.group })));
         }
         let (mut old, mut new) = (self.open(holder).await?, self.open(place).await?);
         old.refuse_same_server(&mut new).await?;
@@ -305,22 +300,19 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 inquiry
             }
         };
-        if let Some(what) = inquiry.missing {
-            return Ok(Answer::Lost(format!(
-                "{} may have lost keys in a restart or failover since the move: {what}. {}",
-                place.address,
-                owner.remedy(holder)
-            )));
+        if let Some(reason) = inquiry.missing {
+            let (server, remedy) = (&place.address, owner.remedy(holder));
+            return Ok(Answer::Lost(reason!(OwnerLost { server, reason, remedy })));
         }
         if self.group_persists(&mut old, holder.group).await? {
             if self.save(&mut new, inquiry.began).await? != Disk::Saved {
-                return Ok(Answer::Soon(format!("{} is writing them to its disk", place.address)));
+                return Ok(Answer::Soon(reason!(OwnerSaves { server: place.address })));
             }
             self.inquiries.0.lock().entry(pair).and_modify(|inquiry| inquiry.was_saved = true);
         }
         self.settle_on_replicas(&mut new, &plan.rules, place).await?;
         if !self.is_on_own_replicas(&new, place, &inquiry.position).await? {
-            return Ok(Answer::Soon(format!("the replicas of group {} copy them", place.group)));
+            return Ok(Answer::Soon(reason!(OwnerReplicates { group: place.group })));
         }
         Ok(Answer::Safe(place.clone(), new.run_id.clone()))
     }
@@ -333,7 +325,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         owner: &Owner,
         (old, new): (&mut Link<N::Connection>, &mut Link<N::Connection>),
         may_be_stale: bool,
-    ) -> Result<Option<String>, Trouble> {
+    ) -> Result<Option<Reason>, Trouble> {
         let (mut walk, mut has_keys) = (Walk::begin(old).await?, false);
         while let Some(Page { database, mut keys }) = walk.next(old).await? {
             keys.retain(|key| owner.has(plan, database, key));
@@ -341,11 +333,11 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let ask = keys.iter().map(|key| vec![b"EXISTS".to_vec(), key.clone()]).collect();
             let answers = new.all_well_in(database, ask, CALL_MAX).await?;
             if let Some(place) = answers.iter().position(|answer| *answer != Value::Integer(1)) {
-                return Ok(Some(format!("it lacks {} (db {database})", shown(&keys[place]))));
+                return Ok(Some(reason!(LacksKey { key: shown(&keys[place]), database })));
             }
             self.net.sleep(plan.rules.scan_pause()).await;
         }
-        Ok((has_keys && may_be_stale).then(|| "it may have older values".to_owned()))
+        Ok((has_keys && may_be_stale).then(|| reason!(OlderValues {})))
     }
 
     /// Fails if a master that has given evidence is gone.

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use rustix::process::{Resource, getrlimit};
 
+use codis_problems::reason;
+
 use super::trouble::Trouble;
 
 /// Copies leave one in so many files to the rest of the process.
@@ -32,11 +34,9 @@ impl Files {
     fn take_of(&self, limit: Option<u64>) -> Result<File, Trouble> {
         let taken = Arc::strong_count(&self.0) as u64 - 1;
         match limit.map(|limit| (limit, limit - limit / SPARED)) {
-            Some((limit, most)) if taken >= most => Err(Trouble::Restart(format!(
-                "copying between these groups needs more than {most} connections, but the leader \
-                 may open only {limit} files: raise the limit (LimitNOFILE in the systemd unit) \
-                 for all members"
-            ))),
+            Some((limit, most)) if taken >= most => {
+                Err(Trouble::Restart(reason!(TooManyConnections { count: most, limit })))
+            }
             _ => Ok(File { _counted: Arc::clone(&self.0) }),
         }
     }

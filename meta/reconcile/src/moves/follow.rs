@@ -13,12 +13,13 @@
 use std::time::Duration;
 
 use codis_conventions::reserved::WAIT_KEY;
+use codis_problems::{Reason, reason};
 use codis_replication::link::ACKNOWLEDGEMENT;
 use codis_replication::{Command, CommandStream};
 
 use super::link::{CALL_MAX, Link, field};
 use super::touched::{Touched, touched};
-use super::trouble::Trouble;
+use super::trouble::{Trouble, unfit};
 use super::{Member, Mover, Servers};
 use crate::redis::{Connection, Net, Request, Value, request};
 
@@ -118,7 +119,7 @@ pub(super) async fn written<C: Connection>(link: &mut Link<C>) -> Result<u64, Tr
     let present = Present::of(link).await?;
     match present.is_master {
         true => Ok(present.offset),
-        false => Err(link.unfit("is no longer a master")),
+        false => Err(unfit!(link, NoLongerMaster {})),
     }
 }
 
@@ -136,7 +137,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let from = (present.offset + 1).to_string();
             let ask = vec![request(&["PSYNC", &present.id, &from])];
             let answers = connection.ask(ask, CALL_MAX).await;
-            answer = match answers.map_err(|error| link.away(&error.to_string()))?.pop() {
+            answer = match answers.map_err(|error| link.away(error.0))?.pop() {
                 Some(Value::Bytes(words)) => String::from_utf8_lossy(&words).into_owned(),
                 Some(Value::Error(why)) => return Err(link.refused("PSYNC", &why)),
                 _ => String::new(),
@@ -166,28 +167,27 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         // Disconnects when this function returns.
         let mut asker = self.replica(link).await?;
         let ask = b"*3\r\n$5\r\nPSYNC\r\n$1\r\n?\r\n$2\r\n-1\r\n";
-        asker.push(ask, CALL_MAX).await.map_err(|error| link.away(&error.to_string()))?;
+        asker.push(ask, CALL_MAX).await.map_err(|error| link.away(error.0))?;
         for _ in 0..BACKLOG_LOOKS {
             if Present::of(link).await?.has_backlog {
                 return Ok(());
             }
             self.net.sleep(BACKLOG_PAUSE).await;
         }
-        Err(link
-            .unfit("keeps no replication backlog, which moves need: check its repl-backlog-size"))
+        Err(unfit!(link, NoBacklog {}))
     }
 
     /// Opens a connection and sends what a replica sends before PSYNC.
     async fn replica(&self, link: &Link<N::Connection>) -> Result<N::Connection, Trouble> {
         let connection = self.net.connect(link.address()).await;
-        let mut connection = connection.map_err(|error| link.away(&error.to_string()))?;
+        let mut connection = connection.map_err(|error| link.away(error.0))?;
         let mut hello = Vec::new();
         if !self.password.is_empty() {
             hello.push(request(&["AUTH", self.password]));
         }
         hello.push(request(&["REPLCONF", "capa", "eof", "capa", "psync2"]));
         let answers = connection.ask(hello, CALL_MAX).await;
-        for answer in answers.map_err(|error| link.away(&error.to_string()))? {
+        for answer in answers.map_err(|error| link.away(error.0))? {
             if let Value::Error(why) = answer {
                 return Err(link.refused("REPLCONF", &why));
             }
@@ -218,15 +218,15 @@ impl<C: Connection> Follower<C> {
         if now.saturating_sub(self.told) >= ALIVE_EVERY {
             self.told = now;
             let told = self.connection.push(ACKNOWLEDGEMENT, CALL_MAX).await;
-            told.map_err(|error| away(&self.address, &error.to_string()))?;
+            told.map_err(|error| away(&self.address, error.0))?;
         }
         let (mut patience, mut read) = (patience, 0);
         loop {
             let bytes = self.connection.receive(patience).await;
-            let bytes = bytes.map_err(|error| away(&self.address, &error.to_string()))?;
+            let bytes = bytes.map_err(|error| away(&self.address, error.0))?;
             self.stream.feed(&bytes);
             while let Some(command) =
-                self.stream.next().map_err(|error| away(&self.address, &error.to_string()))?
+                self.stream.next().map_err(|error| away(&self.address, Reason::quote(error)))?
             {
                 touched(&command, &mut self.database, |what| tell(&command, what));
             }
@@ -239,7 +239,7 @@ impl<C: Connection> Follower<C> {
     }
 }
 
-fn away(address: &str, why: &str) -> Trouble {
-    let why = format!("its replication stream: {why}");
+fn away(address: &str, reason: Reason) -> Trouble {
+    let why = reason!(InStream { reason });
     Trouble::Away { address: address.to_owned(), why }
 }

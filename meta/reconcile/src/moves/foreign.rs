@@ -1,6 +1,7 @@
 //! Keys that are in the way of a move, and the command that removes them.
 
 use codis_conventions::shell::word;
+use codis_problems::{Reason, reason};
 use codis_state::limits::REASON_BYTES_MAX;
 
 use super::abilities::Abilities;
@@ -19,25 +20,22 @@ pub(super) struct Foreign {
 
 impl Foreign {
     /// Why the slot has to wait, and what to do.
-    pub(super) fn reason(&self, address: &str, abilities: Abilities) -> String {
-        let with = |names: usize, how: &str| {
+    pub(super) fn reason(&self, server: &str, abilities: Abilities) -> Reason {
+        let count = self.count;
+        let keys = |names: usize| {
             let name = |(database, key): &(u32, Vec<u8>)| format!("{} (db {database})", shown(key));
             let named: Vec<String> = self.named.iter().take(names).map(name).collect();
-            let more = if self.count > named.len() as u64 { ", ..." } else { "" };
-            format!(
-                "{address} has {} keys in the place of keys to be copied, and they were not left by \
-                 a move: {}{more}. Save what you need and remove them{how}. Then the move continues \
-                 by itself",
-                self.count,
-                named.join(", "),
-            )
+            named.join(", ") + if count > named.len() as u64 { ", ..." } else { "" }
         };
         let offer = self.named.first().and_then(|(database, key)| {
-            let how = format!(", each as in: {}", removal(address, *database, abilities, key));
-            let mut reasons = (1..=self.named.len()).rev().map(|names| with(names, &how));
-            reasons.find(|reason| reason.len() <= OFFER_BYTES_MAX)
+            let cli = removal(server, *database, abilities, key);
+            let with = |names| reason!(KeysToRemove { server, count, keys: keys(names), cli });
+            let mut reasons = (1..=self.named.len()).rev().map(with);
+            reasons.find(|reason| reason.to_string().len() <= OFFER_BYTES_MAX)
         });
-        offer.unwrap_or_else(|| with(self.named.len(), ""))
+        offer.unwrap_or_else(|| {
+            reason!(KeysInTheWay { server, count, keys: keys(self.named.len()) })
+        })
     }
 }
 
@@ -66,7 +64,7 @@ mod tests {
 
     fn reason(address: &str, keys: &[&[u8]]) -> String {
         let named = keys.iter().map(|key| (0, key.to_vec())).collect();
-        Foreign { count: 9, named }.reason(address, Abilities::default())
+        Foreign { count: 9, named }.reason(address, Abilities::default()).to_string()
     }
 
     #[test]

@@ -12,6 +12,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::barrier;
 use pb::SlotStep;
@@ -49,7 +50,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         }
         self.bring_functions().await?;
         let (source, began) = (self.plan.source.group, self.mover.net.now());
-        self.mover.board.doing(source, "at the barrier");
+        self.mover.board.doing(source, &reason!(AtBarrier {}));
         let epoch = self.mover.advance_to(SlotStep::Prepare, &targets, "").await?;
         let Some(epoch) = epoch else { return Ok(false) };
         let slots: BTreeSet<u32> = targets.keys().copied().collect();
@@ -151,7 +152,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     async fn settle_all_targets(&mut self) -> Result<(), Trouble> {
         self.settle().await?;
         match self.take_blocked().into_values().next() {
-            Some(why) => Err(Trouble::Unfit(why.to_string())),
+            Some(why) => Err(Trouble::Unfit(Reason::from(&why))),
             None => Ok(()),
         }
     }

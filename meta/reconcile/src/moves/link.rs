@@ -9,6 +9,8 @@
 //! before another one replaces it.
 
 use codis_conventions::info::client_field;
+use codis_conventions::shell::word;
+use codis_problems::{Reason, reason};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +21,7 @@ use codis_conventions::reserved::{FENCE_KEY, MOVER_KEY};
 use parking_lot::Mutex;
 
 use super::abilities::Abilities;
-use super::trouble::Trouble;
+use super::trouble::{Trouble, unfit};
 use crate::kind;
 use crate::marks::raise_marks;
 use crate::redis::copies::Copies;
@@ -154,8 +156,8 @@ async fn connect<N: Net>(
     host: Arc<Host>,
     address: &str,
 ) -> Result<Link<N::Connection>, Trouble> {
-    let away = |why: String| Trouble::Away { address: address.to_owned(), why };
-    let connection = net.connect(address).await.map_err(|error| away(error.to_string()))?;
+    let away = |why: Reason| Trouble::Away { address: address.to_owned(), why };
+    let connection = net.connect(address).await.map_err(|error| away(error.0))?;
     Ok(Link {
         connection,
         address: address.to_owned(),
@@ -204,22 +206,18 @@ impl<C: Connection> Link<C> {
             }
         }
         let [.., id, info] = answers.as_slice() else {
-            return Err(self.unfit("sent too few replies"));
+            return Err(self.away(reason!(RepliesMissing {})));
         };
         let info = info.text().unwrap_or_default();
         self.id = id.integer().unwrap_or(0);
         self.run_id = field(info, "run_id").to_owned();
         self.release = release(info);
         if field(info, "role") != "master" && name != REPLICA_VISITOR {
-            let of = (field(info, "master_host"), field(info, "master_port"));
-            let what = format!(
-                "is not a master, it follows {}:{}: make it a master with REPLICAOF NO ONE",
-                of.0, of.1
-            );
-            return Err(self.unfit(&what));
+            let master = format!("{}:{}", field(info, "master_host"), field(info, "master_port"));
+            return Err(unfit!(self, NotMaster { master }));
         }
         if self.run_id.is_empty() {
-            return Err(self.unfit("does not report its run_id in INFO"));
+            return Err(unfit!(self, UnlikeRedis { command: "INFO" }));
         }
         Ok(())
     }
@@ -237,11 +235,10 @@ impl<C: Connection> Link<C> {
             fence if fence.run != self.run_id => {}
             fence if fence.group == group => return Ok(()),
             fence => {
-                let what = format!("holds the data of group {}, not of group {group}", fence.group);
-                return Err(self.unfit(&what));
+                return Err(unfit!(self, HoldsOtherGroup { other: fence.group, group }));
             }
         }
-        Err(self.unfit("was restarted, and its data has yet to be compared with its replicas"))
+        Err(unfit!(self, NotCompared {}))
     }
 
     /// Finds the connection's number by giving it a unique name, which still contains the term.
@@ -250,7 +247,7 @@ impl<C: Connection> Link<C> {
         let list = self.all_well(ask).await?.pop().map(Value::into_text).unwrap_or_default();
         let mut lines = list.lines().filter(|line| client_field(line, "name") == Some(own));
         let id = lines.next().and_then(|line| client_field(line, "id")?.parse().ok());
-        self.id = id.ok_or_else(|| self.unfit("does not report the ids of its connections"))?;
+        self.id = id.ok_or_else(|| unfit!(self, UnlikeRedis { command: "CLIENT LIST" }))?;
         Ok(())
     }
 
@@ -274,13 +271,8 @@ impl<C: Connection> Link<C> {
         let held = held.and_then(|items| items.first().and_then(Value::integer));
         match held {
             Some(held) if u64::try_from(held).is_ok_and(|held| held == term) => Ok(()),
-            Some(held) => Err(self.unfit(&format!(
-                "was last used by the leader of term {held}, but this leader has term {term}. If \
-                 no newer leader and no other metadata group uses it, `codis-admin group take-over \
-                 --addr {}`",
-                codis_conventions::shell::word(&self.address)
-            ))),
-            None => Err(self.unfit("does not run scripts like Redis")),
+            Some(held) => Err(unfit!(self, OtherTerm { held, term, quoted: word(&self.address) })),
+            None => Err(unfit!(self, UnlikeRedis { command: "EVAL" })),
         }
     }
 
@@ -319,21 +311,13 @@ impl<C: Connection> Link<C> {
         if self.run_id != later.run_id {
             return Ok(());
         }
-        Err(later.unfit(&format!(
-            "is the same server as {}: correct the host names, or remove it from one of the groups",
-            self.address
-        )))
+        Err(unfit!(later, SameServer { other: self.address }))
     }
 
     /// Asks what the server can do. Refuses one that lacks a command needed for moves.
     async fn abilities(&mut self) -> Result<Abilities, Trouble> {
         let answer = self.all_well(vec![Abilities::question()]).await?.pop();
-        Abilities::read(answer).map_err(|missing| {
-            self.unfit(&format!(
-                "does not support {missing}, which moves need: keep it under its own name \
-                 (rename-command)"
-            ))
-        })
+        Abilities::read(answer).map_err(|command| unfit!(self, CommandMissing { command }))
     }
 
     /// The connections on the server that belong to leaders before `term`.
@@ -420,15 +404,15 @@ impl<C: Connection> Link<C> {
         patience: Duration,
     ) -> Result<Vec<Value>, Trouble> {
         if std::mem::replace(&mut self.is_behind, true) || self.ahead > 0 {
-            return Err(self.lost("an earlier answer is missing"));
+            return Err(self.lost(reason!(RepliesMissing {})));
         }
         match self.connection.exchange(requests, count, patience.min(self.patience)).await {
             Ok(answers) if answers.len() == count => {
                 self.is_behind = false;
                 Ok(answers)
             }
-            Ok(_) => Err(self.lost("answers are missing")),
-            Err(error) => Err(self.lost(&error.to_string())),
+            Ok(_) => Err(self.lost(reason!(RepliesMissing {}))),
+            Err(error) => Err(self.lost(error.0)),
         }
     }
 
@@ -487,13 +471,13 @@ impl<C: Connection> Link<C> {
     ) -> Result<(), Trouble> {
         self.select(database).await?;
         let begun = self.connection.begin(head, length).await;
-        begun.map_err(|error| self.lost(&error.to_string()))
+        begun.map_err(|error| self.lost(error.0))
     }
 
     /// Sends a piece of the argument.
     pub(super) async fn push(&mut self, bytes: &[u8], patience: Duration) -> Result<(), Trouble> {
         let pushed = self.connection.push(bytes, patience.min(self.patience)).await;
-        pushed.map_err(|error| self.lost(&error.to_string()))
+        pushed.map_err(|error| self.lost(error.0))
     }
 
     /// Reads the reply to the request.
@@ -501,20 +485,20 @@ impl<C: Connection> Link<C> {
         match self.connection.finish(patience.min(self.patience)).await {
             Ok(Value::Error(why)) => Err(self.refused(what, &why)),
             Ok(_) => Ok(()),
-            Err(error) => Err(self.lost(&error.to_string())),
+            Err(error) => Err(self.lost(error.0)),
         }
     }
 
     /// Reports that the connection is lost. It must be killed on the server before another one is
     /// used.
-    pub(super) fn lost(&self, why: &str) -> Trouble {
+    pub(super) fn lost(&self, why: Reason) -> Trouble {
         self.note_stray();
         self.away(why)
     }
 
     /// Reports that a second connection to the server failed, which has nothing in flight.
-    pub(super) fn away(&self, why: &str) -> Trouble {
-        Trouble::Away { address: self.address.clone(), why: why.to_owned() }
+    pub(super) fn away(&self, why: Reason) -> Trouble {
+        Trouble::Away { address: self.address.clone(), why }
     }
 
     pub(super) fn refused(&self, what: &str, why: &str) -> Trouble {
@@ -523,10 +507,6 @@ impl<C: Connection> Link<C> {
             what: what.to_owned(),
             why: why.to_owned(),
         }
-    }
-
-    pub(super) fn unfit(&self, what: &str) -> Trouble {
-        Trouble::Unfit(format!("{} {what}", self.address))
     }
 }
 

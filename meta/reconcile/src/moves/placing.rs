@@ -6,6 +6,7 @@
 //! are made, and the rules take effect. The groups' own tasks remove what is left behind
 //! ([`super::sweep`]).
 
+use codis_problems::{Reason, reason};
 use codis_service::backoff::Backoff;
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -79,13 +80,13 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             };
             if placing.barrier != 0 {
                 // Another leader began this barrier.
-                let reason = "the leader changed while it was waiting for proxies";
+                let reason = &reason!(BarrierInterrupted {}).to_string();
                 self.advance_placing(&placing, Step::RollBack, placing.barrier, reason).await?;
                 continue;
             }
             let now = self.net.now();
             let held = placing.held();
-            if let Some(reason) = held {
+            if let Some(reason) = &held {
                 self.note_placing(reason).await?;
             }
             if held.is_some() || backoffs.is_waiting(&(), now) {
@@ -101,7 +102,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 Err(Trouble::Stale | Trouble::Untracked(_)) => self.net.sleep(PAUSE).await,
                 Err(trouble) => {
                     backoffs.failed((), self.net.now());
-                    self.note_placing(&trouble.to_string()).await?;
+                    self.note_placing(&Reason::from(&trouble)).await?;
                     if trouble.is_full()
                         && let Some(newest) = self.member.read_linearizable(Placing::of).await?
                     {
@@ -132,7 +133,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let destinations = Destinations::of_change(plan.source.group, &placing.change);
             if !destinations.are_here() {
                 self.board.enter(plan.source.group, &plan.source.address);
-                self.board.doing(plan.source.group, "copying for placement rules");
+                self.board.doing(plan.source.group, &reason!(CopyingForRules {}));
                 let mut copying = Copying::begin(self, (plan, moment), destinations).await?;
                 copying.stop = Arc::clone(&stop);
                 copies.push(copying);
@@ -307,7 +308,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     }
 
     /// Records why the rules are not in force yet.
-    pub(super) async fn note_placing(&self, reason: &str) -> Result<(), Lost> {
+    pub(super) async fn note_placing(&self, reason: &Reason) -> Result<(), Lost> {
+        let reason = &reason.to_string();
         let placing = self.member.read_linearizable(Placing::of).await?;
         let kept = codis_state::reason(reason);
         if let Some(placing) = placing.filter(|placing| placing.failure != kept) {

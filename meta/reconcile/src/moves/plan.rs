@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::identity::{self, Twins};
 use codis_state::placement::Placement;
@@ -361,19 +362,13 @@ impl Placing {
     }
 
     /// Why nothing can be copied at present, if there is a reason.
-    pub(super) fn held(&self) -> Option<&'static str> {
+    pub(super) fn held(&self) -> Option<Reason> {
         let any = |wanted: fn(&Plan) -> bool| self.sources.iter().any(wanted);
         match () {
-            () if any(|source| source.rules.paused) => {
-                Some("moves are paused (migration_disabled)")
-            }
-            () if self.waits => Some("slots that move, and what moves have left, go first"),
-            () if any(|source| source.source.held) => {
-                Some("the master of a group is being changed")
-            }
-            () if self.change.groups.contains(&0) => {
-                Some("some slots belong to no group, so their keys have no place: assign them")
-            }
+            () if any(|source| source.rules.paused) => Some(reason!(RulesPaused {})),
+            () if self.waits => Some(reason!(RulesAwaitSlots {})),
+            () if any(|source| source.source.held) => Some(reason!(RulesAwaitMaster {})),
+            () if self.change.groups.contains(&0) => Some(reason!(RulesLackGroups {})),
             () => None,
         }
     }

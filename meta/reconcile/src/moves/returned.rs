@@ -4,6 +4,7 @@
 //! [`codis_state::sweeps`]. This module deletes nothing: [`super::sweep`] does, through the gate.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use codis_conventions::reserved::SWEPT_KEY;
 use codis_proto::meta::v1 as pb;
@@ -31,11 +32,15 @@ redis.call('DEL', KEYS[1])
 redis.call('SET', KEYS[1], ARGV[2])
 return tonumber(ARGV[2])";
 
+/// How often a master is checked again. It may lose its number by eviction or a flush, and then so
+/// do its replicas. After a failover, that would look like older data.
+const RENEW_EVERY: Duration = Duration::from_secs(60);
+
 /// Which masters have been checked.
 #[derive(Debug)]
 pub(super) struct Checks {
-    /// The run id, by group.
-    runs: BTreeMap<u32, String>,
+    /// The run id and the time of the last check, by group.
+    runs: BTreeMap<u32, (String, Duration)>,
     retries: Backoffs<u32>,
 }
 
@@ -87,12 +92,14 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let mut runs = self.member.read_stale(runs).await?;
         let (checks, now) = (self.checks.lock(), self.net.now());
         runs.retain(|(group, run)| {
-            checks.runs.get(group) != Some(run) && !checks.retries.is_waiting(group, now)
+            let is_fresh =
+                |(known, at): &(String, Duration)| known == run && now < *at + RENEW_EVERY;
+            !checks.runs.get(group).is_some_and(is_fresh) && !checks.retries.is_waiting(group, now)
         });
         Ok(runs)
     }
 
-    /// Checks the masters that are new.
+    /// Checks the masters that are new, or due again.
     pub(super) async fn find_returned(&self) -> Result<(), Lost> {
         for (group, run) in self.unchecked().await? {
             let checked = self.check_sweeps(group).await;
@@ -100,7 +107,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             match checked {
                 Ok(()) => {
                     checks.retries.reset(&group);
-                    checks.runs.insert(group, run);
+                    checks.runs.insert(group, (run, self.net.now()));
                 }
                 Err(Trouble::Lost(lost)) => return Err(lost),
                 Err(trouble) => {
@@ -126,12 +133,15 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             return Ok(());
         }
         let run_id = link.run_id.clone();
-        // It has then lost only the number, by eviction or a flush.
+        // In either case it has lost only the number, by eviction or a flush.
+        let was_checked =
+            self.checks.lock().runs.get(&group).is_some_and(|(run, _)| *run == run_id);
         let has_swept_itself = move |state: &pb::State| {
             let mut sweeps = state.groups.get(&group).into_iter().flat_map(|it| &it.sweeps);
             sweeps.all(|sweep| sweep.number <= number || sweep.run_id == run_id)
         };
-        if self.member.read_stale(has_swept_itself).await?
+        if was_checked
+            || self.member.read_stale(has_swept_itself).await?
             || !self.has_old_copies(&mut link, group, number).await?
         {
             let _inside = self.exclusion.enter(&moment, [group, group]).ok_or(Trouble::Stale)?;
@@ -167,5 +177,38 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             self.net.sleep(rules.scan_pause()).await;
         }
         Ok(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use codis_testbed::{Redis, Value};
+
+    use super::super::tests::{Parts, state_of};
+    use super::*;
+
+    #[tokio::test]
+    async fn a_master_that_loses_its_number_gets_it_again_whoever_has_swept() {
+        let server = Redis::start();
+        let mut client = server.client();
+        let mut state = state_of([server.address(), server.address()]);
+        state.groups.remove(&2);
+        let slot = codis_conventions::slots::slot(b"undeclared");
+        state.slots[usize::from(slot)].swept_at.push(1);
+        let group = state.groups.get_mut(&1).expect("it is there");
+        let info = client.run("INFO server").text();
+        group.servers[0].run_id = super::super::link::field(&info, "run_id").to_owned();
+        group.sweeps.push(pb::Sweep { number: 7, slots: vec![slot.into()], ..Default::default() });
+        let parts = Parts::new(&state);
+        let mover = parts.mover();
+        client.call(&["SET", SWEPT_KEY, "7"]);
+        mover.find_returned().await.expect("it leads");
+        client.pipeline(&["FLUSHALL", "SET undeclared live"]);
+        assert_eq!(mover.unchecked().await, Ok(Vec::new()));
+        tokio::time::pause();
+        tokio::time::advance(RENEW_EVERY).await;
+        tokio::time::resume();
+        mover.find_returned().await.expect("it leads");
+        assert_eq!(client.call(&["GET", SWEPT_KEY]), Value::bulk("7"));
     }
 }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use super::link::{self, CALL_MAX, Link, field};
 use super::plan;
-use super::trouble::Trouble;
+use super::trouble::{Trouble, unfit};
 use super::{Member, Mover, Servers};
 use crate::redis::{Connection, Net, Value, request};
 
@@ -66,13 +67,6 @@ async fn persists<C: Connection>(link: &mut Link<C>) -> Result<bool, Trouble> {
         || setting(link, "save").await?.is_none_or(|points| !points.is_empty()))
 }
 
-fn cannot_save<C: Connection>(link: &Link<C>, why: &str) -> Trouble {
-    link.unfit(&format!(
-        "cannot save the keys that their source has on disk ({why}): see its log and repair it, or \
-         accept the risk with migration_durability=none"
-    ))
-}
-
 impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     /// Whether a group may keep its data on disk. Often only its replicas do.
     pub(super) async fn group_persists(
@@ -127,7 +121,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             return Ok(Disk::Saved);
         }
         if has_ended && has_failed {
-            return Err(cannot_save(link, "BGSAVE has failed"));
+            return Err(unfit!(link, CannotSave { reason: reason!(SnapshotFails {}) }));
         }
         if !is_busy {
             let now = self.net.now();
@@ -135,7 +129,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 // Another child process is running.
                 Some(Value::Error(why))
                     if why.contains("in progress") || why.contains("BGSAVE SCHEDULE") => {}
-                Some(Value::Error(why)) => return Err(cannot_save(link, &why)),
+                Some(Value::Error(why)) => return Err(unfit!(link, CannotSave { reason: why })),
                 _ => self.saves.with(&link.run_id, |save| save.running = Some(now)),
             }
         }
@@ -150,7 +144,7 @@ async fn appended<C: Connection>(
     waited: Duration,
 ) -> Result<Disk, Trouble> {
     if field(info, "aof_last_write_status") != "ok" {
-        return Err(cannot_save(link, "writing its append-only file fails"));
+        return Err(unfit!(link, CannotSave { reason: reason!(AofFails {}) }));
     }
     let is_zero = |name| field(info, name) == "0";
     // The first rewrite creates the file, and any may suspend syncs.

@@ -1,6 +1,7 @@
 //! Waits until copies are stored as safely as required before the slots are handed over.
 
 use codis_conventions::info::{part, replicas};
+use codis_conventions::shell::word;
 use std::time::Duration;
 
 use codis_conventions::reserved::{ACKS_KEY, COUNT_ACKS, WAIT_KEY};
@@ -9,7 +10,7 @@ use futures_util::future::join_all;
 
 use super::link::{CALL_MAX, Link, visit_replica};
 use super::plan::{self, Durability, GroupMaster, Rules};
-use super::trouble::Trouble;
+use super::trouble::{Trouble, unfit};
 use super::{Member, Mover, Servers};
 use crate::info::parse;
 use crate::redis::{Connection, Net, Request, Value, request};
@@ -83,7 +84,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         receipt: &pb::Receipt,
     ) -> Result<bool, Trouble> {
         let group = target.group;
-        if !self.expects_replica(group).await? {
+        if self.expected_replica(group).await?.is_none() {
             return Ok(true);
         }
         let servers =
@@ -97,33 +98,31 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             // Before Redis 4.0 there is no replication id.
             let is_same = ["", seen.info("master_replid")].contains(&&*receipt.replication_id);
             match seen.is_incomplete(server) {
-                true => Err(link.unfit("has skipped commands of its master: upgrade and sync it")),
+                true => Err(unfit!(link, ReplicaSkipped {})),
                 false if is_same && seen.facts.replication_offset >= receipt.offset => Ok(true),
                 false if seen.facts.master_link_up => Ok(false),
-                false => Err(link.unfit("has no link to its master, and lacks the moved keys")),
+                false => Err(unfit!(link, ReplicaUnlinked {})),
             }
         };
         let answers = join_all(servers.iter().map(has_all)).await;
         let wanted = target.acks.max(1) as usize;
         if answers.iter().flatten().count() < wanted {
             let failure = answers.into_iter().find_map(Result::err);
-            return Err(
-                failure.unwrap_or_else(|| master.unfit("has fewer replicas than write_acks"))
-            );
+            return Err(failure.unwrap_or_else(|| unfit!(master, TooFewReplicas {})));
         }
         Ok(answers.iter().filter(|answer| **answer == Ok(true)).count() >= wanted)
     }
 
-    /// Whether a group should have a replica online. A server that was only added, and has never
-    /// been made a replica, has never protected the group's data.
-    pub(super) async fn expects_replica(&self, group: u32) -> Result<bool, Trouble> {
-        let counts = |server: &pb::Server| {
+    /// A replica that a group should have online. A server that was only added, and has never been
+    /// made a replica, has never protected the group's data.
+    pub(super) async fn expected_replica(&self, group: u32) -> Result<Option<String>, Trouble> {
+        let counts = |server: &&pb::Server| {
             server.has_followed || server.deposed.is_some() || server.sync.is_some()
         };
-        let any = move |state: &pb::State| {
-            state.groups.get(&group).is_some_and(|group| group.servers.iter().skip(1).any(counts))
+        let first = move |state: &pb::State| {
+            Some(state.groups.get(&group)?.servers.iter().skip(1).find(counts)?.address.clone())
         };
-        Ok(self.member.read_stale(any).await?)
+        Ok(self.member.read_stale(first).await?)
     }
 
     /// Makes a write, so that the next WAIT covers all earlier writes of any connection.
@@ -154,24 +153,17 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 return Ok(());
             }
             if safe == Safe::AtReplica && online_replicas(link).await? == 0 {
-                if !self.expects_replica(target.group).await? {
-                    return Ok(());
-                }
-                return Err(link.unfit(
-                    "has no replica online that could confirm the keys: start or sync its replica, \
-                     remove the replica from the group (codis-admin group del), or accept the risk \
-                     with migration_durability=none",
-                ));
+                let group = target.group;
+                let Some(replica) = self.expected_replica(group).await? else { return Ok(()) };
+                return Err(unfit!(link, NoReplicaOnline { group, quoted: word(&replica) }));
             }
             if self.net.now() >= until {
-                let (what, why) = match safe {
-                    Safe::InAof => ("its append-only file", "migration_durability"),
-                    Safe::AtReplica => ("its replicas", "migration_durability"),
-                    Safe::AtReplicas(_) => ("enough replicas", "write_acks"),
-                };
-                return Err(link.unfit(&format!(
-                    "has received keys, but {what} did not catch up within {most:?} ({why})"
-                )));
+                let time = format!("{most:?}");
+                return Err(match safe {
+                    Safe::InAof => unfit!(link, AofLate { time }),
+                    Safe::AtReplica => unfit!(link, ReplicasLate { time }),
+                    Safe::AtReplicas(_) => unfit!(link, AcksLate { time }),
+                });
             }
             asked = vec![wait.clone()];
         }

@@ -1,5 +1,6 @@
 //! Drives the slots that leave one group, and cleans up after those that have left.
 
+use codis_problems::{Reason, reason};
 use codis_service::backoff::Backoff;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -69,7 +70,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 by_epoch.entry(epoch).or_default().insert(one.slot);
             }
         }
-        let reason = "the handover was interrupted: the leader changed, or a slot was cancelled";
+        let reason = &reason!(HandoverInterrupted {}).to_string();
         for (epoch, slots) in &by_epoch {
             self.advance(slots, SlotStep::RollBack, *epoch, reason).await?;
         }
@@ -83,7 +84,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         if let Err(trouble @ Trouble::Untracked(_)) = &carried {
             tracing::info!("slots are copied from the beginning: {trouble}");
         }
-        self.board.attempted(plan.source.group, carried.as_ref().err().map(Trouble::to_string));
+        self.board.attempted(plan.source.group, carried.as_ref().err().map(Reason::from));
         match carried {
             Ok(()) => Ok(()),
             Err(Trouble::Lost(lost)) => Err(lost),
@@ -92,7 +93,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 self.net.sleep(PAUSE).await;
                 Ok(())
             }
-            Err(trouble) => self.put_off(slots, &trouble.to_string()).await,
+            Err(trouble) => self.put_off(slots, &Reason::from(&trouble)).await,
         }
     }
 
@@ -108,7 +109,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         if ready.is_empty() {
             return Ok(());
         }
-        self.board.doing(plan.source.group, "copying");
+        self.board.doing(plan.source.group, &reason!(Copying {}));
         let mut copying =
             Copying::begin(self, (plan, moment), Destinations::of_slots(plan, &ready)).await?;
         let (mut backoff, mut full) = (BACKOFF, BTreeMap::new());
@@ -117,9 +118,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             for (target, why) in copying.take_blocked() {
                 let to: Vec<SlotMove> =
                     ready.iter().filter(|one| one.target == target).cloned().collect();
-                self.put_off(&to, &why.to_string()).await?;
+                self.put_off(&to, &Reason::from(&why)).await?;
                 if why.is_full() {
-                    self.board.full(plan.source.group, target, &why.to_string());
+                    self.board.full(plan.source.group, target, &Reason::from(&why));
                     full.insert(target, to);
                 }
             }
@@ -144,8 +145,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     }
 
     /// Records why slots do not move, and lets them rest.
-    pub(super) async fn put_off(&self, slots: &[SlotMove], reason: &str) -> Result<(), Lost> {
-        let now = self.net.now();
+    pub(super) async fn put_off(&self, slots: &[SlotMove], reason: &Reason) -> Result<(), Lost> {
+        let (now, reason) = (self.net.now(), &reason.to_string());
         slots.iter().for_each(|one| self.admission.failed(one, now));
         if let Some(one) = slots.first() {
             self.board.trouble(one.source, reason);
@@ -175,12 +176,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         silence: Duration,
     ) -> Result<(), Lost> {
         let Some(one) = slots.first() else { return Ok(()) };
-        let reason = format!(
-            "{trouble}, for {} s: the source keeps them; move them to group {} again when it has \
-             recovered",
-            silence.as_secs(),
-            one.target
-        );
+        let (seconds, group) = (silence.as_secs(), one.target);
+        let reason = reason!(GivenUp { reason: trouble, seconds, group }).to_string();
         tracing::warn!("the move of {} slots is given up: {reason}", slots.len());
         let targets = slots.iter().map(|one| (one.slot, one.target)).collect();
         self.advance_to(SlotStep::GiveUp, &targets, &reason).await?;
@@ -191,11 +188,11 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     async fn idle(&self, plan: &Plan, applied: u64) {
         if !plan.moves.is_empty() {
             let doing = match () {
-                () if plan.rules.paused => "paused",
-                () if plan.awaits_rules => "waiting for placement rules",
-                () => "waiting",
+                () if plan.rules.paused => reason!(Paused {}),
+                () if plan.awaits_rules => reason!(WaitingForRules {}),
+                () => reason!(Waiting {}),
             };
-            self.board.doing(plan.source.group, doing);
+            self.board.doing(plan.source.group, &doing);
         }
         let now = self.net.now();
         let next =

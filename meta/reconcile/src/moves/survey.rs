@@ -6,6 +6,7 @@ use std::sync::Arc;
 use codis_conventions::reserved::WAIT_KEY;
 use codis_conventions::server_errors::Condition;
 use codis_conventions::slots::slot as own_slot;
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::slots::has_leftovers_at;
 use pb::SlotStep;
@@ -17,7 +18,7 @@ use super::foreign::Foreign;
 use super::foreign_counts::ForeignCounts;
 use super::link::{CALL_MAX, Link};
 use super::plan::{GroupMaster, Plan, Rules, SlotMove, are_in_force};
-use super::trouble::Trouble;
+use super::trouble::{Trouble, unfit};
 use super::walk::{Page, SCAN_COUNT, Walk};
 use super::{Member, Mover, Servers};
 use crate::redis::{Net, Request, Value, request};
@@ -41,7 +42,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         moment: &Moment,
         slots: &[SlotMove],
     ) -> Result<Vec<SlotMove>, Trouble> {
-        self.board.doing(plan.source.group, "looking at the target");
+        self.board.doing(plan.source.group, &reason!(Surveying {}));
         let mut by_target: BTreeMap<u32, Vec<SlotMove>> = BTreeMap::new();
         for one in slots {
             by_target.entry(one.target).or_default().push(one.clone());
@@ -67,7 +68,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                     let silence = self.absent.failed(place, &trouble, self.net.now());
                     match silence.filter(|silence| *silence >= plan.rules.timeout) {
                         Some(silence) => self.give_up(&slots, &trouble, silence).await?,
-                        None => self.put_off(&slots, &trouble.to_string()).await?,
+                        None => self.put_off(&slots, &Reason::from(&trouble)).await?,
                     }
                 }
             }
@@ -156,9 +157,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         if !found.is_partial {
             return Ok(found.evidence);
         }
-        Err(Trouble::Unfit(found.obstacle.map(|problem| problem.text).unwrap_or_else(|| {
-            format!("group {group} keeps old copies of the keys until their owner has saved them")
-        })))
+        let awaits = || reason!(AwaitsOwner { group });
+        Err(Trouble::Unfit(found.obstacle.map_or_else(awaits, Reason::from)))
     }
 
     /// Ensures that the target can read the source's data.
@@ -275,12 +275,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         restore.extend([dump, b"REPLACE".to_vec()]);
         match target.ask(vec![(0, restore)], CALL_MAX).await?.pop() {
             Some(Value::Error(why)) if why.contains("DUMP payload") => {
-                Err(Trouble::Unfit(format!(
-                    "{} cannot read what {} writes ({why}), because it is an older release: move \
-                     keys to servers of the same release or a newer one",
-                    target.address(),
-                    source.address()
-                )))
+                Err(unfit!(target, OlderTarget { source: source.address(), error: why }))
             }
             // A full target may have room when its leftovers are removed.
             Some(Value::Error(why)) if !Condition::OutOfMemory.is_in(&why) => {

@@ -3,29 +3,36 @@
 use crate::member::Lost;
 use crate::server::ServerError;
 use codis_conventions::server_errors::Condition;
+use codis_problems::{Reason, reason};
+
+/// Makes a [`Trouble::Unfit`] for the server of a link, which is the argument `server` of the reason.
+macro_rules! unfit {
+    ($link:expr, $code:ident { $($arguments:tt)* }) => {
+        $crate::moves::trouble::Trouble::Unfit(codis_problems::reason!($code {
+            server: $link.address(), $($arguments)*
+        }))
+    };
+}
+pub(super) use unfit;
 
 /// See the module documentation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", Reason::from(self))]
 pub(super) enum Trouble {
     /// See [`Lost`].
-    #[error(transparent)]
     Lost(#[from] Lost),
     /// A promotion has begun, or the state has changed: it must be read again.
-    #[error("a master, the placement rules or the moves have changed")]
     Stale,
     /// The source has run a write whose keys are unknown. Copying starts again at once.
-    #[error("{0} has run a command that may change any key, such as FLUSHDB or SWAPDB")]
     Untracked(String),
     /// No answer arrived, so it is unknown whether the command ran.
-    #[error("{address} does not answer ({why})")]
     Away {
         /// The server's address.
         address: String,
         /// The error of the socket, or the timeout.
-        why: String,
+        why: Reason,
     },
     /// The server answered with an error.
-    #[error("{address} answered {what} with an error: {why}")]
     Refused {
         /// The server's address.
         address: String,
@@ -34,15 +41,12 @@ pub(super) enum Trouble {
         /// The server's error text.
         why: String,
     },
-    /// The server cannot be used. The message names it.
-    #[error("{0}")]
-    Unfit(String),
-    /// A target has no room for more copies. The message names it.
-    #[error("{0}")]
-    Full(String),
+    /// The server cannot be used. The reason names it.
+    Unfit(Reason),
+    /// A target has no room for more copies. The reason names it.
+    Full(Reason),
     /// Copying must start again, after a pause.
-    #[error("{0}")]
-    Restart(String),
+    Restart(Reason),
 }
 
 impl Trouble {
@@ -63,11 +67,28 @@ impl Trouble {
     }
 }
 
+impl From<&Trouble> for Reason {
+    fn from(trouble: &Trouble) -> Reason {
+        match trouble {
+            Trouble::Lost(_) => reason!(NotLeader {}),
+            Trouble::Stale => reason!(PlanChanged {}),
+            Trouble::Untracked(server) => reason!(Untracked { server }),
+            Trouble::Away { address: server, why: reason } => reason!(Silent { server, reason }),
+            Trouble::Refused { address: server, what: command, why: error } => {
+                reason!(Refused { server, command, error })
+            }
+            Trouble::Unfit(reason) | Trouble::Full(reason) | Trouble::Restart(reason) => {
+                reason.clone()
+            }
+        }
+    }
+}
+
 impl From<ServerError> for Trouble {
     fn from(error: ServerError) -> Self {
         match error {
             ServerError::Silent { address, why } => Self::Away { address, why },
-            error => Self::Unfit(error.to_string()),
+            error => Self::Unfit(Reason::from(&error)),
         }
     }
 }

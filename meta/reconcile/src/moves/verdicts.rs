@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use codis_problems::{Reason, reason};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::actions::has_copies_at;
@@ -15,9 +16,9 @@ use codis_state::version;
 pub(super) enum Safety {
     Safe,
     /// What is missing so far.
-    Pending(String),
+    Pending(Reason),
     /// Only an operator can decide.
-    Lost(String),
+    Lost(Reason),
 }
 
 /// The result of a search for evidence at one owner.
@@ -40,13 +41,13 @@ pub struct Verdicts(BTreeMap<u32, Held>);
 struct Held {
     verdicts: Vec<Finding>,
     /// Why the group could not be asked.
-    silence: Option<String>,
+    silence: Option<Reason>,
 }
 
 impl Verdicts {
     /// Replaces the verdicts about a group's old copies. If the group is silent, the earlier ones
     /// stay: an operator may switch it off once its keys are safe.
-    pub(super) fn set(&mut self, holder: u32, new: Vec<Finding>, silence: Option<String>) {
+    pub(super) fn set(&mut self, holder: u32, new: Vec<Finding>, silence: Option<Reason>) {
         let held = self.0.entry(holder).or_default();
         let is_open = |owner| new.iter().any(|one| one.owner == owner && one.safety.is_none());
         held.verdicts.retain(|old| is_open(old.owner));
@@ -75,9 +76,7 @@ impl Verdicts {
         match (found, held.and_then(|held| held.silence.clone())) {
             (Some(Safety::Pending(_)) | None, Some(silence)) => Safety::Pending(silence),
             (Some(safety), _) => safety,
-            (None, None) => Safety::Pending(format!(
-                "the leader has yet to check them, after any other moves from group {holder}"
-            )),
+            (None, None) => Safety::Pending(reason!(NotChecked { group: holder })),
         }
     }
 
@@ -88,8 +87,8 @@ impl Verdicts {
         let mut add = |(from, to), slot, receipt| {
             let (reason, lost) = match self.safety((from, to), slot, receipt) {
                 Safety::Safe => return,
-                Safety::Pending(reason) => (reason, false),
-                Safety::Lost(reason) => (reason, true),
+                Safety::Pending(reason) => (reason.to_string(), false),
+                Safety::Lost(reason) => (reason.to_string(), true),
             };
             let same =
                 |it: &&mut api::UnsafeMove| (it.from, it.to, &it.reason) == (from, to, &reason);
@@ -150,17 +149,17 @@ mod tests {
         verdicts.set(1, verdict(Some(Safety::Safe)), None);
         assert_eq!(verdicts.unsafe_moves(&state(7)), []);
         assert_eq!(verdicts.unsafe_moves(&state(8)).len(), 1, "it has moved again");
-        verdicts.set(1, verdict(Some(Safety::Lost("gone".into()))), None);
+        verdicts.set(1, verdict(Some(Safety::Lost(Reason::quote("gone")))), None);
         assert!(verdicts.unsafe_moves(&state(7))[0].lost);
     }
 
     #[test]
     fn a_source_that_is_switched_off_changes_no_verdict() {
         let mut verdicts = Verdicts::default();
-        verdicts.set(1, verdict(None), Some("it is off".into()));
+        verdicts.set(1, verdict(None), Some(Reason::quote("it is off")));
         assert_eq!(verdicts.unsafe_moves(&state(7))[0].reason, "it is off");
         verdicts.set(1, verdict(Some(Safety::Safe)), None);
-        verdicts.set(1, verdict(None), Some("it is off".into()));
+        verdicts.set(1, verdict(None), Some(Reason::quote("it is off")));
         assert_eq!(verdicts.unsafe_moves(&state(7)), []);
     }
 }

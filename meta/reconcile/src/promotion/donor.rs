@@ -8,6 +8,8 @@
 //!
 //! If the promotion is aborted, the donor is a master with the newest writes, and is chosen next.
 
+use codis_problems::reason;
+
 use super::view::View;
 use super::{Attempt, still_prepared};
 use crate::Context;
@@ -25,7 +27,7 @@ pub(super) async fn connect<M: Member, S: Masters>(
 ) -> Result<(), AttemptError> {
     let (donor, group, guard) = (view.source(), &view.servers, Guard::AtMost(view.epoch));
     let (Some(record), Some(target)) = (group.replica(donor), group.replica(&view.target)) else {
-        return Err(format!("{donor} is not a replica of the group").into());
+        return Err(reason!(DonorLeft { server: donor }).into());
     };
     let both =
         async { tokio::try_join!(context.servers.look(donor), context.servers.look(&view.target)) };
@@ -35,7 +37,7 @@ pub(super) async fn connect<M: Member, S: Masters>(
         return Ok(());
     }
     let link = gate::replication_address(donor, &seen.facts);
-    let waits = format!("{} has no link to {donor}, which has the last writes", view.target);
+    let waits = reason!(NoLinkToDonor { server: view.target, donor });
     if seen.let_in && link.as_ref() == Ok(&of_target.facts.master_addr) {
         return Err(waits.into());
     }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use codis_conventions::shell::word;
+use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
 use tokio::time::sleep;
@@ -54,7 +56,7 @@ pub(super) async fn all<M: Member, S: Masters>(
             Ok(()) => {}
             Err(Objection::Wait(_)) => left.absent.push(server.address.clone()),
             Err(Objection::Refuse(why)) => {
-                left.not_following.insert(server.address.clone(), why);
+                left.not_following.insert(server.address.clone(), why.to_string());
             }
         }
     }
@@ -101,17 +103,14 @@ async fn try_one<M: Member, S: Masters>(
     if !still.await? {
         return Ok(Ok(()));
     }
-    match act::follow(context, &expendable, Guard::AtMost(view.seal())).await {
+    match act::follow(context, &expendable, Guard::AtMost(view.final_order())).await {
         Ok(()) => {}
         // The new master was restarted, and accepts no replicas yet.
         Err(ServerError::Silent { address, why }) if address == expendable.link() => {
             return Ok(Err(Objection::Wait(why)));
         }
         Err(error) => {
-            let again = format!(
-                "{error}: retry with `codis-admin group sync --addr {typed}`",
-                typed = codis_conventions::shell::word(address)
-            );
+            let again = reason!(SyncAgain { reason: error, quoted: word(address) });
             return Ok(Err(Objection::Refuse(again)));
         }
     }

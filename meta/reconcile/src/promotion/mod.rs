@@ -11,7 +11,7 @@
 //!    servers are unrelated once one of them has restarted.
 //! 3. The target stops following **if its order is exactly E**. The target itself checks this, in
 //!    one transaction.
-//! 4. The target is *sealed*: it gets the order E+1, which only a master accepts. From then on,
+//! 4. The target gets the *final order* E+1, which only a master accepts. From then on,
 //!    neither this promotion nor an older change can make it follow again.
 //! 5. *Finished* is committed: the topology names the target. Its tick is raised, then the other
 //!    servers are made to follow it. So whoever has followed it has a later tick than the rest.
@@ -48,6 +48,7 @@ mod view;
 
 use std::time::Duration;
 
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use pb::command::Change;
 use pb::promotion::Phase;
@@ -118,12 +119,12 @@ impl Attempt {
     async fn in_time<T>(
         &self,
         call: impl Future<Output = Result<T, ServerError>>,
-    ) -> Result<T, String> {
+    ) -> Result<T, Reason> {
         let until = self.deadline.max(Instant::now() + ATTEMPT_MIN);
         match timeout_at(until, call).await {
             Ok(Ok(value)) => Ok(value),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("a server did not answer before the deadline".to_owned()),
+            Ok(Err(error)) => Err(Reason::from(&error)),
+            Err(_) => Err(reason!(PastDeadline {})),
         }
     }
 }
@@ -167,7 +168,7 @@ async fn preparing<M: Member, S: Masters>(
     view: &View,
     attempt: &mut Attempt,
     applied: u64,
-) -> Result<Option<String>, Lost> {
+) -> Result<Option<Reason>, Lost> {
     if !attempt.checked {
         if view.shutdown {
             if let Some(reason) = shutdown::prepare(context, view).await? {
@@ -199,7 +200,7 @@ async fn look_at_both<M: Member, S: Servers>(
     context: &Context<M, S>,
     view: &View,
     attempt: &Attempt,
-) -> Result<(Seen, Seen), String> {
+) -> Result<(Seen, Seen), Reason> {
     let both = async {
         tokio::try_join!(context.servers.look(view.source()), context.servers.look(&view.target))
     };
@@ -207,9 +208,7 @@ async fn look_at_both<M: Member, S: Servers>(
     let (address, master) = (&view.target, view.source());
     if !previous.is_master() {
         let of = &previous.facts.master_addr;
-        return Err(format!(
-            "{master} is not a master, it follows {of}: make it a master, or find out why"
-        ));
+        return Err(reason!(NotMaster { server: master, master: of }));
     }
     // A replica that is not protected may have copied it. The loss must not pass unnoticed. After
     // a restart of both with their data, the promotion goes on.
@@ -218,21 +217,18 @@ async fn look_at_both<M: Member, S: Servers>(
         || Recency::of(&previous) == Recency::Empty;
     let is_unchecked = !previous.let_in && view.servers.has_restarted(&previous);
     if !view.is_failover && is_unchecked && may_have_lost {
-        return Err(format!("{master} was restarted, and its data is compared first"));
+        return Err(reason!(ComparedFirst { server: master }));
     }
     if target.is_master() {
         let keys = target.keys_of_clients();
-        return Err(format!(
-            "{address} does not follow {master}, it is a master of its own with {keys} keys: sync \
-             it first"
-        ));
+        return Err(reason!(MasterOfItsOwn { server: address, master, keys }));
     }
     if !target.is_linked_to(&previous) {
-        return Err(format!(
-            "the link of {address} to {master} is down, or it follows another server ({}): sync it \
-             first",
-            target.facts.master_addr
-        ));
+        return Err(reason!(LinkDown {
+            server: address,
+            master,
+            follows: target.facts.master_addr
+        }));
     }
     view.refuse_incomplete(&target)?;
     Ok((previous, target))
@@ -245,7 +241,7 @@ async fn prepared<M: Member, S: Masters>(
     view: &View,
     attempt: &mut Attempt,
     shut: &Shut<'_>,
-) -> Result<Option<String>, Lost> {
+) -> Result<Option<Reason>, Lost> {
     if view.cut_off && !attempt.told {
         let reason = previous::reconnected(context, view).await;
         if reason.is_some() {
@@ -279,7 +275,7 @@ async fn hand_over<M: Member, S: Masters>(
     if view.donor.is_some() && !view.is_detached(&seen) && seen.order() != view.epoch {
         donor::connect(context, view, attempt).await?;
         catch_up(context, view, attempt).await?;
-        return Err(format!("{} is catching up", view.target).into());
+        return Err(reason!(CatchingUp { server: view.target }).into());
     }
     let admission = Admission::of_chosen(&view.target, &seen, (&view.target_run, view.data))?;
     if !view.is_detached(&seen) {
@@ -316,7 +312,7 @@ async fn keep_movers_off<M: Member, S: Servers>(
     view: &View,
     attempt: &mut Attempt,
     shut: &Shut<'_>,
-) -> Result<(), String> {
+) -> Result<(), Reason> {
     if attempt.without_movers || view.is_failover {
         return Ok(());
     }
@@ -334,9 +330,9 @@ async fn catch_up<M: Member, S: Servers>(
     context: &Context<M, S>,
     view: &View,
     attempt: &Attempt,
-) -> Result<(), String> {
+) -> Result<(), Reason> {
     if !attempt.has_previous && view.donor.is_none() {
-        return Err(format!("{} does not answer", view.previous));
+        return Err(reason!(NoAnswer { server: view.previous }));
     }
     let (previous, target) = look_at_both(context, view, attempt).await?;
     if target.order() == view.epoch {
@@ -344,11 +340,7 @@ async fn catch_up<M: Member, S: Servers>(
     }
     raise_order(context, attempt, view.source(), Marks { fence: 0, order: view.epoch }).await?;
     let behind = previous.facts.replication_offset.saturating_sub(target.facts.replication_offset);
-    Err(format!(
-        "{} has not caught up with {}: it was {behind} bytes behind when last asked",
-        view.target,
-        view.source()
-    ))
+    Err(reason!(Behind { server: view.target, master: view.source(), bytes: behind }))
 }
 
 /// Raises the marks of a server. Fails if it holds another order afterwards.
@@ -357,13 +349,12 @@ async fn raise_order<M, S: Servers>(
     attempt: &Attempt,
     address: &str,
     marks: Marks,
-) -> Result<(), String> {
+) -> Result<(), Reason> {
     let held = attempt.in_time(context.servers.raise(address, marks)).await?.order;
     if held == marks.order {
         return Ok(());
     }
-    Err(ServerError::Outranked { address: address.to_owned(), held, order: marks.order }
-        .to_string())
+    Err(reason!(Outranked { server: address, held, order: marks.order }))
 }
 
 /// Reads the state again. Returns the promotion if this member is the leader and the promotion is
@@ -377,7 +368,7 @@ async fn still_prepared<M: Member, S: Servers>(
     Ok(view.filter(|view| view.epoch == epoch && matches!(view.phase, Phase::Prepared(_))))
 }
 
-/// Seals the target, which has stopped following, and makes it the master in the topology.
+/// Gives the final order to the target, which has stopped following, and makes it the master.
 async fn name_target<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
@@ -386,7 +377,7 @@ async fn name_target<M: Member, S: Masters>(
 ) -> Result<(), AttemptError> {
     let Some(view) = still_prepared(context, view).await? else { return Ok(()) };
     attempt.in_time(act::admit(context, admission, view.group, view.state_epoch)).await?;
-    let marks = Marks { fence: view.state_epoch, order: view.seal() };
+    let marks = Marks { fence: view.state_epoch, order: view.final_order() };
     raise_order(context, attempt, &view.target, marks).await?;
     // An operator or a sentinel has chosen it, and nobody knows what the previous master had.
     let is_unchecked = view.data == Recency::Empty && !attempt.has_previous;
@@ -424,11 +415,11 @@ async fn abort<M: Member, S: Servers>(
     context: &Context<M, S>,
     view: &View,
     attempt: &Attempt,
-    reason: String,
+    reason: Reason,
 ) -> Result<(), Lost> {
     let View { group, epoch, target, previous, .. } = view;
     tracing::warn!("the promotion of {target} in group {group} is aborted: {reason}");
-    let change = pb::GroupPromoteAbort { group: *group, epoch: *epoch, reason };
+    let change = pb::GroupPromoteAbort { group: *group, epoch: *epoch, reason: reason.to_string() };
     let Ok(outcome) = context.member.step(Change::GroupPromoteAbort(change), 0).await? else {
         // The promotion went on after all.
         return Ok(());

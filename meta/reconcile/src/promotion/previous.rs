@@ -15,6 +15,7 @@
 
 use std::time::Duration;
 
+use codis_problems::{Reason, reason};
 use codis_state::barrier;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
@@ -97,14 +98,14 @@ pub(super) async fn cut_off_replicas<M: Member, S: Masters>(context: &Context<M,
 pub(super) async fn reconnected<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
-) -> Option<String> {
+) -> Option<Reason> {
     let others = view.servers.replicas.iter().map(|server| &server.address);
     let others = others.filter(|one| ![view.source(), &view.target].contains(one));
     let look = async |other: &String| {
         let is_cut_off = timeout(FENCE_MAX, context.servers.is_cut_off(other)).await.ok()?.ok()?;
         let is_own = async || !identity::is_foreign(context, view.group, other).await;
         let is_free = is_cut_off == Some(false) && is_own().await;
-        is_free.then(|| format!("{other} may have received more writes"))
+        is_free.then(|| reason!(MayHaveMore { server: other }))
     };
     join_all(others.map(look)).await.into_iter().flatten().next()
 }

@@ -19,6 +19,7 @@
 
 use std::time::Duration;
 
+use codis_problems::{Reason, reason};
 use tokio::time::timeout;
 
 use super::previous;
@@ -37,7 +38,7 @@ const SERVERS_MAX: Duration = Duration::from_millis(500);
 pub(super) async fn prepare<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
-) -> Result<Option<String>, Lost> {
+) -> Result<Option<Reason>, Lost> {
     let Context { member, servers, .. } = context;
     let (epoch, master, target) = (view.epoch, &view.previous, &view.target);
     previous::acknowledged(member, epoch, ACKS_MAX).await;
@@ -48,10 +49,12 @@ pub(super) async fn prepare<M: Member, S: Masters>(
         Ok::<_, ServerError>((servers.info(master).await?, servers.info(target).await?))
     };
     Ok(match timeout(SERVERS_MAX, fence_and_look).await {
-        Err(_) => Some(format!("{master} or {target} did not answer within {SERVERS_MAX:?}")),
-        Ok(Err(error)) => Some(error.to_string()),
-        Ok(Ok((old, _))) if !old.shuts_down() => Some(format!("{master} no longer shuts down")),
+        Err(_) => {
+            Some(reason!(EitherLate { master, server: target, time: format!("{SERVERS_MAX:?}") }))
+        }
+        Ok(Err(error)) => Some(Reason::from(&error)),
+        Ok(Ok((old, _))) if !old.shuts_down() => Some(reason!(ShutdownAborted { server: master })),
         Ok(Ok((old, new))) if new.has_all_of(&old) => None,
-        Ok(Ok(_)) => Some(format!("{target} lacks the last writes of {master}")),
+        Ok(Ok(_)) => Some(reason!(LacksLastWrites { server: target, master })),
     })
 }

@@ -1,5 +1,6 @@
 //! A promotion as the state has it.
 
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::promotion::fenced_groups;
 use pb::promotion::Phase;
@@ -67,31 +68,27 @@ impl View {
     }
 
     /// The order that keeps the target from following again.
-    pub(super) fn seal(&self) -> u64 {
+    pub(super) fn final_order(&self) -> u64 {
         self.epoch + 1
     }
 
     /// Whether `target` has stopped following for this promotion, with all data. After a failover,
     /// the data of the target is all there is, unless it has a donor.
     pub(super) fn is_detached(&self, target: &Seen) -> bool {
-        let has_all = [self.epoch, self.seal()].contains(&target.order());
+        let has_all = [self.epoch, self.final_order()].contains(&target.order());
         target.is_master() && (has_all || self.is_failover && self.donor.is_none())
     }
 
     /// Refuses a target that has skipped commands, unless the failover has accepted that. Neither
     /// its offset nor the order shows it.
-    pub(super) fn refuse_incomplete(&self, target: &Seen) -> Result<(), String> {
+    pub(super) fn refuse_incomplete(&self, target: &Seen) -> Result<(), Reason> {
         let record = self.servers.replica(&self.target);
         if self.is_failover && self.donor.is_none()
             || !record.is_some_and(|it| target.is_incomplete(it))
         {
             return Ok(());
         }
-        Err(format!(
-            "{} lacks writes, because it could not run commands of its master: see its log, and \
-             sync it first",
-            self.target
-        ))
+        Err(reason!(SkippedCommands { server: self.target }))
     }
 
     /// The server whose last write the target waits for.

@@ -20,6 +20,7 @@ use super::password::Logins;
 use super::settings::{self, LOGIN_USER, setting};
 use super::{CallError, CallResult, Client, Request, Value, request};
 use codis_conventions::info::{field, part};
+use codis_problems::{Reason, reason};
 
 /// The file names no master. The number is how often it had been rewritten when that was found:
 /// whoever rewrites a replica's file adds its master.
@@ -94,7 +95,7 @@ pub(crate) async fn note_start(connection: &mut Client, copies: &mut Copies) -> 
 }
 
 /// Why the server might not start after a rewrite of its file.
-pub(crate) async fn hazard(connection: &mut Client) -> CallResult<Option<String>> {
+pub(crate) async fn hazard(connection: &mut Client) -> CallResult<Option<Reason>> {
     let questions = [Copies::question(), request(&["MODULE", "LIST"])];
     let mut replies = connection.ask(&[&questions[..], &Logins::questions()].concat()).await?;
     let logins = Logins::of(replies.split_off(questions.len()))?;
@@ -108,10 +109,8 @@ pub(crate) async fn hazard(connection: &mut Client) -> CallResult<Option<String>
     let is_file = |word: &String| word.contains('/') || word.contains(".so");
     let module =
         modules.into_items().into_iter().flatten().flat_map(Value::into_texts).find(is_file);
-    let what = user.map(|it| format!("user {it:?}")).or(module.map(|it| format!("module {it:?}")));
-    Ok(what.map(|what| {
-        format!("it would no longer start if the {what} comes from an included file or an argument")
-    }))
+    let user = user.map(|it| reason!(UserFromElsewhere { user: format!("{it:?}") }));
+    Ok(user.or(module.map(|it| reason!(ModuleFromElsewhere { module: format!("{it:?}") }))))
 }
 
 /// Must be called before the server's role or login is changed. Returns whether its file is to be
@@ -150,7 +149,7 @@ pub(crate) async fn rewrite(
     connection: &mut Client,
     secret: Option<&str>,
     (address, reason): (&str, &str),
-) -> CallResult<Option<String>> {
+) -> CallResult<Option<Reason>> {
     let copies = Copies::read(connection, secret).await?;
     if !copies.has_file {
         return Ok(None);
@@ -175,7 +174,7 @@ pub(crate) async fn rewrite(
     if let Value::Error(why) = reply {
         let due = [copies.set(DUE, Some(1)), copies.set(NO_MASTER, None)].concat();
         copies.write(connection, due).await?;
-        return Ok(Some(why));
+        return Ok(Some(Reason::quote(why)));
     }
     tracing::warn!(
         "rewrote the configuration file of {address} with CONFIG REWRITE, {reason}. Its line \

@@ -3,13 +3,15 @@
 use std::future::Future;
 use std::time::Duration;
 
+use codis_problems::Reason;
+
 use super::{Request, Value, resp};
 
 /// No answer arrived, or an invalid one. The connection cannot be used any more, and it is unknown
 /// which commands ran.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct NetError(pub String);
+pub struct NetError(pub Reason);
 
 /// Connects to servers, and provides the clock.
 pub trait Net: Send + Sync {

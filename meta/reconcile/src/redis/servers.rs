@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use codis_conventions::fence::secret_of;
 use codis_conventions::server_errors::Condition;
+use codis_problems::{Reason, reason};
 use codis_state::version::{V1, VERSION};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
@@ -79,7 +80,7 @@ impl RedisServers {
 
     /// Makes a connection that is not kept.
     pub(crate) async fn connect(&self, address: &str) -> CallResult<Client> {
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "it does not accept the connection");
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, reason!(ConnectTimeout {}));
         let stream = timeout(CALL_MAX, self.dialer.dial(address)).await.map_err(late)??;
         let mut client = Client::new(stream);
         if self.password.is_empty() {
@@ -165,10 +166,8 @@ pub(crate) async fn in_time<T>(
             Err(ServerError::Refused { address, what, why })
         }
         Ok(Err(CallError::Lost(error))) => {
-            Err(ServerError::Silent { address, why: error.to_string() })
+            Err(ServerError::Silent { address, why: Reason::from(&error) })
         }
-        Err(_) => {
-            Err(ServerError::Silent { address, why: format!("no answer within {CALL_MAX:?}") })
-        }
+        Err(_) => Err(ServerError::Silent { address, why: Reason::timeout(CALL_MAX) }),
     }
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use codis_problems::Reason;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::dial::ServerDialer;
@@ -79,7 +80,7 @@ impl Connection for Socket {
 
     async fn receive(&mut self, patience: Duration) -> Result<Vec<u8>, NetError> {
         let received = timeout(patience, Socket::receive(self)).await;
-        received.unwrap_or(Ok(Vec::new())).map_err(|error| NetError(error.to_string()))
+        received.unwrap_or(Ok(Vec::new())).map_err(|error| NetError(Reason::from(&error)))
     }
 }
 
@@ -89,7 +90,7 @@ async fn in_time<T>(
 ) -> Result<T, NetError> {
     match timeout(patience, doing).await {
         Ok(Ok(value)) => Ok(value),
-        Ok(Err(error)) => Err(NetError(error.to_string())),
-        Err(_) => Err(NetError(format!("no answer within {patience:?}"))),
+        Ok(Err(error)) => Err(NetError(Reason::from(&error))),
+        Err(_) => Err(NetError(Reason::timeout(patience))),
     }
 }

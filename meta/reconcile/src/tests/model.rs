@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use codis_conventions::connection;
+use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
 use codis_state::{State, VERSION};
 use parking_lot::Mutex;
@@ -355,14 +356,17 @@ impl ModelServers {
                 let server = world.servers.get_mut(&to).expect("servers stay");
                 let is_away = server.dead || server.hidden || server.rejects || is_cut_off;
                 match is_away || server.run != process {
-                    true => Err(ServerError::Silent { address: to, why: "it is gone".into() }),
+                    true => {
+                        Err(ServerError::Silent { address: to, why: Reason::quote("it is gone") })
+                    }
                     false => run(server, &mut number),
                 }
             };
             pause(&world).await;
             let _ = answer.send(result);
         });
-        let silent = || ServerError::Silent { address: address.to_owned(), why: "a model".into() };
+        let silent =
+            || ServerError::Silent { address: address.to_owned(), why: Reason::quote("a model") };
         timeout(Duration::from_secs(1), answered)
             .await
             .map_err(|_| silent())?
@@ -375,7 +379,7 @@ fn read_only(address: &str) -> ServerError {
 }
 
 fn paused(address: &str) -> ServerError {
-    ServerError::Silent { address: address.to_owned(), why: "it is shutting down".into() }
+    ServerError::Silent { address: address.to_owned(), why: Reason::quote("it is shutting down") }
 }
 
 impl Servers for ModelServers {
@@ -465,7 +469,10 @@ impl Servers for ModelServers {
                 sleep(Duration::from_secs(late)).await;
                 late_servers.send_to_run(&to, process, run).await
             });
-            return Err(ServerError::Silent { address: address.into(), why: "it is late".into() });
+            return Err(ServerError::Silent {
+                address: address.into(),
+                why: Reason::quote("it is late"),
+            });
         }
         self.send_to_run(address, process, run).await
     }
@@ -609,7 +616,7 @@ impl Masters for ModelServers {
         self.send(replica, move |server, _| Ok(cuts.then_some(server.cut_off))).await
     }
 
-    async fn protect(&self, replica: &str, _: &str) -> Result<Option<String>, ServerError> {
+    async fn protect(&self, replica: &str, _: &str) -> Result<Option<Reason>, ServerError> {
         self.send(replica, |server, _| {
             server.follows_as_user = true;
             Ok(None)

@@ -28,24 +28,42 @@ fn a_group_that_is_down_is_one_problem_with_its_effect_and_proxies_stay_healthy(
     let (cluster, mut servers) = created(1, 4);
     let admin = &cluster.admin;
     let group = groups(admin)[1].1.clone();
-    for address in group.iter().rev() {
-        servers.retain(|server| server.address() != *address);
-    }
+    fill(&cluster);
+    servers.retain(|server| server.address() != group[1]);
+    let master = servers.iter_mut().find(|server| server.address() == group[0]).expect("it runs");
+    master.kill();
     problem(admin, "BothServersDown");
     eventually("there is one problem", || problems(admin).len() == 1);
     let text = problem(admin, "BothServersDown")["text"].to_string();
-    assert!(text.starts_with("\"512 slots (50 % of the keys) fail since "), "{text}");
-    assert!(text.ends_with(": both servers of group 2 are down. Start one of them.\""), "{text}");
+    assert!(text.starts_with("\"512 slots (") && text.contains("keys) fail since "), "{text}");
+    assert!(text.ends_with(": both servers of group 2 are down. Start them.\""), "{text}");
     assert_eq!(cluster.proxies[0].admin("/healthz").status, 200);
     let member = &cluster.group.addresses()[0];
     assert!(http_get(member, "/discovery").body.contains(&cluster.proxies[0].address()));
 
-    let chinese = Command::new(program("codis-admin"))
+    let since = problem(admin, "BothServersDown")["since_unix_ms"].clone();
+    assert_all_chinese(member);
+
+    // The master returns without its data, and waits for its replica.
+    master.restart();
+    let waits = problem(admin, "RestartedMasterWaits");
+    assert!(waits["since_unix_ms"].as_u64() <= since.as_u64().map(|ms| ms + 1000), "{waits}");
+    eventually("its row says so", || admin.run("group list").contains("serves no clients yet"));
+    assert_all_chinese(member);
+}
+
+/// The problems that `status` prints in Chinese have no English words, except in commands.
+fn assert_all_chinese(member: &str) {
+    let status = Command::new(program("codis-admin"))
         .args(["--meta", member, "status"])
         .env("LC_ALL", "zh_CN.UTF-8")
         .output();
-    let chinese = String::from_utf8(chinese.expect("it runs").stdout).expect("it is UTF-8");
-    assert!(chinese.contains("槽") && !chinese.contains("both servers"), "{chinese}");
+    let status = String::from_utf8(status.expect("it runs").stdout).expect("it is UTF-8");
+    let problems = status.lines().filter(|line| line.contains(|it| ('一'..='龥').contains(&it)));
+    let prose: String = problems.flat_map(|line| line.split('`').step_by(2)).collect();
+    let words = prose.split(|it: char| !it.is_ascii_lowercase());
+    let english: Vec<_> = words.filter(|word| !["", "warning", "note"].contains(word)).collect();
+    assert!(prose.contains("槽") && english.is_empty(), "{english:?} in {status}");
 }
 
 #[test]
@@ -99,4 +117,21 @@ fn a_master_that_refuses_only_new_connections_is_a_problem() {
         problems(admin).iter().any(|problem| problem["code"] == "MasterAtMaxclients")
     });
     assert_eq!(admin.try_run("status --check").code, Some(1));
+}
+
+#[test]
+fn a_master_that_refuses_the_leader_is_not_said_to_fail_its_slots() {
+    let (cluster, server) = (start(1), Redis::start());
+    let admin = &cluster.admin;
+    admin.run(&format!("create {} --replicas 0 --confirm", server.address()));
+    await_health(admin);
+    let (mut client, mut direct) = (cluster.proxies[0].client(), server.client());
+    assert!(client.run("GET a").is_null());
+    direct.run("CONFIG SET maxclients 1");
+    for line in direct.run("CLIENT LIST").text().lines().filter(|it| !it.contains("codis-proxy")) {
+        let id = line.split([' ', '=']).nth(1).expect("it begins with the id");
+        direct.call(&["CLIENT", "KILL", "ID", id]);
+    }
+    let found = problem(admin, "ServerAtMaxclients");
+    assert!(found["impact"].is_null() && client.run("GET a").is_null(), "{found}");
 }

@@ -5,6 +5,7 @@ use crate::faults::fence_value;
 use crate::group::SharedGroup;
 use crate::plan::Bug;
 use codis_conventions::reserved::FENCE_KEY;
+use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::moves::{Connection, Net, NetError, Request, Value, request};
 use codis_reconcile::{Guard, Lost, Marks, Member, Processes, Seen, ServerError, Servers};
@@ -88,7 +89,7 @@ impl Net for Seat {
         match self.order(Order::Connect { address: address.to_owned() }).await {
             Answer::Connected(Ok(connection)) => Ok(Call { seat: self.clone(), connection }),
             Answer::Connected(Err(error)) => Err(error),
-            _ => Err(NetError("the leader is gone".into())),
+            _ => Err(NetError(Reason::quote("the leader is gone"))),
         }
     }
 
@@ -124,7 +125,7 @@ impl Connection for Call {
         let (connection, bytes) = (self.connection, requests.to_vec());
         match self.seat.order(Order::Ask { connection, bytes, replies, patience }).await {
             Answer::Replies(replies) => replies,
-            _ => Err(NetError("the leader is gone".into())),
+            _ => Err(NetError(Reason::quote("the leader is gone"))),
         }
     }
 
@@ -145,14 +146,14 @@ impl Connection for Call {
 
     async fn finish(&mut self, patience: Duration) -> Result<Value, NetError> {
         let mut replies = self.exchange(b"\r\n", 1, patience).await?;
-        replies.pop().ok_or_else(|| NetError("no reply".into()))
+        replies.pop().ok_or_else(|| NetError(Reason::quote("no reply")))
     }
 
     async fn receive(&mut self, patience: Duration) -> Result<Vec<u8>, NetError> {
         let connection = self.connection;
         match self.seat.order(Order::Listen { connection, patience }).await {
             Answer::Bytes(bytes) => bytes,
-            _ => Err(NetError("the leader is gone".into())),
+            _ => Err(NetError(Reason::quote("the leader is gone"))),
         }
     }
 }
@@ -238,10 +239,10 @@ impl Seat {
 }
 
 fn silent(address: &str, error: &NetError) -> ServerError {
-    ServerError::Silent { address: address.to_owned(), why: error.to_string() }
+    ServerError::Silent { address: address.to_owned(), why: error.0.clone() }
 }
 
 /// Promotions and checks of servers are simulated elsewhere.
 fn not_asked(address: &str) -> ServerError {
-    silent(address, &NetError("the migrator asks for fences alone".into()))
+    silent(address, &NetError(Reason::quote("the migrator asks for fences alone")))
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::sync_progress::Phase;
+use codis_problems::reason;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode;
@@ -105,7 +106,7 @@ pub(crate) async fn cancel(serving: &Serving, address: &str) -> Result<(), Statu
             )));
         }
     };
-    let failure = "an operator cancelled it before it started".to_owned();
+    let failure = reason!(SyncCancelled {}).to_string();
     let finish = pb::GroupSyncFinish { address, order, failure };
     let deadline = deadline::of_change(&MetadataMap::new());
     let call = api::Call::default();

@@ -1,5 +1,6 @@
 //! A candidate: a replica that could become the master, by the state and by its own answer.
 
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 
 use super::flaw::Flaw;
@@ -16,7 +17,7 @@ const PRIORITY: u64 = 100;
 #[derive(Debug, Clone)]
 pub(crate) enum Data {
     /// It may have anything. With the reason.
-    Unknown(String),
+    Unknown(Reason),
     Loading,
     /// It has nothing of the group's data.
     Empty(Box<Seen>),
@@ -145,10 +146,8 @@ impl Candidate {
         let data = match (seen, answer) {
             (Some(seen), _) if awaits_first_data(seen) => Data::Empty(Box::new(seen.clone())),
             (Some(seen), _) => Data::of(seen),
-            (None, Ok(other)) => {
-                Data::Unknown(format!("it holds the data of group {}", other.group))
-            }
-            (None, Err(error)) => Data::Unknown(error.to_string()),
+            (None, Ok(other)) => Data::Unknown(reason!(HasDataOfGroup { group: other.group })),
+            (None, Err(error)) => Data::Unknown(error.into()),
         };
         let tenure = match (server.in_step, server.has_followed) {
             (true, _) => Tenure::InStep,

@@ -1,12 +1,12 @@
 //! Why a replica cannot replace its master, or keeps another server from it.
 
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Reason, problem, reason};
 
 /// See the module documentation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Flaw {
     /// Nothing is known about its data. With the error of the last attempt to find out.
-    Unknown(String),
+    Unknown(Reason),
     Loading,
     Empty,
     AofFails,
@@ -72,14 +72,12 @@ impl Obstacle {
     }
 
     /// The argument `obstacle` of the problem `MasterDown`.
-    pub(crate) fn text(&self) -> &'static str {
+    pub(crate) fn reason(&self) -> Reason {
         match self {
-            Self::Manual => "automatic failovers are off (failover_after is 0)",
-            Self::NoReplica => "the group has no replica: start the master again",
-            Self::NoneEligible(_) => "no replica can replace it",
-            Self::Confirmed(_) => {
-                "a confirmed write (write_acks) may be on a server that cannot be compared"
-            }
+            Self::Manual => reason!(FailoversOff {}),
+            Self::NoReplica => reason!(NoReplica {}),
+            Self::NoneEligible(_) => reason!(NoneEligible {}),
+            Self::Confirmed(_) => reason!(ConfirmedElsewhere {}),
         }
     }
 }

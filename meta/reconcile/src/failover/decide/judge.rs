@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use codis_problems::{Reason, reason};
+
 use crate::failover::observe::Votes;
 
 /// Proxies report once a second. Until then, the leader cannot know that they reach a master that
@@ -41,16 +43,16 @@ pub(crate) enum Liveness {
     Wait,
     /// The leader and most proxies have just lost it. It is down if its replicas have lost it too.
     /// With the reason.
-    Gone(String),
+    Gone(Reason),
     /// It probably runs a long command, and will answer afterwards. With the reason.
-    Busy(String),
+    Busy(Reason),
     /// It is down, and another server should replace it. With the reason.
-    Down(String),
+    Down(Reason),
     /// Proxies reach it but the leader does not: another member should lead. With the reason.
-    LeaderAlone(String),
+    LeaderAlone(Reason),
     /// Proxies may be running, but none has used the master, so nobody knows whether they reach it.
     /// With the reason.
-    NoWord(String),
+    NoWord(Reason),
 }
 
 /// Judges a master that does not answer the leader.
@@ -59,28 +61,23 @@ pub(crate) fn judge(looks: &SilentMaster) -> Liveness {
     if looks.silent < looks.after && looks.refused.is_none_or(|refused| refused < patience) {
         return judge_early(looks);
     }
-    let how = if looks.refused.is_some() { "refuses connections" } else { "does not answer" };
-    let since = format!("it has not answered for {:.1} s and {how}", looks.silent.as_secs_f64());
+    let seconds = format!("{:.1}", looks.silent.as_secs_f64());
     if looks.busy && looks.silent < BUSY_MAX.max(patience) {
-        return Liveness::Busy(format!(
-            "it has not answered for {:.1} s, probably because it runs a script or another long \
-             command that a proxy has sent. If so, it is replaced only after {} s",
-            looks.silent.as_secs_f64(),
-            BUSY_MAX.as_secs(),
-        ));
+        return Liveness::Busy(reason!(ProbablyBusy { seconds, limit: BUSY_MAX.as_secs() }));
     }
     let asking = looks.votes.silent.len();
     if asking == 0 {
         return match looks.users {
-            0 => Liveness::Down(format!("{since}, and no proxy uses it")),
-            _ => Liveness::NoWord(format!(
-                "{since}, and no connected proxy has sent it any requests"
-            )),
+            0 => Liveness::Down(reason!(DownWithoutProxies { seconds })),
+            _ => Liveness::NoWord(reason!(DownWithoutReports { seconds })),
         };
     }
     // A proxy may have had no requests to send for a while, so its count of silence starts later.
     let against = looks.votes.against(patience / 2);
-    let said = format!("{since}, and {against} of {asking} proxies that use it report the same");
+    let said = match looks.refused {
+        Some(_) => reason!(DownAndRefusing { seconds, count: against, total: asking }),
+        None => reason!(DownAndSilent { seconds, count: against, total: asking }),
+    };
     match 2 * against > asking {
         true => Liveness::Down(said),
         false if looks.silent < patience + REPORT_MAX => Liveness::Wait,
@@ -93,11 +90,10 @@ fn judge_early(looks: &SilentMaster) -> Liveness {
     let patience = looks.after / GONE_DIVISOR;
     let (against, asking) = (looks.votes.against(patience / 2), looks.votes.silent.len());
     match looks.refused {
-        Some(refused) if refused >= patience && 2 * against > asking => Liveness::Gone(format!(
-            "it has refused connections for {:.1} s, {against} of {asking} proxies that use it \
-             report the same, and its replicas have lost their links",
-            refused.as_secs_f64()
-        )),
+        Some(refused) if refused >= patience && 2 * against > asking => {
+            let seconds = format!("{:.1}", refused.as_secs_f64());
+            Liveness::Gone(reason!(Gone { seconds, count: against, total: asking }))
+        }
         _ => Liveness::Wait,
     }
 }

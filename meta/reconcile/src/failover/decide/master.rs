@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use codis_conventions::shell::word;
-use codis_problems::{Problem, Severity, problem, texts};
+use codis_problems::{Problem, Reason, Severity, problem, reason};
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_state::version::V4;
@@ -73,9 +73,16 @@ macro_rules! report {
     ($inputs:ident, $code:ident { $($arguments:tt)* } $(, $details:expr)?) => {{
         let (address, id) = (&$inputs.group.master.address, $inputs.group.id);
         let problem = problem!($code { server: address, group: id, $($arguments)* });
+        let problem = Problem { since_unix_ms: last_served_unix_ms($inputs), ..problem };
         $(let problem = Problem { details: $details, ..problem };)?
         Action::Report(About::Master(id), Some(problem))
     }};
+}
+
+/// An outage begins then, however often its cause changes.
+fn last_served_unix_ms(Inputs { memory, facts, .. }: Inputs<'_>) -> u64 {
+    let since = facts.now.saturating_duration_since(memory.master.served);
+    facts.unix_ms.saturating_sub(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// The master serves the leader. Reports proxies that it does not serve.
@@ -154,11 +161,7 @@ fn follow_outside(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     let candidates = candidates(inputs.group, inputs.facts)?;
     let outside = |election: Election<'_>| Some(election.promoted_outside()?.0.address.clone());
     let Some(address) = elect(inputs, &candidates, outside) else { return Ok(Vec::new()) };
-    fail_over(
-        inputs,
-        Previous::Useless,
-        format!("it does not answer, and someone has made {address} the master"),
-    )
+    fail_over(inputs, Previous::Useless, reason!(ReplacedOutside { master: address }))
 }
 
 /// The master has paused writes, and will exit. Proxies are not asked, because it says so itself.
@@ -177,8 +180,8 @@ fn shuts_down(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
 fn electable(inputs: Inputs<'_>) -> Decided<Vec<Candidate>> {
     let mut candidates = candidates(inputs.group, inputs.facts)?;
     for one in &mut candidates {
-        if let Some(why) = inputs.facts.uncut().and_then(|uncut| uncut.get(&one.address)) {
-            one.data = Data::Unknown(format!("it may still confirm writes to the master: {why}"));
+        if let Some(reason) = inputs.facts.uncut().and_then(|uncut| uncut.get(&one.address)) {
+            one.data = Data::Unknown(reason!(NotCutOff { reason }));
         }
     }
     Ok(candidates)
@@ -198,13 +201,13 @@ enum Previous {
 }
 
 /// Replaces a master that serves no clients with the best replica. One that lacks too much waits.
-fn fail_over(inputs: Inputs<'_>, previous: Previous, reason: String) -> Decided<Vec<Action>> {
+fn fail_over(inputs: Inputs<'_>, previous: Previous, reason: Reason) -> Decided<Vec<Action>> {
     let Inputs { group, memory, facts } = inputs;
     let candidates = electable(inputs)?;
     let mut successor = match elect(inputs, &candidates, |election| election.choose()) {
         Ok(successor) => successor,
         Err(obstacle) => {
-            let (obstacle, flaws) = (obstacle.text(), details(obstacle.flaws(), group.id));
+            let (obstacle, flaws) = (obstacle.reason(), details(obstacle.flaws(), group.id));
             return Ok(vec![report!(inputs, MasterDown { reason, obstacle }, flaws)]);
         }
     };
@@ -232,7 +235,7 @@ fn fail_over(inputs: Inputs<'_>, previous: Previous, reason: String) -> Decided<
 
 /// With `write_acks`, the replicas are cut off first, so that no more writes are confirmed at the
 /// old master. The choice is then made again.
-fn replace(inputs: Inputs<'_>, successor: Successor, reason: String) -> Action {
+fn replace(inputs: Inputs<'_>, successor: Successor, reason: Reason) -> Action {
     let cut_off = inputs.facts.uncut().is_some();
     match inputs.group.acks > 0 && !cut_off {
         true => Action::CutOff,
@@ -260,14 +263,14 @@ fn changed(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     }
     if master.marks.is_none() {
         let seconds = elapsed(memory.master.changed, facts.now).as_secs_f64();
-        let loads = format!("it was restarted, and has been loading its data for {seconds:.1} s");
+        let loads = reason!(StillLoading { seconds: format!("{seconds:.1}") });
         return unusable(inputs, Previous::Loading, loads);
     }
     restarted(inputs, master)
 }
 
 /// Replaces a master that answers, but has been unable to serve the group for `failover_after`.
-fn unusable(inputs: Inputs<'_>, previous: Previous, reason: String) -> Decided<Vec<Action>> {
+fn unusable(inputs: Inputs<'_>, previous: Previous, reason: Reason) -> Decided<Vec<Action>> {
     let Inputs { group, memory, facts } = inputs;
     let is_due = elapsed(memory.master.changed, facts.now) >= group.after;
     match group.authority() == Authority::Leader && is_due {
@@ -289,7 +292,7 @@ fn restarted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
             let report = if let Some(seconds) = left.map(|left| left.as_secs() + 1) {
                 report!(inputs, RestartedMasterResumes { seconds }, flaws)
             } else {
-                let reason = texts(&flaws).join("; ");
+                let reason = flaws.first().map_or("", |first| &first.text).to_owned();
                 report!(inputs, MasterAwaitsReplica { reason }, flaws)
             };
             return Ok(vec![Action::Remember(Note::Waits), report]);
@@ -303,10 +306,7 @@ fn restarted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
         let report = report!(inputs, MasterOutdated { holder, tick, holder_tick, quoted });
         return Ok(vec![outdated, report]);
     }
-    let less = format!(
-        "it was restarted with less data than {holder} has: it has the writes up to tick {tick}, \
-         {holder} up to {holder_tick}"
-    );
+    let less = reason!(RestartedWithLess { holder, tick, holder_tick });
     Ok(vec![outdated, replace(inputs, successor, less)])
 }
 
@@ -337,14 +337,14 @@ pub(crate) fn describe_restart(group: &Group, known: &Master, seen: &Seen) -> Op
 /// Why the master's address leads to a server of another group, if it does: the name or the address
 /// of a machine that is gone may be given to another one. A server that an operator has moved to
 /// this group has been in the same run since then.
-fn leads_elsewhere(inputs: Inputs<'_>, master: &Seen) -> Decided<Option<String>> {
+fn leads_elsewhere(inputs: Inputs<'_>, master: &Seen) -> Decided<Option<Reason>> {
     if !master.is_of_another(inputs.group.id) {
         return Ok(None);
     }
     Ok(match inputs.facts.identity(&inputs.group.master.address, master)? {
         Ok(Some(record)) if !record.restarted && record.run_id == master.info("run_id") => None,
-        Ok(_) => Some(format!("its address leads to a server of group {}", master.group)),
-        Err(doubt) => Some(doubt.to_string()),
+        Ok(_) => Some(reason!(LeadsElsewhere { group: master.group })),
+        Err(doubt) => Some(doubt.into()),
     })
 }
 
@@ -372,7 +372,7 @@ fn demoted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
             false => {
                 let loads = master.marks.is_none();
                 let previous = if loads { Previous::Loading } else { Previous::Useless };
-                unusable(inputs, previous, format!("it follows {of}, and has no link to it"))
+                unusable(inputs, previous, reason!(FollowsWithoutLink { master: of }))
             }
         };
     };
@@ -383,10 +383,10 @@ fn demoted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
     // writes.
     let lacks_confirmed = leader.is_deposed() && inputs.group.acks > 0;
     if lacks_confirmed || !elect(inputs, &others, |it| gate::has_most(it, seen)) {
-        let reason = format!("it follows {address}, which lacks data that another server has");
+        let reason = reason!(FollowsPoorer { master: address });
         return unusable(inputs, Previous::Useless, reason);
     }
-    let reason = format!("someone has made {address} the master, and the old one follows it");
+    let reason = reason!(SwitchedOutside { master: address });
     let successor = elect(inputs, &others, |it| it.successor((&leader, seen), (&leader, seen)));
     Ok(vec![Action::FailOver { successor, cut_off: false, reason }])
 }

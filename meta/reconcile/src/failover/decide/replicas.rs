@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use codis_conventions::server_errors::Condition;
 use codis_conventions::shell::word;
-use codis_problems::problem;
+use codis_problems::{Reason, problem, reason};
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 
@@ -178,20 +178,13 @@ fn take_back(
         return Ok(actions);
     }
     let has = extra.map(|extra| extra.describe(deposed, facts.unix_ms));
-    let has = has.as_deref().unwrap_or("nothing that its successor lacks");
+    let has = has.unwrap_or_else(|| reason!(NothingExtra {}));
     let log =
         format!("{address} of group {} is back after a change of master, with {has}", group.id);
     let then = superseded.map(Action::Sync).unwrap_or_else(|| {
         let setting = if group.keep_diverged { " (failover_keep_diverged)" } else { "" };
-        let why = format!(
-            "it is kept{setting}, because it has {has}. To save its data, set REDISCLI_AUTH to its \
-             password and run {}. To discard it, run `codis-admin group sync --addr {quoted} \
-             --confirm`. To give up the group's data for it, run `codis-admin group promote --gid \
-             {} --addr {quoted} --force`",
-            save_command(address, seen),
-            group.id,
-            quoted = word(address),
-        );
+        let (remedy, quoted) = (save_command(address, seen), word(address));
+        let why = reason!(Kept { setting, reason: has, remedy, group: group.id, quoted });
         Action::Keep { address: address.clone(), why }
     });
     let then = vec![Action::Log(log), then];
@@ -204,13 +197,12 @@ fn take_back(
 }
 
 /// The command that writes a server's data to a file. A replica without a link sends no snapshot.
-fn save_command(address: &str, seen: &Seen) -> String {
-    let (what, then) =
-        if seen.is_master() { ("--rdb kept.rdb", "") } else { ("SAVE", ", then copy its file") };
-    match host_and_port(address) {
-        Some((host, port)) => format!("`redis-cli -h {} -p {port} {what}`{then}", word(host)),
-        None => format!("`redis-cli -s {} {what}`{then}", word(address)),
-    }
+fn save_command(address: &str, seen: &Seen) -> Reason {
+    let cli = match host_and_port(address) {
+        Some((host, port)) => format!("redis-cli -h {} -p {port}", word(host)),
+        None => format!("redis-cli -s {}", word(address)),
+    };
+    if seen.is_master() { reason!(Fetch { cli }) } else { reason!(SaveAndCopy { cli }) }
 }
 
 /// Makes a replica follow as the user that a restarted master lacks.
@@ -228,7 +220,7 @@ fn protect(inputs: Inputs<'_>, server: &pb::Server, polled: &ServerFacts) -> Vec
     let follows = &polled.master_addr;
     let link = match follows.eq_ignore_ascii_case(&link) {
         true => Ok(link),
-        false => Err(format!("it follows {follows}, and this group knows its master as {link}")),
+        false => Err(reason!(FollowsAlias { follows, master: link })),
     };
     let is_synced = Action::Report(About::Unsynced(server.address.clone()), None);
     vec![is_synced, Action::Protect { address: server.address.clone(), run_id, link }]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
 use codis_state::VERSION;
 
@@ -50,7 +51,7 @@ fn restarted(one: Candidate) -> Candidate {
 }
 
 fn away(one: Candidate) -> Candidate {
-    Candidate { data: Data::Unknown("away".to_owned()), ..one }
+    Candidate { data: Data::Unknown(Reason::quote("away")), ..one }
 }
 
 /// Runs a rule for a group with `write_acks`, whose master had reached the tick `last`.
@@ -214,7 +215,7 @@ fn a_replica_that_is_not_eligible_is_never_chosen_and_the_reason_is_given() {
     for (candidate, last, flaw) in [
         (Candidate { tenure: Tenure::New, ..good.clone() }, 9, Flaw::NeverCaughtUp),
         (Candidate { past, ..good.clone() }, 7, Flaw::Deposed),
-        (away(good), 7, Flaw::Unknown("away".into())),
+        (away(good), 7, Flaw::Unknown(Reason::quote("away"))),
         (replica("a", 0, ""), 7, Flaw::Empty),
         (replica("a", 7, "aof_enabled:1 aof_last_write_status:err"), 7, Flaw::AofFails),
         (replica("a", 7, "slave_priority:0"), 7, Flaw::PriorityZero),
@@ -272,7 +273,7 @@ fn a_replica_has_all_confirmed_writes_if_fewer_than_write_acks_replicas_may_have
     let came_back = restarted(replica("d", 3, "master_replid:y"));
     let never = at("e", 9, 51, "slave_priority:0");
     for (one, flaws) in [
-        (&silent, vec![Flaw::Unknown("away".into())]),
+        (&silent, vec![Flaw::Unknown(Reason::quote("away"))]),
         (&came_back, vec![Flaw::Restarted]),
         (&never, vec![Flaw::HasMore, Flaw::PriorityZero]),
     ] {

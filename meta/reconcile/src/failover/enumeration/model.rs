@@ -1,5 +1,6 @@
 //! The states of a server, what it really has in each, and what Redis reports about it.
 
+use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
 
 use crate::failover::decide::tests::seen;
@@ -140,7 +141,10 @@ impl Server {
         );
         let info = match state {
             State::Silent => {
-                return Err(ServerError::Silent { address: address.into(), why: "away".into() });
+                return Err(ServerError::Silent {
+                    address: address.into(),
+                    why: Reason::quote("away"),
+                });
             }
             State::Loading => {
                 return Ok(Seen { marks: None, ..seen(0, &format!("{restarted} loading:1")) });

@@ -7,6 +7,7 @@
 use std::cmp::Ordering;
 use std::time::Duration;
 
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 
 use crate::failover::decide::candidate::{Candidate, Data, Past, Tenure};
@@ -49,12 +50,12 @@ impl Admission {
         address: &str,
         seen: &Seen,
         (run_id, data): (&str, Recency),
-    ) -> Result<Admission, String> {
+    ) -> Result<Admission, Reason> {
         let is_same_run = seen.info("run_id") == run_id;
         // Without a tick, then or now, only the run vouches for the data.
         match Recency::of(seen).compare(data).map_or(is_same_run, Ordering::is_ge) {
             true => Ok(Admission::new(address, seen)),
-            false => Err(format!("{address} has lost data since it was chosen")),
+            false => Err(reason!(LostSinceChosen { server: address })),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 
 use crate::failover::decide::lineage::{explains_lost_tick, lead};
@@ -108,29 +109,18 @@ impl Extra {
     }
 
     /// As part of a sentence. Proxies that were cut off with the server may have written until now.
-    pub(crate) fn describe(self, deposed: &pb::Deposed, now_unix_ms: u64) -> String {
+    pub(crate) fn describe(self, deposed: &pb::Deposed, now_unix_ms: u64) -> Reason {
         let seconds = now_unix_ms.saturating_sub(deposed.unix_ms).div_ceil(1000);
-        let when = format!("from just before the failover or the {seconds} s since");
         match self {
             Extra::Unreplicated(Some(time)) => {
-                format!(
-                    "about {:.0} s of writes that the failover has lost",
-                    time.as_secs_f64().ceil()
-                )
+                reason!(LostSeconds { seconds: time.as_secs_f64().ceil() })
             }
-            Extra::Unreplicated(None) => "writes that the failover may have lost".to_owned(),
-            Extra::Writes(bytes) => {
-                format!("{bytes} bytes of writes that its successor lacks, {when}")
-            }
-            Extra::Unknown => {
-                format!("an unknown amount of writes that its successor lacks, {when}")
-            }
-            Extra::Older { keys } => format!("{keys} keys of an older snapshot"),
-            Extra::Restored { keys, successor } => format!(
-                "{keys} keys of an older snapshot that someone may have restored; its successor \
-                 has {successor}"
-            ),
-            Extra::Foreign { keys } => format!("{keys} keys of unknown age and origin"),
+            Extra::Unreplicated(None) => reason!(LostPerhaps {}),
+            Extra::Writes(bytes) => reason!(ExtraBytes { bytes, seconds }),
+            Extra::Unknown => reason!(ExtraUnknown { seconds }),
+            Extra::Older { keys } => reason!(OlderKeys { keys }),
+            Extra::Restored { keys, successor } => reason!(RestoredKeys { keys, successor }),
+            Extra::Foreign { keys } => reason!(KeysOfUnknownOrigin { keys }),
         }
     }
 }
@@ -195,7 +185,7 @@ mod tests {
     #[test]
     fn lost_writes_may_be_from_the_whole_time_since_the_failover() {
         let deposed = pb::Deposed { unix_ms: 1000, ..pb::Deposed::default() };
-        let text = Extra::Writes(120).describe(&deposed, 20_500);
+        let text = Extra::Writes(120).describe(&deposed, 20_500).to_string();
         assert!(text.starts_with("120 bytes") && text.ends_with("the 20 s since"), "{text}");
     }
 }

@@ -1,5 +1,7 @@
 //! Evidence that the data of a server may be replaced by that of a master.
 
+use codis_conventions::shell::word;
+use codis_problems::{Reason, reason};
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 
@@ -125,16 +127,16 @@ impl Expendable {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Objection {
     /// Evidence is missing, and may still come.
-    Wait(String),
+    Wait(Reason),
     /// It needs an operator.
-    Refuse(String),
+    Refuse(Reason),
 }
 
 impl From<&ServerError> for Objection {
     fn from(error: &ServerError) -> Objection {
         match error {
-            ServerError::Silent { .. } => Objection::Wait(error.to_string()),
-            _ => Objection::Refuse(error.to_string()),
+            ServerError::Silent { .. } => Objection::Wait(error.into()),
+            _ => Objection::Refuse(error.into()),
         }
     }
 }
@@ -164,7 +166,7 @@ pub(crate) fn expendable(
     Ok(match facts.identity(address, seen)? {
         Ok(_) => Ok(Expendable { address: address.clone(), link }),
         Err(Doubt::Twin(why)) => Err(Objection::Refuse(why.clone())),
-        Err(doubt) => Err(Objection::Wait(doubt.to_string())),
+        Err(doubt) => Err(Objection::Wait(doubt.into())),
     })
 }
 
@@ -177,16 +179,15 @@ fn may_lose_data(
 ) -> Result<(), Objection> {
     let (address, keys) = (&server.address, seen.keys_of_clients());
     if seen.info("loading") == "1" {
-        return Err(Objection::Wait(format!("{address} is loading its data")));
+        return Err(Objection::Wait(reason!(Loading { server: address })));
     }
     let was_own = server.has_followed || server.deposed.is_some();
     let is_other_run = server.restarted || server.run_id != seen.info("run_id");
     if seen.is_of_another(group.id) && was_own && is_other_run {
-        return Err(Objection::Refuse(format!(
-            "{address} has the data of group {}: correct the address, or remove the server and add \
-             it again",
-            seen.group
-        )));
+        return Err(Objection::Refuse(reason!(OfAnotherGroup {
+            server: address,
+            group: seen.group
+        })));
     }
     let Ground::Promotion(promotion) = ground else { return Ok(()) };
     // The order is the last write of the server that handed its data over. A server in its place
@@ -199,17 +200,13 @@ fn may_lose_data(
     let has_more = |it: &pb::Deposed| it.kept || unreplicated(group, seen, master, it).is_some();
     let earlier = server.deposed.iter().filter(|it| it.absent || !it.spare);
     if !has_handed_over && earlier.chain(&as_absent).any(has_more) {
-        return Err(Objection::Wait(format!("{address} has writes that the new master lacks")));
+        return Err(Objection::Wait(reason!(HasMoreWrites { server: address })));
     }
     if !seen.is_master() || keys == 0 || has_handed_over {
         return Ok(());
     }
     // It may be a replica that was restarted, which is compared once the promotion is over.
-    let why = format!(
-        "{address} did not follow the previous master and has {keys} keys of its own: a sync \
-         replaces them"
-    );
-    Err(Objection::Refuse(why))
+    Err(Objection::Refuse(reason!(HasOwnKeys { server: address, keys })))
 }
 
 /// Checks that the master has the group's data, and that the server can copy it. Returns the
@@ -220,21 +217,16 @@ fn can_replace(
     ground: Ground<'_>,
 ) -> Result<String, Objection> {
     if !of.is_master() {
-        let why = format!("{master}, the group's master, follows {} itself", of.facts.master_addr);
+        let why = reason!(MasterFollows { server: master, master: of.facts.master_addr });
         return Err(Objection::Refuse(why));
     }
     let unreadable = kind::unreadable((address, &seen.facts), (master, &of.facts));
     let resumes = matches!(ground, Ground::CatchUp) && can_resume(seen, of);
-    if let Some(why) = unreadable.filter(|_| !resumes) {
-        return Err(Objection::Refuse(format!(
-            "{why}. It was not changed. Upgrade it, then `codis-admin group sync --addr {typed}`",
-            typed = codis_conventions::shell::word(address)
-        )));
+    if let Some(reason) = unreadable.filter(|_| !resumes) {
+        return Err(Objection::Refuse(reason!(UpgradeFirst { reason, quoted: word(address) })));
     }
     if !of.let_in {
-        return Err(Objection::Wait(format!(
-            "{master}, the group's master, was restarted, and its data is being compared"
-        )));
+        return Err(Objection::Wait(reason!(MasterBeingCompared { server: master })));
     }
     replication_address(master, &of.facts).map_err(Objection::Refuse)
 }
@@ -243,15 +235,12 @@ fn can_replace(
 ///
 /// Unix sockets are only for clients. A deployment that uses them has everything on one machine, so
 /// replicas reach the master by its port there.
-pub(crate) fn replication_address(address: &str, master: &ServerFacts) -> Result<String, String> {
+pub(crate) fn replication_address(address: &str, master: &ServerFacts) -> Result<String, Reason> {
     if !address.starts_with('/') {
         return Ok(address.to_owned());
     }
     match master.info.get("tcp_port").filter(|port| *port != "0") {
         Some(port) => Ok(format!("127.0.0.1:{port}")),
-        None => Err(format!(
-            "{address} is a unix socket, which replicas cannot use: let the server listen on a \
-             port too"
-        )),
+        None => Err(reason!(OnlySocket { server: address })),
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use codis_problems::Reason;
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use tokio::time::Instant;
@@ -71,7 +72,7 @@ pub(crate) struct Facts {
     pub(super) moved_keys: BTreeMap<String, u64>,
     pub(super) epoch: Option<u64>,
     /// Once the replicas have been cut off in this pass: those that could not be, with the reason.
-    uncut: Option<BTreeMap<String, String>>,
+    uncut: Option<BTreeMap<String, Reason>>,
 }
 
 impl Facts {
@@ -103,7 +104,7 @@ impl Facts {
     }
 
     /// Records that the replicas of a group were cut off. Their data may have grown until then.
-    pub(crate) fn add_cut(&mut self, group: &Group, uncut: BTreeMap<String, String>) {
+    pub(crate) fn add_cut(&mut self, group: &Group, uncut: BTreeMap<String, Reason>) {
         self.servers.retain(|address, _| group.replica(address).is_none());
         self.uncut = Some(uncut);
     }
@@ -174,7 +175,7 @@ impl Facts {
     }
 
     /// The replicas that could not be cut off, with the reason; `None` before the attempt.
-    pub(crate) fn uncut(&self) -> Option<&BTreeMap<String, String>> {
+    pub(crate) fn uncut(&self) -> Option<&BTreeMap<String, Reason>> {
         self.uncut.as_ref()
     }
 }

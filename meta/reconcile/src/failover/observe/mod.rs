@@ -13,6 +13,7 @@ mod steps;
 
 use std::time::Duration;
 
+use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
 use codis_state::identity::twins;
 use futures_util::future::join_all;
@@ -170,7 +171,7 @@ async fn look_within<M, S: Masters>(
     limit: Duration,
 ) -> Answer {
     timeout(limit, context.servers.look(address)).await.unwrap_or_else(|_| {
-        let why = format!("no answer within {limit:?}");
+        let why = Reason::timeout(limit);
         Err(ServerError::Silent { address: address.to_owned(), why })
     })
 }

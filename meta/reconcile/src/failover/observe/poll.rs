@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use codis_problems::{predicate, role};
+use codis_problems::{predicate, reason, role};
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::unix_ms;
@@ -18,6 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use super::lags::Lags;
 use super::steps::{Step, Steps};
 use super::{Answer, contents, look_within};
+use crate::condition::Finding;
 use crate::failover::act::{self, Outcome};
 use crate::failover::decide::roles;
 use crate::failover::group::Group;
@@ -138,6 +139,11 @@ async fn round<M: Member, S: Masters>(
         let Some(facts) = facts.get_mut(&address) else { continue };
         let problem = condition::trouble(role(is_master), &address, group, facts);
         facts.trouble = problem.as_ref().map(predicate).unwrap_or_default();
+        // A master is admitted within a moment, unless something holds it up.
+        let is_held_up = is_master && context.troubles.has(&About::Master(group));
+        if is_held_up && problem.is_none() && Finding::NotAdmitted.holds(facts) {
+            facts.trouble = reason!(ServesNobody {}).to_string();
+        }
         let problem = problem.filter(|_| facts.error.is_empty());
         facts.problem = facts.problem.take().or_else(|| problem.clone());
         if let Some(problem) = &mut facts.problem {

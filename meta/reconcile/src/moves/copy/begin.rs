@@ -12,6 +12,7 @@ use super::super::follow;
 use super::super::link::{CALL_MAX, Link, field, release};
 use super::super::memory::Ranks;
 use super::super::plan::{Plan, Rules, Snapshots};
+use super::super::trouble::unfit;
 use super::super::walk::Walk;
 use super::super::{Member, Mover, Servers};
 use super::snapshot::{Snapshot, read_clock};
@@ -67,7 +68,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let needs = Needs { release: source.release.clone(), id, offset };
         let time = source.all_well(vec![request(&["TIME"])]).await?.pop();
         let time = time.as_ref().and_then(read_clock);
-        let clock = (time.ok_or_else(|| source.unfit("does not tell its time"))?, self.net.now());
+        let clock =
+            (time.ok_or_else(|| unfit!(source, UnlikeRedis { command: "TIME" }))?, self.net.now());
         let replicas = plan.replicas.iter().filter(|_| ranks == Ranks::Not);
         for address in replicas.chain([&plan.source.address]) {
             match self.begin_at(plan, address, &needs).await {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use codis_problems::{Reason, reason};
 use futures_util::future::join_all;
 
 use super::super::keys::Measured;
@@ -51,6 +52,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         while !self.is_done() && self.mover.net.now() < until {
             self.step().await?;
         }
+        self.lend_times_to_live().await?;
         self.flush().await?;
         let since = self.mover.net.now();
         loop {
@@ -71,7 +73,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             if !self.lanes.values().any(is_open) {
                 return Ok(());
             }
-            self.mover.board.doing(self.plan.source.group, "waiting for the target to save");
+            self.mover.board.doing(self.plan.source.group, &reason!(Saving {}));
             self.keep_up(SAVED_EVERY).await?;
         }
     }
@@ -117,7 +119,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     }
 
     /// Records why the move takes so long.
-    pub(super) async fn note(&self, reason: &str) -> Result<(), Trouble> {
+    pub(super) async fn note(&self, reason: &Reason) -> Result<(), Trouble> {
         if self.destinations.are_of_change() {
             self.mover.note_placing(reason).await?;
         }
@@ -128,11 +130,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     }
 
     /// Why the slots have not been handed over yet.
-    pub(in super::super) fn too_fast(&self) -> String {
-        format!(
-            "{} writes faster than its keys can be copied: the slots move when its load is lower, \
-             or with a longer barrier_deadline",
-            self.plan.source.address
-        )
+    pub(in super::super) fn too_fast(&self) -> Reason {
+        reason!(TooFast { server: self.plan.source.address })
     }
 }

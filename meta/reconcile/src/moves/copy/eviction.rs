@@ -5,6 +5,7 @@
 //! only if the server's counters do not rule out a flush.
 
 use codis_conventions::info::part;
+use codis_problems::reason;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -198,15 +199,13 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             let is_intact = |(mark, copies): (&Value, (u32, i64))| {
                 mark.bytes().is_some() || counters.rule_out_flush(&lane.counters, copies)
             };
-            let why = if counters.evicts_any() && !lane.counters.evicts_any() {
-                "has begun to evict any key, and may have evicted parts of keys"
-            } else if !marks.iter().zip(lane.foreign_counts.counts()).all(is_intact) {
-                "has lost copies of keys, because it was flushed"
-            } else {
-                continue;
-            };
-            let address = &lane.place.address;
-            return Err(Trouble::Restart(format!("{address} {why}: they are copied again")));
+            let server = &lane.place.address;
+            if counters.evicts_any() && !lane.counters.evicts_any() {
+                return Err(Trouble::Restart(reason!(BeganToEvict { server })));
+            }
+            if !marks.iter().zip(lane.foreign_counts.counts()).all(is_intact) {
+                return Err(Trouble::Restart(reason!(Flushed { server })));
+            }
         }
         Ok(receipts)
     }

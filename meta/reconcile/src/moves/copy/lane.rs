@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use codis_problems::reason;
+
 use super::super::board::Board;
 use super::super::files::File;
 use super::super::foreign_counts::{ForeignCounts, KEEP_EVERY};
@@ -114,11 +116,7 @@ impl<'p, C: Connection> Lane<'p, C> {
         if self.room().is_none_or(|room| room >= bytes) {
             return Ok(());
         }
-        Err(Trouble::Full(format!(
-            "{} has no room for the keys, and its own clients would get OOM errors: raise its \
-             maxmemory, or cancel the move",
-            self.place.address
-        )))
+        Err(Trouble::Full(reason!(NoRoom { server: self.place.address })))
     }
 
     /// The size of the pending writes.

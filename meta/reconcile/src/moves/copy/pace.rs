@@ -4,6 +4,7 @@
 //! and its clients' WAIT is behind the whole buffer. So after a window of bytes, the copy waits for
 //! the replicas. The window grows while they answer quickly, and shrinks when they do not.
 
+use codis_problems::reason;
 use parking_lot::Mutex;
 use std::time::Duration;
 
@@ -166,7 +167,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     async fn await_replicas(&mut self, group: u32) -> Result<(), Trouble> {
         let (began, mut told) = (self.mover.net.now(), false);
         let mut marker = Some(self.mover.marker());
-        let is_expected = self.mover.expects_replica(group).await?;
+        let is_expected = self.mover.expected_replica(group).await?.is_some();
         while let Some(lane) = self.lanes.get_mut(&group) {
             let needed = usize::from(is_expected && self.rules.durability == Durability::Replica);
             let needed = needed.max(lane.place.acks as usize);
@@ -191,11 +192,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                 lane.window.replicas_max = confirmed;
             } else if confirmed < wanted {
                 if waited >= STUCK {
-                    let why = format!(
-                        "{} has received keys, but its replicas did not catch up: repair them, or \
-                         remove them from the group",
-                        lane.place.address
-                    );
+                    let why = reason!(ReplicasStuck { server: lane.place.address });
                     if waited >= self.rules.timeout {
                         self.block(group, Trouble::Unfit(why));
                     } else if !std::mem::replace(&mut told, true) {

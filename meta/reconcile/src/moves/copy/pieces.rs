@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::time::Duration;
 
+use codis_problems::reason;
+
 use super::super::big::{Means, Mirror, PIECE, known};
 use super::super::board::Step;
 use super::super::follow::{offset_in, offset_question};
@@ -115,32 +117,11 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         self.mover.board.piece(self.plan.source.group, self.mover.net.now(), step);
     }
 
-    /// Gives the copies of large keys their times to live, when clients can no longer write.
-    /// Returns whether there is anything to send.
-    ///
-    /// These copies are valid only if the slots are handed over now. Otherwise they start over.
-    pub(in super::super) async fn copy_times_to_live(&mut self) -> Result<bool, Trouble> {
-        let named: Vec<Named> = self.large.keys().cloned().collect();
-        let ask = |(database, key): &Named| (*database, vec![b"PTTL".to_vec(), key.clone()]);
-        let left = self.source.ask_well(named.iter().map(ask).collect(), STEP_MAX).await?;
-        let mut any = false;
-        for (named, left) in named.into_iter().zip(left) {
-            let write = match left.integer() {
-                Some(-1) => continue,
-                Some(left @ 0..) => {
-                    let left = left.max(1).to_string().into_bytes();
-                    vec![b"PEXPIRE".to_vec(), named.1.clone(), left]
-                }
-                // It has just expired.
-                _ => vec![b"UNLINK".to_vec(), named.1.clone()],
-            };
-            any = true;
-            self.write(&named, vec![write], false);
-            self.large.remove(&named);
-            self.given_up.insert(named.clone());
-            self.keys.written.insert(named);
-        }
-        Ok(any)
+    /// Gives up the copy of a large key. The key is copied again.
+    pub(super) fn start_over(&mut self, named: Named) {
+        self.large.remove(&named);
+        self.given_up.insert(named.clone());
+        self.keys.written.insert(named);
     }
 
     /// Copies a piece of a large key.
@@ -159,7 +140,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             if received > heard.0 {
                 heard = (received, now);
             } else if now.saturating_sub(heard.1) >= STEP_MAX.min(self.most) {
-                return Err(self.source.away("its replication stream has stopped"));
+                return Err(self.source.away(reason!(StreamStopped {})));
             }
         }
         let Some(mirror) = self.large.get_mut(&named) else { return Ok(()) };
@@ -174,9 +155,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             }
             None => {
                 // The key has been replaced by another one.
-                self.large.remove(&named);
-                self.given_up.insert(named.clone());
-                self.keys.written.insert(named);
+                self.start_over(named);
             }
         }
         Ok(())
@@ -251,7 +230,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             self.read_written(Duration::ZERO).await?;
             if !self.large.contains_key(named) || self.mover.net.now() >= self.late {
                 // The rest of the command will not be sent.
-                target.lost("a command was cancelled");
+                target.lost(reason!(CommandCancelled {}));
                 return Ok(());
             }
             let end = (sent + PIECE).min(length);
@@ -288,7 +267,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     }
 
     /// Adds writes for a key's target to the next step. `is_new` means that they create the key.
-    fn write(&mut self, named: &Named, writes: Vec<Request>, is_new: bool) {
+    pub(super) fn write(&mut self, named: &Named, writes: Vec<Request>, is_new: bool) {
         let group = self.destinations.of_named(named);
         if let Some(lane) = self.lanes.get_mut(&group) {
             lane.foreign_counts.add(named.0, i64::from(is_new));
@@ -313,6 +292,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         self.open_lanes(keys.iter().map(|one| self.destinations.of_named(&one.key)).collect())
             .await?;
         for (one, [kind, encoding, usage]) in keys.into_iter().zip(answers.as_chunks::<3>().0) {
+            self.expiring.remove(&one.key);
             let group = self.destinations.of_named(&one.key);
             let Some(lane) = self.lanes.get(&group) else { continue };
             // The target may have an older copy, whose memory becomes free.

@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::super::link::{CALL_MAX, Link, field};
 use super::super::names::shown;
 use super::super::settle;
-use super::super::trouble::Trouble;
+use super::super::trouble::{Trouble, unfit};
 use super::super::{Member, Mover, Servers};
 use super::Migration;
 use crate::redis::{Net, Request, Value, request};
@@ -82,10 +82,7 @@ impl<'a, M: Member, S: Servers, N: Net> Way<'a, M, S, N> {
         if field(&info, "maxmemory") == "0" || field(&info, "maxmemory_policy") == "noeviction" {
             return Ok(());
         }
-        Err(self.target.unfit(
-            "may evict keys, and moves are paused: check that it has room for these slots, then \
-             run `codis-admin slots resume`",
-        ))
+        Err(unfit!(self.target, MayEvict {}))
     }
 
     /// Makes the source clean, unless it is.
@@ -154,8 +151,8 @@ impl<'a, M: Member, S: Servers, N: Net> Way<'a, M, S, N> {
         any_size: bool,
     ) -> Result<Option<Vec<i64>>, Trouble> {
         let Migration { rules, target, .. } = self.migration;
-        let (host, port) = (target.address.rsplit_once(':'))
-            .ok_or_else(|| self.target.unfit("has no port, which MIGRATE needs"))?;
+        let (host, port) =
+            (target.address.rsplit_once(':')).ok_or_else(|| unfit!(self.target, NoPort {}))?;
         let keeps_copy = settle::is_needed(rules, target);
         let (patience, large) = match any_size {
             true => (LARGE_MAX, u64::MAX.to_string()),
@@ -186,12 +183,12 @@ impl<'a, M: Member, S: Servers, N: Net> Way<'a, M, S, N> {
         };
         let results: Vec<i64> = answer.iter().take(keys.len()).filter_map(Value::integer).collect();
         if results.len() != keys.len() {
-            return Err(self.source.unfit("does not run scripts like Redis"));
+            return Err(unfit!(self.source, UnlikeRedis { command: "EVAL" }));
         }
         if let Some(failed) = results.iter().position(|result| *result == FAILED) {
             let why = answer.last().and_then(Value::text).unwrap_or_default();
             let key = shown(&keys[failed]);
-            return Err(self.target.unfit(&format!("does not take the key {key}: {why}")));
+            return Err(unfit!(self.target, KeyRefused { key, error: why }));
         }
         if keeps_copy {
             let copied = keys.iter().zip(&results).filter(|(_, result)| THERE.contains(result));

@@ -26,8 +26,9 @@ const SERVERS_MAX: usize = 20;
 
 /// The leader's problems that add nothing to a problem that [`diagnose`] has found with the same
 /// server.
-const REDUNDANT: [Code; 10] = [
+const REDUNDANT: [Code; 11] = [
     Code::ServerBusy,
+    Code::ServerAtMaxclients,
     Code::MasterRefusesPassword,
     Code::MasterAtMaxclients,
     Code::ServerSilent,

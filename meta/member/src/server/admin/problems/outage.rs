@@ -8,9 +8,12 @@ use codis_state::limits::SLOT_COUNT;
 use super::{choice, groups, server_of};
 use crate::clock::recent_text;
 
-/// Problems with a master that do not show that its clients get errors, or not all of them.
-const UNCERTAIN: [Code; 4] = [
+/// Problems with a master that do not show that its clients get errors, or not all of them. A
+/// master that refuses the leader still serves the connections that proxies have.
+const UNCERTAIN: [Code; 6] = [
     Code::ServerUnchecked,
+    Code::ServerRefuses,
+    Code::ServerAtMaxclients,
     Code::MasterSuspected,
     Code::MasterCutOffFromLeader,
     Code::MasterCutOffFromProxies,

@@ -116,7 +116,7 @@ fn a_silent_server_is_reported_once_and_is_an_outage_only_as_a_master() {
     let old = problem!(MasterCutOffFromProxies { server: "a:1", group: 1, count: 1, total: 2 });
     let troubles = vec![down, old, silent("master", "a:1"), silent("replica", "b:1")];
     let found = of(status, Vec::new(), troubles);
-    assert_eq!(texts(&found), ["both servers of group 1 are down. Start one of them."]);
+    assert_eq!(texts(&found), ["both servers of group 1 are down. Start them."]);
     assert_eq!((found[0].severity(), found[0].effect()), (Severity::Outage, Effect::Errors));
     let causes = found[0].causes.iter();
     let found = causes.map(|it| (&*it.code, server_of(it), it.severity(), it.effect()));

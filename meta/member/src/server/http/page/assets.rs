@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use codis_problems::{catalogue, phrases};
+use codis_problems::{NESTED, catalogue, phrases, templates};
 use codis_service::hex::hex;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -76,7 +76,9 @@ static TRANSLATIONS: LazyLock<Asset> = LazyLock::new(|| {
     let problems = catalogue::ENTRIES.iter().map(|entry| (entry.code, entry.chinese));
     let phrases = phrases::ENTRIES.iter().map(|entry| (entry.code, entry.chinese));
     let codes: serde_json::Value = problems.chain(phrases).collect();
-    Asset::new("application/json", format!(r#"{{"codes":{codes},"page":{CHINESE}}}"#).into())
+    let reasons = serde_json::json!({ "nested": NESTED, "templates": templates() });
+    let all = format!(r#"{{"codes":{codes},"reasons":{reasons},"page":{CHINESE}}}"#);
+    Asset::new("application/json", all.into())
 });
 
 /// The scripts as one.

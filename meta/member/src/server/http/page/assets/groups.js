@@ -10,7 +10,7 @@ import { createProduct, goalPanel, scaleProduct } from './shape.js';
 import { rebalance, swatch } from './slots.js';
 import { sparesPanel } from './spares.js';
 import { cells, factList } from './tables.js';
-import { language, t } from './words.js';
+import { language, t, translated } from './words.js';
 
 /** How many groups are drawn; the filter finds the others. */
 const GROUPS_MAX = 100;
@@ -242,9 +242,9 @@ export function openServer(gid, addr) {
     const facts = [
       [t('Group'), gid], [t('Role'), isMaster ? t('master') : t('replica')],
       [t('State'), badge(serverState(group, addr))],
-      server.error && [t('Error'), server.error],
-      server.deposed && [t('Replaced because'), server.deposed],
-      server.sync_failure && [t('Last sync'), server.sync_failure],
+      server.error && [t('Error'), translated(server.error)],
+      server.deposed && [t('Replaced because'), translated(server.deposed)],
+      server.sync_failure && [t('Last sync'), translated(server.sync_failure)],
       ...(isSilent(server) ? [] : [
         !isMaster && [t('Follows'), server.master ?? '–'], !isMaster && [t('Lag'), lag(server)],
         server.sync_left
@@ -318,7 +318,8 @@ export function openGroup(gid) {
       h('p', { class: 'soft' },
         t('Slots: {0}. Servers: {1}.', whole(group.slots), whole(group.order?.length))),
       group.promotion_failure
-        && h('p', { class: 'warn' }, t('Its master was not changed: {0}', group.promotion_failure)),
+        && h('p', { class: 'warn' },
+          t('Its master was not changed: {0}', translated(group.promotion_failure))),
       h('ul', { class: 'plain options' },
         group.order?.map((addr) => h('li', { class: 'row' },
           h('button', { class: 'link', onclick: () => openServer(gid, addr) }, addr),

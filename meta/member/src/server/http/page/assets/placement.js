@@ -6,7 +6,7 @@ import { h } from './dom.js';
 import { whole } from './format.js';
 import { polled } from './polled.js';
 import { table } from './tables.js';
-import { notesOf, said, t } from './words.js';
+import { notesOf, said, t, translated } from './words.js';
 
 /** @typedef {{ database?: number, keys: string, tag: string }} Rule */
 
@@ -127,7 +127,7 @@ export function placementView(redraw) {
         changer({ onclick: cancelRules }, t('Cancel the change…'))),
       table([...ruleColumns(), t('State')], changedRules(placement.rules, next.rules),
         t('Only their order changes.')),
-      next.failure && h('p', { class: 'bad' }, t('Waiting: {0}', next.failure))),
+      next.failure && h('p', { class: 'bad' }, t('Waiting: {0}', translated(next.failure)))),
     placement && h('section', { class: 'panel', id: 'rules', 'data-key': 'rules' },
       h('h2', {}, t('Rules in effect')),
       table([...ruleColumns(), ''], placement.rules.map(row), t('None')),

@@ -8,7 +8,7 @@ import { bytes, count, micros, ranges, span, whole } from './format.js';
 import { groups, product, slots } from './live.js';
 import { lookupPanel } from './lookup.js';
 import { failingGroups } from './problems.js';
-import { notesOf, said, t } from './words.js';
+import { notesOf, said, t, translated } from './words.js';
 
 const SLOTS = 1024;
 /** The number of group colours, and of marks on them. Further groups reuse both. */
@@ -151,11 +151,11 @@ export function movesPanel(brief = false) {
     const part = one.keys_total ? (one.keys_moved ?? 0) / one.keys_total : 0;
     return h('li', { 'data-key': `source-${gid}` },
       h('p', { class: 'row' }, h('strong', {}, swatch(gid), t('From group {0}', gid)),
-        h('span', { class: 'soft' }, t(one.doing ?? ''))),
+        h('span', { class: 'soft' }, translated(one.doing))),
       bar(part, t('Moved from group {0}', gid)),
       h('p', { class: 'soft small' },
         t('{0} of {1} keys', whole(one.keys_moved), whole(one.keys_total)), rate && ` · ${rate}`),
-      one.trouble && h('p', { class: 'bad small' }, t('Waiting: {0}', one.trouble)));
+      one.trouble && h('p', { class: 'bad small' }, t('Waiting: {0}', translated(one.trouble))));
   };
   const cancel = () => ask({
     title: t('Cancel all moves'), action: t('Cancel moves'), danger: true,

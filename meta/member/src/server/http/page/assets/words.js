@@ -34,14 +34,47 @@ export function t(text, ...values) {
 }
 
 /**
+ * The arguments with which `template` gives `text`, if there are any. `reason.rs` does the same.
+ * @param {string} template
+ * @param {string} text
+ */
+function argumentsOf(template, text) {
+  const pattern = template.split(/[{}]/).map((piece, at) => {
+    if (at % 2 === 0) return piece.replace(/[^\w ]/g, '\\$&');
+    return at === 1 && template.startsWith('{') && piece !== 'reason' ? '(\\S*?)' : '(.*?)';
+  });
+  const found = text.match(new RegExp(`^${pattern.join('')}$`, 's'));
+  const names = [...template.matchAll(/\{(\w+)\}/g)];
+  return found && Object.fromEntries(names.map(([, name], at) => [name, found[at + 1]]));
+}
+
+/** @type {(text: string, values: Record<string, string>) => string} */
+const filled = (text, values) => text.replace(/\{(\w+)\}/g, (_, name) => {
+  if (name === 'role') return t(values.role);
+  return chinese.reasons.nested.includes(name) ? translated(values[name]) : values[name];
+});
+
+/**
+ * A reason in the page's language. Members store and send reasons in English.
+ * @param {string} english
+ * @returns {string}
+ */
+export function translated(english = '') {
+  for (const [template, text] of language === 'zh' ? chinese.reasons.templates : []) {
+    const values = argumentsOf(template, english);
+    if (values) return filled(text, values);
+  }
+  return english;
+}
+
+/**
  * A problem or a phrase of a member, in the page's language. It stays `english` if the member sent
  * no code, as release 91a07b94 does, or one that this page does not know.
  */
 export function said(coded, english = coded.text) {
   const text = language === 'zh' && chinese.codes[coded?.code];
   if (!text) return english;
-  const value = (_, name) => (name === 'role' ? t(coded.arguments.role) : coded.arguments[name]);
-  return (coded.impact ? said(coded.impact, '') : '') + text.replace(/\{(\w+)\}/g, value);
+  return (coded.impact ? said(coded.impact, '') : '') + filled(text, coded.arguments);
 }
 
 /** The notes of a reply, as problems. */

@@ -1,0 +1,113 @@
+//! A reason as a value, and the translation of one that has been stored or sent as text.
+
+use std::{fmt, io};
+
+use crate::{Problem, Values, catalogue, fill, reasons};
+
+/// The arguments of problems, phrases and reasons that may be the English text of a reason.
+pub const NESTED: [&str; 5] = ["reason", "obstacle", "remedy", "step", "steps"];
+
+/// Why something has happened or failed: a row of [`reasons`] with its arguments, or a problem.
+/// It is displayed in English.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Reason {
+    english: &'static str,
+    arguments: Values,
+}
+
+impl Reason {
+    /// The words of another program, which are never translated.
+    #[must_use]
+    pub fn quote(text: impl fmt::Display) -> Self {
+        crate::reason!(Quote { text })
+    }
+
+    /// No answer has arrived within this time.
+    #[must_use]
+    pub fn timeout(limit: std::time::Duration) -> Self {
+        crate::reason!(Timeout { time: format_args!("{limit:?}") })
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&fill(self.english, &self.arguments))
+    }
+}
+
+impl std::error::Error for Reason {}
+
+impl From<reasons::Arguments> for Reason {
+    fn from(arguments: reasons::Arguments) -> Self {
+        let (entry, arguments) = arguments.take();
+        Self { english: entry.english, arguments }
+    }
+}
+
+impl From<Problem> for Reason {
+    fn from(problem: Problem) -> Self {
+        match catalogue::ENTRIES.iter().find(|entry| entry.code == problem.code) {
+            Some(entry) => Self { english: entry.english, arguments: problem.arguments },
+            None => Self::quote(problem.text),
+        }
+    }
+}
+
+/// Why a connection has failed.
+impl From<&io::Error> for Reason {
+    fn from(error: &io::Error) -> Self {
+        use io::ErrorKind as Kind;
+        // An error of our own says more than its kind.
+        match error.raw_os_error().map(|_| error.kind()) {
+            Some(Kind::ConnectionRefused) => crate::reason!(ConnectionRefused {}),
+            Some(Kind::ConnectionReset | Kind::BrokenPipe) => crate::reason!(ConnectionClosed {}),
+            Some(Kind::HostUnreachable | Kind::NetworkUnreachable) => crate::reason!(NoRoute {}),
+            _ => Self::quote(error),
+        }
+    }
+}
+
+/// The English and the Chinese text of everything that a reason can be. If several of them fit a
+/// text, the first one is right: it has the most words of its own.
+#[must_use]
+pub fn templates() -> Vec<(&'static str, &'static str)> {
+    let reasons = reasons::ENTRIES.iter().map(|entry| (entry.english, entry.chinese));
+    let problems = catalogue::ENTRIES.iter().map(|entry| (entry.english, entry.chinese));
+    let own_bytes = |text: &str| text.split(['{', '}']).step_by(2).map(str::len).sum::<usize>();
+    let mut all: Vec<_> = reasons.chain(problems).filter(|(it, _)| own_bytes(it) > 0).collect();
+    all.sort_by_cached_key(|(english, _)| std::cmp::Reverse(own_bytes(english)));
+    all
+}
+
+/// Fills in a Chinese text. The reasons among its arguments are translated too.
+pub(crate) fn fill_chinese(chinese: &str, mut arguments: Values) -> String {
+    for (_, value) in arguments.iter_mut().filter(|(name, _)| NESTED.contains(&name.as_str())) {
+        let fits = |(english, chinese)| Some((chinese, arguments_of(english, value)?));
+        if let Some((chinese, inner)) = templates().into_iter().find_map(fits) {
+            *value = fill_chinese(chinese, inner);
+        }
+    }
+    fill(chinese, &arguments)
+}
+
+/// The arguments with which `english` gives `text`, if there are any. `words.js` does the same.
+fn arguments_of(english: &str, text: &str) -> Option<Values> {
+    let mut pieces = english.split('{').peekable();
+    let beginning = pieces.next()?;
+    let (mut rest, mut arguments) = (text.strip_prefix(beginning)?, Values::new());
+    while let Some(piece) = pieces.next() {
+        let (name, after) = piece.split_once('}')?;
+        let value;
+        (value, rest) = match pieces.peek() {
+            Some(_) => rest.split_once(after)?,
+            None => (rest.strip_suffix(after)?, ""),
+        };
+        // Otherwise it could be the words of another reason, which contains this one.
+        let is_word = beginning.is_empty() && arguments.is_empty() && name != "reason";
+        if is_word && value.contains(' ') {
+            return None;
+        }
+        arguments.insert(name.to_owned(), value.to_owned());
+    }
+    rest.is_empty().then_some(arguments)
+}
