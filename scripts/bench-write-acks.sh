@@ -18,7 +18,8 @@ for depth in 1 16; do
         for acks in 0 1; do
             admin config set "write_acks=$acks" >"$scratch/set" 2>&1 || fail "$(cat "$scratch/set")"
             "$loadtest" run -t "$proxy" -q --json --duration "${SECONDS_EACH:-4}s" --clients 50 \
-                --mix set --pipeline "$depth" | jq '.all.per_second | round' >>"$scratch/$depth-$acks"
+                --mix set --pipeline "$depth" |
+                jq '.all.per_second | round' >>"$scratch/$depth-$acks"
         done
     done
     printf '| SET, P=%s |' "$depth"

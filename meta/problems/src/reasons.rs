@@ -57,7 +57,8 @@ table! { ();
          has sent. If so, it is replaced only after {limit} s"
         "它已有 {seconds} 秒没有响应，可能正在运行代理发来的脚本或其他耗时命令。若是如此，{limit} 秒后才会替换它";
     StillLoading { seconds }
-        "it was restarted, and has been loading its data for {seconds} s" "它已重启，加载数据已用时 {seconds} 秒";
+        "it was restarted, and has been loading its data for {seconds} s"
+        "它已重启，加载数据已用时 {seconds} 秒";
     RestartedWithLess { holder, tick, holder_tick }
         "it was restarted with less data than {holder} has: it has the writes up to tick {tick}, {holder} up to \
          {holder_tick}"

@@ -5,7 +5,7 @@ use crate::server::ServerError;
 use codis_conventions::server_errors::Condition;
 use codis_problems::{Reason, reason};
 
-/// Makes a [`Trouble::Unfit`] for the server of a link, which is the argument `server` of the reason.
+/// Makes a [`Trouble::Unfit`] for the server of a link. It adds the argument `server`.
 macro_rules! unfit {
     ($link:expr, $code:ident { $($arguments:tt)* }) => {
         $crate::moves::trouble::Trouble::Unfit(codis_problems::reason!($code {

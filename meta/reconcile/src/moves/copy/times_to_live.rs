@@ -1,8 +1,8 @@
 //! The times to live of keys that are copied in pieces.
 //!
 //! A copy that expired between two pieces would be recreated in part. So it gets its real time to
-//! live only at the handover. Before that, it gets a long provisional one for the target's snapshot:
-//! after a power cut, the key would otherwise never expire.
+//! live only at the handover. Before that, it gets a long provisional one for the target's
+//! snapshot: after a power cut, the key would otherwise never expire.
 
 use codis_problems::reason;
 
