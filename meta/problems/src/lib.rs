@@ -176,15 +176,11 @@ pub fn chinese(problem: &Problem) -> String {
     let Some(entry) = catalogue::ENTRIES.iter().find(|entry| entry.code == problem.code) else {
         return problem.text.clone();
     };
-    let mut arguments = problem.arguments.clone();
-    if let Some(name) = arguments.get_mut("role") {
-        *name = if name == role(true) { "主节点" } else { "从节点" }.to_owned();
-    }
     let impact = problem.impact.as_ref().and_then(|impact| {
         let entry = phrases::ENTRIES.iter().find(|entry| entry.code == impact.code)?;
         Some(fill(entry.chinese, &impact.arguments))
     });
-    impact.unwrap_or_default() + &fill_chinese(entry.chinese, arguments)
+    impact.unwrap_or_default() + &fill_chinese(entry.chinese, problem.arguments.clone())
 }
 
 /// The text of a server's problem without the server's name, for a row that has the name already.

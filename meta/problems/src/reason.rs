@@ -1,8 +1,9 @@
 //! A reason as a value, and the translation of one that has been stored or sent as text.
 
+use std::cmp::Reverse;
 use std::{fmt, io};
 
-use crate::{Problem, Values, catalogue, fill, reasons};
+use crate::{Problem, Values, catalogue, fill, reasons, role};
 
 /// The arguments of problems, phrases and reasons that may be the English text of a reason.
 pub const NESTED: [&str; 5] = ["reason", "obstacle", "remedy", "step", "steps"];
@@ -68,19 +69,22 @@ impl From<&io::Error> for Reason {
 }
 
 /// The English and the Chinese text of everything that a reason can be. If several of them fit a
-/// text, the first one is right: it has the most words of its own.
+/// text, the first one is right: it begins with another reason, or has more words of its own.
 #[must_use]
 pub fn templates() -> Vec<(&'static str, &'static str)> {
     let reasons = reasons::ENTRIES.iter().map(|entry| (entry.english, entry.chinese));
     let problems = catalogue::ENTRIES.iter().map(|entry| (entry.english, entry.chinese));
     let own_bytes = |text: &str| text.split(['{', '}']).step_by(2).map(str::len).sum::<usize>();
     let mut all: Vec<_> = reasons.chain(problems).filter(|(it, _)| own_bytes(it) > 0).collect();
-    all.sort_by_cached_key(|(english, _)| std::cmp::Reverse(own_bytes(english)));
+    all.sort_by_cached_key(|(it, _)| Reverse((it.starts_with("{reason}"), own_bytes(it))));
     all
 }
 
 /// Fills in a Chinese text. The reasons among its arguments are translated too.
 pub(crate) fn fill_chinese(chinese: &str, mut arguments: Values) -> String {
+    if let Some(name) = arguments.get_mut("role") {
+        *name = if name == role(true) { "主节点" } else { "从节点" }.to_owned();
+    }
     for (_, value) in arguments.iter_mut().filter(|(name, _)| NESTED.contains(&name.as_str())) {
         let fits = |(english, chinese)| Some((chinese, arguments_of(english, value)?));
         if let Some((chinese, inner)) = templates().into_iter().find_map(fits) {

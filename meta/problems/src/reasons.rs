@@ -51,7 +51,7 @@ table! { ();
     Gone { seconds, count, total }
         "it has refused connections for {seconds} s, {count} of {total} proxies that use it report the same, and its \
          replicas have lost their links"
-        "它已有 {seconds} 秒拒绝连接，使用它的 {total} 个代理中有 {count} 个也如此报告，其从节点也已断开连接";
+        "它已持续 {seconds} 秒拒绝连接，使用它的 {total} 个代理中有 {count} 个也如此报告，其从节点也已断开连接";
     ProbablyBusy { seconds, limit }
         "it has not answered for {seconds} s, probably because it runs a script or another long command that a proxy \
          has sent. If so, it is replaced only after {limit} s"
@@ -183,6 +183,11 @@ table! { ();
         "它被保留{setting}，因为它有{reason}。若要保存其数据，请将 REDISCLI_AUTH 设为它的密码并运行 {remedy}。\
          若要丢弃，请运行 `codis-admin group sync --addr {quoted} --confirm`。若要放弃该组的数据而沿用它的数据，\
          请运行 `codis-admin group promote --gid {group} --addr {quoted} --force`";
+    KeptBriefly { setting, reason, remedy, quoted }
+        "it is kept{setting}, because it has {reason}. To save its data, run {remedy}. To discard it, run \
+         `codis-admin group sync --addr {quoted} --confirm`"
+        "它被保留{setting}，因为它有{reason}。若要保存其数据，请运行 {remedy}。\
+         若要丢弃，请运行 `codis-admin group sync --addr {quoted} --confirm`";
     Fetch { cli } "`{cli} --rdb kept.rdb`" "`{cli} --rdb kept.rdb` 命令";
     SaveAndCopy { cli } "`{cli} SAVE`, then copy its file" "`{cli} SAVE`，再复制其文件";
     NothingExtra {} "nothing that its successor lacks" "的数据继任者都有";
@@ -258,9 +263,9 @@ table! { ();
     Flushed { server }
         "{server} has lost copies of keys, because it was flushed: they are copied again"
         "{server} 被清空，丢失了键的副本：将重新复制";
-    CopyExpired { server }
-        "{server} may have let the copy of a large key expire: it is copied again"
-        "{server} 上某个大键的副本可能已过期：将重新复制";
+    CopyUncertain { server }
+        "{server} may lack pieces of a large key that has a time to live: it is copied again"
+        "{server} 上某个设有过期时间的大键可能不完整：将重新复制";
 
     // Why a move waits.
     GivenUp { reason, seconds, group }

@@ -74,6 +74,8 @@ fn the_words_of_servers_and_users_are_not_translated() {
     assert_eq!(translated(error), error);
     let refused = reason!(KeyRefused { server: "a:1", key: "paused", error: "waiting" });
     assert_eq!(translated(refused), "a:1 不接受键 paused：waiting");
+    let reason = reason!(Outranked { server: "a:1", held: 2, order: 1 });
+    assert!(translated(reason!(SyncAgain { reason, quoted: "a:1" })).ends_with("a:1` 重试"));
     let steps = reason!(LastStep { step: "ended", ms: 9 });
     let steps = reason!(EarlierStep { step: "switched", ms: 5, steps });
     assert_eq!(translated(steps), "5 毫秒后完成切换，9 毫秒后结束");

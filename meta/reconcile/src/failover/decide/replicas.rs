@@ -12,6 +12,7 @@ use codis_conventions::shell::word;
 use codis_problems::{Reason, problem, reason};
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
+use codis_state::limits::REASON_BYTES_MAX;
 
 use super::Inputs;
 use crate::condition::Finding;
@@ -182,9 +183,7 @@ fn take_back(
     let log =
         format!("{address} of group {} is back after a change of master, with {has}", group.id);
     let then = superseded.map(Action::Sync).unwrap_or_else(|| {
-        let setting = if group.keep_diverged { " (failover_keep_diverged)" } else { "" };
-        let (remedy, quoted) = (save_command(address, seen), word(address));
-        let why = reason!(Kept { setting, reason: has, remedy, group: group.id, quoted });
+        let why = why_kept((group.id, group.keep_diverged), (address, seen), &has);
         Action::Keep { address: address.clone(), why }
     });
     let then = vec![Action::Log(log), then];
@@ -194,6 +193,21 @@ fn take_back(
         false => actions.extend(then),
     }
     Ok(actions)
+}
+
+/// What to do with a server that is kept. The state cuts long reasons, and must not cut a command.
+fn why_kept(
+    (group, keep_diverged): (u32, bool),
+    (address, seen): (&str, &Seen),
+    reason: &Reason,
+) -> Reason {
+    let setting = if keep_diverged { " (failover_keep_diverged)" } else { "" };
+    let (remedy, quoted) = (save_command(address, seen), word(address));
+    let whole = reason!(Kept { setting, reason, remedy, group, quoted });
+    match whole.to_string().len() <= REASON_BYTES_MAX {
+        true => whole,
+        false => reason!(KeptBriefly { setting, reason, remedy, quoted }),
+    }
 }
 
 /// The command that writes a server's data to a file. A replica without a link sends no snapshot.
@@ -224,4 +238,19 @@ fn protect(inputs: Inputs<'_>, server: &pb::Server, polled: &ServerFacts) -> Vec
     };
     let is_synced = Action::Report(About::Unsynced(server.address.clone()), None);
     vec![is_synced, Action::Protect { address: server.address.clone(), run_id, link }]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_commands_for_a_kept_server_stay_whole_in_the_state() {
+        let long = "codis-redis-11-0.codis-redis.production.svc.cluster.local:6379";
+        for (address, ending) in [("10.0.0.1:6379", "--force`"), (long, "--confirm`")] {
+            let has = reason!(ExtraBytes { bytes: 123_456, seconds: 100 });
+            let why = why_kept((11, true), (address, &Seen::default()), &has).to_string();
+            assert!(codis_state::reason(&why).ends_with(ending), "{why}");
+        }
+    }
 }

@@ -268,6 +268,10 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
 
     /// Adds writes for a key's target to the next step. `is_new` means that they create the key.
     pub(super) fn write(&mut self, named: &Named, writes: Vec<Request>, is_new: bool) {
+        if writes.iter().any(|write| write[0] == b"UNLINK" && write[1] == named.1) {
+            // Its provisional time to live goes with it.
+            self.expiring.remove(named);
+        }
         let group = self.destinations.of_named(named);
         if let Some(lane) = self.lanes.get_mut(&group) {
             lane.foreign_counts.add(named.0, i64::from(is_new));

@@ -36,7 +36,8 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             let lane = self.lanes.get(&self.destinations.of_named(named));
             lane.is_some_and(|lane| !lane.is_saved && lane.memory.evicts == Evicts::Nothing)
         };
-        let due = self.large.keys().filter(is_due).cloned().collect();
+        let arrived = self.large.iter().filter(|(_, mirror)| mirror.has_arrived());
+        let due = arrived.map(|(named, _)| named).filter(is_due).cloned().collect();
         for (named, left) in self.times_left(due).await? {
             if let Some(left @ 0..) = left.integer() {
                 self.expire(&named, left.max(PROVISIONAL_MS_MIN));
@@ -58,7 +59,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             let answers = lane.link.ask_well(own.clone().map(ask).collect(), STEP_MAX).await?;
             for (named, _) in own.zip(answers).filter(|(_, had)| *had != Value::Integer(1)) {
                 lost.push(named.clone());
-                failure = Some(reason!(CopyExpired { server: lane.place.address }));
+                failure = Some(reason!(CopyUncertain { server: lane.place.address }));
             }
         }
         lost.into_iter().for_each(|named| self.start_over(named));

@@ -8,16 +8,16 @@ use codis_state::limits::SLOT_COUNT;
 use super::{choice, groups, server_of};
 use crate::clock::recent_text;
 
-/// Problems with a master that do not show that its clients get errors, or not all of them. A
-/// master that refuses the leader still serves the connections that proxies have.
-const UNCERTAIN: [Code; 6] = [
+/// Problems with a master that do not show that its clients get errors, or not all of them.
+const UNCERTAIN: [Code; 4] = [
     Code::ServerUnchecked,
-    Code::ServerRefuses,
-    Code::ServerAtMaxclients,
     Code::MasterSuspected,
     Code::MasterCutOffFromLeader,
     Code::MasterCutOffFromProxies,
 ];
+
+/// A master with these problems refuses the leader, but may serve the proxies' connections.
+const LOCKED_OUT: [Code; 2] = [Code::ServerRefuses, Code::ServerAtMaxclients];
 
 /// Problems with a master that need no summary.
 const COMPLETE: [Code; 3] =
@@ -34,10 +34,11 @@ pub(super) fn sum_up(status: &api::Status, mut lists: [&mut Vec<Problem>; 3]) ->
         let Some(master) = group.servers.first() else { continue };
         let of_group =
             || lists.iter().flat_map(|list| list.iter()).filter(|it| gid(it) == group.gid);
-        if of_group().any(|it| UNCERTAIN.iter().any(|code| code.is_of(it))) {
+        let has = |code: Code| of_group().any(|it| code.is_of(it) && server_of(it) == master.addr);
+        let is_uncertain = of_group().any(|it| UNCERTAIN.iter().any(|code| code.is_of(it)));
+        if is_uncertain || LOCKED_OUT.into_iter().any(has) {
             continue;
         }
-        let has = |code: Code| of_group().any(|it| code.is_of(it) && server_of(it) == master.addr);
         let summary = summary(status, group, has);
         let needs_choice = summary.is_some() || COMPLETE.into_iter().any(has);
         // While the master is away, the problems of its replicas are only consequences.

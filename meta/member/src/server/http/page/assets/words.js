@@ -34,19 +34,21 @@ export function t(text, ...values) {
 }
 
 /**
- * The arguments with which `template` gives `text`, if there are any. `reason.rs` does the same.
+ * The pattern that finds the arguments of a reason in its text. `reason.rs` does the same.
  * @param {string} template
- * @param {string} text
  */
-function argumentsOf(template, text) {
-  const pattern = template.split(/[{}]/).map((piece, at) => {
+function patternOf(template) {
+  const pieces = template.split(/[{}]/).map((piece, at) => {
     if (at % 2 === 0) return piece.replace(/[^\w ]/g, '\\$&');
-    return at === 1 && template.startsWith('{') && piece !== 'reason' ? '(\\S*?)' : '(.*?)';
+    const isWord = at === 1 && template.startsWith('{') && piece !== 'reason';
+    // A name may come twice.
+    return `(?<${piece}$${at}>${isWord ? '\\S' : '.'}*?)`;
   });
-  const found = text.match(new RegExp(`^${pattern.join('')}$`, 's'));
-  const names = [...template.matchAll(/\{(\w+)\}/g)];
-  return found && Object.fromEntries(names.map(([, name], at) => [name, found[at + 1]]));
+  return new RegExp(`^${pieces.join('')}$`, 's');
 }
+
+/** @type {[RegExp, string][] | undefined} The pattern and the Chinese text of each reason. */
+let reasonPatterns;
 
 /** @type {(text: string, values: Record<string, string>) => string} */
 const filled = (text, values) => text.replace(/\{(\w+)\}/g, (_, name) => {
@@ -60,9 +62,14 @@ const filled = (text, values) => text.replace(/\{(\w+)\}/g, (_, name) => {
  * @returns {string}
  */
 export function translated(english = '') {
-  for (const [template, text] of language === 'zh' ? chinese.reasons.templates : []) {
-    const values = argumentsOf(template, english);
-    if (values) return filled(text, values);
+  if (language !== 'zh' || !english) return english;
+  reasonPatterns ??= chinese.reasons.templates.map(
+    (/** @type {string[]} */ [template, text]) => [patternOf(template), text]);
+  for (const [pattern, text] of reasonPatterns ?? []) {
+    const found = pattern.exec(english);
+    if (!found) continue;
+    const values = Object.entries(found.groups ?? {}).map(([name, it]) => [name.split('$')[0], it]);
+    return filled(text, Object.fromEntries(values));
   }
   return english;
 }
