@@ -209,7 +209,7 @@ fn every_problem_of_a_server_is_reported() {
             Some("a:1"),
             "lost the connection to its master",
         ),
-        (unsynced, Some("a:1"), "could not be synced (no room)"),
+        (unsynced, Some("a:1"), "could not be synced: no room"),
         (loading("master"), None, "is loading its data"),
         (loading("slave"), Some("a:1"), "is loading its data"),
     ] {
