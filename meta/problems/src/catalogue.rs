@@ -41,9 +41,9 @@ table! { (Severity, Effect, Remedy);
         "master {server} of group {group} follows {follows}, but should be a master"
         "组 {group} 的主节点 {server} 正在跟随 {follows}，但它应当是主节点";
     ReplicaDeposed { server, group, master, time, reason } Risk None CheckServer
-        "replica {server} of group {group} will become a replica of {master} as soon as it answers; it was replaced \
-         at {time}: {reason}"
-        "组 {group} 的从节点 {server} 恢复响应后会成为 {master} 的从节点；它于 {time} 被替换，原因：{reason}";
+        "replica {server} of group {group} will become a replica of {master} as soon as it answers: start it. It \
+         was replaced at {time}: {reason}"
+        "组 {group} 的从节点 {server} 恢复响应后会成为 {master} 的从节点：请启动它。它于 {time} 被替换，原因：{reason}";
     ReplicaAwaitsSync { server, group, master } Risk None CheckServer
         "replica {server} of group {group} is a master, but should follow {master}. The leader is comparing their \
          data, and syncs it if nothing would be lost"
@@ -97,8 +97,9 @@ table! { (Severity, Effect, Remedy);
         "组 {group} 的{role} {server} 落后主节点 {seconds} 秒、{bytes} 字节";
     ServerOutOfMemory { role, server, group, used, max } Risk WriteErrors CheckServer
         "{role} {server} of group {group} refuses writes (OOM): it uses {used} bytes, its maxmemory is {max} and its \
-         policy noeviction"
-        "组 {group} 的{role} {server} 拒绝写入（OOM）：已用 {used} 字节，maxmemory 为 {max}，策略为 noeviction";
+         policy noeviction. Raise its maxmemory, or delete keys"
+        "组 {group} 的{role} {server} 拒绝写入（OOM）：已用 {used} 字节，maxmemory 为 {max}，策略为 noeviction。\
+         请调高其 maxmemory，或删除部分键";
     ServerLacksReplicas { role, server, group, count, wanted } Risk WriteErrors CheckServer
         "{role} {server} of group {group} refuses writes (NOREPLICAS): {count} replicas keep up, \
          min-replicas-to-write is {wanted}"
@@ -311,6 +312,15 @@ table! { (Severity, Effect, Remedy);
     ReplicaHoldsUp { server, group, quoted } Note None RemoveServer
         "to continue without the data of {server}, run `codis-admin group del --gid {group} --addr {quoted} --confirm`"
         "若要放弃 {server} 的数据并继续，请运行 `codis-admin group del --gid {group} --addr {quoted} --confirm`";
+    EmptyReplica { server, group, quoted } Note DataLoss PromoteServer
+        "replica {server} has no keys. To give up all of the group's data, run `codis-admin group promote --gid \
+         {group} --addr {quoted} --force`"
+        "从节点 {server} 没有任何键。若要放弃该组的全部数据，\
+         请运行 `codis-admin group promote --gid {group} --addr {quoted} --force`";
+    MasterMayRun { server } Note None None
+        "{server} has not refused a connection, so it may hang or be cut off, and still have its data. Check that \
+         before you restart it"
+        "{server} 并未拒绝连接，因此它可能只是挂起或网络不通，且仍持有数据。重启它之前请先确认";
     MasterWithoutOffset { server, keys } Note None None
         "master {server} has {keys} keys, and its offset is unknown"
         "主节点 {server} 有 {keys} 个键，偏移量未知";
@@ -486,8 +496,8 @@ table! { (Severity, Effect, Remedy);
         "the last change of group {group}'s master failed at {time} and was rolled back: {reason}"
         "组 {group} 上一次切换主节点于 {time} 失败，已回滚：{reason}";
     Failover { group, successor, time, steps, reason } Note Unknown CheckGroup
-        "the failover of group {group} to {successor} began at {time} ({steps}). Its old master: {reason}"
-        "组 {group} 于 {time} 开始故障切换到 {successor}（{steps}）。原主节点：{reason}";
+        "the failover of group {group} to {successor} began at {time} ({steps}). Why its master was replaced: {reason}"
+        "组 {group} 于 {time} 开始故障切换到 {successor}（{steps}）。替换主节点的原因：{reason}";
     FailoverLostSeconds { server, group, time, seconds } Note DataLoss CheckGroup
         "the failover of group {group} at {time} lost any writes of about {seconds} s, because the replica was that \
          far behind {server}"
@@ -502,23 +512,27 @@ table! { (Severity, Effect, Remedy);
         "the failover of group {group} at {time} may have lost writes: it is unknown how far the replica was behind \
          {server}"
         "组 {group} 于 {time} 的故障转移可能丢失了写入：无法得知从节点落后 {server} 多少";
+    PromotedEmpty { server, group, previous, keys } Risk DataLoss CheckGroup
+        "{server} became the master of group {group} without any of the {keys} keys of {previous}. Restore a backup if \
+         you need them"
+        "{server} 成为组 {group} 的主节点时，没有 {previous} 的 {keys} 个键中的任何一个。如果需要这些键，请从备份恢复";
     RestartLostAll { server, group } Risk DataLoss CheckServer
-        "the master {server} of group {group} was restarted, and stayed the master because no replica has more data: \
-         all of the group's data is lost"
-        "组 {group} 的主节点 {server} 已重启；没有从节点拥有更多数据，因此它仍是主节点：该组的数据已全部丢失";
+        "{server} was restarted as the master of group {group}, and no replica was known to have more data: \
+         all of the group's data is lost. Restore a backup if you need it"
+        "{server} 作为组 {group} 的主节点重启，且未发现数据更多的从节点：该组的数据已全部丢失。如果需要，请从备份恢复";
     RestartLostSeconds { server, group, seconds } Note DataLoss CheckServer
-        "the master {server} of group {group} was restarted, and stayed the master because no replica has more data: \
+        "{server} was restarted as the master of group {group}, and no replica was known to have more data: \
          the writes of its last {seconds} s or more are lost"
-        "组 {group} 的主节点 {server} 已重启；没有从节点拥有更多数据，因此它仍是主节点：\
+        "{server} 作为组 {group} 的主节点重启，且未发现数据更多的从节点：\
          最后至少 {seconds} 秒的写入已丢失";
     RestartLostLastSecond { server, group } Note DataLoss CheckServer
-        "the master {server} of group {group} was restarted, and stayed the master because no replica has more data: \
+        "{server} was restarted as the master of group {group}, and no replica was known to have more data: \
          the writes of its last second may be lost"
-        "组 {group} 的主节点 {server} 已重启；没有从节点拥有更多数据，因此它仍是主节点：最后一秒的写入可能已丢失";
+        "{server} 作为组 {group} 的主节点重启，且未发现数据更多的从节点：最后一秒的写入可能已丢失";
     RestartLossUnknown { server, group } Note DataLoss CheckServer
-        "the master {server} of group {group} was restarted, and stayed the master because no replica has more data: \
+        "{server} was restarted as the master of group {group}, and no replica was known to have more data: \
          the age of its data is unknown"
-        "组 {group} 的主节点 {server} 已重启；没有从节点拥有更多数据，因此它仍是主节点：其数据的新旧未知";
+        "{server} 作为组 {group} 的主节点重启，且未发现数据更多的从节点：其数据的新旧未知";
 
     // Slots and their moves.
     SlotsOffline { count, first } Outage Errors AssignSlots

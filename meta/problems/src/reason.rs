@@ -6,7 +6,7 @@ use std::{fmt, io};
 use crate::{Problem, Values, catalogue, fill, reasons, role};
 
 /// The arguments of problems, phrases and reasons that may be the English text of a reason.
-pub const NESTED: [&str; 5] = ["reason", "obstacle", "remedy", "step", "steps"];
+pub const NESTED: [&str; 6] = ["reason", "command", "obstacle", "remedy", "step", "steps"];
 
 /// Why something has happened or failed: a row of [`reasons`] with its arguments, or a problem.
 /// It is displayed in English.
@@ -21,6 +21,12 @@ impl Reason {
     #[must_use]
     pub fn quote(text: impl fmt::Display) -> Self {
         crate::reason!(Quote { text })
+    }
+
+    /// Whether it is of this row.
+    #[must_use]
+    pub fn is(&self, code: reasons::Code) -> bool {
+        self.english == reasons::ENTRIES[code as usize].english
     }
 
     /// No answer has arrived within this time.
@@ -58,6 +64,9 @@ impl From<Problem> for Reason {
 impl From<&io::Error> for Reason {
     fn from(error: &io::Error) -> Self {
         use io::ErrorKind as Kind;
+        if let Some(reason) = error.get_ref().and_then(|inner| inner.downcast_ref::<Self>()) {
+            return reason.clone();
+        }
         // An error of our own says more than its kind.
         match error.raw_os_error().map(|_| error.kind()) {
             Some(Kind::ConnectionRefused) => crate::reason!(ConnectionRefused {}),

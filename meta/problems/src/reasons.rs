@@ -26,8 +26,16 @@ table! { ();
     RepliesMissing {} "answers are missing" "缺少部分回复";
     CommandCancelled {} "a command was cancelled" "有命令被取消";
     Silent { server, reason } "{server} does not answer ({reason})" "{server} 没有响应（{reason}）";
-    Refused { server, command, error }
-        "{server} answered {command} with an error: {error}" "{server} 对 {command} 返回了错误：{error}";
+    Refused { server, command, reason }
+        "{server} answered {command} with an error: {reason}" "{server} 对 {command} 返回了错误：{reason}";
+    CopyOfKey { key } "copying {key}" "键 {key} 的复制";
+    PasswordDiffers { reason }
+        "{reason}: product_auth must be the server's requirepass, which a line `user default` in its configuration \
+         overrides"
+        "{reason}：product_auth 必须与服务器的 requirepass 相同，而其配置中的 `user default` 一行优先于后者";
+    TooManyClients { reason }
+        "{reason}: raise its maxclients, or use fewer shards and proxies"
+        "{reason}：请调高其 maxclients，或减少分片和代理";
     Outranked { server, held, order }
         "{server} holds order {held} under its reserved key, this change is of order {order}"
         "{server} 的保留键中的指令版本为 {held}，而本次变更的版本为 {order}";
@@ -73,6 +81,7 @@ table! { ();
     SwitchedOutside { master }
         "someone has made {master} the master, and the old one follows it"
         "有人已将 {master} 设为主节点，原主节点正在跟随它";
+    Forced {} "forced by an operator" "由运维人员强制执行";
     NamedBySentinels { count, total } "{count} of {total} sentinels name it" "{total} 个哨兵中有 {count} 个指定了它";
 
     // Why a master has no successor.
@@ -338,10 +347,10 @@ table! { ();
     NoReplicaOnline { server, group, quoted }
         "{server} has no replica online that could confirm the keys: start or sync its replica, or remove it with \
          `codis-admin group del --gid {group} --addr {quoted} --confirm`, or accept the risk with \
-         migration_durability=none"
+         `codis-admin config set migration_durability=none`"
         "{server} 没有可以确认这些键的在线从节点：请启动或同步其从节点，\
          或用 `codis-admin group del --gid {group} --addr {quoted} --confirm` 移除它，\
-         或用 migration_durability=none 接受风险";
+         或用 `codis-admin config set migration_durability=none` 接受风险";
     TooFewReplicas { server } "{server} has fewer replicas than write_acks" "{server} 的从节点少于 write_acks";
     ReplicaSkipped { server }
         "{server} has skipped commands of its master: upgrade and sync it"
@@ -362,8 +371,9 @@ table! { ();
         "{server} 已收到键，但其 AOF 文件未在 {time} 内跟上（migration_durability）";
     CannotSave { server, reason }
         "{server} cannot save the keys that their source has on disk ({reason}): see its log and repair it, or \
-         accept the risk with migration_durability=none"
-        "{server} 无法保存来源已写入磁盘的键（{reason}）：请查看其日志并修复，或用 migration_durability=none 接受风险";
+         accept the risk with `codis-admin config set migration_durability=none`"
+        "{server} 无法保存来源已写入磁盘的键（{reason}）：请查看其日志并修复，\
+         或用 `codis-admin config set migration_durability=none` 接受风险";
     SnapshotFails {} "BGSAVE has failed" "BGSAVE 失败";
     AofFails {} "writing its append-only file fails" "写入 AOF 文件失败";
 

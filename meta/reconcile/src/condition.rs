@@ -2,6 +2,7 @@
 
 use codis_conventions::server_errors::Condition;
 use codis_conventions::shell::word;
+use codis_problems::reasons::Code as Why;
 use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::ServerFacts;
 
@@ -146,7 +147,10 @@ pub(super) fn limits_replies(server: &str, group: u32, facts: &ServerFacts) -> O
 pub(super) fn failure(role: &str, server: &str, group: u32, error: &ServerError) -> Problem {
     match error {
         ServerError::Silent { why, .. } => {
-            problem!(ServerSilent { role, server, group, reason: why })
+            let waits = [Why::Timeout, Why::ConnectTimeout, Why::NoRoute].map(|it| why.is(it));
+            let may_run = role == codis_problems::role(true) && waits.contains(&true);
+            let details = Vec::from_iter(may_run.then(|| problem!(MasterMayRun { server })));
+            Problem { details, ..problem!(ServerSilent { role, server, group, reason: why }) }
         }
         ServerError::Refused { why, .. } if Condition::Busy.is_in(why) => {
             problem!(ServerBusy { role, server, group })

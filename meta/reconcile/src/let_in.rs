@@ -359,7 +359,7 @@ impl Masters for RedisServers {
         (run_id, group): (&str, u32),
         fence: u64,
     ) -> Result<(), ServerError> {
-        let what = "the script that lets replicas and proxies in";
+        let what = "EVAL";
         let done = self.call(address, what, async |mut connection| {
             if process_of(&mut connection).await?.run_id != run_id {
                 return Ok(false);

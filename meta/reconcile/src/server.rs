@@ -297,8 +297,8 @@ impl From<&ServerError> for Reason {
             ServerError::Silent { address: server, why: reason } => {
                 reason!(Silent { server, reason })
             }
-            ServerError::Refused { address: server, what: command, why: error } => {
-                reason!(Refused { server, command, error })
+            ServerError::Refused { address: server, what: command, why: reason } => {
+                reason!(Refused { server, command, reason })
             }
             ServerError::Outranked { address: server, held, order } => {
                 reason!(Outranked { server, held, order })

@@ -61,7 +61,7 @@ impl RedisServers {
             let word = replicaof(&mut connection).await?;
             needed::check(connection, address, word).await
         };
-        in_time(address, "the check of its commands", checked).await
+        in_time(address, "COMMAND", checked).await
     }
 
     /// Replaces everything that metadata groups have written with `marks`. A server that `follows`
@@ -82,7 +82,7 @@ impl RedisServers {
             };
             in_time(address, "REPLICAOF", stop).await?;
         }
-        self.call(address, "the script that takes it over", async |mut connection| {
+        self.call(address, "EVAL", async |mut connection| {
             let mut copies = Copies::read(&mut connection, self.seal()).await?;
             let names = COPIED.into_iter().chain([ADMITTED]);
             let requests = names.flat_map(|name| copies.set(name, None)).collect();
@@ -154,7 +154,7 @@ impl Servers for RedisServers {
     }
 
     async fn raise(&self, address: &str, marks: Marks) -> Result<Marks, ServerError> {
-        self.call(address, "the script that raises its reserved keys", async |mut connection| {
+        self.call(address, "EVAL", async |mut connection| {
             let marks = [(FENCE_KEY, marks.fence), (ORDER_KEY, marks.order)];
             let [fence, order] = marks::raise(&mut connection, self.seal(), marks).await?;
             Ok(Marks { fence, order })
@@ -225,7 +225,7 @@ impl Servers for RedisServers {
     }
 
     async fn forget_ticks(&self, address: &str) -> Result<(), ServerError> {
-        self.call(address, "the script that removes its ticks", async |mut connection| {
+        self.call(address, "EVAL", async |mut connection| {
             let removed = [(TICK_KEY, 0), (ACKS_KEY, 0)];
             let script = raise_marks(TAKE_OVER, self.seal(), &removed);
             write_marks(&mut connection, &script).await.map(drop)
@@ -248,7 +248,7 @@ impl Servers for RedisServers {
     }
 
     async fn keep_movers_off(&self, address: &str, term: u64) -> Result<(), ServerError> {
-        let what = "the script that raises its mark of moves";
+        let what = "EVAL";
         let held = self.call(address, what, async |mut connection| {
             let [held] = marks::raise(&mut connection, self.seal(), [(MOVER_KEY, term)]).await?;
             let list = connection.call(&["CLIENT", "LIST"]).await?.into_text();

@@ -192,6 +192,9 @@ pub struct RefusedConnection {
     /// The master has reached `maxclients`. Otherwise it has refused the password.
     #[prost(bool, tag = "2")]
     pub at_maxclients: bool,
+    /// A shard has no other connection to it either, so all requests fail there.
+    #[prost(bool, tag = "3")]
+    pub locked_out: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommandCount {

@@ -164,7 +164,10 @@ mod tests {
         happens(9_000, step(pb::PromoteStep::Prepared));
         let words = counters.news().pop().expect("a failover").text;
         let steps = "(prepared after 20 ms, switched after 50 ms, ended after 300 ms). ";
-        assert!(words.ends_with(&format!("{steps}Its old master: it is down")), "{words}");
+        assert!(
+            words.ends_with(&format!("{steps}Why its master was replaced: it is down")),
+            "{words}"
+        );
         assert_eq!(counters.steps()[&7].len(), 4);
     }
 }

@@ -66,6 +66,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 Err(trouble @ (Trouble::Lost(_) | Trouble::Stale)) => return Err(trouble),
                 Err(trouble) => {
                     let silence = self.absent.failed(place, &trouble, self.net.now());
+                    self.board
+                        .still_full(plan.source.group, |it| it != target || silence.is_none());
                     match silence.filter(|silence| *silence >= plan.rules.timeout) {
                         Some(silence) => self.give_up(&slots, &trouble, silence).await?,
                         None => self.put_off(&slots, &Reason::from(&trouble)).await?,

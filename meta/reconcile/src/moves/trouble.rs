@@ -74,8 +74,8 @@ impl From<&Trouble> for Reason {
             Trouble::Stale => reason!(PlanChanged {}),
             Trouble::Untracked(server) => reason!(Untracked { server }),
             Trouble::Away { address: server, why: reason } => reason!(Silent { server, reason }),
-            Trouble::Refused { address: server, what: command, why: error } => {
-                reason!(Refused { server, command, error })
+            Trouble::Refused { address: server, what: command, why: reason } => {
+                reason!(Refused { server, command, reason })
             }
             Trouble::Unfit(reason) | Trouble::Full(reason) | Trouble::Restart(reason) => {
                 reason.clone()

@@ -48,7 +48,7 @@ mod view;
 
 use std::time::Duration;
 
-use codis_problems::{Reason, reason};
+use codis_problems::{Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 use pb::command::Change;
 use pb::promotion::Phase;
@@ -385,6 +385,11 @@ async fn name_target<M: Member, S: Masters>(
     if advance(context, &view, pb::PromoteStep::Finished, view.state_epoch, tick).await? {
         let View { group, target, previous, .. } = view;
         context.troubles.set(About::Unprotected(target.clone()), None);
+        let keys = context.facts().get(&previous).map_or(0, |facts| facts.keys);
+        if is_unchecked && keys > 0 && admission.seen().keys_of_clients() == 0 {
+            let loss = problem!(PromotedEmpty { server: target, group, previous, keys });
+            context.troubles.announce(group, loss);
+        }
         let ms = attempt.began.elapsed().as_millis();
         tracing::info!("{target} serves group {group} in place of {previous}, after {ms} ms");
     }

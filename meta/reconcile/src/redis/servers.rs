@@ -138,17 +138,12 @@ impl RedisServers {
     }
 }
 
-/// What to do about an error that concerns the connection, not the command.
-fn advice(words: &str) -> &'static str {
-    match Condition::of(words) {
-        Some(Condition::Password) => {
-            ": product_auth must be the server's requirepass, which a line `user default` in its \
-             configuration overrides"
-        }
-        Some(Condition::TooManyClients) => {
-            ": raise its maxclients, or use fewer shards and proxies"
-        }
-        _ => "",
+/// Adds what to do to an error that concerns the connection, not the command.
+fn with_advice(reason: String) -> String {
+    match Condition::of(&reason) {
+        Some(Condition::Password) => reason!(PasswordDiffers { reason }).to_string(),
+        Some(Condition::TooManyClients) => reason!(TooManyClients { reason }).to_string(),
+        _ => reason,
     }
 }
 
@@ -162,7 +157,7 @@ pub(crate) async fn in_time<T>(
     match timeout(CALL_MAX, call).await {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(CallError::Refused(words))) => {
-            let why = format!("{words}{}", advice(&words));
+            let why = with_advice(words);
             Err(ServerError::Refused { address, what, why })
         }
         Ok(Err(CallError::Lost(error))) => {

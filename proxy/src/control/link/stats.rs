@@ -110,8 +110,11 @@ fn command((name, stats): (&&str, &CommandStats)) -> wire::CommandCount {
 }
 
 fn refused_connections(shards: &[ShardStats]) -> Vec<wire::RefusedConnection> {
-    let all = shards.iter().flat_map(|shard| &shard.refused_connections);
-    let by_master: BTreeMap<_, _> = all.map(|refused| (&refused.address, refused)).collect();
+    let mut all: Vec<_> = shards.iter().flat_map(|shard| &shard.refused_connections).collect();
+    // The last one for a master counts.
+    all.sort_by_key(|refused| refused.locked_out);
+    let by_master: BTreeMap<_, _> =
+        all.into_iter().map(|refused| (&refused.address, refused)).collect();
     by_master.into_values().cloned().collect()
 }
 

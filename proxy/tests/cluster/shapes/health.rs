@@ -120,7 +120,7 @@ fn a_master_that_refuses_only_new_connections_is_a_problem() {
 }
 
 #[test]
-fn a_master_that_refuses_the_leader_is_not_said_to_fail_its_slots() {
+fn a_master_that_refuses_the_leader_fails_its_slots_only_if_it_refuses_proxies_too() {
     let (cluster, server) = (start(1), Redis::start());
     let admin = &cluster.admin;
     admin.run(&format!("create {} --replicas 0 --confirm", server.address()));
@@ -128,10 +128,40 @@ fn a_master_that_refuses_the_leader_is_not_said_to_fail_its_slots() {
     let (mut client, mut direct) = (cluster.proxies[0].client(), server.client());
     assert!(client.run("GET a").is_null());
     direct.run("CONFIG SET maxclients 1");
-    for line in direct.run("CLIENT LIST").text().lines().filter(|it| !it.contains("codis-proxy")) {
+    let list = direct.run("CLIENT LIST").text();
+    for line in list.lines().filter(|it| !it.contains("codis-proxy")) {
         let id = line.split([' ', '=']).nth(1).expect("it begins with the id");
         direct.call(&["CLIENT", "KILL", "ID", id]);
     }
     let found = problem(admin, "ServerAtMaxclients");
     assert!(found["impact"].is_null() && client.run("GET a").is_null(), "{found}");
+
+    direct.run("CLIENT KILL TYPE normal");
+    eventually("it is an outage once the proxy is locked out too", || {
+        client.run("GET a");
+        problem(admin, "ServerAtMaxclients")["impact"]["code"] == "SlotsFail"
+    });
+}
+
+#[test]
+fn a_master_that_hangs_may_have_its_data_and_an_empty_successor_is_a_loss() {
+    let (cluster, mut servers) = created(1, 2);
+    let admin = &cluster.admin;
+    admin.run("config set failover_after=0");
+    fill(&cluster);
+    eventually("the leader has seen the keys", || {
+        json(admin, "group list")["groups"][0]["servers"][0]["facts"]["keys"].as_u64() > Some(0)
+    });
+    let master = groups(admin)[0].1[0].clone();
+    servers.sort_by_key(|server| server.address() != master);
+    servers[0].process().freeze();
+    servers[1].restart();
+    let mut status = String::new();
+    eventually("it says so", || {
+        status = admin.run("status");
+        status.contains("may hang or be cut off") && status.contains("give up all of the group's")
+    });
+    let offered = status.split('`').find(|part| part.starts_with("codis-admin group promote"));
+    admin.run(offered.expect("it offers a command").trim_start_matches("codis-admin "));
+    assert_eq!(problem(admin, "PromotedEmpty")["severity"], "SEVERITY_RISK");
 }

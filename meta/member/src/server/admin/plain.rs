@@ -3,6 +3,7 @@
 //! A new change needs no call here. The call `Change` takes every change that
 //! [`codis_state::changes::is_for_operators`] allows.
 
+use codis_problems::reason;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use pb::command::Change;
@@ -39,7 +40,7 @@ impl OneChange for api::PromoteServerRequest {
         if !self.force {
             return (self.call, Change::GroupPromoteBegin(pb::GroupPromoteBegin { group, target }));
         }
-        let reason = "forced by an operator".to_owned();
+        let reason = reason!(Forced {}).to_string();
         // The target's data is not checked, so all recent writes of the old master count as missing
         // on the target.
         let change = pb::GroupFailover { group, target, reason, ..Default::default() };

@@ -60,12 +60,18 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     }
     for server in group.replicas.iter().filter(|server| server.sync.is_none()) {
         let remembered = memory.server(&server.address);
-        let backs_off =
-            !server.sync_failure.is_empty() && is_within(remembered.synced, BACKOFF, facts.now);
+        let polled = facts.polled(&server.address);
+        let uptime = polled.and_then(|it| it.info.get("uptime_in_seconds")?.parse::<u64>().ok());
+        // Someone has probably repaired a server that was restarted after the failure.
+        let is_repaired = uptime.is_some_and(|seconds| {
+            !is_within(remembered.synced, Duration::from_secs(seconds) + RETRY_EVERY, facts.now)
+        });
+        let backs_off = !server.sync_failure.is_empty()
+            && is_within(remembered.synced, BACKOFF, facts.now)
+            && !is_repaired;
         let may_be_promoted = group.has_sentinels
             && !server.restarted
             && is_within(remembered.promoted, ANNOUNCED_WITHIN, facts.now);
-        let polled = facts.polled(&server.address);
         let is_linked = polled.is_some_and(|polled| polled.master_link_up);
         actions.extend(match (&server.deposed, polled) {
             _ if backs_off => Vec::new(),

@@ -3,10 +3,10 @@
 //! These are the run ids of the server processes, by which any leader can tell servers apart
 //! (`codis_state::identity`), which replicas are in step ([`super::steps`]), and [`contents`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use codis_problems::{predicate, reason, role};
+use codis_problems::{Code, predicate, reason, role};
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::unix_ms;
@@ -135,9 +135,15 @@ async fn round<M: Member, S: Masters>(
     let (mut facts, steps): (BTreeMap<String, ServerFacts>, Vec<Step>) = answers.unzip().await;
     rounds.lags.measure(began, &places, &mut facts);
     let before = context.facts();
+    let is_unknown = |address: &String| facts.get(address).is_none_or(|it| !it.error.is_empty());
+    let headless = groups.iter().filter(|group| is_unknown(&group.master.address));
+    let headless: BTreeSet<u32> = headless.map(|group| group.id).collect();
     for (group, address, is_master) in places {
         let Some(facts) = facts.get_mut(&address) else { continue };
         let problem = condition::trouble(role(is_master), &address, group, facts);
+        // Without the master's offset, a lag only shows for how long it has been unknown.
+        let problem =
+            problem.filter(|it| !(Code::ReplicaLags.is_of(it) && headless.contains(&group)));
         facts.trouble = problem.as_ref().map(predicate).unwrap_or_default();
         // A master is admitted within a moment, unless something holds it up.
         let is_held_up = is_master && context.troubles.has(&About::Master(group));

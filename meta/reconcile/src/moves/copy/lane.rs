@@ -184,9 +184,8 @@ impl<'p, C: Connection> Lane<'p, C> {
     async fn read(&mut self, batch: Option<Batch>, there: &mut Vec<Named>) -> Result<(), Trouble> {
         let Some(batch) = batch else { return Ok(()) };
         let answers = self.link.answers(batch.requests().1, STEP_MAX).await?;
-        let keys = batch
-            .read(&answers)
-            .map_err(|(key, why)| self.link.refused(&format!("copying {}", shown(&key)), &why))?;
+        let keys =
+            batch.read(&answers).map_err(|(key, why)| self.link.refused(&copy_of(&key), &why))?;
         keys.iter().for_each(|_| self.foreign_counts.add(batch.database, -1));
         there.extend(keys.into_iter().map(|key| (batch.database, key)));
         Ok(())
@@ -244,8 +243,7 @@ impl<'p, C: Connection> Lane<'p, C> {
                 // Redis 8.6 cannot record the id of a producer.
                 Value::Error(why) if why.contains("unknown command 'XIDMPRECORD'") => {}
                 Value::Error(why) => {
-                    let what = format!("copying {}", shown(&key));
-                    return Err(self.link.refused(&what, &why));
+                    return Err(self.link.refused(&copy_of(&key), &why));
                 }
                 // The key did not exist.
                 Value::Integer(0) if change < 0 => self.foreign_counts.add(database, 1),
@@ -289,6 +287,11 @@ impl<'p, C: Connection> Lane<'p, C> {
         self.link.ask_well(removals, STEP_MAX).await?;
         Ok(answers)
     }
+}
+
+/// What a target has refused.
+fn copy_of(key: &[u8]) -> String {
+    reason!(CopyOfKey { key: shown(key) }).to_string()
 }
 
 #[cfg(test)]

@@ -48,11 +48,13 @@ fn position(group: u32, it: &api::Server, is_master: bool) -> Problem {
         return problem!(UnknownPosition { role, server });
     };
     let keys = facts.keys;
+    let is_empty = keys == 0 && facts.info.get("loading").is_none_or(|loading| loading == "0");
     // A restart resets the offset, unless a snapshot has it.
     match (facts.replication_offset, is_master) {
         (offset, _) if !facts.error.is_empty() => {
             problem!(LastPosition { role, server, offset, keys })
         }
+        (0, false) if is_empty => problem!(EmptyReplica { server, group, quoted }),
         (0, true) => problem!(MasterWithoutOffset { server, keys }),
         (0, false) => problem!(ReplicaWithoutOffset { server, group, keys, quoted }),
         (offset, true) => problem!(MasterPosition { server, offset, keys }),

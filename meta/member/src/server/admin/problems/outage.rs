@@ -23,6 +23,9 @@ const LOCKED_OUT: [Code; 2] = [Code::ServerRefuses, Code::ServerAtMaxclients];
 const COMPLETE: [Code; 3] =
     [Code::MasterOutdated, Code::FailoverWaits, Code::RestartedMasterResumes];
 
+/// Summaries that say already why the data of the replicas is unknown.
+const ALL_DOWN: [Code; 2] = [Code::BothServersDown, Code::AllServersDown];
+
 /// Takes the findings about failing groups out of `lists`, and returns one problem for each group.
 pub(super) fn sum_up(status: &api::Status, mut lists: [&mut Vec<Problem>; 3]) -> Vec<Problem> {
     let gid = |problem: &Problem| problem.subject.as_ref().map_or(0, |subject| subject.gid);
@@ -36,7 +39,7 @@ pub(super) fn sum_up(status: &api::Status, mut lists: [&mut Vec<Problem>; 3]) ->
             || lists.iter().flat_map(|list| list.iter()).filter(|it| gid(it) == group.gid);
         let has = |code: Code| of_group().any(|it| code.is_of(it) && server_of(it) == master.addr);
         let is_uncertain = of_group().any(|it| UNCERTAIN.iter().any(|code| code.is_of(it)));
-        if is_uncertain || LOCKED_OUT.into_iter().any(has) {
+        if is_uncertain || LOCKED_OUT.into_iter().any(has) && !locks_out_proxies(status, master) {
             continue;
         }
         let summary = summary(status, group, has);
@@ -62,6 +65,9 @@ pub(super) fn sum_up(status: &api::Status, mut lists: [&mut Vec<Problem>; 3]) ->
         let flaws = causes.iter().flat_map(|cause| &cause.details).cloned();
         problem.details.extend(flaws);
         choice::offer(group, &mut problem);
+        if ALL_DOWN.iter().any(|code| code.is_of(&problem)) {
+            problem.details.retain(|it| !Code::CandidateUnknown.is_of(it));
+        }
         (problem.since_unix_ms, problem.causes) = (since.unwrap_or(0), causes);
         // The leader does not know since when too few replicas follow.
         if let Some(impact) = since.and_then(|since| impact(status, group, problem.effect(), since))
@@ -71,6 +77,16 @@ pub(super) fn sum_up(status: &api::Status, mut lists: [&mut Vec<Problem>; 3]) ->
         summed.push(problem);
     }
     summed
+}
+
+/// Whether a master refuses all connections of most proxies.
+fn locks_out_proxies(status: &api::Status, master: &api::Server) -> bool {
+    let proxies = status.proxies.iter().flat_map(|all| &all.proxies).filter(|it| it.connected);
+    let is_locked_out = |proxy: &&api::Proxy| {
+        let mut refused = proxy.stats.iter().flat_map(|stats| &stats.refused_connections);
+        refused.any(|it| it.locked_out && it.address == master.addr)
+    };
+    2 * proxies.clone().filter(is_locked_out).count() > proxies.count()
 }
 
 /// What has happened to a group whose master is down or was restarted. `has` finds the problems of

@@ -1,7 +1,7 @@
 //! Masters that refuse new connections. The shared ones may still work, so only requests that need
 //! a dedicated connection fail, and no other check notices it.
 
-use crate::engine::core::Core;
+use crate::engine::core::{Core, State};
 use crate::ids::BackendId;
 use codis_conventions::server_errors::Condition;
 use codis_proto::link::v1::RefusedConnection;
@@ -25,10 +25,12 @@ impl Core {
         let masters = self.routes.servers.iter().filter(|server| !server.replica);
         let refused = masters.filter_map(|server| Some((server, server.health.refused?)));
         let recent = refused.filter(|(_, (at_us, _))| self.now_us < at_us + REPORTED_US);
+        let is_ready = |id| self.backends.get(id).is_some_and(|it| it.state == State::Ready);
         recent
             .map(|(server, (_, why))| RefusedConnection {
                 address: server.address().to_string(),
                 at_maxclients: why == Condition::TooManyClients,
+                locked_out: !server.connections().any(is_ready),
             })
             .collect()
     }

@@ -35,8 +35,11 @@ function serverState(group, addr) {
   return ['good', t('ok')];
 }
 
-const lag = (server) => (server.lag_ms >= 1000 || server.lag_bytes
-  ? `${span((server.lag_ms ?? 0) / 1000)}, ${bytes(server.lag_bytes)}` : t('none'));
+function lag(server) {
+  if (server.role === 'master') return '–';
+  return server.lag_ms >= 1000 || server.lag_bytes
+    ? `${span((server.lag_ms ?? 0) / 1000)}, ${bytes(server.lag_bytes)}` : t('none');
+}
 
 /** Whether the figures of a server are outdated or missing. */
 const isSilent = (server) => Boolean(server.error) || !server.asked;

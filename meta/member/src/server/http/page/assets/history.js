@@ -25,7 +25,7 @@ function entry({ index, command, text, phrase }) {
   const what = withNames(said(phrase, text));
   const isOperator = !['product_create', 'proxy_register', 'proxy_online',
     'proxy_offline'].includes(kind);
-  const who = command.operator
+  const who = command.operator === 'the leader' ? t('automatic') : command.operator
     || (command.client && isOperator ? t('an operator') : t('automatic'));
   return { index, at: command.time_unix_ms, what, who };
 }
