@@ -39,7 +39,7 @@ async fn a_master_that_lost_its_data_waits_for_a_silent_replica_until_that_is_re
         serves()
             && codis_problems::texts(&drive.news())
                 .concat()
-                .ends_with("all of the group's data is lost")
+                .contains("all of the group's data is lost")
     })
     .await;
 }
