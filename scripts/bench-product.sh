@@ -25,6 +25,8 @@ done
 proxy=$(jq -r '.proxies[0].address' "$scratch/cluster")
 member=$(jq -r '.members[0]' "$scratch/cluster")
 
+# Runs codis-admin, and shows its output only if it fails.
 admin() {
-    "$(dirname "$loadtest")/codis-admin" --meta "$member" "$@"
+    local output
+    output=$("$(dirname "$loadtest")/codis-admin" --meta "$member" "$@" 2>&1) || fail "$output"
 }

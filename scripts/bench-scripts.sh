@@ -3,14 +3,14 @@
 # with two groups, with the settings `off` and `refuse` in turn. Prints medians as Markdown.
 #
 # CODIS_LOADTEST_BINARY names an existing build, next to the other programs.
-# ROUNDS=11, CALLS=2000, SERVER=redis-server.
+# ROUNDS=51, CALLS=2000, SERVER=redis-server.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 scripts/install.sh redis-cli=redis-tools redis-benchmark=redis-tools
 # shellcheck source=scripts/bench-product.sh
 . scripts/bench-product.sh --groups 2
-rounds=${ROUNDS:-11}
+rounds=${ROUNDS:-51}
 calls=${CALLS:-2000}
 processes=()
 for server in $(jq -r '.groups[].servers[]' "$scratch/cluster"); do
@@ -53,7 +53,7 @@ return id"
 # use SETTING: sets script_keys, and checks that the proxy applies it.
 use() {
     local probe="for i = 1, 20 do redis.call('exists', 'probe' .. i) end" reply found=off
-    admin config set "script_keys=$1" >/dev/null
+    admin config set "script_keys=$1"
     reply=$(redis-cli -u "redis://$proxy" EVAL "$probe" 1 probe)
     [[ $reply != *"non local key"* ]] || found=refuse
     [ "$found" = "$1" ] || fail "the proxy does not apply script_keys=$1"

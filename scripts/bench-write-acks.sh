@@ -16,7 +16,7 @@ echo "|---|--:|--:|"
 for depth in 1 16; do
     for ((round = 0; round < rounds; round++)); do
         for acks in 0 1; do
-            admin config set "write_acks=$acks" >"$scratch/set" 2>&1 || fail "$(cat "$scratch/set")"
+            admin config set "write_acks=$acks"
             "$loadtest" run -t "$proxy" -q --json --duration "${SECONDS_EACH:-4}s" --clients 50 \
                 --mix set --pipeline "$depth" |
                 jq '.all.per_second | round' >>"$scratch/$depth-$acks"
