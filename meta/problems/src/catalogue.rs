@@ -22,7 +22,8 @@ table! { (Severity, Effect, Remedy);
     ServerBusy { role, server, group } Risk Errors CheckServer
         "{role} {server} of group {group} runs a script that does not end, and refuses all requests. Send it SCRIPT \
          KILL or FUNCTION KILL"
-        "组 {group} 的{role} {server} 正在运行一个迟迟不结束的脚本，并拒绝所有请求。请向它发送 SCRIPT KILL 或 FUNCTION KILL";
+        "组 {group} 的{role} {server} 正在运行一个迟迟不结束的脚本，并拒绝所有请求。\
+         请向它发送 SCRIPT KILL 或 FUNCTION KILL";
     ServerAtMaxclients { role, server, group } Risk Errors CheckServer
         "{role} {server} of group {group} has reached its maxclients: the leader cannot check it, and requests that \
          need a new connection fail. Raise it"
@@ -47,7 +48,8 @@ table! { (Severity, Effect, Remedy);
     ReplicaAwaitsSync { server, group, master } Risk None CheckServer
         "replica {server} of group {group} is a master, but should follow {master}. The leader is comparing their \
          data, and syncs it if nothing would be lost"
-        "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}。领导者正在比较两者的数据，若不会丢失数据就会同步它";
+        "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}。领导者正在比较两者的数据，\
+         若不会丢失数据就会同步它";
     ReplicaIsMaster { server, group, master, quoted } Risk None SyncServer
         "replica {server} of group {group} is a master, but should follow {master}. To replace its data with the \
          master's, run `codis-admin group sync --addr {quoted} --confirm`"
@@ -291,7 +293,8 @@ table! { (Severity, Effect, Remedy);
     MasterLacksSuccessor { server, group } Outage Errors CheckGroup
         "the master {server} of group {group} is down, and no replica is known to have its writes. Start it, or \
          promote a replica, which may lose writes."
-        "组 {group} 的主节点 {server} 已宕机，且无法确认哪个从节点有它的写入。请启动它，或提升一个从节点，这可能丢失写入。";
+        "组 {group} 的主节点 {server} 已宕机，且无法确认哪个从节点有它的写入。请启动它，或提升一个从节点，\
+         这可能丢失写入。";
     RestartedMasterWaits { server, group } Outage Errors CheckGroup
         "the master {server} of group {group} was restarted, and serves no clients yet, because a replica may have \
          more data. Start the replicas that are down, or choose whose data the group keeps."
@@ -618,7 +621,8 @@ table! { (Severity, Effect, Remedy);
     UpgradeAwaitsMove { slots } Outage Delays ListSlots
         "requests for slots {slots} wait at upgraded proxies until a move of release cae2d55 is complete: see \
          `codis-admin slots status`"
-        "在 cae2d55 版本发起的迁移完成之前，槽位 {slots} 的请求会在已升级的代理上等待：请查看 `codis-admin slots status`";
+        "在 cae2d55 版本发起的迁移完成之前，槽位 {slots} 的请求会在已升级的代理上等待：\
+         请查看 `codis-admin slots status`";
     MovesUndone { slots } Risk DataLoss ListSlots
         "release 91a07b94 has undone the moves of slots {slots}. Some of their keys are only on the target of the \
          move, and others only on the source: delete none of them, and see docs/operating/upgrade.md"
@@ -726,7 +730,8 @@ table! { (Severity, Effect, Remedy);
     KeysUnreachable { group, key } Note DataLoss None
         "group {group} has keys in slots that belong to other groups, so clients will not find them; one is \
          \"{key}\". `codis-admin import` moves keys to where they belong"
-        "组 {group} 有键位于其他组的槽位，客户端将找不到它们，例如 \"{key}\"。`codis-admin import` 可将键移到正确的位置";
+        "组 {group} 有键位于其他组的槽位，客户端将找不到它们，例如 \"{key}\"。\
+         `codis-admin import` 可将键移到正确的位置";
     KeysMisplaced { server, keys } Note None None
         "{server} has keys that are not in the slots of its group, for example {keys}: scripts have written them \
          without declaring them, or their slots were assigned to another group. They stay where they are"

@@ -222,7 +222,8 @@ table! { ();
     ReplicaLacksUsers {}
         "it does not support users, which need Redis 6.0 or newer and the command CONFIG"
         "它不支持用户，这需要 Redis 6.0 或更新版本以及 CONFIG 命令";
-    HasOwnUser { user } "it follows as the user {user} of its own configuration" "它以自身配置中的用户 {user} 跟随主节点";
+    HasOwnUser { user } "it follows as the user {user} of its own configuration"
+        "它以自身配置中的用户 {user} 跟随主节点";
     FollowsAlias { follows, master }
         "it follows {follows}, and this group knows its master as {master}"
         "它跟随 {follows}，而该组记录的主节点是 {master}";
@@ -300,7 +301,8 @@ table! { ();
     KeysInTheWay { server, count, keys }
         "{server} has {count} keys in the place of keys to be copied, and they were not left by a move: {keys}. Save \
          what you need and remove them. Then the move continues by itself"
-        "{server} 有 {count} 个键占用了待复制键的位置，且不是迁移遗留的：{keys}。请保存所需内容后删除它们，迁移会自行继续";
+        "{server} 有 {count} 个键占用了待复制键的位置，且不是迁移遗留的：{keys}。\
+         请保存所需内容后删除它们，迁移会自行继续";
     KeysToRemove { server, count, keys, cli }
         "{server} has {count} keys in the place of keys to be copied, and they were not left by a move: {keys}. Save \
          what you need and remove them, each as in: {cli}. Then the move continues by itself"

@@ -103,7 +103,24 @@ fn with_large_key(from: &Redis, to: &Redis) -> pb::State {
     state
 }
 
-const FILL_LARGE: &str = "for i = 1, 5000 do redis.call('HSET', 'large', 'field ' .. i, i) end";
+/// Copies a large hash that expires in 100 s, and then runs `rest` before the handover.
+async fn with_large_copy(
+    (from, to): (&Redis, &Redis),
+    rest: impl AsyncFnOnce(&mut Copying<'_, '_, Still, RedisServers, Sockets>),
+) {
+    let fill = "for i = 1, 5000 do redis.call('HSET', 'large', 'field ' .. i, i) end";
+    assert!(from.client().call(&["EVAL", fill, "0"]).error().is_none());
+    assert_eq!(from.client().run("PEXPIRE large 100000"), Value::Integer(1));
+    let state = with_large_key(from, to);
+    let parts = Parts::new(&state);
+    let (mover, moment) = (parts.mover(), parts.exclusion.moment());
+    let plan: &Plan = &Plan::all(&state)[&1];
+    let destinations = Destinations::of_slots(plan, &plan.moves);
+    let mut copying =
+        Copying::begin(&mover, (plan, &moment), destinations).await.expect("it begins");
+    copying.catch_up().await.expect("it is copied");
+    rest(&mut copying).await;
+}
 
 #[tokio::test]
 async fn a_saved_copy_of_a_large_key_expires_and_one_that_has_expired_is_not_handed_over() {
@@ -114,30 +131,24 @@ async fn a_saved_copy_of_a_large_key_expires_and_one_that_has_expired_is_not_han
     ] {
         let (from, to) = (Redis::start(), Redis::start());
         assert_eq!(from.client().run("CONFIG SET save \"3600 1\""), Value::ok());
-        assert!(from.client().call(&["EVAL", FILL_LARGE, "0"]).error().is_none());
-        assert_eq!(from.client().run("PEXPIRE large 100000"), Value::Integer(1));
-        let state = with_large_key(&from, &to);
-        let parts = Parts::new(&state);
-        let (mover, moment) = (parts.mover(), parts.exclusion.moment());
-        let plan: &Plan = &Plan::all(&state)[&1];
-        let destinations = Destinations::of_slots(plan, &plan.moves);
-        let mut copying =
-            Copying::begin(&mover, (plan, &moment), destinations).await.expect("it begins");
-        copying.catch_up().await.expect("it is copied");
-        let folder = to.client().run("CONFIG GET dir").items()[1].text();
-        let mut after_power_cut = Redis::start();
-        after_power_cut.restart_with(std::fs::read(format!("{folder}/dump.rdb")).ok().as_deref());
-        assert!(after_power_cut.client().run("PTTL large").integer() > 100_000);
+        with_large_copy((&from, &to), async |copying| {
+            let folder = to.client().run("CONFIG GET dir").items()[1].text();
+            let mut after_power_cut = Redis::start();
+            after_power_cut
+                .restart_with(std::fs::read(format!("{folder}/dump.rdb")).ok().as_deref());
+            assert!(after_power_cut.client().run("PTTL large").integer() > 100_000);
 
-        to.client().run(at_target);
-        from.client().run(at_source);
-        copying.finish(parts.sockets.now()).await.expect("little is written");
-        if at_target != "PING" {
-            assert!(matches!(copying.conclude().await, Err(Trouble::Unfit(_))));
-            copying.catch_up().await.expect("it is copied again");
-            copying.finish(parts.sockets.now()).await.expect("nothing is written");
-        }
-        copying.conclude().await.expect("the servers answer");
+            to.client().run(at_target);
+            from.client().run(at_source);
+            copying.finish(copying.mover.net.now()).await.expect("little is written");
+            if at_target != "PING" {
+                assert!(matches!(copying.conclude().await, Err(Trouble::Unfit(_))));
+                copying.catch_up().await.expect("it is copied again");
+                copying.finish(copying.mover.net.now()).await.expect("nothing is written");
+            }
+            copying.conclude().await.expect("the servers answer");
+        })
+        .await;
         let [wanted, found] = [&from, &to].map(|server| {
             let [fields, left] = ["HLEN large", "PTTL large"].map(|it| server.client().run(it));
             (fields, left.integer() == -1, left.integer() <= 100_000)
@@ -147,22 +158,15 @@ async fn a_saved_copy_of_a_large_key_expires_and_one_that_has_expired_is_not_han
 }
 
 #[tokio::test]
-async fn a_large_key_gets_its_time_to_live_only_in_the_last_step() {
+async fn a_large_key_that_is_not_saved_gets_its_time_to_live_only_in_the_last_step() {
     let (from, to) = (Redis::start(), Redis::start());
-    assert!(from.client().call(&["EVAL", FILL_LARGE, "0"]).error().is_none());
-    assert_eq!(from.client().run("PEXPIRE large 3000000"), Value::Integer(1));
-    let state = with_large_key(&from, &to);
-    let parts = Parts::new(&state);
-    let (mover, moment) = (parts.mover(), parts.exclusion.moment());
-    let plan: &Plan = &Plan::all(&state)[&1];
-    let destinations = Destinations::of_slots(plan, &plan.moves);
-    let mut copying =
-        Copying::begin(&mover, (plan, &moment), destinations).await.expect("it begins");
-    copying.catch_up().await.expect("it is copied");
-    copying.finish(parts.sockets.now()).await.expect("nothing is written");
-    assert_eq!(to.client().run("PTTL large"), Value::Integer(-1));
-    assert!(copying.is_done(), "the copy is still valid");
-    copying.conclude().await.expect("the servers answer");
+    with_large_copy((&from, &to), async |copying| {
+        copying.finish(copying.mover.net.now()).await.expect("nothing is written");
+        assert_eq!(to.client().run("PTTL large"), Value::Integer(-1));
+        assert!(copying.is_done(), "the copy is still valid");
+        copying.conclude().await.expect("the servers answer");
+    })
+    .await;
     assert!(to.client().run("PTTL large").integer() > 0);
     assert_eq!(to.client().run("HLEN large"), Value::Integer(5000));
 }

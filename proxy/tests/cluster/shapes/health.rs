@@ -103,15 +103,21 @@ fn a_group_that_comes_back_empty_is_a_problem() {
     assert_ne!(admin.try_run("status --check").code, Some(0));
 }
 
-#[test]
-fn a_master_that_refuses_only_new_connections_is_a_problem() {
-    let (cluster, server) = (start(1), Redis::start());
-    let admin = &cluster.admin;
-    admin.run(&format!("create {} --replicas 0 --confirm", server.address()));
-    await_health(admin);
+/// Makes `server` the only one, and lets it refuse new connections. Returns a client of the proxy
+/// and one of the server.
+fn at_maxclients(cluster: &Cluster, server: &Redis) -> [codis_testbed::Client; 2] {
+    cluster.admin.run(&format!("create {} --replicas 0 --confirm", server.address()));
+    await_health(&cluster.admin);
     let (mut client, mut direct) = (cluster.proxies[0].client(), server.client());
     assert!(client.run("GET a").is_null());
     direct.run("CONFIG SET maxclients 1");
+    [client, direct]
+}
+
+#[test]
+fn a_master_that_refuses_only_new_connections_is_a_problem() {
+    let (cluster, server) = (start(1), Redis::start());
+    let (admin, [mut client, _direct]) = (&cluster.admin, at_maxclients(&cluster, &server));
     eventually("status reports it", || {
         assert!(client.run("BLPOP q 1").error().is_some() && client.run("GET a").is_null());
         problems(admin).iter().any(|problem| problem["code"] == "MasterAtMaxclients")
@@ -122,12 +128,7 @@ fn a_master_that_refuses_only_new_connections_is_a_problem() {
 #[test]
 fn a_master_that_refuses_the_leader_fails_its_slots_only_if_it_refuses_proxies_too() {
     let (cluster, server) = (start(1), Redis::start());
-    let admin = &cluster.admin;
-    admin.run(&format!("create {} --replicas 0 --confirm", server.address()));
-    await_health(admin);
-    let (mut client, mut direct) = (cluster.proxies[0].client(), server.client());
-    assert!(client.run("GET a").is_null());
-    direct.run("CONFIG SET maxclients 1");
+    let (admin, [mut client, mut direct]) = (&cluster.admin, at_maxclients(&cluster, &server));
     let list = direct.run("CLIENT LIST").text();
     for line in list.lines().filter(|it| !it.contains("codis-proxy")) {
         let id = line.split([' ', '=']).nth(1).expect("it begins with the id");
