@@ -21,8 +21,14 @@ const FILES: [&str; 7] = [
 
 fn generate(to: &Path) -> Result<(), Box<dyn Error>> {
     let descriptors = protox::compile(FILES, ["."])?;
-    // For server reflection.
-    fs::write(to.join("descriptors.bin"), descriptors.encode_to_vec())?;
+    // For server reflection and JSON. Positions without a comment only make it slow to load.
+    let mut kept = descriptors.clone();
+    for source in kept.file.iter_mut().filter_map(|file| file.source_code_info.as_mut()) {
+        source
+            .location
+            .retain(|it| it.leading_comments.is_some() || it.trailing_comments.is_some());
+    }
+    fs::write(to.join("descriptors.bin"), kept.encode_to_vec())?;
     tonic_prost_build::configure()
         // A hash map would be written in an order of its own on each member.
         .btree_map(".")

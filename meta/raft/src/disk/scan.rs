@@ -178,7 +178,10 @@ fn crc_fits(bytes: &[u8], signature: u32) -> bool {
 fn next_whole_batch(bytes: &[u8], file_number: u64) -> Option<usize> {
     // The upper bytes of a length are zero, and the lowest of the eight is the type of compression.
     // So most offsets are ruled out by checking one or two bytes.
-    (1..bytes.len().saturating_sub(BATCH_HEADER_LEN))
+    // Most of a file is the zeros at its end, and a header is never all zeros.
+    const ZEROS: [u8; 4096] = [0; 4096];
+    let empty = bytes.rchunks_exact(ZEROS.len()).take_while(|block| **block == ZEROS).count();
+    (1..bytes.len().saturating_sub(BATCH_HEADER_LEN.max(empty * ZEROS.len())))
         .find(|at| bytes[*at] == 0 && whole_batch(&bytes[*at..], file_number).is_some())
 }
 

@@ -92,9 +92,10 @@ impl Core {
         let old = std::sync::Arc::clone(&self.routes.topology);
         let mut lost = Groups::default();
         let mut moves: BTreeMap<u32, Groups> = BTreeMap::new();
+        let is_placed_anew = old.placement != next.placement;
         for (before, after) in old.slots.iter().zip(&next.slots) {
             match (owner(&old, before), owner(next, after)) {
-                (Some(from), _) if old.placement != next.placement => {
+                (Some(from), _) if is_placed_anew => {
                     moves.insert(from.id, Groups::ALL);
                 }
                 (Some(from), Some(to)) if from.id != to.id => {

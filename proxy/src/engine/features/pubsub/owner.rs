@@ -90,10 +90,10 @@ impl Handover {
 
     /// The masters that have given or received keys. There are none after a rollback.
     fn parties(&self, now: &Topology) -> BTreeSet<Address> {
-        let mut parties = BTreeSet::new();
+        let (mut parties, is_placed_anew) = (BTreeSet::new(), self.then.placement != now.placement);
         for (was, is) in self.then.slots.iter().zip(&now.slots) {
             let masters = [master_of(&self.then, was), master_of(now, is)];
-            let has_moved = masters[0] != masters[1] || self.then.placement != now.placement;
+            let has_moved = masters[0] != masters[1] || is_placed_anew;
             if has_moved && source_of(&self.then, was) == Some(self.source) {
                 parties.extend(masters.into_iter().flatten().cloned());
             }
