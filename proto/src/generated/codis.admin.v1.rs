@@ -95,7 +95,7 @@ pub struct Status {
     /// Not set by leaders before cluster version 3.
     #[prost(message, optional, tag = "13")]
     pub upgrade: ::core::option::Option<Upgrade>,
-    /// The warnings, with their codes.
+    /// The warnings, with their codes. Those with `part_of` only repeat a part of another one.
     #[prost(message, repeated, tag = "14")]
     pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
     /// Not set if no backup of the data was ever ordered or scheduled.

@@ -34,6 +34,10 @@ pub struct Problem {
     /// The findings that this problem sums up.
     #[prost(message, repeated, tag = "11")]
     pub causes: ::prost::alloc::vec::Vec<Problem>,
+    /// In a status: the code of another listed problem that says the same, by summing this one up or
+    /// by being more specific. Leave such problems out of what people see.
+    #[prost(string, tag = "12")]
+    pub part_of: ::prost::alloc::string::String,
 }
 /// What a problem is about. All fields are empty if that is the whole product.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -123,11 +123,12 @@ impl Session {
     async fn status(&mut self, check: bool) -> Result<(), Failure> {
         let status = self.client.call(api::GetStatusRequest::default(), Api::get_status).await?;
         self.output.answer("codis.admin.v1.Status", &status, || output::status(&status))?;
-        match status.severe_warnings {
-            1 if check => Err(Failure::Said("1 severe warning".to_owned())),
-            count if check && count > 1 => Err(Failure::Said(format!("{count} severe warnings"))),
-            _ => Ok(()),
+        let severe = status.severe_warnings as usize;
+        if !check || severe == 0 {
+            return Ok(());
         }
+        let parts = status.problems.iter().take(severe).filter(|it| !it.part_of.is_empty());
+        Err(Failure::Said(codis_conventions::text::count(severe - parts.count(), "severe warning")))
     }
 
     /// The options of a change.

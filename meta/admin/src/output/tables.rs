@@ -57,11 +57,10 @@ pub(crate) fn status(status: &api::Status) -> String {
         parts.push(format!("sentinels: {}", status.sentinels.join(", ")));
     }
     parts.extend(status.backups.iter().flat_map(super::backups::status));
-    let severe = status.severe_warnings as usize;
-    let word = |place| if place < severe { "warning" } else { "note" };
-    for (place, (problem, details)) in super::problems(status).into_iter().enumerate() {
-        parts.push(format!("{}: {problem}", word(place)));
-        parts.extend(details.iter().map(|detail| format!("  {detail}")));
+    for problem in super::problems(status) {
+        let word = if problem.is_severe { "warning" } else { "note" };
+        parts.push(format!("{word}: {}", problem.text));
+        parts.extend(problem.details.iter().map(|detail| format!("  {detail}")));
     }
     if status.upgrade.is_none() && runs_several_releases(status) {
         let note = "note: an upgrade is half done: the leader runs an older release than other \

@@ -23,14 +23,25 @@ pub(crate) fn problem(problem: &codis_problems::Problem) -> String {
     }
 }
 
-/// Each problem of a status with the lines of its details. Older leaders send only texts.
-pub(crate) fn problems(status: &api::Status) -> Vec<(String, Vec<String>)> {
-    let one =
-        |it: &codis_problems::Problem| (problem(it), it.details.iter().map(problem).collect());
-    match status.problems.is_empty() {
-        true => status.warnings.iter().map(|text| (text.clone(), Vec::new())).collect(),
-        false => status.problems.iter().map(one).collect(),
-    }
+/// A problem of a status, as people see it.
+pub(crate) struct ShownProblem {
+    /// Whether it fails `status --check`.
+    pub(crate) is_severe: bool,
+    pub(crate) text: String,
+    pub(crate) details: Vec<String>,
+}
+
+/// The problems of a status, one per cause. Older leaders send only texts.
+pub(crate) fn problems(status: &api::Status) -> Vec<ShownProblem> {
+    let shown = |(place, text): (usize, &String)| {
+        let is_severe = place < status.severe_warnings as usize;
+        let Some(it) = status.problems.get(place) else {
+            return Some(ShownProblem { is_severe, text: text.clone(), details: Vec::new() });
+        };
+        let details = it.details.iter().map(problem).collect();
+        it.part_of.is_empty().then(|| ShownProblem { is_severe, text: problem(it), details })
+    };
+    status.warnings.iter().enumerate().filter_map(shown).collect()
 }
 
 /// What was done, followed by the notes for the operator.

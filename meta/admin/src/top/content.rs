@@ -67,19 +67,17 @@ impl Content {
         let proxies = status.proxies.as_ref().map_or(&[][..], |proxies| &proxies.proxies);
         let groups = status.groups.as_ref().map_or(&[][..], |groups| &groups.groups);
         meter.read_connected(proxies);
-        let severe = status.severe_warnings as usize;
-        let tone = |place| if place < severe { Tone::Bad } else { Tone::Warning };
-        let warnings = crate::output::problems(status).into_iter().enumerate();
-        let warning = |(place, (text, details)): (usize, (String, Vec<String>))| {
-            cell([vec![text], details].concat().join("\n  "), tone(place))
-        };
+        let warnings = crate::output::problems(status).into_iter().map(|problem| {
+            let tone = if problem.is_severe { Tone::Bad } else { Tone::Warning };
+            cell([vec![problem.text], problem.details].concat().join("\n  "), tone)
+        });
         let members = status.members.clone().unwrap_or_default();
         let leader = members.members.iter().find(|member| member.id == members.leader);
         let leader = leader.map_or("none", |member| &member.addr);
         Self {
             product: format!("{}   epoch {}   leader {leader}", status.product, status.epoch),
             load: load_of_all(&meter.all(), proxies, groups),
-            warnings: warnings.map(warning).collect(),
+            warnings: warnings.collect(),
             lists: vec![
                 moves(status.moves.as_ref()),
                 groups_list(groups),

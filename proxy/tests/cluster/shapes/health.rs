@@ -34,6 +34,9 @@ fn a_group_that_is_down_is_one_problem_with_its_effect_and_proxies_stay_healthy(
     master.kill();
     problem(admin, "BothServersDown");
     eventually("there is one problem", || problems(admin).len() == 1);
+    let checked = admin.try_run("status --check");
+    assert_eq!(checked.out.matches("warning: ").count(), 1, "{}", checked.out);
+    assert!(checked.err.ends_with(": 1 severe warning\n"), "{}", checked.err);
     let text = problem(admin, "BothServersDown")["text"].to_string();
     assert!(text.starts_with("\"512 slots (") && text.contains("keys) fail since "), "{text}");
     assert!(text.ends_with(": both servers of group 2 are down. Start them.\""), "{text}");

@@ -68,8 +68,11 @@ fn slots(admin: &Admin) -> Vec<u64> {
     slots
 }
 
+/// The problems that people see.
 fn problems(admin: &Admin) -> Vec<Json> {
-    items(&json(admin, "status")["problems"]).to_vec()
+    let mut problems = items(&json(admin, "status")["problems"]).to_vec();
+    problems.retain(|problem| problem["part_of"] == "");
+    problems
 }
 
 /// Waits for a problem of `status`.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use codis_problems::{Severity, texts};
+use codis_problems::{Problem, Severity, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::settings::{self, Setting};
@@ -13,19 +13,23 @@ use crate::server::live::INFO_FIELDS;
 use crate::server::serving::Serving;
 use codis_raft::node::unix_ms;
 
+/// The status for programs. It also lists the parts of problems.
 pub(crate) async fn get(
     serving: &Serving,
     request: Request<api::GetStatusRequest>,
 ) -> Result<api::Status, Status> {
-    if request.get_ref().brief {
-        return brief(serving).await;
-    }
-    let links = Arc::clone(&serving.links);
-    of(serving, groups::facts(serving).await?, move |token| links.seen(token)).await
+    let mut status = if request.get_ref().brief {
+        brief(serving).await?
+    } else {
+        let links = Arc::clone(&serving.links);
+        of(serving, groups::facts(serving).await?, move |token| links.seen(token)).await?
+    };
+    let problems = problems::with_parts(std::mem::take(&mut status.problems));
+    Ok(with_problems(status, problems))
 }
 
-/// The same status, without most of the details that servers and proxies report. It is cheap enough
-/// to be computed every second.
+/// The status with one problem per cause, and without most of the details that servers and proxies
+/// report. It is cheap enough to be computed every second.
 pub(in crate::server) async fn brief(serving: &Serving) -> Result<api::Status, Status> {
     let links = Arc::clone(&serving.links);
     let facts = groups::facts(serving).await?;
@@ -79,9 +83,12 @@ async fn of(
     status.members = Some(members::members(&member, &members::versions(&data)));
     let of_backups = super::data_backups::problems(&status);
     let found = [serving.counters.news(), serving.servers.news(), found, of_backups].concat();
-    status.problems = problems::of(&status, found, serving.servers.troubles());
-    status.warnings = texts(&status.problems);
-    let severe = status.problems.iter().filter(|problem| problem.severity() < Severity::Note);
-    status.severe_warnings = u32::try_from(severe.count()).unwrap_or(u32::MAX);
-    Ok(status)
+    let problems = problems::of(&status, found, serving.servers.troubles());
+    Ok(with_problems(status, problems))
+}
+
+fn with_problems(status: api::Status, problems: Vec<Problem>) -> api::Status {
+    let severe = problems.iter().filter(|problem| problem.severity() < Severity::Note);
+    let severe_warnings = u32::try_from(severe.count()).unwrap_or(u32::MAX);
+    api::Status { warnings: texts(&problems), severe_warnings, problems, ..status }
 }

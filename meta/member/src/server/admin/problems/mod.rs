@@ -4,6 +4,7 @@
 mod choice;
 mod losses;
 mod outage;
+mod parts;
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -16,6 +17,7 @@ use codis_state::{State, UndoneMove, actions, identity, ranges, version};
 use pb::Presence;
 
 use crate::clock::time_text;
+pub(super) use parts::with_parts;
 
 /// How many names a problem lists at most.
 const SHOWN_MAX: usize = 5;

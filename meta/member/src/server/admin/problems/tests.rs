@@ -129,6 +129,33 @@ fn a_silent_server_is_reported_once_and_is_an_outage_only_as_a_master() {
 }
 
 #[test]
+fn scripts_find_the_causes_of_a_problem_and_the_general_code_of_a_special_one() {
+    let outage = |problem| Problem { severity: Severity::Outage.into(), ..problem };
+    let causes = vec![outage(silent("master", "a:1")), silent("replica", "b:1")];
+    let listed = with_parts(vec![
+        Problem { causes, ..problem!(BothServersDown { group: 1 }) },
+        outage(problem!(ServerBusy { role: "master", server: "c:1", group: 2 })),
+        problem!(ReplicaAwaitsSync { server: "d:1", group: 2, master: "c:1" }),
+        problem!(MovesPaused { count: 1 }),
+    ]);
+    let found = listed.iter().map(|it| (&*it.code, server_of(it), it.severity(), &*it.part_of));
+    let expected = [
+        ("BothServersDown", "", Severity::Outage, ""),
+        ("ServerBusy", "c:1", Severity::Outage, ""),
+        ("ServerSilent", "a:1", Severity::Outage, "BothServersDown"),
+        ("ServerRefuses", "c:1", Severity::Outage, "ServerBusy"),
+        ("ReplicaAwaitsSync", "d:1", Severity::Risk, ""),
+        ("ServerSilent", "b:1", Severity::Risk, "BothServersDown"),
+        ("ReplicaIsMaster", "d:1", Severity::Risk, "ReplicaAwaitsSync"),
+        ("MovesPaused", "", Severity::Note, ""),
+    ];
+    assert_eq!(found.collect::<Vec<_>>(), expected);
+    assert_eq!(listed[0].causes.len(), 2);
+    let advises_sync = |it: &Problem| it.remedy() == Remedy::SyncServer || it.text.contains('`');
+    assert!(!listed.iter().any(|it| server_of(it) == "d:1" && advises_sync(it)));
+}
+
+#[test]
 fn a_full_target_has_one_warning_during_an_attempt_and_between_two() {
     let full = problem!(TargetFull { group: 1, target: 2, reason: "b:1 has no room" });
     for failure in ["", "b:1 has no room"].map(str::to_owned) {
