@@ -82,6 +82,8 @@ pub struct View {
     pub redirects: bool,
     /// If it stops: the best proxies for its clients without TLS, and for those with TLS.
     pub refuges: [Vec<Endpoint>; 2],
+    /// Whether a proxy before release 0.5 runs, which cannot check short cursors.
+    pub needs_long_cursors: bool,
 }
 
 impl View {
@@ -114,7 +116,7 @@ impl View {
         if view.is_leaving {
             view.refuges = [false, true].map(|is_encrypted| refuges(me, &peers, is_encrypted));
         }
-        Self { node, sentinel, ..view }
+        Self { node, sentinel, needs_long_cursors: list.needs_long_cursors, ..view }
     }
 
     /// Each node with its slots. They are shared equally.
@@ -228,7 +230,7 @@ mod tests {
 
     fn view(me: &Peer, peers: &[&Peer], standing: Standing) -> View {
         let peers = peers.iter().map(|peer| (*peer).clone()).collect();
-        View::new(me, &Peers { number: 1, peers }, standing)
+        View::new(me, &Peers { number: 1, peers, ..Peers::default() }, standing)
     }
 
     fn shown(endpoints: &[Endpoint]) -> Vec<String> {

@@ -184,6 +184,9 @@ pub struct Stats {
     /// The masters that have refused a new connection in the last seconds.
     #[prost(message, repeated, tag = "38")]
     pub refused_connections: ::prost::alloc::vec::Vec<RefusedConnection>,
+    /// The proxy checks the cursors of release 0.5.
+    #[prost(bool, tag = "39")]
+    pub knows_short_cursors: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RefusedConnection {
@@ -249,6 +252,10 @@ pub struct Peers {
     pub number: u64,
     #[prost(message, repeated, tag = "2")]
     pub peers: ::prost::alloc::vec::Vec<Peer>,
+    /// A proxy runs that lacks `Stats.knows_short_cursors`. The others issue cursors that it can
+    /// check.
+    #[prost(bool, tag = "3")]
+    pub needs_long_cursors: bool,
 }
 /// A key with many requests, estimated from samples of the last minute.
 #[derive(Clone, PartialEq, ::prost::Message)]

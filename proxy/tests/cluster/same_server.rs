@@ -42,7 +42,7 @@ impl Walk {
                 _ => client.run(&line),
             };
             self.cursor = page.items()[0].text().parse().expect("a cursor");
-            assert!(self.cursor < 1 << 53 && call < 1000, "{line}");
+            assert!(self.cursor < 1 << 31 && call < 1000, "{line}");
             let elements = page.items()[1].items().iter().map(Value::text);
             self.found.extend(elements.filter(|it| it.starts_with('e')));
             if self.cursor == 0 || self.found.len() >= enough {

@@ -28,7 +28,7 @@ fn scan(client: &mut Client, options: &str) -> Vec<String> {
         let [next, page] = reply.items() else { panic!("SCAN {cursor}: {reply:?}") };
         keys.extend(page.items().iter().map(Value::text));
         cursor = next.text();
-        assert!(cursor.parse::<u64>().is_ok_and(|cursor| cursor < 1 << 53), "{cursor}");
+        assert!(cursor.parse::<u64>().is_ok_and(|cursor| cursor < 1 << 31), "{cursor}");
         if cursor == "0" {
             return keys;
         }

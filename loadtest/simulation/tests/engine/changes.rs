@@ -327,7 +327,7 @@ impl World {
                 let page = if in_multi { page.items()[0].items() } else { page.items() };
                 let walk = &mut self.walks[key];
                 walk.cursor = page[0].text().parse().expect("a number");
-                assert!(walk.cursor < 1 << 53);
+                assert!(walk.cursor < 1 << 31);
                 walk.found.insert(page[1].items()[0].text());
                 walk.is_busy = false;
                 if walk.cursor == 0 {

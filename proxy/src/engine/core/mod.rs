@@ -70,6 +70,8 @@ pub(crate) struct Core {
     is_cut_off: bool,
     /// The proxy stops, and sends the clients of its cluster port to other proxies.
     pub(crate) redirects: bool,
+    /// Another proxy of the product cannot check short cursors.
+    pub(crate) needs_long_cursors: bool,
 
     pub(crate) routes: Routes,
     pub(crate) settling: Settling,
@@ -146,6 +148,7 @@ impl Core {
             busy_us: None,
             is_cut_off: false,
             redirects: false,
+            needs_long_cursors: false,
             routes: Routes::new(),
             settling: Settling::new(),
             failover: Failover::default(),

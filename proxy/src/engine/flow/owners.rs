@@ -20,7 +20,8 @@ impl Engine {
             }
             Kind::Walk { session, sequence, tag } => {
                 self.record_latency(entry.command, entry.since_us, backend, entry);
-                let reply = walk::tagged(reply, tag, self.core.backends[backend].process);
+                let process = self.core.backends[backend].process;
+                let reply = walk::tagged(reply, tag, process, self.core.needs_long_cursors);
                 self.core.deliver(session, sequence, &reply);
             }
             Kind::Silent { session, sequence } => {

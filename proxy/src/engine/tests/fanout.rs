@@ -246,16 +246,16 @@ fn a_scan_that_cannot_continue_in_the_next_group_returns_what_it_has() {
 }
 
 #[test]
-fn a_scan_of_a_huge_table_advances_with_cursors_that_are_exact_as_floating_point_numbers() {
+fn a_scan_of_a_huge_table_advances_with_cursors_of_14_digits() {
     let mut pair = Pair::new();
     let (_, _, next) = pair.page(0, (1 << 27) + 5);
-    assert!(next < 1 << 53);
+    assert!(next < 10_u64.pow(14));
     pair.ask(&format!("SCAN {next} COUNT 1"));
     // These cursors differ from the client's only in bits that do not fit.
     assert_eq!(pair.step((1 << 30) + (1 << 27) + 5, &[LOW]).1[1], "134217733");
     assert_eq!(pair.step((1 << 30) + (1 << 26) + 5, &[LOW]).1[1], "1207959557");
     let (next, keys) = pair.scanned();
-    assert!(next < 1 << 53 && keys.len() == 2);
+    assert!(next < 10_u64.pow(14) && keys.len() == 2);
     assert_eq!(pair.page(next, 0).1, "67108869");
 }
 

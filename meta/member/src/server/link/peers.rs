@@ -59,6 +59,7 @@ struct Report {
     peer: Option<Peer>,
     /// See `Stats.place`.
     place: u32,
+    knows_short_cursors: bool,
 }
 
 /// Shows that a process has a stream, until it is dropped.
@@ -69,8 +70,8 @@ pub(super) struct Attendance {
 
 impl Attendance {
     /// Takes a report of the process.
-    pub(super) fn report(&self, peer: Option<Peer>, place: u32) {
-        let (now, report) = (Instant::now(), Some(Report { peer, place }));
+    pub(super) fn report(&self, peer: Option<Peer>, place: u32, knows_short_cursors: bool) {
+        let (now, report) = (Instant::now(), Some(Report { peer, place, knows_short_cursors }));
         let mut entries = self.roster.entries.lock();
         let Some(entry) = entries.get_mut(&self.process) else { return };
         if entry.until <= now || entry.report != report {
@@ -118,6 +119,7 @@ impl Roster {
         entries.retain(|_, entry| entry.streams > 0 || entry.until > now);
         let valid = || entries.values().filter(|entry| entry.until > now);
         let reports = valid().filter_map(|entry| entry.report.as_ref());
+        let needs_long_cursors = reports.clone().any(|report| !report.knows_short_cursors);
         // Those without a place come last.
         let mut serving: Vec<(u32, &Peer)> = reports
             .filter_map(|report| Some((report.place.wrapping_sub(1), report.peer.as_ref()?)))
@@ -132,12 +134,14 @@ impl Roster {
                     peers.push((*peer).clone());
                 }
             }
-            if list.as_ref().is_some_and(|list| list.peers == peers) {
+            let is_same =
+                |it: &Peers| it.peers == peers && it.needs_long_cursors == needs_long_cursors;
+            if list.as_ref().is_some_and(is_same) {
                 return false;
             }
             // The time keeps the numbers of different leaders apart.
             let number = unix_ms().max(list.as_ref().map_or(0, |list| list.number + 1));
-            *list = Some(Peers { number, peers });
+            *list = Some(Peers { number, peers, needs_long_cursors });
             true
         });
         valid().map(|entry| entry.until).min().unwrap_or(now + SILENCE_MAX)
@@ -208,7 +212,7 @@ mod tests {
 
     fn serve(roster: &Arc<Roster>, process: u64, addr: &str, place: u32) -> Attendance {
         let attendance = roster.attend(process);
-        attendance.report(Some(Peer { addr: addr.to_owned(), ..Peer::default() }), place);
+        attendance.report(Some(Peer { addr: addr.to_owned(), ..Peer::default() }), place, true);
         attendance
     }
 
@@ -224,7 +228,7 @@ mod tests {
         let _others = [serve(&roster, 1, "new", 0), serve(&roster, 2, "second", 2)];
         let first = serve(&roster, 3, "first", 1);
         assert_eq!(listed(&roster, now), ["first", "second", "new"]);
-        first.report(None, 1);
+        first.report(None, 1, true);
         assert_eq!(listed(&roster, now), ["second", "new"]);
         let _back = serve(&roster, 3, "first", 1);
         assert_eq!(listed(&roster, now), ["second", "new", "first"]);
@@ -237,8 +241,23 @@ mod tests {
         assert_eq!(listed(&roster, now), ["a", "b"]);
         let _new = serve(&roster, 3, "a", 0);
         assert_eq!(listed(&roster, now), ["a", "b"]);
-        old.report(None, 1);
+        old.report(None, 1, true);
         assert_eq!(listed(&roster, now), ["a", "b"]);
+    }
+
+    #[test]
+    fn cursors_are_long_for_as_long_as_an_older_proxy_runs() {
+        let roster = Arc::new(Roster::default());
+        let needs_long_cursors = |now| {
+            roster.update(now);
+            roster.list().borrow().as_ref().map(|list| list.needs_long_cursors)
+        };
+        let (_new, old) = (serve(&roster, 1, "a", 1), roster.attend(2));
+        assert_eq!(needs_long_cursors(Instant::now()), Some(false));
+        old.report(None, 0, false);
+        assert_eq!(needs_long_cursors(Instant::now()), Some(true));
+        drop(old);
+        assert_eq!(needs_long_cursors(Instant::now() + ABSENCE_MAX), Some(false));
     }
 
     #[test]

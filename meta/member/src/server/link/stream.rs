@@ -214,7 +214,8 @@ impl Stream {
                 stats.failing = self.judge(stats.reaches_no_master);
                 self.takes_peers = stats.peer.is_some();
                 if let Some(attendance) = &self.attendance {
-                    attendance.report(stats.peer.take().filter(|_| stats.serves), stats.place);
+                    let peer = stats.peer.take().filter(|_| stats.serves);
+                    attendance.report(peer, stats.place, stats.knows_short_cursors);
                 }
                 self.links.registry.count_up(&self.token, stats);
             }

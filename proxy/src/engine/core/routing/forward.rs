@@ -31,6 +31,14 @@ fn number(index: usize, group: &Group) -> u16 {
     }
 }
 
+/// The numbers of all groups, in ascending order.
+pub(crate) fn numbers(topology: &Topology) -> Vec<u16> {
+    let groups = topology.groups.iter().enumerate();
+    let mut numbers: Vec<u16> = groups.map(|(index, group)| number(index, group)).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
 /// The group with this number, if the topology has it.
 pub(crate) fn numbered(topology: &Topology, wanted: u16) -> Option<GroupIndex> {
     let mut groups = topology.groups.iter().enumerate();

@@ -1,49 +1,49 @@
 //! SCAN's cursor: a number that encodes the position in the iteration over all groups, so that any
-//! proxy can continue. It is below 2^53, because some clients keep it in a floating point number.
+//! proxy can continue. It is below [`CURSOR_END`], and below 2^31 if the position is small.
 //!
-//! README.md in this folder shows its two forms.
+//! README.md in this folder shows its fields.
 
-use std::ops::RangeInclusive;
+use crate::engine::core::routing::walk::{CURSOR_END, SHORT_CURSOR_BITS};
 
-/// How many low bits of an epoch a cursor contains.
-const EPOCH_BITS: u32 = 14;
+/// The lowest field. It has the reach of the pass, and the remainder of the position.
+const LANE_BITS: u32 = 14;
 
-/// How many bits encode how far back a pass checks for changes.
-const REACH_BITS: u32 = 4;
+/// How many values of that field belong to passes that visit every group. They begin at 1.
+const LANES_OF_FULL_PASS: u64 = 8192;
 
-/// How many bits encode the group's number.
-const GROUP_BITS: u32 = 14;
+/// How many belong to each reach of the other passes.
+const LANES_OF_REACH: u64 = 372;
 
-/// How many bits the plain form has for the server's own cursor.
-const PLAIN_BITS: u32 = 53 - EPOCH_BITS - REACH_BITS - GROUP_BITS;
+/// The farthest reach. It looks back for longer than a pass can last.
+const REACH_MAX: u8 = 11;
 
-/// How many bits of it release 91a07b94 uses. Its cursors are still accepted.
-const RELEASED_BITS: u32 = 31;
+/// The last value in use. Release 0.4 reads the other fields differently from 12,288 on.
+const LANE_MAX: u64 = LANES_OF_FULL_PASS + LANES_OF_REACH * REACH_MAX as u64;
 
-/// The wide form has a number from this one on in place of the group's. No group has such a number.
-const WIDE: u64 = 3 << WIDE_LOW_BITS;
+/// The low bits of the position's quotient lie below the epoch, and the others above it.
+const QUOTIENT_LOW_BITS: u32 = 4;
+const EPOCH_SHIFT: u32 = LANE_BITS + QUOTIENT_LOW_BITS;
 
-/// How many bits of the group's field are free in the wide form.
-const WIDE_LOW_BITS: u32 = GROUP_BITS - 2;
+/// How many low bits of the epoch the two forms have.
+const SHORT_EPOCH_BITS: u32 = 12;
+const LONG_EPOCH_BITS: u32 = 14;
 
-/// The groups of the wide form, and how many bits each has for its server's cursor. Their positions
-/// are numbered in this order. Groups without a number of their own begin at 10,000.
-const WIDE_GROUPS: [(RangeInclusive<u16>, u32); 3] =
-    [(1..=128, 28), (10_000..=10_063, 28), (129..=9_999, 23)];
+/// How many quotients the two forms can hold. The long form adds the first number to its quotient,
+/// so that it is never below 2^31.
+const SHORT_QUOTIENTS: u64 =
+    1 << (SHORT_CURSOR_BITS - EPOCH_SHIFT - SHORT_EPOCH_BITS + QUOTIENT_LOW_BITS);
+const LONG_QUOTIENTS: u64 =
+    (CURSOR_END >> (EPOCH_SHIFT + LONG_EPOCH_BITS) << QUOTIENT_LOW_BITS) - SHORT_QUOTIENTS;
 
-/// The wide form shows an epoch that is this much later. Release 91a07b94 then takes it for the
-/// cursor of a proxy with a newer topology, and begins again, instead of missing keys.
-const WIDE_AHEAD: u64 = 768;
+/// A cursor shows an epoch that is this much later than its pass. Releases before 0.5 then take it
+/// for the cursor of a proxy with a newer topology, and begin again instead of missing keys.
+const EPOCHS_AHEAD: u64 = 960;
 
-/// The wide form is used while a pass is fewer epochs old than this, so that its epoch still seems
-/// to be ahead when the client comes back.
-const WIDE_AGE_MAX: u64 = 256;
+/// A pass begins again when it is this many epochs old. The cursors of releases before 0.5 seem
+/// older than that, because they show the epoch itself.
+const PASS_EPOCHS_MAX: u64 = 896;
 
-/// The reach of a pass that visits all groups although it is not the first.
-const EVERYTHING: u8 = 15;
-
-/// How far another proxy's topology may be ahead of this one's.
-const AHEAD_MAX: u64 = 1 << 10;
+const _: () = assert!(LANE_MAX < 12_288 && 1 << (REACH_MAX - 1) >= PASS_EPOCHS_MAX);
 
 /// One iteration over the groups. The first pass visits all of them. Later passes visit those with
 /// keys that may have been missed.
@@ -51,34 +51,35 @@ const AHEAD_MAX: u64 = 1 << 10;
 pub(super) struct Pass {
     /// The topology's epoch when it began.
     pub(super) epoch: u64,
-    /// 0 for the first pass. From 1 to 14, it covers slots that were busy after `epoch -
+    /// 0 if it visits every group. Otherwise it covers slots that were busy after `epoch -
     /// 2^(reach-1)`.
     reach: u8,
 }
 
 impl Pass {
-    /// The first pass.
-    pub(super) fn first(epoch: u64) -> Self {
+    /// A pass that visits every group.
+    pub(super) fn full(epoch: u64) -> Self {
         Self { epoch, reach: 0 }
     }
 
-    /// A pass that follows another one. `since` is when the earlier one began, if all later changes
-    /// are known.
-    pub(super) fn after(epoch: u64, since: Option<u64>) -> Self {
-        let reach = since.map_or(EVERYTHING, |since| {
-            let distance = epoch.saturating_sub(since).max(1);
-            let reach = 1 + distance.next_power_of_two().trailing_zeros();
-            u8::try_from(reach).unwrap_or(EVERYTHING).min(EVERYTHING)
-        });
-        Self { epoch, reach }
+    /// A pass that follows one that began at `since`.
+    pub(super) fn after(epoch: u64, since: u64) -> Self {
+        let distance = epoch.saturating_sub(since).max(1);
+        let reach = u8::try_from(1 + distance.next_power_of_two().trailing_zeros());
+        Self { epoch, reach: reach.ok().filter(|reach| *reach <= REACH_MAX).unwrap_or(0) }
     }
 
     /// The epoch after which slots must have been busy for their groups to be visited; `None` for
     /// all groups.
     pub(super) fn since(self) -> Option<u64> {
-        match self.reach {
-            0 | EVERYTHING => None,
-            reach => Some(self.epoch.saturating_sub(1 << (reach - 1))),
+        Some(self.epoch.saturating_sub(1 << self.reach.checked_sub(1)?))
+    }
+
+    /// Its first value of the lowest field, and how many it has.
+    fn lanes(self) -> (u64, u64) {
+        match u64::from(self.reach) {
+            0 => (1, LANES_OF_FULL_PASS),
+            reach => (1 + LANES_OF_FULL_PASS + (reach - 1) * LANES_OF_REACH, LANES_OF_REACH),
         }
     }
 }
@@ -93,81 +94,66 @@ pub(super) struct Cursor {
     pub(super) server: u64,
 }
 
+/// A value that no proxy continues, so that its SCAN begins again.
+pub(super) const RESTART: u64 = LANE_MAX + 1;
+
 fn low(value: u64, bits: u32) -> u64 {
     value & ((1 << bits) - 1)
 }
 
-/// The first position of each range of [`WIDE_GROUPS`], its groups, and their bits.
-fn wide_ranges() -> impl Iterator<Item = (u64, RangeInclusive<u16>, u32)> {
-    WIDE_GROUPS.into_iter().scan(0, |next, (groups, bits)| {
-        let first = *next;
-        *next += (groups.len() as u64) << bits;
-        Some((first, groups, bits))
-    })
-}
-
-fn fields(high: u64, epoch: u64, reach: u64, group: u64) -> u64 {
-    ((high << EPOCH_BITS | low(epoch, EPOCH_BITS)) << REACH_BITS | reach) << GROUP_BITS | group
+/// Whether any release can have issued this value.
+pub(super) fn is_valid(value: u64) -> bool {
+    low(value, LANE_BITS) != 0 && i64::try_from(value).is_ok()
 }
 
 impl Cursor {
-    /// The group's first position in the wide form and its bits, if that form can be used now.
-    fn wide(self, now: u64) -> Option<(u64, u32)> {
-        if self.pass.since().is_some() || now.saturating_sub(self.pass.epoch) >= WIDE_AGE_MAX {
+    /// The value for the client. `groups` are the numbers of the groups when the pass began, in
+    /// ascending order. Returns `None` if the cursor's group is not among them.
+    ///
+    /// High bits of the server's cursor that do not fit are cleared. Redis and Valkey count in
+    /// these first, so the result is a few buckets earlier.
+    pub(super) fn encode(self, groups: &[u16], needs_long: bool) -> Option<u64> {
+        let (rank, count) = (groups.binary_search(&self.group).ok()? as u64, groups.len() as u64);
+        let (first_lane, lanes) = self.pass.lanes();
+        let position = low(self.server, (lanes * LONG_QUOTIENTS / count).ilog2()) * count + rank;
+        let (quotient, lane) = (position / lanes, first_lane + position % lanes);
+        let (quotient, bits) = match quotient < SHORT_QUOTIENTS && !needs_long {
+            true => (quotient, SHORT_EPOCH_BITS),
+            false => (quotient + SHORT_QUOTIENTS, LONG_EPOCH_BITS),
+        };
+        let high =
+            quotient >> QUOTIENT_LOW_BITS << bits | low(self.pass.epoch + EPOCHS_AHEAD, bits);
+        Some(high << EPOCH_SHIFT | low(quotient, QUOTIENT_LOW_BITS) << LANE_BITS | lane)
+    }
+
+    /// Parses a value at the present epoch. `groups_at` gives the groups of an epoch.
+    ///
+    /// Returns `None` if the SCAN has to begin again: the value is from an earlier release or from
+    /// a proxy with a newer topology, or its pass is too old.
+    pub(super) fn decode<'a>(
+        value: u64,
+        now: u64,
+        groups_at: impl FnOnce(u64) -> Option<&'a [u16]>,
+    ) -> Option<Self> {
+        let (lane, high) = (low(value, LANE_BITS), value >> EPOCH_SHIFT);
+        let (added, bits) = match value >> SHORT_CURSOR_BITS {
+            0 => (0, SHORT_EPOCH_BITS),
+            _ => (SHORT_QUOTIENTS, LONG_EPOCH_BITS),
+        };
+        let age = low((now + EPOCHS_AHEAD).wrapping_sub(high), bits);
+        if value >= CURSOR_END || !(1..=LANE_MAX).contains(&lane) || age >= PASS_EPOCHS_MAX {
             return None;
         }
-        let (first, groups, bits) = wide_ranges().find(|range| range.1.contains(&self.group))?;
-        Some((first + (u64::from(self.group - groups.start()) << bits), bits))
-    }
-
-    /// What is left of it in the value for the client. Redis and Valkey count in the high bits of
-    /// their cursors first, so one without these bits is a few buckets earlier.
-    pub(super) fn kept(self, now: u64) -> Self {
-        let bits = self.wide(now).map_or(PLAIN_BITS, |(_, bits)| bits);
-        Self { server: low(self.server, bits), ..self }
-    }
-
-    /// The value for the client, at the present epoch.
-    pub(super) fn encode(self, now: u64) -> u64 {
-        let Self { pass, group, server } = self.kept(now);
-        let Some((first, _)) = self.wide(now).filter(|_| server >> PLAIN_BITS != 0) else {
-            return fields(server, pass.epoch, pass.reach.into(), group.into());
-        };
-        let position = first + server;
-        let high = position >> WIDE_LOW_BITS;
-        let group = WIDE | low(position, WIDE_LOW_BITS);
-        fields(high >> REACH_BITS, pass.epoch + WIDE_AHEAD, low(high, REACH_BITS), group)
-    }
-
-    /// Parses a cursor at the present epoch. Returns `None` if no proxy can have issued it.
-    pub(super) fn decode(value: u64, now: u64) -> Option<Self> {
-        let group = low(value, GROUP_BITS);
-        let reach = low(value >> GROUP_BITS, REACH_BITS);
-        let epoch = low(value >> GROUP_BITS >> REACH_BITS, EPOCH_BITS);
-        let high = value >> GROUP_BITS >> REACH_BITS >> EPOCH_BITS;
-        if group < WIDE {
-            let pass = Pass { epoch: unwrapped(epoch, now), reach: reach as u8 };
-            let valid = group != 0 && high >> RELEASED_BITS == 0;
-            return valid.then_some(Self { pass, group: group as u16, server: high });
-        }
-        let position = (high << REACH_BITS | reach) << WIDE_LOW_BITS | (group - WIDE);
-        let (first, mut groups, bits) = wide_ranges().filter(|range| range.0 <= position).last()?;
-        let group = groups.nth(usize::try_from((position - first) >> bits).ok()?)?;
-        let pass = Pass::first(unwrapped(low(epoch.wrapping_sub(WIDE_AHEAD), EPOCH_BITS), now));
-        Some(Self { pass, group, server: low(position - first, bits) })
-    }
-}
-
-/// The epoch with these low bits that is nearest to the present one. It may be slightly ahead.
-fn unwrapped(bits: u64, now: u64) -> u64 {
-    let period = 1 << EPOCH_BITS;
-    let epoch = now - low(now, EPOCH_BITS) + bits;
-    if epoch > now + AHEAD_MAX && epoch >= period {
-        epoch - period
-    } else if epoch + period <= now + AHEAD_MAX {
-        epoch + period
-    } else {
-        epoch
+        let later_lane = lane.checked_sub(1 + LANES_OF_FULL_PASS);
+        let reach = later_lane.map_or(0, |lane| 1 + lane / LANES_OF_REACH) as u8;
+        let pass = Pass { epoch: now.checked_sub(age)?, reach };
+        let quotient =
+            high >> bits << QUOTIENT_LOW_BITS | low(value >> LANE_BITS, QUOTIENT_LOW_BITS);
+        let (quotient, (first_lane, lanes)) = (quotient.checked_sub(added)?, pass.lanes());
+        let (position, groups) = (quotient * lanes + lane - first_lane, groups_at(pass.epoch)?);
+        let count = groups.len() as u64;
+        let group = groups[position.checked_rem(count)? as usize];
+        Some(Self { pass, group, server: position / count })
     }
 }
 
@@ -176,92 +162,131 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    fn groups() -> impl Strategy<Value = Vec<u16>> {
+        let some = |count| proptest::collection::btree_set(1_u16..11_024, count);
+        prop_oneof![some(1..5), some(1..1025)].prop_map(Vec::from_iter)
+    }
+
+    /// A cursor at an epoch of a young or an old product, with the groups of its pass.
+    fn cursors() -> impl Strategy<Value = (Cursor, Vec<u16>)> {
+        let epoch = prop_oneof![64_u64..20_000, 64_u64..1 << 42];
+        let back = proptest::option::of(0..2 * PASS_EPOCHS_MAX);
+        let server = (0_u64..1 << 32, 0..32).prop_map(|(server, less)| server >> less);
+        (epoch, back, groups(), any::<usize>(), server).prop_map(
+            |(epoch, back, groups, rank, server)| {
+                let after = |back| Pass::after(epoch, epoch.saturating_sub(back));
+                let pass = back.map_or(Pass::full(epoch), after);
+                (Cursor { pass, group: groups[rank % groups.len()], server }, groups)
+            },
+        )
+    }
+
+    /// The epoch that releases 0.2 to 0.4 find in a value whose lowest field is below 12,288.
+    fn released_epoch(value: u64, now: u64) -> u64 {
+        let (period, ahead) = (1 << 14, now + 1024);
+        match now - low(now, 14) + low(value >> 18, 14) {
+            epoch if epoch > ahead && epoch >= period => epoch - period,
+            epoch if epoch + period <= ahead => epoch + period,
+            epoch => epoch,
+        }
+    }
+
     proptest! {
         #[test]
-        fn a_cursor_survives_encoding_and_decoding(
-            epoch in 0_u64..1 << 40,
-            later in 0_u64..(1 << 14) - AHEAD_MAX - 1,
-            ahead in 0_u64..AHEAD_MAX,
-            back in proptest::option::of(0_u64..1 << 15),
-            group in prop_oneof![1_u16..200, 9_900_u16..10_100, 1..WIDE as u16],
-            server in (0_u64..1 << 32, 0..16).prop_map(|(server, less)| server >> less),
-            age in 0..2 * WIDE_AGE_MAX,
+        fn a_cursor_has_14_digits_at_most_and_is_continued_at_its_bucket_or_before(
+            (cursor, groups) in cursors(),
+            age in 0..PASS_EPOCHS_MAX,
+            needs_long: bool,
         ) {
-            let pass = match back {
-                None => Pass::first(epoch),
-                Some(back) => Pass::after(epoch, epoch.checked_sub(back)),
-            };
-            let cursor = Cursor { pass, group, server };
-            let (value, kept) = (cursor.encode(epoch + age), cursor.kept(epoch + age));
-            prop_assert!(value > 0 && value < 1 << 53);
-            prop_assert!(kept.server.reverse_bits() <= server.reverse_bits(), "it skips buckets");
-            for now in [epoch + later, epoch.saturating_sub(ahead)] {
-                let read = Cursor::decode(value, now).expect("a cursor");
-                prop_assert_eq!((read.group, read.server), (group, kept.server));
-                prop_assert_eq!((read.pass.epoch, read.pass.since()), (epoch, pass.since()));
-            }
+            let value = cursor.encode(&groups, needs_long).expect("its group is listed");
+            prop_assert!(is_valid(value) && value < 100_000_000_000_000);
+            let read = Cursor::decode(value, cursor.pass.epoch + age, |_| Some(&groups));
+            let read = read.expect("a cursor");
+            prop_assert_eq!((read.pass, read.group), (cursor.pass, cursor.group));
+            prop_assert!(read.server.reverse_bits() <= cursor.server.reverse_bits());
+            prop_assert_eq!(low(cursor.server, 17), low(read.server, 17));
+        }
+
+        #[test]
+        fn a_pass_that_is_too_old_or_from_a_newer_topology_begins_again(
+            (cursor, groups) in cursors(),
+            age in prop_oneof![-64_i64..0, PASS_EPOCHS_MAX as i64..4096],
+        ) {
+            let value = cursor.encode(&groups, false).expect("its group is listed");
+            let now = cursor.pass.epoch.saturating_add_signed(age);
+            prop_assert_eq!(Cursor::decode(value, now, |_| Some(&groups)), None);
         }
 
         #[test]
         fn any_number_is_read_without_harm(value: u64, less in 0..64, now in 0_u64..1 << 50) {
-            if let Some(cursor) = Cursor::decode(value >> less, now) {
-                prop_assert!(cursor.group > 0 && cursor.server >> RELEASED_BITS == 0);
-            }
+            let read = Cursor::decode(value >> less, now, |_| Some(&[3, 7]));
+            prop_assert!(read.is_none_or(|it| [3, 7].contains(&it.group) && it.server >> 32 == 0));
+            prop_assert_eq!(Cursor::decode(value >> less, now, |_| Some(&[])), None);
+            prop_assert_eq!(Cursor::decode(RESTART, now, |_| Some(&[3, 7])), None);
         }
 
         #[test]
-        fn the_last_release_continues_at_the_same_place_or_begins_again(
-            epoch in 300_u64..1 << 40,
-            age in 0..2 * WIDE_AGE_MAX,
-            later in -256_i64..512,
-            group in 1_u16..10_100,
-            server in 0_u64..1 << 28,
+        fn a_cursor_of_an_earlier_release_begins_again(
+            epoch in 64_u64..1 << 42,
+            age in -63_i64..3000,
+            high in (0_u64..1 << 31, 0..32).prop_map(|(high, less)| high >> less),
+            (reach, group) in (0_u64..16, 1_u64..1 << 14),
         ) {
-            let cursor = Cursor { pass: Pass::first(epoch), group, server };
-            let now = (epoch + age).saturating_add_signed(later);
-            let read = released(cursor.encode(epoch + age), now);
-            prop_assert!(read.pass.epoch > now || read == cursor.kept(epoch + age));
+            let shown = if group < 12_288 { epoch } else { epoch + 768 };
+            let value = high << 32 | low(shown, 14) << 18 | reach << 14 | group;
+            prop_assert!(is_valid(value));
+            let now = epoch.saturating_add_signed(age);
+            prop_assert_eq!(Cursor::decode(value, now, |_| Some(&[1])), None);
+        }
+
+        #[test]
+        fn earlier_releases_take_a_long_cursor_for_one_of_a_newer_topology(
+            (cursor, groups) in cursors(),
+            age in -64..PASS_EPOCHS_MAX as i64,
+        ) {
+            let value = cursor.encode(&groups, true).expect("its group is listed");
+            let now = cursor.pass.epoch.saturating_add_signed(age);
+            prop_assert!(released_epoch(value, now) > now);
         }
 
         #[test]
         fn a_later_pass_looks_back_at_least_as_far_as_the_one_before_began(
             since in 0_u64..1 << 30,
-            distance in 0_u64..1 << 16,
+            distance in 0..4 * PASS_EPOCHS_MAX,
         ) {
-            let pass = Pass::after(since + distance, Some(since));
-            prop_assert!(pass.reach > 0);
+            let pass = Pass::after(since + distance, since);
             prop_assert!(pass.since().is_none_or(|looks| looks <= since));
-            prop_assert!(distance > 1 << 13 || pass.since().is_some());
+            prop_assert!(distance >= PASS_EPOCHS_MAX || pass.since().is_some());
         }
     }
 
-    /// How release 91a07b94 reads a cursor.
-    fn released(value: u64, now: u64) -> Cursor {
-        let epoch = unwrapped(low(value >> 18, 14), now);
-        let pass = Pass { epoch, reach: low(value >> 14, 4) as u8 };
-        Cursor { pass, group: low(value, 14) as u16, server: value >> 32 }
+    /// The value of the last bucket of the last group, and whether it is kept whole.
+    fn last_bucket(groups: &[u16], bits: u32, epoch: u64) -> (u64, bool) {
+        let (group, server) = (groups[groups.len() - 1], (1 << bits) - 1);
+        let cursor = Cursor { pass: Pass::full(epoch), group, server };
+        let value = cursor.encode(groups, false).expect("its group is listed");
+        (value, Cursor::decode(value, epoch, |_| Some(groups)) == Some(cursor))
     }
 
     #[test]
-    fn a_large_cursor_of_the_last_release_is_continued() {
-        let value = ((1 << 31) - 1) << 32 | 7 << 18 | 9_999;
-        let cursor = Cursor { pass: Pass::first(7), group: 9_999, server: (1 << 31) - 1 };
-        assert_eq!((released(value, 8), Cursor::decode(value, 8)), (cursor, Some(cursor)));
+    fn the_cursors_of_small_products_fit_into_31_bits_at_any_epoch() {
+        for epoch in [1, 3135, 9000, 1_799_157_807_000] {
+            for (groups, bits) in [(&[1][..], 18), (&[101, 9999], 17), (&[1, 2, 3, 10_000], 16)] {
+                let (value, is_whole) = last_bucket(groups, bits, epoch);
+                assert!(value < 1 << 31 && is_whole, "{value}");
+            }
+        }
     }
 
     #[test]
     fn the_cursors_of_large_servers_are_kept_whole() {
-        for (group, bits) in [(1, 28), (128, 28), (10_000, 28), (10_063, 28), (9_999, 23)] {
-            let cursor = Cursor { pass: Pass::first(5), group, server: (1 << bits) - 1 };
-            assert!(cursor.encode(5) < 1 << 53);
-            assert_eq!(Cursor::decode(cursor.encode(5), 5), Some(cursor));
+        for (count, bits) in [(1, 31), (11, 28), (128, 24), (1024, 21)] {
+            assert!(last_bucket(&Vec::from_iter(9000 - count..9000), bits, 5).1, "{count}");
         }
     }
 
     #[test]
     fn a_cursor_that_was_never_issued_is_invalid() {
-        assert_eq!(Cursor::decode(0, 5), None);
-        assert_eq!(Cursor::decode(1 << 14, 5), None);
-        assert_eq!(Cursor::decode(u64::MAX, 5), None);
+        assert_eq!([0, 1 << 14, u64::MAX].map(is_valid), [false; 3]);
     }
 }

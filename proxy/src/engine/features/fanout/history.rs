@@ -4,9 +4,22 @@
 //! has to know which slots did, so that it can search where their keys are now. See
 //! README.md in this folder for the argument.
 
+use crate::engine::core::routing::forward::numbers;
 use crate::slots::SLOT_COUNT;
 use crate::topology::{Address, Process, SlotState, Topology};
+use std::collections::VecDeque;
 use std::sync::Arc;
+
+/// How many lists of groups are kept. A SCAN begins again if its list is no longer among them.
+const GROUP_LISTS_MAX: usize = 256;
+
+/// The numbers of the groups, in ascending order, in consecutive epochs that the shard has seen.
+#[derive(Debug)]
+struct GroupList {
+    first_epoch: u64,
+    last_epoch: u64,
+    numbers: Vec<u16>,
+}
 
 /// The changes of one slot, as epochs.
 #[derive(Debug, Clone, Copy, Default)]
@@ -30,12 +43,14 @@ pub(crate) struct History {
     /// and back.
     shut_out: Vec<Address>,
     slots: Box<[Changes; SLOT_COUNT]>,
+    /// The newest comes first.
+    groups: VecDeque<GroupList>,
 }
 
 impl Default for History {
     fn default() -> Self {
         let slots = Box::new([Changes::default(); SLOT_COUNT]);
-        Self { known_since: 0, began: false, shut_out: Vec::new(), slots }
+        Self { known_since: 0, began: false, shut_out: Vec::new(), slots, groups: VecDeque::new() }
     }
 }
 
@@ -102,10 +117,39 @@ impl History {
                 false => changes.pass(new.epoch, &old, &new_holder),
             }
         }
+        self.list_groups(new);
         if self.is_blind() {
             self.known_since = new.epoch;
             (self.began, self.shut_out) = (true, Vec::new());
         }
+    }
+
+    fn list_groups(&mut self, topology: &Topology) {
+        let (epoch, numbers) = (topology.epoch, numbers(topology));
+        // Without a metadata group, each proxy counts its own epochs. An earlier list of this proxy
+        // then says nothing about the cursors of another one.
+        if topology.groups.iter().any(|group| group.tenure.failover_epoch.is_none()) {
+            self.groups.retain(|list| list.numbers == numbers);
+        }
+        match self.groups.front_mut() {
+            Some(newest) if newest.numbers == numbers && newest.last_epoch + 1 == epoch => {
+                newest.last_epoch = epoch;
+            }
+            _ => {
+                self.groups.truncate(GROUP_LISTS_MAX - 1);
+                self.groups.push_front(GroupList {
+                    first_epoch: epoch,
+                    last_epoch: epoch,
+                    numbers,
+                });
+            }
+        }
+    }
+
+    /// The numbers of the groups at an epoch, in ascending order, if they are known.
+    pub(super) fn groups_at(&self, epoch: u64) -> Option<&[u16]> {
+        let has_epoch = |list: &&GroupList| (list.first_epoch..=list.last_epoch).contains(&epoch);
+        self.groups.iter().find(has_epoch).map(|list| &list.numbers[..])
     }
 
     /// Records that the proxy was shut out from a server until a newer topology arrives. Slots may
@@ -224,6 +268,21 @@ mod tests {
     }
 
     const MASTERS: [&str; 2] = ["a", "b"];
+
+    #[test]
+    fn the_groups_of_an_epoch_are_known_only_if_all_proxies_had_the_same() {
+        let (both, one) = (Some(&[1, 2][..]), Some(&[1][..]));
+        for (failover_epoch, earlier) in [(Some(0), both), (None, None)] {
+            let mut all = [2, 3, 5, 6].map(|epoch| topology(epoch, A, MASTERS));
+            all[3].groups.pop();
+            for group in all.iter_mut().flat_map(|topology| &mut topology.groups) {
+                group.tenure.failover_epoch = failover_epoch;
+            }
+            let history = follow(&all);
+            let lists = [1, 2, 3, 4, 5, 6, 7].map(|epoch| history.groups_at(epoch));
+            assert_eq!(lists, [None, earlier, earlier, None, earlier, one, None]);
+        }
+    }
 
     #[test]
     fn a_slot_that_stays_is_quiet() {

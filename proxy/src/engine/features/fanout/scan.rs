@@ -8,7 +8,7 @@
 //! A call takes several steps if a group ends before COUNT is used up, or if the client's cursor
 //! would not advance.
 
-use super::cursor::{Cursor, Pass};
+use super::cursor::{self, Cursor, Pass};
 use super::{FanOuts, Work, held_back};
 use crate::command::{FanOut, ids, is_option};
 use crate::engine::core::routing::forward::Master;
@@ -77,8 +77,8 @@ impl Scanning {
     }
 
     /// The reply to the client.
-    fn page(&self, next: Option<Cursor>, now: u64) -> Vec<u8> {
-        page(next.map_or(0, |next| next.encode(now)), self.found, &self.keys)
+    fn page(&self, next: u64) -> Vec<u8> {
+        page(next, self.found, &self.keys)
     }
 }
 
@@ -125,18 +125,14 @@ impl FanOuts {
         }
         let epoch = core.routes.topology.epoch;
         let is_first = may_be_zero(request.arg(1));
-        let cursor = match decimal(request.arg(1)) {
-            _ if is_first => self.next_group(core, Pass::first(epoch), 0),
+        let given = match decimal(request.arg(1)).filter(|value| cursor::is_valid(*value)) {
+            _ if is_first => None,
             None => return core.reject(session, id, "ERR invalid cursor"),
-            Some(value) => match Cursor::decode(value, epoch) {
-                None => return core.reject(session, id, "ERR invalid cursor"),
-                // The cursor is from a proxy with a newer topology. The set of visited groups means
-                // nothing to this proxy.
-                Some(cursor) if cursor.pass.epoch > epoch => {
-                    self.next_group(core, Pass::after(epoch, None), 0)
-                }
-                Some(cursor) => self.group_at(core, cursor),
-            },
+            Some(value) => Cursor::decode(value, epoch, |epoch| self.history.groups_at(epoch)),
+        };
+        let cursor = match given {
+            Some(cursor) => self.group_at(core, cursor),
+            None => self.next_group(core, Pass::full(epoch), 0),
         };
         let Some((cursor, master)) = cursor else {
             if core.routes.topology.groups.is_empty() {
@@ -160,6 +156,14 @@ impl FanOuts {
         Flow::Next
     }
 
+    /// The value of a cursor for the client.
+    fn value(&self, core: &Core, cursor: Cursor) -> u64 {
+        let groups = self.history.groups_at(cursor.pass.epoch);
+        groups
+            .and_then(|groups| cursor.encode(groups, core.needs_long_cursors))
+            .unwrap_or(cursor::RESTART)
+    }
+
     /// Where a SCAN continues: at the group of its cursor, or at the next one if that group no
     /// longer exists.
     fn group_at(&self, core: &Core, cursor: Cursor) -> Option<(Cursor, Master)> {
@@ -176,8 +180,12 @@ impl FanOuts {
         next.or_else(|| self.group_in(core, self.pass_after(core, pass)?, 0))
     }
 
+    /// The start of the next group of a pass. A group that has joined meanwhile is left to the next
+    /// pass, because all its slots have changed.
     fn group_in(&self, core: &Core, pass: Pass, after: u16) -> Option<(Cursor, Master)> {
-        let masters = core.masters().into_iter();
+        let groups = self.history.groups_at(pass.epoch);
+        let has_joined = |number| groups.is_some_and(|all| all.binary_search(&number).is_err());
+        let masters = core.masters().into_iter().filter(|master| !has_joined(master.number));
         let mut later = masters.filter(|master| master.number > after);
         let master = later.find(|master| self.visits(core, pass, master.group))?;
         Some((Cursor { pass, group: master.number, server: 0 }, master))
@@ -213,7 +221,7 @@ impl FanOuts {
         let history = &self.history;
         let now = core.routes.topology.epoch;
         if !history.reaches(pass.epoch) {
-            return Some(Pass::after(now, None));
+            return Some(Pass::full(now));
         }
         let missed = |slot| {
             let twice = |since| {
@@ -222,7 +230,7 @@ impl FanOuts {
             };
             history.was_busy(slot, pass.epoch) && pass.since().is_none_or(twice)
         };
-        (0..SLOT_COUNT).any(missed).then(|| Pass::after(now, Some(pass.epoch)))
+        (0..SLOT_COUNT).any(missed).then(|| Pass::after(now, pass.epoch))
     }
 
     /// Handles the reply of a group's master. Returns the reply to the client, unless another step
@@ -234,18 +242,18 @@ impl FanOuts {
         mut scan: Scanning,
         reply: &[u8],
     ) -> Option<Vec<u8>> {
-        let (cursor, now) = (scan.cursor, core.routes.topology.epoch);
+        let cursor = scan.cursor;
         let (server, keys) = match scanned(reply) {
             Some((server, keys)) if server >> 32 == 0 => (server, keys),
             // The client gets what was found, and the error with its next call.
-            _ if scan.steps > 0 => return Some(scan.page(Some(cursor), now)),
+            _ if scan.steps > 0 => return Some(scan.page(self.value(core, cursor))),
             _ if read::error(reply).is_some() => return Some(reply.to_vec()),
             None => return Some(encode::error("ERR a server sent an invalid reply to SCAN")),
             Some(_) => return Some(encode::error(CURSOR_TOO_LARGE)),
         };
         if core.restart_unnamed_until().is_some() {
             // The next call waits for the topology, and repeats this step.
-            return Some(scan.page(Some(cursor), now));
+            return Some(scan.page(self.value(core, cursor)));
         }
         let (session, lane) = (self.fans[fan as usize].session, self.fans[fan as usize].lane);
         self.add_keys(core, &mut scan, lane.database, keys);
@@ -256,7 +264,7 @@ impl FanOuts {
             },
             server => {
                 let next = Cursor { server, ..cursor };
-                (Some(next), next.kept(now) == scan.start.kept(now))
+                (Some(next), self.value(core, next) == self.value(core, scan.start))
             }
         };
         let may_go_on = goes_on
@@ -275,7 +283,7 @@ impl FanOuts {
             self.put(core, fan, master.number, backend, &request);
             return None;
         }
-        Some(scan.page(next, now))
+        Some(scan.page(next.map_or(0, |next| self.value(core, next))))
     }
 
     /// Takes the keys of a step that the client has to see.

@@ -306,7 +306,7 @@ impl Transactions {
         };
         let mut outcome = elements(reply).ok_or_else(|| reply.to_vec());
         if let Ok(elements) = &mut outcome {
-            transaction.tag_cursors(elements, |_| core.backends[backend].process);
+            transaction.tag_cursors(core, elements, |_| core.backends[backend].process);
         }
         self.answer_exec(core, session, sequence, transaction, outcome);
     }

@@ -204,12 +204,17 @@ impl Transaction {
 
     /// Puts the proxy's cursors into the servers' replies. `process` says who has answered the
     /// request with an index among those for servers.
-    fn tag_cursors(&self, elements: &mut [Vec<u8>], process: impl Fn(usize) -> Process) {
+    fn tag_cursors(
+        &self,
+        core: &Core,
+        elements: &mut [Vec<u8>],
+        process: impl Fn(usize) -> Process,
+    ) {
         let sent = self.queue.iter().filter(|queued| !matches!(queued, Queued::After(_)));
         let replies = sent.zip(elements).filter(|(it, _)| matches!(it, Queued::Server { .. }));
         for (index, (_, reply)) in replies.enumerate() {
             if let Some(tag) = self.walks.get(&index) {
-                *reply = walk::tagged(reply, *tag, process(index));
+                *reply = walk::tagged(reply, *tag, process(index), core.needs_long_cursors);
             }
         }
     }

@@ -402,7 +402,7 @@ impl Transactions {
         let processes: Vec<Process> = parts.runners.iter().map(process).collect();
         let mut outcome = join(parts.runners, replies, &transaction.queue);
         if let Ok(elements) = &mut outcome {
-            transaction.tag_cursors(elements, |request| processes[request]);
+            transaction.tag_cursors(core, elements, |request| processes[request]);
         }
         core.command_stats(ids::EXEC).calls += u64::from(outcome.is_ok());
         self.answer_exec(core, session, sequence, transaction, outcome);
