@@ -8,10 +8,11 @@
 //! other connections only for as long as one piece of it takes.
 
 use super::Token;
-use super::uring::{peek_at, receive_into, set_low_water};
+use super::peek::{Peeks, is_tcp};
+use super::uring::{receive_into, set_low_water};
 use crate::engine::Parcel;
 use rustix::io::Errno;
-use rustix::net::{SendFlags, ipproto, sockopt};
+use rustix::net::SendFlags;
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use std::fmt::Debug;
 use std::io;
@@ -149,6 +150,7 @@ pub(super) struct Reader {
     /// It is empty between two reads. `None` if the system refuses a pipe of this size, or
     /// `splice`.
     pipe: Option<Pipe>,
+    peeks: Peeks,
 }
 
 /// The result of one direct read.
@@ -168,7 +170,7 @@ impl Reader {
         let pipe = pipe.filter(|(end, _)| {
             [4, 1].iter().any(|times| fcntl_setpipe_size(end, times * PIECE_BYTES_MAX).is_ok())
         });
-        Self { scratch: Vec::with_capacity(PIECE_BYTES_MAX), pipe }
+        Self { scratch: Vec::with_capacity(PIECE_BYTES_MAX), pipe, peeks: Peeks::probe() }
     }
 
     /// Reads at most one piece from a socket. `choose` may say where they go.
@@ -180,8 +182,8 @@ impl Reader {
         (sockets, token): (&mut impl Descriptors, Token),
         choose: impl FnOnce(&mut dyn Source),
     ) -> io::Result<Piece<'_>> {
-        let pipe = &mut self.pipe;
-        let mut read = Read { sockets, token, pipe, max: PIECE_BYTES_MAX, taken: None, in_pipe: 0 };
+        let (pipe, peeks, max) = (&mut self.pipe, self.peeks, PIECE_BYTES_MAX);
+        let mut read = Read { sockets, token, pipe, peeks, max, taken: None, in_pipe: 0 };
         choose(&mut read);
         self.scratch.clear();
         if read.taken.is_none() {
@@ -219,6 +221,7 @@ struct Read<'a, D> {
     sockets: &'a mut D,
     token: Token,
     pipe: &'a mut Option<Pipe>,
+    peeks: Peeks,
     max: usize,
     /// How many bytes were taken from the socket; `None` before it is read.
     taken: Option<Result<(usize, End), Errno>>,
@@ -274,12 +277,13 @@ impl<D: Descriptors> Source for Read<'_, D> {
     fn look_behind(&mut self, count: usize, may_wait: bool) -> Behind {
         let socket = self.sockets.socket(self.token).filter(|_| self.pipe.is_some());
         let mut bytes = vec![0; BEHIND_BYTES_MAX];
-        match socket.map(|socket| peek_at(socket, count, &mut bytes)) {
+        match socket.map(|socket| self.peeks.at(socket, count, &mut bytes)) {
             Some(Ok(found @ 1..)) => {
                 bytes.truncate(found);
                 Behind::Bytes(bytes)
             }
-            // A wait also ends when the socket's buffer is full, or its peer has left.
+            // A wait also ends when the socket's buffer is full, or its peer has left. Only TCP
+            // grows its buffer for bytes that are awaited, and reports when it is full.
             Some(Err(Errno::AGAIN))
                 if may_wait
                     && !self.sockets.has_awaited(self.token)
@@ -320,11 +324,6 @@ impl<D: Descriptors> Source for Read<'_, D> {
         self.taken = Some(read.map(|()| (value + tail, End::More)));
         of_head + spliced
     }
-}
-
-/// Only TCP grows its buffer for bytes that are awaited, and reports when it is full.
-fn is_tcp(socket: &OwnedFd) -> bool {
-    sockopt::socket_protocol(socket).is_ok_and(|protocol| protocol == Some(ipproto::TCP))
 }
 
 /// Appends `count` bytes that have already arrived to a buffer with room for them.

@@ -1,7 +1,7 @@
 //! Large values, with both drivers.
 
 use crate::cluster::Cluster;
-use codis_testbed::{Client, Redis, Value, encode, eventually, metric_sum};
+use codis_testbed::{Client, Redis, Value, encode, eventually, metric_sum, sized};
 use std::thread;
 
 const MB: usize = 1 << 20;
@@ -32,7 +32,7 @@ fn set(client: &mut Client, key: &str, value: &[u8]) {
 fn write_and_read(mut client: Client, keys: [String; 2], seed: u64) {
     const SIZES: [usize; 8] = [0, 16_384, 32_767, 65_536, 131_050, 262_144, 999_950, MB];
     let mut rng = fastrand::Rng::with_seed(seed);
-    for _ in 0..15 {
+    for _ in 0..sized(4, 15) {
         let mut draw = |_| value(rng.u64(..), SIZES[rng.usize(..8)] + rng.usize(..60));
         let values: Vec<Vec<u8>> = (0..seed % 4 + 1).map(&mut draw).collect();
         for (value, key) in values.iter().zip(keys.iter().cycle()) {
@@ -96,6 +96,48 @@ fn a_large_write_that_arrives_slowly_or_in_part_holds_nobody_up_and_runs_only_wh
         client.finish_sending();
         client.read_to_end();
         assert!(other.run("GET k") == Value::Bulk(value(1, MB)));
+    });
+}
+
+/// Makes `SO_PEEK_OFF` succeed without an effect, as in gVisor, for this thread and its children.
+fn ignore_peek_offsets() {
+    use seccompiler::{SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition};
+    let is = |(argument, value): (u8, i32)| {
+        SeccompCondition::new(argument, SeccompCmpArgLen::Dword, SeccompCmpOp::Eq, value as u64)
+    };
+    let conditions = [(1, libc::SOL_SOCKET), (2, libc::SO_PEEK_OFF)].map(is);
+    let rule = seccompiler::SeccompRule::new(conditions.into_iter().flatten().collect());
+    let rules = [(libc::SYS_setsockopt, vec![rule.expect("a rule")])].into();
+    let machine = std::env::consts::ARCH.try_into().expect("a known processor");
+    let filter = seccompiler::SeccompFilter::new(
+        rules,
+        SeccompAction::Allow,
+        SeccompAction::Errno(0),
+        machine,
+    );
+    let program: seccompiler::BpfProgram = filter.and_then(TryInto::try_into).expect("a filter");
+    seccompiler::apply_filter(&program).expect("the kernel has seccomp");
+}
+
+#[test]
+fn large_writes_are_copied_if_the_system_ignores_the_offset_of_a_peek() {
+    ignore_peek_offsets();
+    with_each_driver(|mut cluster| {
+        let (mut client, mut other) = (cluster.client(), cluster.client());
+        // Half of the places in the second value look like its end.
+        for value in [value(1, 600_000), b"\r\n".repeat(300_000)] {
+            for cut in [5000, 5001, 60_000] {
+                let request = encode(&[b"SET", &b"k"[..], &value]);
+                for piece in [&request[..cut], &request[cut..400_000], &request[400_000..]] {
+                    client.send(piece);
+                    assert!(other.run("INCR {k}count").integer() > 0);
+                }
+                assert_eq!(client.read(), Value::ok());
+                assert!(other.run("GET k") == Value::Bulk(value.clone()));
+            }
+        }
+        let metrics = cluster.proxy().admin("/metrics").body;
+        assert_eq!(metric_sum(&metrics, "codis_request_spliced_bytes_total"), 0.0);
     });
 }
 

@@ -126,6 +126,11 @@ impl Engine {
         value: usize,
         behind: &'a [u8],
     ) -> Option<(CommandId, u16, &'a [u8])> {
+        // The parser skips the end of an argument unseen, as Redis does. Here it is the evidence
+        // that these bytes follow the value. A wrong frame would spoil a shared connection.
+        if !behind.starts_with(b"\r\n") {
+            return None;
+        }
         let (target, limits) = (&self.core.sessions[session], &self.core.settings.limits);
         let (head, last) = (target.waiting_input(), target.partial.as_ref()?.args.last()?);
         let before = &head[..(last.start + last.len + 2) as usize];

@@ -143,6 +143,15 @@ fn only_a_plain_write_of_a_quiet_session_is_relayed() {
 }
 
 #[test]
+fn a_write_is_not_relayed_unless_a_line_ends_behind_its_value() {
+    let mut rig = Rig::new(settings());
+    let backend = rig.backend("a:1", 0);
+    let mut all = request(&format!("SET k {}", numbers(200_000)));
+    all.splice(all.len() - 2.., *b"17");
+    assert!(relayed(&mut rig, backend, &all, (2000, usize::MAX)).is_empty());
+}
+
+#[test]
 fn the_buffer_of_a_large_request_is_used_again_and_freed_within_a_second() {
     let mut rig = Rig::new(settings());
     let set = request(&format!("SET k {}", numbers(900_000)));

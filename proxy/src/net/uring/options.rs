@@ -16,7 +16,7 @@ pub(in crate::net) fn set_low_water(socket: &OwnedFd, bytes: usize) -> Result<()
 /// their number.
 ///
 /// # Errors
-/// The kernel's error. For TCP, this needs Linux 6.9.
+/// The kernel's error. Some systems report none and ignore the offset: see `net::peek`.
 pub(in crate::net) fn peek_at(
     socket: &OwnedFd,
     offset: usize,
