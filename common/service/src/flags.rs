@@ -1,7 +1,7 @@
 //! What the programs' command lines have in common.
 
 use crate::address;
-use crate::config::{ConfigError, Period, Secret};
+use crate::config::{ConfigError, Period, Secret, UnitError};
 use clap::builder::styling::{AnsiColor, Styles};
 use clap::error::{ContextKind, ContextValue};
 use std::time::Duration;
@@ -54,14 +54,14 @@ pub fn override_secret(
     Ok(())
 }
 
-/// Parses a [`Period`], for `value_parser`. A number of seconds may have an exponent.
+/// Parses the [`Period`] of a flag. A number of seconds may have an exponent.
 ///
 /// # Errors
-/// It is not a time.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    text.parse::<Period>().map(|period| period.0).or_else(|error| {
+/// As [`Period::up_to`].
+pub fn duration(text: &str, max: Duration) -> Result<Duration, UnitError> {
+    Period::up_to(text, max).map(|period| period.0).or_else(|error| {
         let seconds = text.parse().ok().and_then(|n| Duration::try_from_secs_f64(n).ok());
-        seconds.ok_or_else(|| error.to_string())
+        seconds.filter(|time| *time <= max).ok_or(error)
     })
 }
 

@@ -81,9 +81,9 @@ pub(crate) struct Group {
 
 /// A time above zero, up to a day.
 pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
-    let time = codis_service::flags::duration(text)?;
-    let fits = !time.is_zero() && time <= Duration::from_secs(24 * 3600);
-    fits.then_some(time).ok_or_else(|| "give more than 0, and at most 24h".to_owned())
+    let time = codis_service::flags::duration(text, Duration::from_secs(24 * 3600));
+    let time = time.map_err(|error| error.to_string())?;
+    (!time.is_zero()).then_some(time).ok_or_else(|| "give more than 0".to_owned())
 }
 
 /// The commands.

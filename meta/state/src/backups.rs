@@ -7,7 +7,7 @@ use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 
 /// The longest time in a schedule: ten years, in seconds.
-const TIME_S_MAX: u64 = 3650 * 24 * 3600;
+pub const TIME_S_MAX: u64 = 3650 * 24 * 3600;
 
 /// Where backups are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

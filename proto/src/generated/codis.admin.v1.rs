@@ -2422,6 +2422,28 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "ScheduleBackups"));
             self.inner.unary(req, path, codec).await
         }
+        /// Has a note if this schedule would delete backups that the present one keeps. Changes nothing.
+        pub async fn check_backup_schedule(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ScheduleBackupsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/CheckBackupSchedule",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "CheckBackupSchedule"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get_backups(
             &mut self,
             request: impl tonic::IntoRequest<super::GetBackupsRequest>,
@@ -2918,6 +2940,11 @@ pub mod admin_server {
         ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
         /// Sets or ends the schedule of backups of the data.
         async fn schedule_backups(
+            &self,
+            request: tonic::Request<super::ScheduleBackupsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
+        /// Has a note if this schedule would delete backups that the present one keeps. Changes nothing.
+        async fn check_backup_schedule(
             &self,
             request: tonic::Request<super::ScheduleBackupsRequest>,
         ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
@@ -4928,6 +4955,51 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ScheduleBackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/CheckBackupSchedule" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckBackupScheduleSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::ScheduleBackupsRequest>
+                    for CheckBackupScheduleSvc<T> {
+                        type Response = super::Changed;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ScheduleBackupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::check_backup_schedule(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckBackupScheduleSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -572,3 +572,16 @@ proptest! {
         prop_assert_eq!(again, config);
     }
 }
+
+#[test]
+fn a_time_that_may_mean_months_is_refused_in_a_command_and_reported_in_a_file() {
+    let loaded = parse("session_recv_timeout = \"3M\"", "proxy.toml").expect("it still starts");
+    let readings = "\"3M\" can mean 3 minutes or 3 months; write \"3min\" or \"3mo\"";
+    let warning = format!("proxy.toml:1: session_recv_timeout is \"3m\", but {readings}");
+    assert_eq!(loaded.warnings, [warning]);
+    let mut config = loaded.config;
+    let refusal = SetError::Value("session_recv_timeout".into(), readings.into());
+    assert_eq!(config.set("session_recv_timeout", "3M"), Err(refusal));
+    assert_eq!(config.set("failover_wait", "3M"), Ok(()), "it cannot last a month");
+    assert_eq!([config.session_recv_timeout, config.failover_wait], [Period::from_secs(180); 2]);
+}

@@ -171,11 +171,16 @@ impl Reader<'_> {
                 given if is_address => addresses(given, &setting.written()),
                 given => Ok(given),
             };
+            let ambiguity = given.as_ref().ok().and_then(|given| setting.ambiguity(given));
             if let Err(what) = given.and_then(|given| setting.take(&given)) {
                 self.problem(line, &full(name), what);
             } else if let Change::Ignored(why) = key.change {
                 let warning = format!("{}:{line}: {} is ignored: {why}", self.file, full(name));
                 self.warnings.push(warning);
+            } else if let Some(readings) = ambiguity {
+                // A refusal would keep a program from starting after an upgrade.
+                let (file, key, value) = (self.file, full(name), setting.written());
+                self.warnings.push(format!("{file}:{line}: {key} is {value}, but {readings}"));
             }
         }
         // A key with a wrong value has kept its default, so this reports no problem twice.

@@ -53,7 +53,7 @@ impl<T: Setting + PartialOrd + Default> Limits<T> for ZeroOr<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::units::Period;
+    use super::super::Period;
     use super::*;
 
     #[test]

@@ -4,12 +4,13 @@
 //! and the table of keys are generated from that list, and so are the checks of single values. Its
 //! [`Configuration`] checks for invalid combinations.
 //!
-//! `units`, `secret`, `choices` and `value` are the types that a setting can have. `file` reads a
-//! file and collects all its errors. `show` writes settings back.
+//! `units`, `period`, `secret`, `choices` and `value` are the types that a setting can have. `file`
+//! reads a file and collects all its errors. `show` writes settings back.
 
 mod choices;
 mod file;
 mod limits;
+mod period;
 mod secret;
 mod show;
 mod table;
@@ -18,8 +19,9 @@ mod value;
 
 pub use file::{ConfigError, Loaded, Problem, hint, load, parse};
 pub use limits::{Limits, ZeroOr};
+pub use period::{Period, SlowThreshold};
 pub use secret::Secret;
 pub use show::{default_toml, entries, to_json};
 pub use table::{Change, Configuration, Fault, Key, Renewed, Section, Table, find};
-pub use units::{ByteSize, MemoryLimit, Period, SlowThreshold, UnitError};
+pub use units::{ByteSize, MemoryLimit, UnitError};
 pub use value::{Setting, Written, take_text};

@@ -1,9 +1,8 @@
-//! Sizes and times in Codis's notation: "128kb", "1gb", "30m", "75s", "1ms", and plain numbers.
+//! Sizes in Codis's notation: "128kb", "1gb", and plain numbers. [`super::period`] has the times.
 //! Files, flags and commands of all programs use these parsers.
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::Duration;
 
 /// A number of bytes.
 ///
@@ -12,20 +11,6 @@ use std::time::Duration;
 /// times the one before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ByteSize(pub u64);
-
-/// A length of time.
-///
-/// Written as numbers with units (`ns`, `us`, `ms`, `s`, `m`, `h`, `d`, or as in `10 min`), such as
-/// `1h30m`, or as a plain number of seconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Period(pub Duration);
-
-/// The duration from which a request is added to the slow log; `None` for never.
-///
-/// Written as a [`Period`] with a unit, or as a plain number of microseconds, like Redis's setting
-/// of the same name. `off` and negative numbers mean never.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub struct SlowThreshold(pub Option<Duration>);
 
 /// A memory limit: a number of bytes, or a percentage of the available memory.
 ///
@@ -40,22 +25,55 @@ pub enum MemoryLimit {
 
 /// Why a size or a time is invalid. It reads as the end of "`key`: ...".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct UnitError(String);
+#[error("\"{text}\" {flaw}")]
+pub struct UnitError {
+    text: String,
+    flaw: Flaw,
+}
+
+/// What is wrong with a size or a time.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Flaw {
+    #[error("is not a size; write it as \"128kb\", \"64mb\", \"1gb\"")]
+    NoSize,
+    #[error("is not a time; write it as \"30m\", \"75s\", \"500ms\"")]
+    NoTime,
+    #[error("is not a time; write it as \"10ms\", as a number of microseconds, or \"off\"")]
+    NoThreshold,
+    #[error("is negative; a {0} cannot be")]
+    Negative(&'static str),
+    #[error("is not a whole number of bytes; add a unit, such as \"{0}mb\"")]
+    PartOfByte(String),
+    #[error("is more than {0}")]
+    Above(String),
+    #[error("is not between \"0%\" and \"100%\"")]
+    NoPercentage,
+    #[error("has a comma; write fractions with a point, and thousands without a separator")]
+    Comma,
+    #[error("has the unknown unit \"{unit}\"; the units are {known}")]
+    UnknownUnit { unit: String, known: &'static str },
+    #[error("has a number without a unit; give each one its unit, as in \"1h30m\"")]
+    MissingUnit,
+    #[error("has its units out of order; begin with the largest, and use each once")]
+    Order,
+    #[error("can mean {0} minutes or {0} months; write \"{0}min\" or \"{0}mo\"")]
+    MinutesOrMonths(String),
+    #[error(
+        "can mean hours and minutes, or minutes and seconds; write \"{0}h{1}m\" or \"{0}m{1}s\""
+    )]
+    HoursOrMinutes(String, String),
+}
+
+impl Flaw {
+    /// The error for a text with this flaw.
+    pub(super) fn of(self, text: &str) -> UnitError {
+        UnitError { text: text.to_owned(), flaw: self }
+    }
+}
 
 /// Units of size for output, the largest first.
 const SIZES: [(&str, u64); 5] =
     [("pb", 1 << 50), ("tb", 1 << 40), ("gb", 1 << 30), ("mb", 1 << 20), ("kb", 1 << 10)];
-
-/// Units of time in nanoseconds, for output, the largest first.
-const TIMES: [(&str, u64); 6] = [
-    ("h", 3_600_000_000_000),
-    ("m", 60_000_000_000),
-    ("s", 1_000_000_000),
-    ("ms", 1_000_000),
-    ("us", 1_000),
-    ("ns", 1),
-];
 
 impl ByteSize {
     /// The size as a `usize`. A value beyond the address space becomes `usize::MAX`, which amounts
@@ -78,59 +96,37 @@ impl MemoryLimit {
     }
 }
 
-impl Period {
-    /// `n` milliseconds.
-    #[must_use]
-    pub const fn from_millis(n: u64) -> Self {
-        Self(Duration::from_millis(n))
-    }
-
-    /// `n` seconds.
-    #[must_use]
-    pub const fn from_secs(n: u64) -> Self {
-        Self(Duration::from_secs(n))
-    }
-
-    /// The duration, or `None` if it is zero: in most settings, zero means "never".
-    #[must_use]
-    pub fn non_zero(self) -> Option<Duration> {
-        (!self.0.is_zero()).then_some(self.0)
-    }
-}
-
 impl FromStr for ByteSize {
     type Err = UnitError;
 
     fn from_str(text: &str) -> Result<Self, UnitError> {
-        let wrong = || {
-            UnitError(format!("\"{text}\" is not a size; write it as \"128kb\", \"64mb\", \"1gb\""))
-        };
-        let (number, unit) = split(text).ok_or_else(wrong)?;
-        let unit = unit.to_ascii_lowercase();
-        let factor = match unit.as_str() {
-            "" | "b" => 1,
-            unit => SIZES
-                .iter()
-                .find(|(name, _)| {
-                    matches!(unit.strip_prefix(&name[..1]), Some("" | "b" | "i" | "ib"))
-                })
-                .map(|&(_, factor)| factor)
-                .ok_or_else(wrong)?,
-        };
-        if number.starts_with('-') {
-            return Err(UnitError(format!("\"{text}\" is negative; a size cannot be")));
-        }
-        if factor == 1 && number.contains('.') {
-            return Err(UnitError(format!(
-                "\"{text}\" is not a whole number of bytes; add a unit, such as \"{number}mb\""
-            )));
-        }
-        match scale(number, factor, f64::trunc) {
-            Some(Some(bytes)) => Ok(Self(bytes)),
-            Some(None) => Err(UnitError(format!("\"{text}\" is more than 8191 petabytes"))),
-            None => Err(wrong()),
-        }
+        bytes_of(text).map(Self).map_err(|flaw| flaw.of(text))
     }
+}
+
+fn bytes_of(text: &str) -> Result<u64, Flaw> {
+    let (number, unit) = split(text).ok_or(Flaw::NoSize)?;
+    let lower = unit.to_ascii_lowercase();
+    let is_named = |(name, _): &&(&str, u64)| {
+        matches!(lower.strip_prefix(&name[..1]), Some("" | "b" | "i" | "ib"))
+    };
+    let factor = match SIZES.iter().find(is_named) {
+        Some((_, factor)) => *factor,
+        None if ["", "b"].contains(&lower.as_str()) => 1,
+        None if unit.starts_with(',') => return Err(Flaw::Comma),
+        None if unit.chars().all(char::is_alphabetic) => {
+            return Err(Flaw::UnknownUnit { unit: unit.into(), known: "b, kb, mb, gb, tb and pb" });
+        }
+        None => return Err(Flaw::NoSize),
+    };
+    if number.starts_with('-') {
+        return Err(Flaw::Negative("size"));
+    }
+    if factor == 1 && number.contains('.') {
+        return Err(Flaw::PartOfByte(number.into()));
+    }
+    let bytes = scale(number, factor, f64::trunc).ok_or(Flaw::NoSize)?;
+    bytes.ok_or_else(|| Flaw::Above("8191 petabytes".into()))
 }
 
 impl FromStr for MemoryLimit {
@@ -142,76 +138,8 @@ impl FromStr for MemoryLimit {
         };
         match percent.trim_end().parse() {
             Ok(percent @ 0..=100) => Ok(Self::Percent(percent)),
-            _ => Err(UnitError(format!("\"{text}\" is not between \"0%\" and \"100%\""))),
+            _ => Err(Flaw::NoPercentage.of(text)),
         }
-    }
-}
-
-impl FromStr for Period {
-    type Err = UnitError;
-
-    fn from_str(text: &str) -> Result<Self, UnitError> {
-        let wrong = || {
-            UnitError(format!("\"{text}\" is not a time; write it as \"30m\", \"75s\", \"500ms\""))
-        };
-        let too_long = || UnitError(format!("\"{text}\" is more than 292 years"));
-        let (mut rest, mut nanos, mut last) = (text, 0_u64, None);
-        loop {
-            let (number, after) = split(rest).ok_or_else(wrong)?;
-            let end = after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len());
-            let (unit, after) = after.split_at(end);
-            // "1h30" and "30m1h" are more likely mistakes than sums.
-            let unit =
-                if unit.is_empty() && last.is_none() && after.is_empty() { "s" } else { unit };
-            let factor = nanos_of(unit).filter(|factor| last.is_none_or(|last| *factor < last));
-            let factor = factor.ok_or_else(wrong)?;
-            if number.starts_with('-') {
-                return Err(UnitError(format!("\"{text}\" is negative; a time cannot be")));
-            }
-            let part = scale(number, factor, f64::round).ok_or_else(wrong)?;
-            let sum = part.map(|part| nanos + part).filter(|sum| i64::try_from(*sum).is_ok());
-            nanos = sum.ok_or_else(too_long)?;
-            if after.is_empty() {
-                return Ok(Self(Duration::from_nanos(nanos)));
-            }
-            (rest, last) = (after, Some(factor));
-        }
-    }
-}
-
-/// The length of a unit of time in nanoseconds.
-fn nanos_of(unit: &str) -> Option<u64> {
-    let unit = unit.to_ascii_lowercase();
-    let (count, unit) = match unit.as_str() {
-        "d" | "day" | "days" => (24, "h"),
-        "hr" | "hour" | "hours" => (1, "h"),
-        "min" | "mins" | "minute" | "minutes" => (1, "m"),
-        "sec" | "secs" | "second" | "seconds" => (1, "s"),
-        "\u{b5}s" | "\u{3bc}s" => (1, "us"),
-        unit => (1, unit),
-    };
-    TIMES.iter().find(|(name, _)| *name == unit).map(|(_, factor)| count * factor)
-}
-
-impl FromStr for SlowThreshold {
-    type Err = UnitError;
-
-    fn from_str(text: &str) -> Result<Self, UnitError> {
-        let wrong = || {
-            UnitError(format!(
-                "\"{text}\" is not a time; write it as \"10ms\", as a number of microseconds, \
-                 or \"off\""
-            ))
-        };
-        if text.trim().eq_ignore_ascii_case("off") {
-            return Ok(Self(None));
-        }
-        let (number, unit) = split(text).ok_or_else(wrong)?;
-        let magnitude = number.trim_start_matches('-');
-        let unit = if unit.is_empty() { "us" } else { unit };
-        let period: Period = format!("{magnitude}{unit}").parse().map_err(|_| wrong())?;
-        let is_off = magnitude != number && !period.0.is_zero();
-        Ok(Self((!is_off).then_some(period.0)))
     }
 }
 
@@ -233,29 +161,8 @@ impl fmt::Display for MemoryLimit {
     }
 }
 
-impl fmt::Display for Period {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nanos = self.0.as_nanos();
-        if nanos == 0 {
-            return write!(f, "0");
-        }
-        let fits = |(_, factor): &&(&str, u64)| nanos.is_multiple_of(u128::from(*factor));
-        let (unit, factor) = TIMES.iter().find(fits).expect("one nanosecond divides every time");
-        write!(f, "{}{unit}", nanos / u128::from(*factor))
-    }
-}
-
-impl fmt::Display for SlowThreshold {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(duration) => Period(duration).fmt(f),
-            None => write!(f, "off"),
-        }
-    }
-}
-
 /// Splits `text` into a number (digits, at most one dot, optionally a minus sign) and a unit.
-fn split(text: &str) -> Option<(&str, &str)> {
+pub(super) fn split(text: &str) -> Option<(&str, &str)> {
     let text = text.trim();
     let is_number = |c: char| c.is_ascii_digit() || c == '.';
     let digits = text.strip_prefix('-').unwrap_or(text);
@@ -267,7 +174,7 @@ fn split(text: &str) -> Option<(&str, &str)> {
 
 /// Multiplies `number` by `factor`. `None` if `number` is not a number. `Some(None)` if the product
 /// does not fit into a signed 64-bit integer, which is the limit of Codis and of TOML.
-fn scale(number: &str, factor: u64, whole: fn(f64) -> f64) -> Option<Option<u64>> {
+pub(super) fn scale(number: &str, factor: u64, whole: fn(f64) -> f64) -> Option<Option<u64>> {
     const MAX: u64 = i64::MAX as u64;
     if number.bytes().all(|byte| byte.is_ascii_digit()) {
         let whole = number.parse::<u64>().ok();
@@ -285,10 +192,6 @@ mod tests {
 
     fn size(text: &str) -> Result<u64, String> {
         text.parse::<ByteSize>().map(|size| size.0).map_err(|error| error.to_string())
-    }
-
-    fn time(text: &str) -> Result<Duration, String> {
-        text.parse::<Period>().map(|period| period.0).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -327,10 +230,14 @@ mod tests {
 
     #[test]
     fn an_invalid_size_is_refused_with_an_example() {
-        for text in ["", "kb", "12xb", "1.2.3kb", "kb12", "1ib", "--1", "1e3"] {
+        for text in ["", "kb", "1.2.3kb", "kb12", "--1", "1e3"] {
             let message =
                 format!("\"{text}\" is not a size; write it as \"128kb\", \"64mb\", \"1gb\"");
             assert_eq!(size(text), Err(message));
+        }
+        for (text, cause) in [("12xb", "unit \"xb\""), ("1ib", "unit \"ib\""), ("1,5gb", "a comma")]
+        {
+            assert!(size(text).is_err_and(|error| error.contains(cause)), "{text}");
         }
         let message = "\"1.5\" is not a whole number of bytes; add a unit, such as \"1.5mb\"";
         assert_eq!(size("1.5"), Err(message.into()));
@@ -360,78 +267,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn times_are_read_as_codis_reads_them() {
-        for (text, duration) in [
-            ("0", Duration::ZERO),
-            ("0s", Duration::ZERO),
-            ("30", Duration::from_secs(30)),
-            ("1.5", Duration::from_millis(1500)),
-            ("30m", Duration::from_secs(1800)),
-            ("2h", Duration::from_secs(7200)),
-            ("75s", Duration::from_secs(75)),
-            (" 1 ms ", Duration::from_millis(1)),
-            ("10us", Duration::from_micros(10)),
-            ("10\u{b5}s", Duration::from_micros(10)),
-            ("7ns", Duration::from_nanos(7)),
-            ("0.5s", Duration::from_millis(500)),
-            ("4.35s", Duration::from_millis(4350)),
-            ("1h30m", Duration::from_secs(5400)),
-            ("1d 1.5h 10 sec", Duration::from_secs(91_810)),
-            ("1500MS", Duration::from_millis(1500)),
-        ] {
-            assert_eq!(time(text), Ok(duration), "{text}");
-        }
-    }
-
-    #[test]
-    fn times_are_written_in_the_greatest_unit_that_divides_them() {
-        for (millis, text) in [
-            (0, "0"),
-            (1, "1ms"),
-            (1500, "1500ms"),
-            (75_000, "75s"),
-            (1_800_000, "30m"),
-            (7_200_000, "2h"),
-        ] {
-            assert_eq!(Period::from_millis(millis).to_string(), text);
-        }
-        assert_eq!(Period(Duration::from_nanos(1500)).to_string(), "1500ns");
-    }
-
-    #[test]
-    fn an_invalid_time_is_refused_with_an_example() {
-        for text in ["", "s", "10 x", "1h30", "30m1h", "1s1s", "1 2s", "1.2.3s", "1h,"] {
-            let message =
-                format!("\"{text}\" is not a time; write it as \"30m\", \"75s\", \"500ms\"");
-            assert_eq!(time(text), Err(message));
-        }
-        assert_eq!(time("-1s"), Err("\"-1s\" is negative; a time cannot be".into()));
-        assert_eq!(time("9999999h"), Err("\"9999999h\" is more than 292 years".into()));
-    }
-
-    #[test]
-    fn the_slow_log_threshold_counts_plain_numbers_in_microseconds() {
-        for (text, threshold) in [
-            ("10ms", Some(Duration::from_millis(10))),
-            ("10000", Some(Duration::from_millis(10))),
-            ("0", Some(Duration::ZERO)),
-            ("0s", Some(Duration::ZERO)),
-            ("-1", None),
-            ("-1s", None),
-            ("off", None),
-            ("OFF", None),
-        ] {
-            assert_eq!(text.parse(), Ok(SlowThreshold(threshold)), "{text}");
-        }
-        assert_eq!(SlowThreshold(None).to_string(), "off");
-        assert_eq!(SlowThreshold(Some(Duration::from_millis(10))).to_string(), "10ms");
-        assert_eq!(
-            "soon".parse::<SlowThreshold>().expect_err("no time").to_string(),
-            "\"soon\" is not a time; write it as \"10ms\", as a number of microseconds, or \"off\""
-        );
-    }
-
     proptest! {
         #[test]
         fn every_size_is_read_back_as_it_was_written(bytes in 0..=i64::MAX as u64, shift in 0..63) {
@@ -442,23 +277,8 @@ mod tests {
         }
 
         #[test]
-        fn every_time_is_read_back_as_it_was_written(
-            nanos in 0..=i64::MAX as u64,
-            shift in 0..63,
-            factor in 0..6_usize,
-        ) {
-            let (_, factor) = TIMES[factor];
-            let period = Period(Duration::from_nanos((nanos >> shift) / factor * factor));
-            prop_assert_eq!(period.to_string().parse(), Ok(period));
-            let threshold = SlowThreshold(Some(period.0));
-            prop_assert_eq!(threshold.to_string().parse(), Ok(threshold));
-        }
-
-        #[test]
         fn no_text_makes_the_readers_panic(text in "[-0-9. a-zA-Z\u{b5}]{0,24}|.*") {
             let _ = text.parse::<ByteSize>();
-            let _ = text.parse::<Period>();
-            let _ = text.parse::<SlowThreshold>();
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The types that a setting can have, and how each is parsed and written back.
 
+use super::period::{Period, SlowThreshold};
 use super::secret::Secret;
-use super::units::{ByteSize, MemoryLimit, Period, SlowThreshold};
+use super::units::{ByteSize, MemoryLimit, UnitError};
 use std::fmt;
 use std::str::FromStr;
 
@@ -39,6 +40,11 @@ pub trait Setting {
     /// [`Self::written`], this includes secrets.
     fn to_keep(&self) -> Written {
         self.written()
+    }
+
+    /// The readings of a value that [`Self::take`] accepts, if it may have been meant otherwise.
+    fn ambiguity(&self, _given: &Written) -> Option<UnitError> {
+        None
     }
 
     /// Whether the value must not be shown.
@@ -243,9 +249,9 @@ where
     Ok(())
 }
 
-/// The types of [`units`](super::units): text, or a plain number.
+/// Sizes and times: text, or a plain number.
 macro_rules! units {
-    ($($type:ty: $what:literal;)+) => { $(
+    ($($type:ty: $what:literal $(, $ambiguity:path)?;)+) => { $(
         impl Setting for $type {
             fn take(&mut self, given: &Written) -> Result<(), String> {
                 take_text(self, given, $what, true)
@@ -254,12 +260,16 @@ macro_rules! units {
             fn written(&self) -> Written {
                 Written::Text(self.to_string())
             }
+
+            $(fn ambiguity(&self, given: &Written) -> Option<UnitError> {
+                $ambiguity(&given.plain())
+            })?
         }
     )+ };
 }
 units! {
     ByteSize: "a size such as \"128kb\"";
     MemoryLimit: "a size such as \"1gb\", or a part such as \"50%\"";
-    Period: "a time such as \"30s\"";
+    Period: "a time such as \"30s\"", Period::ambiguity;
     SlowThreshold: "a time such as \"10ms\" or \"off\"";
 }

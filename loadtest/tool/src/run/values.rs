@@ -45,7 +45,8 @@ impl FromStr for ValueSizes {
         };
         if let Some(numbers) = text.strip_prefix("normal:") {
             let (mean, deviation) = numbers.split_once(':').ok_or_else(bad)?;
-            let deviation = deviation.parse::<f64>().map_err(|_| bad())?;
+            let with_unit = |_| size(deviation).map(|bytes| bytes as f64);
+            let deviation = deviation.parse::<f64>().or_else(with_unit)?;
             let mean = size(mean)? as f64;
             let good = deviation >= 0.0 && deviation <= mean.max(1.0);
             return if good { Ok(Self::Normal { mean, deviation }) } else { Err(bad()) };

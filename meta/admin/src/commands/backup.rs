@@ -2,15 +2,17 @@
 
 use super::Session;
 use super::restore::{Export, Restore};
-use crate::Failure;
+use crate::cli::Consent;
 use crate::output::backups::{self, Listed};
+use crate::{Failure, confirm, output};
 use clap::{Args, Subcommand};
 use codis_backup::{BackupError, Catalogue, Store};
 use codis_conventions::text::count;
 use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
-use codis_state::backups::Location;
+use codis_service::config::Period;
+use codis_state::backups::{Location, TIME_S_MAX};
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
 
@@ -43,15 +45,18 @@ pub(crate) enum BackupCommand {
         /// The time between two snapshots of all groups
         #[arg(long, value_name = "TIME", default_value = "24h", value_parser = whole_seconds)]
         every: u64,
-        /// How far back a restore must be possible. Older backups of the schedule are deleted
-        #[arg(long, value_name = "TIME", default_value = "7d", value_parser = whole_seconds)]
-        keep: u64,
+        /// How far back a restore must be possible, such as 7d, 4w or 3mo. Older backups of the
+        /// schedule are deleted
+        #[arg(long, value_name = "TIME", default_value = "7d", value_parser = retention)]
+        keep: Retention,
         /// Also store all writes between the snapshots
         #[arg(long)]
         continuous: bool,
         /// End the schedule. The store keeps its backups
         #[arg(long, conflicts_with_all = ["to", "every", "keep", "continuous"])]
         off: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Show the schedule, the last good backup and the lag
     #[command(after_help = "Example:\n  codis-admin backup status")]
@@ -104,8 +109,35 @@ fn whole_seconds(text: &str) -> Result<u64, String> {
     if text.parse::<f64>().is_ok() {
         return Err("give a unit, as in 30m, 6h or 7d".to_owned());
     }
-    let seconds = codis_service::flags::duration(text)?.as_secs();
+    let time = Period::up_to(text, Duration::from_secs(TIME_S_MAX));
+    let seconds = time.map_err(|error| error.to_string())?.0.as_secs();
     (seconds > 0).then_some(seconds).ok_or_else(|| "give at least 1s".to_owned())
+}
+
+/// The value of `--keep`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Retention {
+    seconds: u64,
+    /// The number, if its unit was a bare `m`.
+    minutes: Option<u64>,
+}
+
+fn retention(text: &str) -> Result<Retention, String> {
+    let minutes = text.trim().strip_suffix('m').and_then(|number| number.trim().parse().ok());
+    Ok(Retention { seconds: whole_seconds(text)?, minutes })
+}
+
+impl Retention {
+    /// Its seconds. Minutes that end before the next backup were probably meant as months.
+    fn seconds_with(self, every_s: u64) -> Result<u64, Failure> {
+        let Some(number) = self.minutes.filter(|_| self.seconds < every_s) else {
+            return Ok(self.seconds);
+        };
+        Err(Failure::Said(format!(
+            "--keep {number}m is shorter than --every, and can mean {number} minutes or {number} \
+             months; write {number}min or {number}mo"
+        )))
+    }
 }
 
 impl From<BackupError> for Failure {
@@ -118,11 +150,20 @@ impl Session {
     pub(super) async fn data_backup(&mut self, command: BackupCommand) -> Result<(), Failure> {
         match command {
             BackupCommand::Create { to, wait } => self.create_backup(to, wait).await,
-            BackupCommand::Schedule { to, every, keep, continuous, .. } => {
-                let schedule = to.map(|url| {
-                    let (every_s, keep_s) = (every, keep);
-                    meta::BackupSchedule { url, every_s, keep_s, continuous, since_unix_ms: 0 }
+            BackupCommand::Schedule { to, every, keep, continuous, consent, .. } => {
+                let (every_s, keep_s) = (every, keep.seconds_with(every)?);
+                let schedule = to.map(|url| meta::BackupSchedule {
+                    url,
+                    every_s,
+                    keep_s,
+                    continuous,
+                    since_unix_ms: 0,
                 });
+                if let Some(new) = &schedule
+                    && self.shortens_retention(new).await?
+                {
+                    confirm::ask("this deletes backups earlier", consent.confirm)?;
+                }
                 let what = backups::schedule(schedule.as_ref());
                 let request = api::ScheduleBackupsRequest { call: self.named(), schedule };
                 let changed = self.client.call(request, Api::schedule_backups).await?;
@@ -142,6 +183,23 @@ impl Session {
 
     async fn backups(&mut self) -> Result<api::BackupStatus, Failure> {
         Ok(self.client.call(api::GetBackupsRequest {}, Api::get_backups).await?)
+    }
+
+    /// Whether a schedule would delete backups that are kept now. Prints which.
+    async fn shortens_retention(&mut self, new: &meta::BackupSchedule) -> Result<bool, Failure> {
+        let request = api::ScheduleBackupsRequest { call: None, schedule: Some(new.clone()) };
+        let lost = match self.client.call(request, Api::check_backup_schedule).await {
+            // Members before release 0.5 do not check.
+            Err(error) if error.code() == "UNIMPLEMENTED" => {
+                let old = self.backups().await?.stored.and_then(|stored| stored.schedule);
+                let url = new.url.trim_end_matches('/');
+                let old = old.filter(|old| old.url.trim_end_matches('/') == url);
+                return Ok(old.is_some_and(|old| old.keep_s > new.keep_s));
+            }
+            checked => checked?.problems,
+        };
+        lost.iter().for_each(|lost| eprintln!("warning: {}", output::problem(lost)));
+        Ok(!lost.is_empty())
     }
 
     async fn create_backup(&mut self, url: String, wait: bool) -> Result<(), Failure> {

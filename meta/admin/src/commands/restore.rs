@@ -28,8 +28,8 @@ struct Moment {
     #[command(flatten)]
     source: Source,
 
-    /// The time, such as '2027-01-05 14:03:26Z'. Nothing that was written later is included. By
-    /// default, the newest one
+    /// The time with its zone, such as '2027-01-05 14:03:26Z' or the output of `date`. Nothing that
+    /// was written later is included. By default, the newest one
     #[arg(long, value_name = "TIME", value_parser = moment::parse)]
     at: Option<u64>,
 

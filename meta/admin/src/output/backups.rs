@@ -20,14 +20,10 @@ use std::time::Duration;
 /// Series that overlap have the same flush at most this far apart, in milliseconds.
 const SAME_FLUSH_MS: u64 = 500;
 
-const DAY_S: u64 = 24 * 3600;
-
 pub(crate) fn schedule(schedule: Option<&meta::BackupSchedule>) -> String {
     let Some(schedule) = schedule else { return "no backups are scheduled".to_owned() };
-    let [every, keep] = [schedule.every_s, schedule.keep_s].map(|seconds| match seconds % DAY_S {
-        0 => format!("{}d", seconds / DAY_S),
-        _ => Period(Duration::from_secs(seconds)).to_string(),
-    });
+    let [every, keep] =
+        [schedule.every_s, schedule.keep_s].map(|it| Period::from_secs(it).in_days());
     let writes = if schedule.continuous { " with all writes in between," } else { "" };
     format!("backups go to {} every {every},{writes} and are kept for {keep}", schedule.url)
 }

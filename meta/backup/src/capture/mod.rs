@@ -22,6 +22,7 @@ use codis_proto::link::v1::order::What;
 use codis_proto::meta::v1 as pb;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+pub use retention::{Shortening, shortened_retention};
 use run::Run;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

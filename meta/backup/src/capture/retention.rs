@@ -2,7 +2,8 @@
 
 use crate::names::SegmentName;
 use crate::restore::verify;
-use crate::{Kind, Result, Series, SeriesName, Store};
+use crate::{Kind, Result, Series, SeriesName, Store, moment};
+use codis_proto::meta::v1 as pb;
 use std::collections::VecDeque;
 
 /// Deletes the files of a series, and no others that its folder may have.
@@ -93,10 +94,72 @@ pub(super) async fn prune(
     Ok(())
 }
 
+/// What a new schedule means for the backups that its store has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Shortening {
+    /// How many backups of schedules there are.
+    pub scheduled: usize,
+    /// How many of them are too old already.
+    pub expired: usize,
+}
+
+/// Whether a new schedule deletes backups earlier than the present one, if there is any.
+///
+/// # Errors
+/// The store cannot be listed.
+pub async fn shortened_retention(
+    old: Option<&pb::BackupSchedule>,
+    new: &pb::BackupSchedule,
+) -> Result<Option<Shortening>> {
+    let is_same_store =
+        |old: &&pb::BackupSchedule| old.url.trim_end_matches('/') == new.url.trim_end_matches('/');
+    let old_keep_s = old.filter(is_same_store).map(|old| old.keep_s);
+    if old_keep_s.is_some_and(|old_keep_s| old_keep_s <= new.keep_s) {
+        return Ok(None);
+    }
+    let mut names = Series::names(&Store::open(&new.url)?).await?;
+    names.retain(|name| name.kind != Kind::Manual);
+    let oldest_ms = moment::now().saturating_sub(new.keep_s.saturating_mul(1000));
+    // Names sort by time. The last backup before that time stays.
+    let limit = SeriesName::new(oldest_ms, Kind::Continuous);
+    let older = names.partition_point(|name| *name <= limit);
+    let is_shortened = older > 0 || (old_keep_s.is_some() && !names.is_empty());
+    let expired = older.saturating_sub(1);
+    Ok(is_shortened.then_some(Shortening { scheduled: names.len(), expired }))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::fs;
+
+    #[tokio::test]
+    async fn a_schedule_shortens_the_retention_only_if_backups_go_earlier_because_of_it() {
+        const DAY_S: u64 = 86_400;
+        let folder = tempfile::tempdir().expect("a folder");
+        let url = format!("file://{}/store", folder.path().display());
+        let check = async |old: Option<(&str, u64)>, days: u64| {
+            let plan = |(url, days): (&str, u64)| pb::BackupSchedule {
+                url: url.to_owned(),
+                keep_s: days * DAY_S,
+                ..Default::default()
+            };
+            let found = shortened_retention(old.map(plan).as_ref(), &plan((&url, days))).await;
+            found.expect("it can be listed").map(|it| (it.expired, it.scheduled))
+        };
+        assert_eq!(check(Some((&url, 30)), 1).await, None, "the store is empty");
+        let (manual, scheduled) = (Kind::Manual, Kind::Scheduled);
+        for (days, kind) in [(40, manual), (20, scheduled), (10, Kind::Continuous), (5, scheduled)]
+        {
+            let name = SeriesName::new(moment::now() - days * DAY_S * 1000, kind);
+            fs::create_dir_all(folder.path().join(format!("store/{name}"))).expect("it is new");
+        }
+        assert_eq!(check(Some((&url, 30)), 7).await, Some((1, 3)));
+        assert_eq!(check(Some((&url, 30)), 25).await, Some((0, 3)));
+        assert_eq!(check(Some((&url, 1)), 1).await, None);
+        assert_eq!(check(Some(("file:///other", 1)), 1).await, Some((2, 3)));
+        assert_eq!((check(None, 15).await, check(None, 25).await), (Some((0, 3)), None));
+    }
 
     #[tokio::test]
     async fn a_backup_is_deleted_only_if_a_later_one_can_be_read() {

@@ -1,9 +1,12 @@
 //! The first settings of a new product, as the file gives them.
 
 use super::MetaConfig;
-use codis_service::config::{self, ByteSize, Period, Written};
+use codis_proto::meta::v1::RefusalCode;
+use codis_service::config::{self, ByteSize, Period, UnitError, Written};
+use codis_state::Refusal;
 use codis_state::settings::{SPECS, Setting, Spec, Values};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// One setting of the product, in canonical form. `state::settings` defines the allowed values.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +41,9 @@ impl config::Setting for Initial {
             (
                 Written::Text(_) | Written::Integer(_) | Written::Float(_),
                 Values::Size(..) | Values::Time(..),
-            ) => in_smallest_unit(spec.values, &given.plain())?,
+            ) => {
+                in_smallest_unit(spec.values, &given.plain()).map_err(|error| error.to_string())?
+            }
             // Codis accepts these words in any case.
             (Written::Text(_), Values::Choice(_)) => given.plain().to_ascii_lowercase(),
             (Written::Integer(_), Values::Number(..))
@@ -64,28 +69,36 @@ impl config::Setting for Initial {
 
 /// A size or a time in a spelling that the state accepts in every cluster version. It accepts none
 /// such as "1.5s", "1h30m" or "64MiB". Other values stay as they are.
-fn in_smallest_unit(values: Values, text: &str) -> Result<String, String> {
-    let spelled = match values {
+fn in_smallest_unit(values: Values, text: &str) -> Result<String, UnitError> {
+    match values {
         Values::Size(..) => text.parse().map(|size: ByteSize| size.0.to_string()),
-        // Rounded up, because zero turns some things off.
-        Values::Time(..) => {
+        Values::Time(_, max_us) => {
+            let allows_months = Duration::from_micros(max_us) >= Period::MONTH.0;
+            Period::ambiguity(text).filter(|_| allows_months).map_or(Ok(()), Err)?;
+            // Rounded up, because zero turns some things off.
             text.parse().map(|time: Period| format!("{}us", time.0.as_nanos().div_ceil(1000)))
         }
         _ => Ok(text.to_owned()),
-    };
-    spelled.map_err(|error| error.to_string())
+    }
 }
 
-/// Puts new values of the product's settings into canonical form, before they reach the log.
-/// Invalid ones stay as they are, so that their refusal shows what the operator wrote.
-pub fn respell(values: &mut BTreeMap<String, String>) {
-    for (name, value) in values {
+/// Puts new values of the product's settings into canonical form, before they reach the log. Those
+/// that are out of range stay as they are, so that their refusal shows what the operator wrote.
+///
+/// # Errors
+/// A size or a time cannot be read, or is ambiguous.
+pub fn respell(values: &mut BTreeMap<String, String>) -> Result<(), Refusal> {
+    for (name, value) in values.iter_mut().filter(|(_, value)| !value.is_empty()) {
         let Some(spec) = codis_state::settings::find(name) else { continue };
-        let spelled = in_smallest_unit(spec.values, value).ok();
-        if let Some(canonical) = spelled.and_then(|text| spec.values.canonical(&text)) {
+        let spelled = in_smallest_unit(spec.values, value).map_err(|error| {
+            let message = format!("{name}: {error}. It takes {}", spec.values.describe());
+            Refusal { code: RefusalCode::SettingInvalid, message }
+        })?;
+        if let Some(canonical) = spec.values.canonical(&spelled) {
             *value = canonical;
         }
     }
+    Ok(())
 }
 
 impl MetaConfig {

@@ -326,13 +326,27 @@ fn new_values_of_settings_reach_the_log_in_the_spelling_of_the_state() {
         ("failover_after", "30", "30s"),
         ("failover_after", "1ns", "1us"),
         ("failover_after", "", ""),
+        ("failover_after", "1M", "1m"),
+        ("replace_after", "1w", "168h"),
         ("failover_after", "1h30m", "1h30m"),
         ("migration_async_maxbytes", "64MiB", "64mb"),
         ("migration_async_maxbytes", "0.5gb", "512mb"),
         ("sentinel_notification_script", "1h30m", "1h30m"),
     ] {
         let mut values = [(name.to_owned(), given.to_owned())].into();
-        respell(&mut values);
+        respell(&mut values).expect("it can be read");
         assert_eq!(values[name], expected, "{name}={given}");
+    }
+}
+
+#[test]
+fn a_value_of_a_setting_that_cannot_be_read_is_refused_with_its_cause() {
+    for (name, given, cause) in [
+        ("replace_after", "3M", "can mean 3 minutes or 3 months"),
+        ("failover_after", "1,5s", "has a comma"),
+        ("migration_async_maxbytes", "5megs", "has the unknown unit"),
+    ] {
+        let refusal = respell(&mut [(name.to_owned(), given.to_owned())].into());
+        assert!(refusal.is_err_and(|it| it.message.contains(cause)), "{name}={given}");
     }
 }

@@ -271,6 +271,15 @@ async function backUp({ page }) {
   await facts.first().waitFor();
   assert.deepEqual((await facts.allTextContents()).slice(0, 3), [values.Store, '6 h', '3 days']);
   await keepsNobodyOut(page, 'backups');
+  await page.locator('#last-backup dd').getByText(values.Store).waitFor();
+  await press(page, 'Schedule backups…');
+  const form = dialog(page, 'Schedule backups');
+  await form.getByLabel('Keep for', { exact: true }).fill('3m');
+  await press(form, 'Save');
+  await form.getByText('Write 3min or 3mo.').waitFor();
+  await submit(page, 'Schedule backups', { 'Keep for': '2d' }, 'Save');
+  await submit(page, 'This deletes backups earlier', {}, 'Save anyway');
+  await facts.getByText('2 days').waitFor();
   await press(page, 'End…');
   await submit(page, 'End the schedule', {}, 'End');
   await gone(facts.first());

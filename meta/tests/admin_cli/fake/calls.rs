@@ -428,6 +428,13 @@ impl Admin for Fake {
         Err(Status::unimplemented("it is tested with real servers"))
     }
 
+    async fn check_backup_schedule(
+        &self,
+        _: Request<pb::ScheduleBackupsRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
     async fn get_backups(
         &self,
         _: Request<pb::GetBackupsRequest>,

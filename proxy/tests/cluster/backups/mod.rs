@@ -275,6 +275,25 @@ fn retention_keeps_the_backup_that_has_the_oldest_time_to_keep() {
 }
 
 #[test]
+fn a_schedule_that_would_delete_backups_earlier_needs_clear_units_and_consent() {
+    let (bed, store) = (Bed::start(1), Folder::new());
+    let line = format!("backup schedule --to {} --every 1d --keep", store.url());
+    let stored = || json(&bed.admin, "backup status")["stored"].take();
+    let keep_days = || stored()["schedule"]["keep_s"].as_f64().expect("a number") / 86_400.0;
+    bed.admin.run(&format!("{line} 30d"));
+    eventually("there is one", || !stored()["last_scheduled"].is_null());
+    for (keep, words) in [("3M", "or 3 months"), ("3m", "or 3 months"), ("1w", "only 7d")] {
+        let ran = bed.admin.try_run(&format!("{line} {keep}"));
+        assert!(ran.code != Some(0) && ran.err.contains(words), "{keep}: {}", ran.err);
+        assert_eq!(keep_days(), 30.0);
+    }
+    for (keep, days) in [("30d", 30.0), ("3mo", 90.0), ("1w --confirm", 7.0)] {
+        bed.admin.run(&format!("{line} {keep}"));
+        assert_eq!(keep_days(), days);
+    }
+}
+
+#[test]
 fn a_scheduled_backup_that_is_gone_from_its_store_is_made_again() {
     let (bed, store) = (Bed::start(1), Folder::new());
     let schedule = format!("backup schedule --to {}", store.url());

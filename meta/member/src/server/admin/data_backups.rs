@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use codis_backup::capture::View;
+use codis_backup::capture::{View, shortened_retention};
 use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_service::config::Period;
 use pb::command::Change;
 use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
@@ -43,6 +44,38 @@ pub(super) async fn schedule(
     with_store(serving, (&metadata, call), &url, Change::BackupSchedule(schedule)).await
 }
 
+/// Reports the backups that a schedule would delete, or delete earlier than the present one.
+pub(super) async fn check_schedule(
+    serving: &Serving,
+    request: Request<api::ScheduleBackupsRequest>,
+) -> Result<api::Changed, Status> {
+    let Some(new) = request.into_inner().schedule.filter(|it| !it.url.is_empty()) else {
+        return Ok(api::Changed::default());
+    };
+    let change = Change::BackupSchedule(new.clone());
+    let found = serving.node.read(move |it| {
+        it.after(&change).map(|_| it.data().backups.as_ref().and_then(|it| it.schedule.clone()))
+    });
+    let old = found.await?.map_err(refused::by_rule)?;
+    let lost = from_store(serving, &new.url, shortened_retention(old.as_ref(), &new)).await?;
+    Ok(api::Changed::default().with_notes(lost.map(|lost| {
+        let (url, keep) = (&new.url, Period::from_secs(new.keep_s).in_days());
+        problem!(BackupsExpire { url, keep, count: lost.expired, total: lost.scheduled })
+    })))
+}
+
+/// The result of work on a store that an operator has named.
+async fn from_store<T>(
+    serving: &Serving,
+    url: &str,
+    work: impl Future<Output = codis_backup::Result<T>>,
+) -> Result<T, Status> {
+    let done = timeout(STORE_TIMEOUT, work).await;
+    let done = done.unwrap_or_else(|_| Err(format!("{url} does not answer").into()));
+    let member = serving.node.id();
+    done.map_err(|error| not_fit(serving, format!("on member {member}: {error}")))
+}
+
 /// Makes a change if the leader can use the store that it names.
 async fn with_store(
     serving: &Serving,
@@ -59,12 +92,7 @@ async fn with_store(
         Err(refusal) if refusal.code == pb::RefusalCode::LimitReached => {}
         Err(refusal) => return Err(refused::by_rule(refusal)),
         Ok(()) if url.is_empty() => {}
-        Ok(()) => {
-            let claimed = timeout(STORE_TIMEOUT, view.claim(url)).await;
-            let claimed = claimed.unwrap_or_else(|_| Err(format!("{url} does not answer").into()));
-            let member = serving.node.id();
-            claimed.map_err(|error| not_fit(serving, format!("on member {member}: {error}")))?;
-        }
+        Ok(()) => drop(from_store(serving, url, view.claim(url)).await?),
     }
     let mut changed = change::with(serving, metadata, call, change).await?;
     if url.starts_with("file:") && serving.node.members().borrow().addresses.len() > 1 {

@@ -173,6 +173,8 @@ calls! {
     create_backup(api::CreateBackupRequest) -> api::Changed = on_leader(data_backups::create);
     schedule_backups(api::ScheduleBackupsRequest) -> api::Changed =
         on_leader(data_backups::schedule);
+    check_backup_schedule(api::ScheduleBackupsRequest) -> api::Changed =
+        on_leader(data_backups::check_schedule);
     get_backups(api::GetBackupsRequest) -> api::BackupStatus = on_leader(data_backups::get);
     get_settings(api::GetSettingsRequest) -> api::Settings = here(settings::list);
     set_settings(api::SetSettingsRequest) -> api::Changed = here(settings::set);

@@ -18,7 +18,7 @@ pub(super) async fn set(
     request: Request<api::SetSettingsRequest>,
 ) -> Result<api::Changed, Status> {
     let (metadata, _, mut request) = request.into_parts();
-    crate::config::respell(&mut request.values);
+    crate::config::respell(&mut request.values).map_err(refused::by_rule)?;
     let (call, change) = request.take_apart();
     refuse_without_replicas(serving, &change).await?;
     change::with(serving, &metadata, call, change).await
@@ -30,7 +30,7 @@ pub(super) async fn check(
     request: Request<api::SetSettingsRequest>,
 ) -> Result<api::Changed, Status> {
     let mut request = request.into_inner();
-    crate::config::respell(&mut request.values);
+    crate::config::respell(&mut request.values).map_err(refused::by_rule)?;
     let (_, change) = request.take_apart();
     let lost = serving.node.read(move |state| {
         state.after(&change).map(|after| protections_lost(state.data(), &after))

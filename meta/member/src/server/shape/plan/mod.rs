@@ -234,7 +234,7 @@ impl<'a> Planner<'a> {
             running.cloned().unwrap_or_default();
         values.extend(declared.settings.clone());
         server_settings.extend(declared.server_settings.clone());
-        crate::config::respell(&mut values);
+        crate::config::respell(&mut values).map_err(|refusal| refusal.message)?;
         settings::set_values(after, &values).map_err(|refusal| refusal.message)?;
         for spec in values.keys().filter_map(|name| settings::find(name)) {
             let (old, new) =

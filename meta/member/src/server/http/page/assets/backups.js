@@ -1,29 +1,43 @@
 // Backups of the data: their state, single backups, and the schedule.
 
-import { change } from './api.js';
+import { askMember, change, Refused } from './api.js';
 import { ask, changer, report } from './dialogs.js';
 import { h } from './dom.js';
 import { bytes, moment, span, whole } from './format.js';
 import { polled } from './polled.js';
 import { factList } from './tables.js';
-import { t } from './words.js';
+import { said, t } from './words.js';
 
 /** @typedef {{ url: string, every_s: number, keep_s: number, continuous: boolean }} Schedule */
 
 const currentBackups = polled('GetBackups');
 
 /** The units of a typed duration in seconds, the largest first. */
-const TIME_UNITS = Object.entries({ d: 86_400, h: 3600, m: 60, s: 1 });
+const TIME_UNITS = Object.entries({
+  y: 31_536_000, mo: 2_592_000, w: 604_800, d: 86_400, h: 3600, min: 60, m: 60, s: 1,
+});
 
 /** @param {number} seconds Becomes a text such as `6h`. */
 function durationText(seconds) {
-  const [unit, size] = TIME_UNITS.find(([, one]) => seconds % one === 0) ?? ['s', 1];
+  const exact = TIME_UNITS.filter(([, one]) => one <= 86_400 && seconds % one === 0);
+  const [unit, size] = exact[0] ?? ['s', 1];
   return `${seconds / size}${unit}`;
 }
 
-/** @param {string} text Such as `6h`; the field has checked its form. */
-const durationSeconds = (text) =>
-  parseInt(text, 10) * (TIME_UNITS.find(([unit]) => text.endsWith(unit))?.[1] ?? 1);
+/**
+ * @param {string} text Such as `6h`; the field has checked its form.
+ * @param {number} [shortest] In seconds. Minutes below it were probably meant as months.
+ */
+function durationSeconds(text, shortest = 0) {
+  const number = parseInt(text, 10);
+  const unit = text.slice(String(number).length);
+  if (unit === 'M' || (unit === 'm' && number * 60 < shortest)) {
+    const error = t('{0} can mean minutes or months. Write {1} or {2}.',
+      text, `${number}min`, `${number}mo`);
+    throw new Refused({ error }, 0);
+  }
+  return number * (TIME_UNITS.find(([name]) => name === unit)?.[1] ?? 1);
+}
 
 /** @param {string} [url] */
 const storeField = (url) => ({
@@ -45,24 +59,50 @@ function createBackup(last) {
 
 /** @param {Schedule} [old] */
 function scheduleBackups(old) {
-  const time = { required: true, pattern: '[1-9][0-9]*[smhd]' };
+  const time = { required: true, pattern: '[1-9][0-9]*(s|m|M|min|h|d|w|mo|y)' };
   ask({
     title: t('Schedule backups'), action: t('Save'),
     fields: [
       storeField(old?.url),
       { ...time, name: 'every', label: t('Interval'), value: durationText(old?.every_s ?? 86_400),
-        hint: t('A number with a unit, as in 30m, 6h or 7d.') },
+        hint: t('A number with a unit, as in 30min, 6h, 7d or 3mo.') },
       { ...time, name: 'keep', label: t('Keep for'), value: durationText(old?.keep_s ?? 604_800),
         hint: t('Older backups of the schedule are deleted.') },
       { name: 'continuous', type: 'checkbox', checked: old?.continuous,
         label: t('Also store all writes between the backups') },
     ],
     run: async ({ url, every, keep, continuous }) => {
-      const schedule = { url: url.trim(), every_s: durationSeconds(every),
-        keep_s: durationSeconds(keep), continuous: Boolean(continuous) };
-      return report(t('Backups are scheduled.'), await change('ScheduleBackups', { schedule }));
+      const interval = durationSeconds(every);
+      const schedule = { url: url.trim(), every_s: interval,
+        keep_s: durationSeconds(keep, interval), continuous: Boolean(continuous) };
+      const save = async () =>
+        report(t('Backups are scheduled.'), await change('ScheduleBackups', { schedule }));
+      const warnings = await retentionWarnings(old, schedule);
+      if (!warnings.length) return save();
+      return ask({
+        title: t('This deletes backups earlier'), action: t('Save anyway'), danger: true,
+        text: warnings.map((warning) => h('p', { class: 'warn' }, warning)), run: save,
+      });
     },
   });
+}
+
+/**
+ * What a new schedule would delete.
+ * @param {Schedule | undefined} old
+ * @param {Schedule} schedule
+ * @returns {Promise<string[]>}
+ */
+async function retentionWarnings(old, schedule) {
+  try {
+    const { problems = [] } = await askMember('CheckBackupSchedule', { schedule });
+    return problems.map((/** @type {object} */ problem) => said(problem));
+  } catch (error) {
+    // A leader before release 0.5 does not check.
+    if (/** @type {{ code?: string }} */ (error).code !== 'UNIMPLEMENTED') throw error;
+    const isShorter = old?.url === schedule.url && old.keep_s > schedule.keep_s;
+    return isShorter ? [t('Older backups of the schedule are deleted.')] : [];
+  }
 }
 
 function endSchedule() {
