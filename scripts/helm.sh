@@ -4,7 +4,7 @@ set -euo pipefail
 
 if command -v helm >/dev/null; then exec helm "$@"; fi
 folder=${XDG_CACHE_HOME:-$HOME/.cache}/codis/helm
-if ! "$folder/bin/helm" version >/dev/null 2>&1; then
+if [ ! -e "$folder.installed" ] || [ ! -x "$folder/bin/helm" ]; then
     if ! command -v micromamba >/dev/null; then
         echo "error: this needs helm, or micromamba to install it" >&2
         exit 1
@@ -17,5 +17,6 @@ if ! "$folder/bin/helm" version >/dev/null 2>&1; then
         rm -rf "$folder"
         micromamba create -q -y -p "$folder" -c conda-forge kubernetes-helm=4 >&2 </dev/null
     ) 9>"$folder.lock"
+    touch "$folder.installed"
 fi
 exec "$folder/bin/helm" "$@"

@@ -49,6 +49,8 @@ export CODIS_TEST_SIZE=$size
 [ "$size" = full ] || export PROPTEST_CASES=${PROPTEST_CASES:-32}
 # Simulations make the engine panic on purpose, and each backtrace would take long.
 export RUST_BACKTRACE=0
+# Starting each test through a second nextest costs more than most tests do.
+export NEXTEST_DOUBLE_SPAWN=0
 
 # Only the simulations and the instruction counts use this second build.
 optimised=(--config profile.test.package.codis-proxy.opt-level=2

@@ -44,6 +44,8 @@ def workspace() -> list[Target]:
 
 def may_match(source: str, pattern: str) -> bool:
     """Whether a test in this source can have the pattern in its name, `module::function`."""
+    if not all(word in source for word in re.findall(r"\w+", pattern)):
+        return False
     modules = re.findall(r"\bmod (\w+)", source)
     tests = re.findall(r"#\[(?:\w+::)?test\b[^{]*?\bfn (\w+)", source)
     if re.search(r"\b(?:fn|mod) \$", source):

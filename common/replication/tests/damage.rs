@@ -36,7 +36,7 @@ fn mutate(rng: &mut fastrand::Rng, bytes: &mut Vec<u8>) {
 #[test]
 fn files_read_the_same_however_they_are_cut() {
     let mut rng = fastrand::Rng::with_seed(1);
-    for round in 0..20_000 {
+    for round in 0..codis_testbed::sized(3_000, 20_000) {
         let mut bytes = [&[rng.u8(..)], FILES[round % FILES.len()]].concat();
         mutate(&mut rng, &mut bytes);
         snapshots::run(&bytes);
@@ -46,7 +46,7 @@ fn files_read_the_same_however_they_are_cut() {
 #[test]
 fn streams_read_the_same_however_they_are_cut() {
     let mut rng = fastrand::Rng::with_seed(2);
-    for _ in 0..100_000 {
+    for _ in 0..codis_testbed::sized(20_000, 100_000) {
         let mut bytes = STREAM.to_vec();
         mutate(&mut rng, &mut bytes);
         streams::run(&bytes);

@@ -211,6 +211,10 @@ fn launch(options: &RedisOptions, port: u16, folder: &Path) -> Process {
     set("--save", "");
     set("--appendonly", "no");
     set("--maxclients", "20000");
+    // The full size keeps the server's default: a wait of 5 s for further replicas.
+    if env::var("CODIS_TEST_SIZE").is_ok_and(|size| size == "small") {
+        set("--repl-diskless-sync-delay", "0");
+    }
     if !options.password.is_empty() {
         set("--requirepass", options.password);
     }

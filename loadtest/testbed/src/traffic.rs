@@ -138,7 +138,7 @@ struct Worker {
 fn work(mut worker: Worker, keys: Vec<String>) -> Result<(), String> {
     let mut keys: Vec<(String, Known)> =
         keys.into_iter().map(|key| (key, Known::default())).collect();
-    let pause = Duration::from_millis(sized(30, 1));
+    let pause = Duration::from_millis(sized(40, 1));
     for at in (0..keys.len()).cycle() {
         if worker.shared.stop.load(SeqCst) {
             break;

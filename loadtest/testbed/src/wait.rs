@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_millis(400);
 
 /// Polls `condition` until it holds. CI repeats a test that fails only here, so a test that waits
 /// for the effect of a write uses [`converges`].
@@ -31,12 +31,16 @@ pub fn converges(what: &str, condition: impl FnMut() -> bool) {
 
 pub(crate) fn holds_within(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let began = Instant::now();
-    while !condition() {
+    loop {
+        let asked = Instant::now();
+        if condition() {
+            return true;
+        }
         if began.elapsed() > patience {
             return false;
         }
         // Many conditions start a program, which takes the CPU from what the test waits for.
-        std::thread::sleep((began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX));
+        let pause = (began.elapsed() / 4).max(2 * asked.elapsed());
+        std::thread::sleep(pause.clamp(PAUSE_MIN, PAUSE_MAX));
     }
-    true
 }

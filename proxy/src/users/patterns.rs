@@ -134,7 +134,7 @@ mod tests {
             let words = (0..random.usize(0..=len)).map(|_| of[random.usize(0..of.len())]);
             words.collect::<String>()
         };
-        for _ in 0..20_000 {
+        for _ in 0..codis_testbed::sized(3_000, 20_000) {
             let pattern = word(&["a", "b", "_", "*", "?", "[ab]", "[^a]", "\\_", "[a-c]"], 5);
             let (prefix, text) = (format!("_{}", word(&["a", "b"], 3)), word(&["a", "b", "_"], 6));
             let left = without_prefix(pattern.as_bytes(), prefix.as_bytes());

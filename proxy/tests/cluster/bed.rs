@@ -4,12 +4,14 @@ use codis_member::backup::Backup;
 use codis_proto::meta::v1 as pb;
 use codis_proxy::slots::slot;
 use codis_testbed::{
-    Admin, Client, Cluster, MemberGroup, MemberOptions, Proxy, ProxyOptions, Redis, RedisOptions,
+    Admin, Client, Cluster, ClusterError, MemberGroup, MemberOptions, Proxy, ProxyOptions, Redis,
     Traffic, beside, cores, eventually, sized,
 };
 use serde_json::Value as Json;
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 pub const PROXY: &str = env!("CARGO_BIN_EXE_codis-proxy");
 
@@ -37,12 +39,6 @@ pub fn patient(founders: Vec<MemberOptions>, admin: &Path, password: &str) -> Cl
     let cluster = Cluster::start(founders.collect(), admin, password);
     cluster.admin.run("config set barrier_deadline=1m failover_after=1m");
     cluster
-}
-
-/// A server. At the small size, it does not wait for further replicas before a full sync.
-pub fn server(password: &'static str) -> Redis {
-    let args = sized(vec!["--repl-diskless-sync-delay".into(), "0".into()], Vec::new());
-    Redis::start_with(RedisOptions { password, args, ..RedisOptions::default() })
 }
 
 /// Restores the default time after which a master is replaced, for a test that is about that.
@@ -77,12 +73,18 @@ impl Bed {
         let mut cluster = patient(founders, admin, password);
         // By default, small moves do not use a snapshot.
         cluster.admin.run("config set migration_snapshot always");
-        let redis = || server(password);
+        let redis = || Redis::start_with_password(password);
         let servers = [[redis(), redis()], [redis(), redis()]];
         for ((gid, [master, _]), half) in (1..).zip(&servers).zip(HALVES) {
             cluster.add_group(gid, &[master.address()], half);
         }
-        cluster.add_proxies(2, &cluster.proxy_options(Path::new(PROXY)).shards(cores().min(2)));
+        let options = cluster.proxy_options(Path::new(PROXY));
+        let proxies = [2, sized(1, 2)].map(|shards| options.clone().shards(cores().min(shards)));
+        cluster.try_add_proxies(&proxies).unwrap_or_else(ClusterError::panic);
+        // A proxy is listed before it has its first topology.
+        for proxy in &cluster.proxies {
+            eventually("the proxy serves", || proxy.admin("/healthz").status == 200);
+        }
         let Cluster { proxies, group, admin, .. } = cluster;
         Self { proxies, group, admin, servers }
     }
@@ -142,9 +144,17 @@ impl Bed {
 
 /// A key in this slot.
 pub fn key_of(wanted: u32) -> String {
-    let is_of = |key: &String| u32::from(slot(key.as_bytes())) == wanted;
-    let found = (0..).map(|n| format!("of:{n}")).find(is_of);
-    found.expect("the numbers do not end before a key is found")
+    static KEYS: LazyLock<BTreeMap<u32, String>> = LazyLock::new(|| {
+        let mut keys = BTreeMap::new();
+        for key in (0..).map(|n| format!("of:{n}")) {
+            keys.entry(slot(key.as_bytes()).into()).or_insert(key);
+            if keys.len() == 1024 {
+                break;
+            }
+        }
+        keys
+    });
+    KEYS[&wanted].clone()
 }
 
 /// A field in the INFO reply of a server.

@@ -5,7 +5,7 @@ use codis_testbed::{Redis, Value, converges, eventually, sized};
 
 #[test]
 fn every_slot_is_served_by_its_group_through_every_proxy() {
-    let bed = Bed::start(3);
+    let bed = Bed::start(sized(1, 3));
     let keys: Vec<String> = (0..1024).map(key_of).collect();
     let (mut one, mut other) = (bed.proxies[0].client(), bed.proxies[1].client());
     for key in &keys {

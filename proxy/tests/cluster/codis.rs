@@ -81,11 +81,11 @@ fn moved_under_load(
     to: &CodisServer,
 ) -> Traffic {
     let traffic = bed.traffic();
-    eventually("there is load", || traffic.answered() > 500);
+    eventually("there is load", || traffic.answered() > sized(100, 500));
     move_all(bed, 4);
     assert_moved(all, from.client(), to.client());
     let moved = traffic.answered();
-    eventually("there is load", || traffic.answered() > moved + 500);
+    eventually("there is load", || traffic.answered() > moved + sized(100, 500));
     traffic
 }
 
@@ -139,11 +139,11 @@ fn a_codis_server_is_replaced_by_a_current_replica_and_no_client_notices() {
     bed.admin.run(&format!("group add --gid {GID} --addr {address}"));
     bed.admin.run(&format!("group sync --addr {address} --confirm"));
     let before = traffic.answered();
-    eventually("there is load", || traffic.answered() > before + 500);
+    eventually("there is load", || traffic.answered() > before + sized(100, 500));
     bed.admin.run(&format!("group promote --gid {GID} --addr {address}"));
     bed.admin.run(&format!("group del --gid {GID} --addr {} --confirm", server.address()));
     let before = traffic.answered();
-    eventually("there is load", || traffic.answered() > before + 500);
+    eventually("there is load", || traffic.answered() > before + sized(100, 500));
     traffic.stop();
     let mut client = replica.client();
     for (database, name, value) in &all {

@@ -50,6 +50,7 @@ fn a_redis_is_copied_under_writes_while_slots_move() {
         scope.spawn(move || {
             for i in 0.. {
                 write(&mut writer, i);
+                thread::sleep(std::time::Duration::from_millis(sized(1, 0)));
                 if enough.load(Ordering::Relaxed) {
                     break;
                 }

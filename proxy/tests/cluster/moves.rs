@@ -53,15 +53,15 @@ fn assert_swept(redis: &Redis) {
 fn slots_move_there_and_back_under_load_and_no_client_notices() {
     let bed = Bed::start(1);
     let [source, target] = [&bed.servers[0][0], &bed.servers[1][0]];
-    fill(source, MOVED, number("CODIS_MOVE_KEYS", sized(1_000, 6_000)));
+    fill(source, MOVED, number("CODIS_MOVE_KEYS", sized(400, 6_000)));
     let before = snapshot(source);
     let traffic = bed.traffic();
-    eventually("there is load", || traffic.answered() > 500);
+    eventually("there is load", || traffic.answered() > sized(100, 500));
     move_all(&bed, 2);
     assert_same(&before, &snapshot(target));
     assert_swept(source);
     let moved = traffic.answered();
-    eventually("there is load", || traffic.answered() > moved + 500);
+    eventually("there is load", || traffic.answered() > moved + sized(100, 500));
     bed.admin.run("config set migration_snapshot never");
     move_all(&bed, 1);
     assert_same(&before, &snapshot(source));
@@ -124,10 +124,10 @@ fn a_replica_makes_the_snapshot_and_no_setting_stays_changed() {
 fn a_move_continues_whatever_dies_and_ends_without_an_operator() {
     let mut bed = Bed::start(3);
     bed.impatient();
-    fill(&bed.servers[0][0], MOVED, number("CODIS_MOVE_KEYS", sized(1_000, 6_000)));
+    fill(&bed.servers[0][0], MOVED, number("CODIS_MOVE_KEYS", sized(400, 6_000)));
     let before = snapshot(&bed.servers[0][0]);
     let traffic = traffic_that_may_break(&bed);
-    eventually("there is load", || traffic.answered() > 500);
+    eventually("there is load", || traffic.answered() > sized(100, 500));
     bed.admin.run("config set migration_interval 20ms");
     bed.admin.run("slots migrate --beg 0 --end 511 --gid 2");
     let frozen = Duration::from_secs(number("CODIS_MOVE_FREEZE_SECONDS", 3) as u64);
@@ -136,7 +136,7 @@ fn a_move_continues_whatever_dies_and_ends_without_an_operator() {
     for member in &mut bed.group.members {
         member.kill();
         let answered = traffic.answered();
-        eventually("clients go on", || traffic.answered() > answered + 200);
+        eventually("clients go on", || traffic.answered() > answered + sized(100, 200));
         member.restart();
     }
     bed.proxies[0].process().freeze();
@@ -152,7 +152,7 @@ fn a_move_continues_whatever_dies_and_ends_without_an_operator() {
     assert_same(&before, &snapshot(&bed.servers[1][0]));
     assert_swept(&bed.servers[0][0]);
     let answered = traffic.answered();
-    eventually("clients go on", || traffic.answered() > answered + 500);
+    eventually("clients go on", || traffic.answered() > answered + sized(100, 500));
     traffic.stop();
 }
 
@@ -314,10 +314,10 @@ fn a_target_that_dies_for_good_is_noticed_by_no_client_and_the_slots_stay() {
     bed.admin.run("group create --gid 3");
     bed.admin.run(&format!("group add --gid 3 --addr {}", third.address()));
     bed.admin.run("config set migration_timeout 1s");
-    fill(&bed.servers[0][0], MOVED, 2_000);
+    fill(&bed.servers[0][0], MOVED, sized(1_000, 2_000));
     let before = snapshot(&bed.servers[0][0]);
     let traffic = bed.traffic();
-    eventually("there is load", || traffic.answered() > 500);
+    eventually("there is load", || traffic.answered() > sized(100, 500));
     bed.admin.run("config set migration_async_numkeys 20");
     bed.admin.run("config set migration_interval 50ms");
     bed.admin.run("slots migrate --beg 0 --end 511 --gid 3");
@@ -328,7 +328,7 @@ fn a_target_that_dies_for_good_is_noticed_by_no_client_and_the_slots_stay() {
     assert!(status.contains("the moves of 512 slots were abandoned"), "{status}");
     assert_same(&before, &snapshot(&bed.servers[0][0]));
     let answered = traffic.answered();
-    eventually("clients go on", || traffic.answered() > answered + 500);
+    eventually("clients go on", || traffic.answered() > answered + sized(100, 500));
     traffic.stop();
 }
 

@@ -1,7 +1,7 @@
 //! Subscribers of keyspace notifications hear what clients do, and nothing of what moves do.
 
 use crate::bed::Bed;
-use codis_testbed::{Client, Value, converges};
+use codis_testbed::{Client, Value, converges, sized};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -68,7 +68,7 @@ fn a_key_that_has_expired_unnoticed_before_its_move_is_announced_once() {
     let [_, mut subscriber] = subscribe(&bed, "Ex");
     let mut client = bed.proxies[0].client();
     // Among many keys that live on, a server takes long to find those that have expired.
-    let lasting = (0..20_000).map(|number| format!("SET lasting:{number} v EX 9999"));
+    let lasting = (0..sized(5_000, 20_000)).map(|number| format!("SET lasting:{number} v EX 9999"));
     let brief = (0..200).map(|number| format!("SET brief:{number} v PX 1"));
     for lines in lasting.chain(brief).collect::<Vec<_>>().chunks(1000) {
         client.pipeline(&lines.iter().map(String::as_str).collect::<Vec<_>>());

@@ -57,7 +57,7 @@ fn keys_move_to_where_rules_place_them_and_back_while_clients_use_them() {
     // Do not wait for a server that is not a replica yet.
     bed.admin.run(&format!("group add --gid 2 --addr {}", bed.servers[1][1].address()));
     let traffic = bed.traffic();
-    eventually("there is load", || traffic.answered() > 500);
+    eventually("there is load", || traffic.answered() > sized(100, 500));
     bed.admin.run("placement add --program bullmq");
     assert_eq!(both(&mut client), Value::bulk("bull:mail:0.0bull:mail:2.0"));
     assert_all(&bed);

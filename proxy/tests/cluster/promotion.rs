@@ -1,11 +1,11 @@
 //! Changes the master of a group while clients write.
 
 use crate::bed::{Bed, info, json, key_of};
-use codis_testbed::{Client, Value, converges, encode, eventually};
+use codis_testbed::{Client, Value, converges, encode, eventually, sized};
 
 #[test]
 fn a_promotion_under_load_loses_no_acknowledged_write_and_no_client_gets_an_error() {
-    let bed = Bed::start(3);
+    let bed = Bed::start(sized(1, 3));
     bed.sync();
     let traffic = bed.traffic();
     // Promote the other server and then the first one again. This requires the old master to have

@@ -112,7 +112,7 @@ fn two_proxies_that_were_given_one_token_are_listed_as_two_and_both_continue() {
 
 #[test]
 fn an_operator_replaces_every_proxy_while_clients_continue() {
-    let mut bed = Bed::start(3);
+    let mut bed = Bed::start(sized(1, 3));
     let listed = |bed: &Bed| {
         let list = json(&bed.admin, "proxy list");
         let proxies = list["proxies"].as_array().cloned().unwrap_or_default();

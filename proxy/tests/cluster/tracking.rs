@@ -1,7 +1,7 @@
 //! Client-side caching while slots are migrated and connections are lost.
 
 use crate::bed::{Bed, key_of};
-use codis_testbed::{Client, Value, converges, encode, eventually};
+use codis_testbed::{Client, Value, converges, encode, eventually, sized};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -83,6 +83,7 @@ fn read_until(stop: &AtomicBool, mut caching: Caching, keys: &[String]) -> Cachi
     while !stop.load(Ordering::Relaxed) {
         keys.iter().for_each(|key| caching.get(key));
         caching.listen();
+        thread::sleep(Duration::from_millis(sized(20, 0)));
     }
     caching
 }
@@ -96,7 +97,7 @@ fn write_until(stop: &AtomicBool, mut client: Client, keys: &[String]) {
             }
             // This may fail if a connection was cut, and may have been executed.
             client.call(&["SET", key, &number.to_string()]);
-            thread::sleep(Duration::from_millis(1));
+            thread::sleep(Duration::from_millis(sized(10, 1)));
         }
     }
 }

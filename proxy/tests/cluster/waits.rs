@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 /// The number of clients in blocking commands.
-const POPPERS: usize = 50;
+fn popper_count() -> usize {
+    sized(16, 50)
+}
 
 const PUSHERS: usize = 4;
 const COUNTERS: usize = 4;
@@ -71,7 +73,7 @@ fn pop(number: usize, lists: u32, mut client: Client, over: &AtomicBool) -> Vec<
 
 /// Lowers the load at the small size.
 fn pause() {
-    std::thread::sleep(std::time::Duration::from_millis(sized(10, 0)));
+    std::thread::sleep(std::time::Duration::from_millis(sized(30, 0)));
 }
 
 /// Appends unique elements, and returns them.
@@ -134,7 +136,7 @@ fn every_element_is_popped_once_from_lists_on_several_servers_while_slots_move()
     let [pushing, popping] = [const { AtomicBool::new(false) }; 2].map(Arc::new);
     let over = Arc::clone(&popping);
     // Each client waits for two to all of the lists.
-    let poppers = clients(&bed, POPPERS, move |number, client| {
+    let poppers = clients(&bed, popper_count(), move |number, client| {
         pop(number, 2 + number as u32 % (LISTS - 1), client, &over)
     });
     let over = Arc::clone(&pushing);
@@ -155,7 +157,8 @@ fn every_element_is_popped_once_and_every_transaction_counts_while_slots_move() 
     let bed = Bed::start(1);
     let [pushing, popping] = [const { AtomicBool::new(false) }; 2].map(Arc::new);
     let over = Arc::clone(&popping);
-    let poppers = clients(&bed, POPPERS, move |number, client| pop(number, 1, client, &over));
+    let poppers =
+        clients(&bed, popper_count(), move |number, client| pop(number, 1, client, &over));
     let over = Arc::clone(&pushing);
     let pushers = clients(&bed, PUSHERS, move |number, client| push(number, client, &over));
     let over = Arc::clone(&pushing);

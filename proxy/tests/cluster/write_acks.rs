@@ -1,7 +1,9 @@
 //! Writes that are acknowledged once replicas have them.
 
 use crate::bed::{Bed, expect_failovers, json, key_of};
-use codis_testbed::{Client, Redis, RedisOptions, Value, converges, encode, eventually, free_port};
+use codis_testbed::{
+    Client, Redis, RedisOptions, Value, converges, encode, eventually, free_port, sized,
+};
 use serde_json::Value as Json;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
@@ -129,6 +131,7 @@ fn no_confirmed_write_is_lost_with_a_master_that_is_killed_under_load() {
             let sent = open.try_send(encode(&["SET", &key, "value"]));
             let Ok(reply) = sent.and_then(|()| open.try_read()) else { continue };
             client = Some(open);
+            std::thread::sleep(Duration::from_millis(sized(3, 0)));
             if reply == Value::ok() {
                 confirmed.push(key);
                 count.fetch_add(1, SeqCst);
@@ -140,7 +143,7 @@ fn no_confirmed_write_is_lost_with_a_master_that_is_killed_under_load() {
         let writers = [0, 1].map(|writer| scope.spawn(move || write(writer)));
         let goes_on = || {
             let before = count.load(SeqCst);
-            eventually("writes are confirmed", || count.load(SeqCst) > before + 300);
+            eventually("writes are confirmed", || count.load(SeqCst) > before + sized(50, 300));
         };
         goes_on();
         bed.servers[0][0].kill();

@@ -50,12 +50,14 @@ fn acknowledged_changes_survive_kills_freezes_cuts_and_full_disks_and_clients_no
     // The maximum duration of the faults in one round. Histories are checked by round, and the
     // checker's time is quadratic in their length.
     let round = Duration::from_secs(sized(6, 12));
-    let mut left =
-        Duration::from_secs(env_number("CODIS_FAULT_SECONDS").unwrap_or(2 * round.as_secs()));
+    let mut left = Duration::from_secs(
+        env_number("CODIS_FAULT_SECONDS").unwrap_or(sized(1, 2) * round.as_secs()),
+    );
     println!("fault run with SEED={seed}, {} s of faults", left.as_secs());
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut world = World::start(sandbox == Sandbox::Entered);
-    let mut number = 0;
+    // Rounds with an even number also have promotions.
+    let mut number = sized(1, 0);
     while !left.is_zero() {
         number += 1;
         let length = left.min(round);

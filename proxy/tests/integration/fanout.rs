@@ -445,7 +445,9 @@ fn follow(replica: &Redis, master: &Redis) {
     let mut client = replica.client();
     let port = master.port().to_string();
     assert_eq!(client.call(&["REPLICAOF", "127.0.0.1", &port]), Value::ok());
-    while !client.run("INFO replication").text().contains("master_link_status:up") {}
+    codis_testbed::eventually("it follows", || {
+        client.run("INFO replication").text().contains("master_link_status:up")
+    });
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The cache for hot keys, with real servers.
 
 use crate::cluster::Cluster;
-use codis_testbed::{Client, Value, converges, eventually};
+use codis_testbed::{Client, Value, converges, eventually, sized};
 
 /// The cache is bypassed while a server needs longer than this to answer, as on a busy machine.
 const PATIENT: &str = "hot_keys_stale_max = \"1m\"";
@@ -91,7 +91,7 @@ fn a_client_always_sees_its_own_writes_and_soon_those_of_others() {
     let (mut writer, mut reader) = (cluster.client(), cluster.client());
     writer.run("SET k 0");
     heat(&cluster, &mut reader, &["GET k"]);
-    for value in 1..=300 {
+    for value in (1..=300).step_by(sized(13, 1)) {
         let value = value.to_string();
         let write = match value.len() {
             1 => format!("SET k {value}"),

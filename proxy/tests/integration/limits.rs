@@ -9,13 +9,13 @@ const MB: u64 = 1 << 20;
 
 #[test]
 fn ten_thousand_connections_work_at_once_redis_too() {
-    const COUNT: usize = 10_000;
-    need_open_files(COUNT as u64 + 1000);
+    let count: usize = sized(2000, 10_000);
+    need_open_files(count as u64 + 1000);
     let cluster = Cluster::with(|options| options.set("proxy_max_clients = 11000"));
-    let mut clients: Vec<Client> = (0..COUNT)
+    let mut clients: Vec<Client> = (0..count)
         .map(|i| {
             Client::try_connect_small(cluster.address())
-                .unwrap_or_else(|error| panic!("connection {i} of {COUNT}: {error}"))
+                .unwrap_or_else(|error| panic!("connection {i} of {count}: {error}"))
         })
         .collect();
     for round in 0..2 {
@@ -76,12 +76,13 @@ fn values_of_100_mb_pass_both_ways_redis_too() {
 fn a_request_of_a_million_arguments_is_answered_redis_too() {
     let cluster = Cluster::start();
     let mut client = cluster.client();
+    let count = sized(100_000, 1_000_000);
     let mut args = vec!["RPUSH".to_owned(), "list".to_owned()];
-    args.extend((0..1_000_000).map(|i| i.to_string()));
-    assert_eq!(client.call(&args), Value::Integer(1_000_000));
+    args.extend((0..count).map(|i| i.to_string()));
+    assert_eq!(client.call(&args), Value::Integer(count as i64));
     let list = client.run("LRANGE list 0 -1");
-    assert_eq!(list.items().len(), 1_000_000);
-    assert_eq!(list.items()[999_999], Value::bulk("999999"));
+    assert_eq!(list.items().len(), count);
+    assert_eq!(list.items()[count - 1], Value::bulk((count - 1).to_string()));
 }
 
 #[test]

@@ -42,7 +42,7 @@ use codis_testbed::{Seeds, caught, sized};
 use plan::{Bug, Mode};
 use world::{Outcome, run};
 
-const SEEDS: Seeds = Seeds { few: 30, all: 2500 };
+const SEEDS: Seeds = Seeds { few: 16, all: 2500 };
 
 /// Runs a seed, and treats a panic of the engine as a failure.
 fn checked(seed: u64, mode: Mode, bug: Bug) -> Result<Outcome, String> {

@@ -22,7 +22,7 @@ mod world;
 use codis_testbed::{Seeds, caught, sized};
 use world::{Bug, run};
 
-const SEEDS: Seeds = Seeds { few: 6, all: 400 };
+const SEEDS: Seeds = Seeds { few: 3, all: 400 };
 
 #[test]
 fn clients_do_not_notice_that_hot_keys_are_cached() {

@@ -54,7 +54,7 @@ use outcome::{Outcome, run};
 use parking_lot::Mutex;
 use plan::Bug;
 
-const SEEDS: Seeds = Seeds { few: 15, all: 2500 };
+const SEEDS: Seeds = Seeds { few: 8, all: 2500 };
 
 /// How many seeds are tried for each injected bug.
 const BUG_SEEDS: u64 = 40_000;

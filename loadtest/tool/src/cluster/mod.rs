@@ -217,6 +217,8 @@ fn launch_server(
     let (port_text, dir) = (port.to_string(), folder.path().join(&name).display().to_string());
     let mut args = vec!["--port", &port_text, "--bind", "127.0.0.1", "--dir", &dir];
     args.extend(["--save", "", "--maxclients", "20000"]);
+    // Replicas are added one at a time, so a wait for further ones only delays the start.
+    args.extend(["--repl-diskless-sync-delay", "0"]);
     if options.persistent {
         // With `no`, changes are always written before the reply. With `everysec`, replies can be
         // sent before the write if a sync takes long. Written data survives SIGKILL, and the

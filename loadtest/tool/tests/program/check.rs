@@ -26,6 +26,8 @@ fn script(seconds: f64) -> String {
             let at =
                 at.parse::<f64>().expect("a time is a number") + f64::from(round) * ROUND_SECONDS;
             let master = if round % 2 == 0 { "2" } else { "1" };
+            // The same slots can move back only when their keys are on disk, which takes a minute.
+            let what = what.replace("0-511 to 1", sized("512-767 to 1", "0-511 to 1"));
             writeln!(script, "{at}s {}", what.replace('A', master))
                 .expect("a string can be written");
         }

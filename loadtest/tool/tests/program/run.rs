@@ -1,7 +1,7 @@
 //! Tests `codis-loadtest run`.
 
 use crate::program::{errors, json, number, run, start};
-use codis_testbed::{Redis, RedisOptions, Relay, Value, eventually, free_port};
+use codis_testbed::{Redis, RedisOptions, Relay, Value, eventually, free_port, sized};
 use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
@@ -54,11 +54,12 @@ fn every_named_command_is_answered_without_an_error_in_both_protocols() {
     assert!(names.len() > 20, "{listed}");
     for protocol in [&[][..], &["--resp3"]] {
         let mix = names.join(",");
+        let count = sized("2000", "20000");
         let args =
-            ["run", "-t", &redis.address(), "-n", "20000", "--keys", "50", "--mix", &mix, "--json"];
+            ["run", "-t", &redis.address(), "-n", count, "--keys", "50", "--mix", &mix, "--json"];
         let summary = json(&run(&[&args, protocol].concat()));
         assert_eq!(summary["errors"], serde_json::json!({}), "{summary}");
-        assert_eq!(number(&summary, "/all/replies"), 20_000.0);
+        assert_eq!(number(&summary, "/all/replies"), sized(2_000.0, 20_000.0));
     }
 }
 

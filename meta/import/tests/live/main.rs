@@ -203,6 +203,9 @@ fn while_written<T>(bench: &Bench, work: impl FnOnce() -> T) -> T {
         scope.spawn(move || {
             for i in 0.. {
                 write(&mut writer, i);
+                if i % 8 == 0 {
+                    thread::sleep(Duration::from_millis(sized(2, 0)));
+                }
                 if enough.load(Ordering::Relaxed) {
                     break;
                 }
@@ -313,7 +316,7 @@ fn lost_connections_neither_lose_nor_duplicate_data() {
     bench.settings.proxies = vec![Server::at(to_target.address())];
     let running = while_written(&bench, || {
         let running = bench.start_live();
-        for _ in 0..5 {
+        for _ in 0..sized(2, 5) {
             running.copy_commands(sized(200, 1000));
             to_target.cut_all();
             running.copy_commands(sized(200, 1000));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use codis_testbed::Relay;
+use codis_testbed::{Relay, sized};
 
 use crate::running::{Group, address, eventually};
 
@@ -26,7 +26,7 @@ async fn relayed() -> (Group, BTreeMap<u64, Relay>) {
 async fn connections_that_are_cut_again_and_again_lose_no_change() {
     let (group, relays) = relayed().await;
     let mut created = Vec::new();
-    for gid in 1..=12 {
+    for gid in 1..=sized(3, 12) {
         group.create(u64::from(gid % 3) + 1, gid).await;
         created.push(gid);
         relays[&(u64::from(gid) % 3 + 1)].cut_all();

@@ -19,7 +19,7 @@ use super::model_faults::{
 use super::simulation::{found, start_world};
 
 const SEEDS: Seeds = Seeds { few: 2, all: 20 };
-const SHORT: Seeds = Seeds { few: 30, all: 500 };
+const SHORT: Seeds = Seeds { few: 15, all: 500 };
 
 /// Runs all histories of a plan, in which no acknowledged write may be lost. Returns how often a
 /// master was replaced, and how often a leader gave up its place.

@@ -136,7 +136,7 @@ async fn lost_connections_do_not_stop_a_move() {
     meta.set("migration_async_numkeys", "20").await;
     queue(&meta, 0, 1023, 2).await;
     let drive = meta.drive("");
-    for round in 1..=3 {
+    for round in 1..=sized(1, 3) {
         until("it moves", async || drive.moves().keys_moved > round * 1000).await;
         run_all(&from, &["CLIENT KILL TYPE normal", "CLIENT KILL TYPE replica"]);
         run_all(&to, &["CLIENT KILL TYPE normal"]);

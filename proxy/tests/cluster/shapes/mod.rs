@@ -40,7 +40,7 @@ fn created(members: usize, count: usize) -> (Cluster, Vec<Redis>) {
 }
 
 fn servers(count: usize) -> Vec<Redis> {
-    (0..count).map(|_| crate::bed::server("")).collect()
+    (0..count).map(|_| Redis::start()).collect()
 }
 
 fn listed(servers: &[Redis]) -> String {

@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn the_target_becomes_equal_while_the_source_is_written_to_at_both_ends() {
-        for seed in 0..300 {
+        for seed in 0..codis_testbed::sized(40, 300) {
             let mut random = fastrand::Rng::with_seed(seed);
             let (mut source, mut target) = (Model::default(), Model::default());
             source.0.extend((0..random.usize(1..400)).map(|n| n.to_string().into_bytes()));
