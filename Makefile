@@ -2,7 +2,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help run test test-full lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
 	bench-backup bench-write-acks bench-instructions soak fleet clients fuzz \
-	proto commands settings problems metrics interfaces package fixtures
+	proto commands settings problems metrics interfaces behaviour package fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
 BOUND := exec setpriv --pdeathsig TERM --
@@ -44,6 +44,9 @@ metrics: ## Regenerate docs/reference/metrics.md from what the programs export
 interfaces: ## Add the interfaces of this build, or of the programs in the folder OF, to the list that tests check
 	CODIS_WRITE_INTERFACES=1 CODIS_INTERFACES_OF="$(abspath $(OF))" T=no_promised_item scripts/test.sh small
 
+behaviour: ## Record what the programs of a release say in many situations; RELEASE=0.4
+	@scripts/record-behaviour.sh $(RELEASE)
+
 bench-instructions: ## Compare the engine's instructions per request with bench/instructions.txt
 	@bench/instructions.sh
 
@@ -75,13 +78,13 @@ bench-failover: ## Compare failover with Sentinel; two hours, or minutes with RO
 package: ## Build a Debian package in target/package; see docs/operating/install.md for other ways to install
 	@scripts/package.sh
 
-fixtures: ## Keep what the programs of RELEASE=COMMIT store, as fixtures for the tests of later releases
+fixtures: ## Keep what the programs of RELEASE=0.4 store, as fixtures for the tests of later releases
 	@scripts/fixtures.sh $(RELEASE)
 
 soak: ## Run long fault tests, checks and simulations; CODIS_FAULT_SECONDS=600, SEEDS=1000000
 	@scripts/soak.sh
 
-fleet: ## Run random histories on real servers, which it installs; SEEDS=100, SEED=first, RELEASE=COMMIT or OF=FOLDER
+fleet: ## Run random histories on real servers, which it installs; SEEDS=100, SEED=first, RELEASE=0.4 or OF=FOLDER
 	@$(BOUND) scripts/fleet.sh
 
 clients: ## Test client libraries, also during faults, and 80 applications with a plain Redis and with clusters

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Builds the programs of a released commit, and prints their folder: build-release.sh COMMIT
+# Builds the programs of a release or a commit, and prints their folder: build-release.sh 0.4
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-release=${1:?name the commit of a release}
+release=$(scripts/release-commit.sh "${1:-}")
 if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
     echo "error: this clone does not have the commit $release: run git fetch --unshallow" >&2
     exit 1

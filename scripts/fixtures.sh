@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# `make fixtures RELEASE=COMMIT`: runs the programs of a release, and keeps what they stored in
+# `make fixtures RELEASE=0.4`: runs the programs of a release, and keeps what they stored in
 # proxy/tests/stored/fixtures/COMMIT. The test `stored` opens these files with today's programs.
 #
-#   scripts/fixtures.sh COMMIT [SCENARIO...]
+#   scripts/fixtures.sh RELEASE [SCENARIO...]
 #
 # CODIS_BIN_DIR=FOLDER uses the programs in that folder instead of building the commit.
 #
@@ -14,6 +14,7 @@
 #   backup                  a backup of the state
 #   servers/PORT/           redis.conf and dump.rdb of each server
 #   import.state            the progress of an import, in the scenario `import`
+#   single/, scheduled/, continuous/   stores of backups of the data, in the scenario `backups`
 #   expected/               what the release reported last
 #
 # The server 7400 is not part of the product. It gets the same writes as the proxy, so it has the
@@ -26,8 +27,8 @@ fail() {
     exit 1
 }
 
-[ -n "${1:-}" ] || fail "name the commit of a release: make fixtures RELEASE=91a07b94"
-release=$1
+[ -n "${1:-}" ] || fail "name a release: make fixtures RELEASE=0.4"
+release=$(scripts/release-commit.sh "$1")
 shift
 scripts/install.sh redis-server=redis-server redis-cli=redis-tools jq=jq curl=curl xz=xz-utils
 out=$PWD/proxy/tests/stored/fixtures/$release
@@ -39,9 +40,12 @@ bin=$(realpath "$bin")
 scenarios=(stopped killed snapshot move move_barrier promotion promotion_barrier sync)
 # The first release had neither placement rules nor imports.
 [ "$release" = cae2d55 ] || scenarios+=(placement placement_barrier import)
+[[ $release =~ ^(cae2d55|91a07b94|ce7263c9)$ ]] || scenarios+=(backups spare failover)
 
 export CODIS_AUTH=fixture REDISCLI_AUTH=fixture
 reference=7400 proxy_port=7410 member_port=7420 source_port=7409
+# The folder in which a program runs, so that the stored URLs hold wherever a fixture is unpacked.
+stores=file:///proc/self/cwd
 
 admin() { "$bin/codis-admin" --meta="$host:$member_port" "$@"; }
 at() { redis-cli -h "$host" -p "$@"; }
@@ -277,6 +281,52 @@ import_has_all() {
     info_has $source_port "master_repl_offset:$(jq '.positions[].offset' import.state)\b"
 }
 
+backups_have() { admin --json backup status | jq -e "$1"; }
+
+# Waits until the continuous backup has all writes so far, and prints its newest moment.
+backed_up() {
+    local now
+    now=$(date +%s%3N)
+    await backups_have ".stored.last_scheduled.url == \"$stores/continuous\" and .lag_ms"
+    await has_moment_after "$now"
+    newest_moment
+}
+newest_moment() { admin --json backup list --from "$stores/continuous" | jq -r '.backups[-1].ranges[-1].to'; }
+has_moment_after() { [ "$(date -d "$(newest_moment)" +%s%3N)" -gt "$1" ]; }
+
+# The continuous backup spans a move and a promotion, and still runs at the end.
+scenario_backups() {
+    admin backup schedule --to "$stores/scheduled"
+    await backups_have .stored.last_scheduled
+    admin backup schedule --to "$stores/continuous" --every 3650d --keep 3650d --continuous
+    backed_up >expected/moment-before-writes
+    printf '%s\n' 'SET key:1 later' 'DEL key:5' 'RPUSH list:1 later' | write_to $proxy_port
+    admin slots migrate --beg 500 --end 599 --gid 2 --wait
+    admin group promote --gid 1 --addr "$host:7401"
+    await info_has 7402 master_link_status:up
+    printf '%s\n' 'SELECT 3' 'APPEND {big}string later' | write_to $proxy_port
+    await status_has '[.slots.slots[].leftovers_at // [] | length] | add == 0'
+    admin backup create --to "$stores/single" --wait
+    backed_up
+}
+
+scenario_spare() {
+    start_server 7404
+    admin spare add --addr "$host:7404"
+    admin config servers set latency-monitor-threshold=77
+}
+
+# The old master has come back, and follows the new one.
+scenario_failover() {
+    # The leader needs a moment to see that the replica keeps up.
+    sleep 3
+    kill -KILL "$(info_has 7402 process_id | tr -dc 0-9)"
+    await status_has ".groups.groups[0].servers[0].addr == \"$host:7401\""
+    start_server 7402
+    await info_has 7402 master_link_status:up
+    await status_has 'all(.groups.groups[].servers[]; .deposed == null and .sync == null)'
+}
+
 report_proxy() {
     curl -fsS --noproxy '*' "http://$host:$((proxy_port + 1))/proxy/slots" |
         jq -c 'map(del(.id))' >expected/proxy-slots.json
@@ -289,6 +339,7 @@ finish() {
     await status_has "$moment"
     [ -z "$placement_moment" ] || await placement_has "$placement_moment"
     admin --json config get | jq '.settings | map({name, value, default})' >expected/settings.json
+    admin --json config get | jq '.servers' >expected/server-settings.json
     admin meta backup backup
     if [ ! -e expected/proxy-epoch ]; then
         await status_has '.epoch == .proxies.proxies[0].model.acked_epoch'

@@ -4,7 +4,7 @@
 #   SEEDS     the number of seeds: 100, or 1 if SEED is set
 #   SEED      the first seed: 0
 #   JOBS      how many seeds run at a time: two per core
-#   RELEASE   a commit whose programs are tested in place of this build
+#   RELEASE   a release or a commit whose programs are tested in place of this build
 #   OF        a folder with the programs to test
 set -euo pipefail
 [ -z "${OF:-}" ] || OF=$(realpath "$OF")

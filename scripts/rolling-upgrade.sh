@@ -130,6 +130,14 @@ step() {
     verdict step '.errors == 0 and .lost_connections == 0'
 }
 
+# The highest cluster version of the new programs, as a member of their own reports it.
+new_version() {
+    printf '%s\n' "admin_addr = \"$host:7604\"" 'data_dir = "alone"' >alone.toml
+    start alone "$new/codis-meta" --ncpu=1 -c alone.toml
+    CODIS_META=$host:7604 status_has .upgrade.version_max
+    stop alone
+}
+
 leader() { await admin meta transfer --to "$1" && await status_has ".members.leader == $1"; }
 version_has_risen() { status_has '.upgrade | .cluster_version == .version_max'; }
 moves_end() { await status_has 'all(.slots.slots[]; .action == null)'; }
@@ -190,7 +198,8 @@ take_over_a_move() {
     admin config set migration_interval=0s migration_async_numkeys=500
     moves_end
     promote 2
-    status_has 'any(.warnings[]; contains("half done"))' >/dev/null || fail "status is silent"
+    [ -z "$raises" ] || status_has 'any(.warnings[]; contains("half done"))' >/dev/null ||
+        fail "status is silent"
 }
 
 go_back() {
@@ -215,7 +224,8 @@ first_proxy() {
 }
 
 last_proxy() {
-    ! version_has_risen >/dev/null || fail "the version has risen although a proxy is old"
+    [ -z "$raises" ] || ! version_has_risen >/dev/null ||
+        fail "the version has risen although a proxy is old"
     proxy 2 "$new"
     await version_has_risen
     moves_end
@@ -246,6 +256,8 @@ step "the old release moves slots and promotes" "7701 7702" move_and_promote 0
 crash "before the upgrade"
 leader 2
 step "a follower is upgraded" "7701 7702" replace_member 1 "$new"
+# Empty if both releases have the same cluster version.
+raises=$(status_has '.upgrade.cluster_version // 0' | grep -vx "$(new_version)" || true)
 step "the old leader moves slots and promotes" "7701 7702" move_and_promote 400
 step "the new member takes over in the middle of a move" "7701 7702" take_over_a_move
 crash "under a new leader with old followers"
@@ -262,9 +274,13 @@ seq $keys | sed 's/.*/GET key:&/' | through 7702 | cmp - <(seq $keys) || fail "k
 [ "$(through 7701 STRLEN '{x}large')" = 3000003 ] || fail "the large key is not whole"
 [ -z "$(through 7701 KEYS '*__codis*')" ] || fail "clients see reserved keys"
 format=$(status_has .upgrade.cluster_version)
-stop member3
-if timeout 20 "$old/codis-meta" -c member3.toml 2>&1 | tee refusal.log >/dev/null ||
-    ! grep -q "format $format" refusal.log; then
-    fail "the old release does not refuse the upgraded data directory"
+if [ -z "$raises" ]; then
+    step "a member goes back after the upgrade, leads, and moves slots" "7701 7702" go_back
+else
+    stop member3
+    if timeout 20 "$old/codis-meta" -c member3.toml 2>&1 | tee refusal.log >/dev/null ||
+        ! grep -q "format $format" refusal.log; then
+        fail "the old release does not refuse the upgraded data directory"
+    fi
 fi
 echo "the upgrade from $1 has lost nothing"

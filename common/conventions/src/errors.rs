@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_have_the_words_of_release_91a07b94() {
+    fn errors_have_the_words_of_release_0_2() {
         let expected = [
             "ERR backend 7 is down: why",
             "ERR backend 7: connection lost before the reply arrived, the command may have run: \
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_release_cae2d55_and_of_servers_are_understood() {
+    fn errors_of_release_0_1_and_of_servers_are_understood() {
         let lost = "ERR backend a:1: connection lost before the reply came, the command may have \
                     run: b:2 is down: reset";
         for (error, may_have_run) in [

@@ -4,10 +4,10 @@
 /// has `dev`, and a release build the first eight digits of git's commit, or else `unknown`.
 pub const COMMIT: &str = env!("CODIS_BUILT_COMMIT");
 
-/// The release's name for people, such as `0.1.0 (91a07b94)`. Stored files record it.
+/// The release's name for people, such as `0.5.0 (0123abcd)`. Stored files record it.
 pub const NAME: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("CODIS_BUILT_COMMIT"), ")");
 
-/// The release as a semantic version, such as `0.1.0+91a07b94`. Members and proxies report it to
+/// The release as a semantic version, such as `0.5.0+0123abcd`. Members and proxies report it to
 /// the metadata group.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "+", env!("CODIS_BUILT_COMMIT"));
 

@@ -52,6 +52,14 @@ fn the_start_pages_work_as_written() {
 }
 
 #[test]
+fn the_start_pages_of_earlier_releases_work_as_written() {
+    let folder = "meta/tests/interfaces/behaviour/manuals";
+    for release in ["0.3", "0.4"] {
+        passes_in_namespaces(&format!("scripts/test-start-pages.sh {folder}/{release}.tar.xz"));
+    }
+}
+
+#[test]
 fn the_helm_chart_gives_valid_manifests() {
     passes(&mut command("scripts/test-chart.sh manifests"));
 }

@@ -619,14 +619,14 @@ table! { (Severity, Effect, Remedy);
         "升级尚未完成，集群版本为 {version}（目标 {wanted}）。以下节点运行旧版本或没有响应：{older}。请升级或移除它们。\
          在此之前不会再迁移槽位，也不会替换宕机的主节点";
     UpgradeAwaitsMove { slots } Outage Delays ListSlots
-        "requests for slots {slots} wait at upgraded proxies until a move of release cae2d55 is complete: see \
+        "requests for slots {slots} wait at upgraded proxies until a move of release 0.1 is complete: see \
          `codis-admin slots status`"
-        "在 cae2d55 版本发起的迁移完成之前，槽位 {slots} 的请求会在已升级的代理上等待：\
+        "在 0.1 版本发起的迁移完成之前，槽位 {slots} 的请求会在已升级的代理上等待：\
          请查看 `codis-admin slots status`";
     MovesUndone { slots } Risk DataLoss ListSlots
-        "release 91a07b94 has undone the moves of slots {slots}. Some of their keys are only on the target of the \
+        "release 0.2 has undone the moves of slots {slots}. Some of their keys are only on the target of the \
          move, and others only on the source: delete none of them, and see docs/operating/upgrade.md"
-        "91a07b94 版本撤销了槽位 {slots} 的迁移。部分键只在迁移目标上，另一部分只在来源上：请勿删除任何键，\
+        "0.2 版本撤销了槽位 {slots} 的迁移。部分键只在迁移目标上，另一部分只在来源上：请勿删除任何键，\
          并参阅 docs/operating/upgrade.md";
 
     // Replies to calls about servers.

@@ -163,7 +163,7 @@ impl RedisServers {
         let copies = &mut held.copies;
         let may_have_login = logins.has_leaders_login && copies.is_master && is_admitted;
         if may_have_login && forget_login_of_master(connection, &self.password).await? {
-            // Release 91a07b94 left the login on new masters, and in their files.
+            // Release 0.2 left the login on new masters, and in their files.
             let rewritten = copies.set(REWRITTEN, copies.get(REWRITTEN).or(Some(0)));
             copies.write(connection, rewritten).await?;
         }

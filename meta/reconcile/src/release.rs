@@ -183,7 +183,7 @@ async fn reset_login(
     let mut copies = Copies::read(connection, servers.seal()).await?;
     let has_login = setting(connection, "masteruser").await?.as_deref() == Some(LOGIN_USER);
     let has = |name: &str| copies.get(name).is_some();
-    // A master's file has the login only if it was started as a replica, or by release 91a07b94.
+    // A master's file has the login only if it was started as a replica, or by release 0.2.
     let is_marked =
         has(DUE) || copies.get(REWRITTEN) == Some(0) || copies.get(STARTED_AS_REPLICA) == Some(1);
     let is_unsaved = !copies.is_master && has(NO_MASTER);

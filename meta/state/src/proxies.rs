@@ -86,7 +86,7 @@ fn check_product(data: &pb::State, change: &pb::ProxyRegister) -> Result<(), Ref
     let is_of_v1 = change.protocol == version::V1 && change.process == 0;
     Refusal::unless(!is_of_v1 || data.version <= version::V2, Code::ProxyTooOld, || {
         format!(
-            "the proxy is of release cae2d55, which cannot read the fences of cluster version {}: \
+            "the proxy is of release 0.1, which cannot read the fences of cluster version {}: \
              upgrade the proxy",
             data.version
         )

@@ -17,15 +17,15 @@ use prost::Message;
 use crate::refusal::Refusal;
 use crate::{State, old_versions};
 
-/// The rules of the release `cae2d55`.
+/// The rules of release 0.1.
 pub const V1: u32 = 1;
-/// The rules of the release `91a07b94`.
+/// The rules of release 0.2.
 pub const V2: u32 = 2;
-/// The rules of the release `ce7263c9`.
+/// The rules of release 0.3.
 pub const V3: u32 = 3;
-/// The rules of the release after it.
+/// The rules of release 0.4.
 pub const V4: u32 = 4;
-/// The highest cluster version that this release supports.
+/// The highest cluster version that this release supports. It is released, so a new rule needs 5.
 pub const VERSION: u32 = 4;
 
 /// What to do about a change that needs a higher cluster version.

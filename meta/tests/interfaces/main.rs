@@ -4,8 +4,11 @@
 //! `make interfaces` adds those items to the list, and never removes one. It only uses the programs
 //! from the outside, so it also works on an earlier release: `make interfaces OF=FOLDER`. For that
 //! reason a probe that fails notes nothing, and the comparison reports what is missing.
+//!
+//! `behaviour` checks what the programs say through these interfaces.
 
 mod admin;
+mod behaviour;
 mod flags;
 mod grpc;
 mod http;
@@ -14,7 +17,6 @@ mod loadtest;
 mod product;
 mod resp;
 
-use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use list::List;
@@ -24,10 +26,8 @@ const PROMISED: &str = "tests/interfaces/promised.txt";
 
 #[test]
 fn no_promised_item_is_removed_or_changes_its_type() {
-    let built = Path::new(env!("CARGO_BIN_EXE_codis-meta"));
-    let other = env::var_os("CODIS_INTERFACES_OF").filter(|folder| !folder.is_empty());
-    let is_this_build = other.is_none();
-    let programs = Programs::beside(other.map_or(built.into(), |of| PathBuf::from(of).join("any")));
+    let programs = Programs::under_test();
+    let is_this_build = programs.is_this_build();
     let mut promised = List::parse(&fs::read_to_string(PROMISED).expect("the list can be read"));
 
     let mut found = List::default();

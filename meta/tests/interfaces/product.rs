@@ -1,6 +1,6 @@
 //! The programs under test, and a small product that they run.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use codis_testbed::{
@@ -8,13 +8,31 @@ use codis_testbed::{
     split_words,
 };
 
+const BUILT: &str = env!("CARGO_BIN_EXE_codis-meta");
+
 /// The folder with the programs.
 #[derive(Clone)]
 pub(crate) struct Programs(PathBuf);
 
 impl Programs {
-    pub(crate) fn beside(file: PathBuf) -> Self {
-        Self(file)
+    /// Those in the folder `CODIS_INTERFACES_OF`, or else those of this build.
+    pub(crate) fn under_test() -> Self {
+        let other = std::env::var_os("CODIS_INTERFACES_OF").filter(|folder| !folder.is_empty());
+        Self(other.map_or(BUILT.into(), |folder| Path::new(&folder).join("any")))
+    }
+
+    pub(crate) fn is_this_build(&self) -> bool {
+        self.0 == Path::new(BUILT)
+    }
+
+    /// The options of a proxy that follows these members.
+    pub(crate) fn proxy_options(&self, members: &[String]) -> ProxyOptions {
+        let options = ProxyOptions::following(&self.path("codis-proxy"), members);
+        if self.run("codis-proxy --default-config").out.contains("backend_ping_timeout") {
+            return options;
+        }
+        // The first release lacks this key, and the testbed sets it unless it is mentioned.
+        options.set("# backend_ping_timeout")
     }
 
     /// Earlier releases have fewer programs.
@@ -67,12 +85,7 @@ impl Product {
 
     pub(crate) fn start_proxy(&self) -> Proxy {
         let members = [self.member.address().to_owned()];
-        let mut options = ProxyOptions::following(&self.programs.path("codis-proxy"), &members);
-        if !self.programs.run("codis-proxy --default-config").out.contains("backend_ping_timeout") {
-            // The first release lacks this key, and the testbed sets it unless it is mentioned.
-            options = options.set("# backend_ping_timeout");
-        }
-        let proxy = Proxy::start(&options);
+        let proxy = Proxy::start(&self.programs.proxy_options(&members));
         eventually("the proxy serves", || proxy.client().run("SET key value").error().is_none());
         proxy
     }

@@ -412,7 +412,7 @@ pub struct Done {
     /// Why the order failed; empty if it succeeded.
     #[prost(string, tag = "3")]
     pub error: ::prost::alloc::string::String,
-    /// The notes, with their codes. Proxies of release 91a07b94 leave it empty.
+    /// The notes, with their codes. Proxies of release 0.2 leave it empty.
     #[prost(message, repeated, tag = "4")]
     pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
 }

@@ -14,7 +14,8 @@ use tempfile::TempDir;
 pub const REFERENCE: u16 = 7400;
 /// The port of the server that is imported.
 pub const IMPORT_SOURCE: u16 = 7409;
-const PROXY: u16 = 7410;
+/// The port of the proxy for clients.
+pub const PROXY: u16 = 7410;
 /// The port of the proxy's admin pages.
 pub const PROXY_ADMIN: u16 = 7411;
 const MEMBER: u16 = 7420;

@@ -8,6 +8,7 @@
     reason = "a test program exports nothing; pub marks what its modules share"
 )]
 
+mod backups;
 mod fixture;
 mod keys;
 mod programs;
@@ -80,7 +81,7 @@ fn a_new_group_restores_the_backup_of_a_release() {
 
 #[test]
 fn a_proxy_without_its_group_uses_the_topology_that_a_release_persisted() {
-    for_each_fixture("", |fixture| {
+    for_each_fixture("/move", |fixture| {
         let _proxy = fixture.start_proxy();
         let epoch = info(&mut fixture.proxy_client(), "topology_epoch");
         assert_eq!(epoch, fixture.read("expected/proxy-epoch"));

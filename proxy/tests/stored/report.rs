@@ -15,6 +15,8 @@ pub fn list(json: &Json) -> &[Json] {
 pub struct Report {
     status: Json,
     settings: Json,
+    /// Those of all servers; null before release 0.4.
+    server_settings: Json,
     /// Null for the first release, which had no rules.
     placement: Json,
 }
@@ -22,11 +24,12 @@ pub struct Report {
 impl Report {
     /// What the release reported before it ended.
     pub fn of_release(fixture: &Fixture) -> Self {
-        let placement = "expected/placement.json";
+        let optional = |name| if fixture.has(name) { fixture.json(name) } else { Json::Null };
         Self {
             status: fixture.json("expected/status.json"),
             settings: fixture.json("expected/settings.json"),
-            placement: if fixture.has(placement) { fixture.json(placement) } else { Json::Null },
+            server_settings: optional("expected/server-settings.json"),
+            placement: optional("expected/placement.json"),
         }
     }
 
@@ -34,9 +37,11 @@ impl Report {
         let ask = |line: &str| -> Json {
             serde_json::from_str(&fixture.admin().run(&format!("--json {line}"))).expect("JSON")
         };
+        let mut config = ask("config get");
         Self {
             status: ask("status"),
-            settings: ask("config get")["settings"].take(),
+            settings: config["settings"].take(),
+            server_settings: config["servers"].take(),
             placement: ask("placement list"),
         }
     }
@@ -67,6 +72,8 @@ impl Report {
         assert_eq!(self.owners_after_moves(), then.owners_after_moves());
         assert_eq!(self.rules_after_change(), then.rules_after_change());
         self.assert_has_settings_of(then);
+        assert_eq!(self.spares(), then.spares());
+        assert_eq!(self.schedule(), then.schedule());
         self.assert_is_before_or_after_operations(then);
     }
 
@@ -84,6 +91,7 @@ impl Report {
 
     fn assert_has_settings_of(&self, then: &Self) {
         assert!(!list(&then.settings).is_empty());
+        assert!(then.server_settings.is_null() || self.server_settings == then.server_settings);
         for old in list(&then.settings) {
             let new = list(&self.settings).iter().find(|new| new["name"] == old["name"]);
             let new = new.unwrap_or_else(|| panic!("the setting {old} is gone"));
@@ -159,6 +167,15 @@ impl Report {
             }
         }
         servers
+    }
+
+    fn spares(&self) -> Vec<&str> {
+        list(&self.status["spares"]).iter().map(|spare| text(&spare["addr"])).collect()
+    }
+
+    fn schedule(&self) -> [&Json; 4] {
+        let schedule = &self.status["backups"]["stored"]["schedule"];
+        ["url", "every_s", "keep_s", "continuous"].map(|field| &schedule[field])
     }
 
     fn slots(&self) -> &[Json] {

@@ -338,7 +338,7 @@ async fn an_operator_makes_a_proxy_reload_its_settings_and_gets_the_result() {
             other => panic!("an order was due, not {other:?}"),
         };
         assert!(matches!(order.what, Some(What::Reload(_))));
-        // Release 91a07b94 sends no problems.
+        // Release 0.2 sends no problems.
         let (number, error) = (order.number, error.to_owned());
         let done = Done { number, notes: notes.clone(), error, problems: Vec::new() };
         proxy.say(proxy_message::Body::Done(done)).await;

@@ -57,7 +57,14 @@ fn logs() -> Vec<std::path::PathBuf> {
 #[test]
 fn the_log_of_each_release_gives_the_bytes_that_the_release_gave() {
     let commands: Vec<usize> = logs().iter().map(|path| replay(path, |_| ())).collect();
-    assert!(commands.len() >= 3 && commands.iter().all(|count| *count > 2000), "{commands:?}");
+    assert!(commands.len() >= 4 && commands.iter().all(|count| *count > 2000), "{commands:?}");
+}
+
+#[test]
+fn no_setting_joins_a_released_version() {
+    let specs = codis_state::settings::SPECS;
+    let counts = [1, 2, 3, 4].map(|version| specs.iter().filter(|it| it.since == version).count());
+    assert_eq!(counts, [20, 5, 1, 5], "members of that release would refuse a new one");
 }
 
 #[test]
@@ -71,10 +78,11 @@ fn raising_the_version_changes_no_route_and_no_setting() {
         codis_state::settings::SPECS.map(value)
     };
     for path in logs() {
-        let (mut seen, mut raised) = (0, 0);
+        let (mut seen, mut raised, mut is_older) = (0, 0, false);
         replay(&path, |before| {
             seen += 1;
-            if seen % 7 != 0 {
+            is_older = before.version() < VERSION;
+            if seen % codis_testbed::sized(23, 7) != 0 || !is_older {
                 return;
             }
             let mut after = State::from_snapshot(&before.snapshot()).unwrap();
@@ -102,6 +110,10 @@ fn raising_the_version_changes_no_route_and_no_setting() {
             );
             assert_eq!(settings(&after), settings(before));
         });
-        assert!(raised > 100, "{raised} states of {}", path.display());
+        assert!(
+            raised > codis_testbed::sized(30, 100) || !is_older,
+            "{raised} states of {}",
+            path.display()
+        );
     }
 }

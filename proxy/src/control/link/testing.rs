@@ -57,7 +57,7 @@ impl wire::link_server::Link for Service {
         &self,
         _: Request<wire::ConfigSetRequest>,
     ) -> Result<Response<wire::ConfigSetReply>, tonic::Status> {
-        Err(tonic::Status::unimplemented("as in release 91a07b94"))
+        Err(tonic::Status::unimplemented("as in release 0.2"))
     }
 }
 

@@ -185,7 +185,7 @@ impl Links {
             }
         };
         match outcome.error.as_str() {
-            // Release 91a07b94 sends only texts.
+            // Release 0.2 sends only texts.
             "" if outcome.problems.is_empty() => {
                 Ok(outcome.notes.iter().map(|remark| problem!(ProxyRemark { remark })).collect())
             }

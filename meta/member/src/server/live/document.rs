@@ -47,7 +47,7 @@ pub(super) fn of(status: &api::Status, meter: &Meter) -> Value {
         ("version", json!(env!("CARGO_PKG_VERSION"))),
         ("epoch", json!(status.epoch)),
         ("problems", status.problems.iter().map(crate::json::of_problem).collect()),
-        // The same as texts, which pages of release 91a07b94 read.
+        // The same as texts, which pages of release 0.2 read.
         ("severe", json!(status.warnings[..severe.min(status.warnings.len())])),
         ("notes", json!(status.warnings[severe.min(status.warnings.len())..])),
         ("load", json!(hour::sample(&meter.all(), clients, masters))),

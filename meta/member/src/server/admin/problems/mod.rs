@@ -147,7 +147,7 @@ pub(super) fn of_state(state: &State) -> Vec<Problem> {
     let failed = change.filter(|change| !change.failure.is_empty());
     let rules = failed.map(|change| problem!(PlacementPending { reason: change.failure }));
     let twins = identity::twins(data).into_iter().map(|twins| twins.problem());
-    // The moves that release 91a07b94 has forgotten, until the slots are on their targets again.
+    // The moves that release 0.2 has forgotten, until the slots are on their targets again.
     let is_open = |undone: &&UndoneMove| data.slots[undone.slot as usize].group != undone.moved_to;
     let slots = ranges(state.undone_moves().iter().filter(is_open).map(|undone| undone.slot));
     let undone = (!slots.is_empty()).then(|| problem!(MovesUndone { slots }));

@@ -7,7 +7,7 @@
 // phase], with phase 1 for waiting, 2 for copying and 3 for changing hands. `changes` is the index
 // of the newest change in the history. With `part`, the details of groups and proxies are still on
 // their way: groups have only their `order`. `problems` are those of problem.proto; a leader of
-// release 91a07b94 sends only their texts, in `severe` and `notes`. `commands` are [name,
+// release 0.2 sends only their texts, in `severe` and `notes`. `commands` are [name,
 // requests/s, errors/s, mean latency in µs], and `failovers` are [seconds since 1970, group].
 
 /** @type {Record<string, any>} The current document. */

@@ -76,7 +76,7 @@ export function translated(english = '') {
 
 /**
  * A problem or a phrase of a member, in the page's language. It stays `english` if the member sent
- * no code, as release 91a07b94 does, or one that this page does not know.
+ * no code, as release 0.2 does, or one that this page does not know.
  */
 export function said(coded, english = coded.text) {
   const text = language === 'zh' && chinese.codes[coded?.code];
