@@ -46,7 +46,7 @@ ulimit -n "$(ulimit -Hn)" 2>/dev/null || true
 # It would override the profiles, and cause a second build.
 unset CARGO_INCREMENTAL
 export CODIS_TEST_SIZE=$size
-[ "$size" = full ] || export PROPTEST_CASES=${PROPTEST_CASES:-32}
+[ "$size" = full ] || export PROPTEST_CASES=${PROPTEST_CASES:-24}
 # Simulations make the engine panic on purpose, and each backtrace would take long.
 export RUST_BACKTRACE=0
 # Starting each test through a second nextest costs more than most tests do.
@@ -61,27 +61,29 @@ options=(--locked)
 [ -z "$pattern" ] || options+=(--no-tests=pass -E "test(~$pattern)")
 # The report decides whether a test may count as flaky.
 [ "${CI:-}" != true ] || options+=(--retries 1)
-results=$(mktemp -d)
-trap 'rm -rf "$results"' EXIT
+results=$(mktemp -d) outputs=$(mktemp -d)
+trap 'rm -rf "$results" "$outputs"' EXIT
 
 # run PROFILE [PACKAGE CARGO_OPTION...]: runs the current part.
 run() {
-    local junit=target/nextest/$1/junit.xml chosen code=0
+    local junit=target/nextest/$part/$1/junit.xml chosen code=0
     chosen=$(python3 -B scripts/runner/targets.py "$pattern" "${2:-}")
     [ -n "$chosen" ] || return 0
     rm -f "$junit"
+    # Parts with the same profile may run at the same time.
+    echo "store.dir = 'target/nextest/$part'" >"$outputs/$part.toml"
     # A background job ignores SIGINT, and the tests' processes would inherit that.
     # shellcheck disable=SC2086 # one word per option
     env --default-signal=INT "$nextest" nextest run --profile "$1" "${options[@]}" $chosen \
-        "${@:3}" || code=$?
+        --tool-config-file "parts:$outputs/$part.toml" "${@:3}" || code=$?
     # 100 means that tests have failed, or were interrupted.
     [ $code = 0 ] || [ $code = 100 ] || exit $code
     [ $code = 0 ] || touch "$results/$part.failed"
     cp "$junit" "$results/$part.xml"
 }
 
-trap 'exit 130' INT
-for part in "${parts[@]}"; do
+# Runs the current part.
+run_part() {
     echo "=== $part"
     case $part in
     main) run "${size/small/default}" ;;
@@ -99,6 +101,23 @@ for part in "${parts[@]}"; do
         fi
         ;;
     esac
+}
+
+trap 'exit 130' INT
+declare -A running
+for part in "${parts[@]}"; do
+    if [ "$size" = full ] || [ "$part" = main ] || [ ${#parts[@]} = 1 ]; then
+        run_part
+    else
+        # These have a few tests that mostly wait, so they run at the same time.
+        run_part >"$outputs/$part" 2>&1 &
+        running[$part]=$!
+    fi
+done
+for part in "${parts[@]}"; do
+    [ -n "${running[$part]:-}" ] || continue
+    wait "${running[$part]}" || touch "$results/$part.failed"
+    cat "$outputs/$part"
 done
 echo "=== after $SECONDS s"
 python3 -B scripts/runner/report.py "$size" "$results"

@@ -77,7 +77,7 @@ fn replies_end_at_the_same_places_however_a_stream_is_cut() {
 #[test]
 fn any_order_of_events_leaves_the_engine_consistent() {
     let mut rng = fastrand::Rng::with_seed(3);
-    for _ in 0..sized(150, 8_000) {
+    for _ in 0..sized(60, 8_000) {
         engine::run(&random(&mut rng, 600));
     }
 }

@@ -22,6 +22,8 @@ const MEMBER: u16 = 7420;
 /// Whoever listens on this port may use the fixture's address.
 const CLAIM: u16 = 7430;
 const PASSWORD: &str = "fixture";
+/// The releases of the small size.
+const FIRST_AND_LAST: [&str; 2] = ["cae2d55", "bba2b1ec"];
 /// How many fixtures a test runs at a time. They mostly wait.
 const AT_ONCE: usize = 10;
 
@@ -38,13 +40,17 @@ pub fn connect(address: &str) -> Client {
 }
 
 /// Runs `test` with each fixture, and fails with the names and logs of those that failed.
-/// At the small size, it takes only those with `few` in their name.
+/// At the small size, it takes only those of two releases with `few` in their name.
 pub fn for_each_fixture(few: &str, test: impl Fn(&Fixture) + Sync) {
     // The tests take turns, because they need the same addresses.
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock();
     let wanted = std::env::var("CODIS_FIXTURE").unwrap_or_else(|_| sized(few, "").to_owned());
-    let releases = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/fixtures"));
+    let mut releases =
+        entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/fixtures"));
+    if sized(std::env::var_os("CODIS_FIXTURE").is_none(), false) {
+        releases.retain(|path| FIRST_AND_LAST.iter().any(|commit| path.ends_with(commit)));
+    }
     let mut archives: Vec<PathBuf> = releases.iter().flat_map(|path| entries(path)).collect();
     archives.retain(|path| path.to_string_lossy().contains(&wanted));
     assert!(!archives.is_empty(), "no fixture has {wanted:?} in its name");

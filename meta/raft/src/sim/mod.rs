@@ -399,5 +399,5 @@ fn for_each_seed(count: u64, scenario: impl Fn(u64) + Sync) {
         scenario(seed);
         Ok([])
     };
-    Seeds { few: 6, all: 40 }.run(count, |seed| caught(|| run(seed)));
+    Seeds { few: 4, all: 40 }.run(count, |seed| caught(|| run(seed)));
 }

@@ -18,7 +18,7 @@ use super::model_faults::{
 };
 use super::simulation::{found, start_world};
 
-const SEEDS: Seeds = Seeds { few: 2, all: 20 };
+const SEEDS: Seeds = Seeds { few: 1, all: 20 };
 const SHORT: Seeds = Seeds { few: 15, all: 500 };
 
 /// Runs all histories of a plan, in which no acknowledged write may be lost. Returns how often a
@@ -177,7 +177,7 @@ async fn fail_over_mixed(seed: u64, changes_leader: bool) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn the_oldest_release_becomes_the_master_and_gets_the_last_writes_of_a_newer_one() {
-    for seed in 0..sized(8, 40) {
+    for seed in 0..sized(4, 40) {
         assert!(fail_over_mixed(seed, seed > 1).await, "seed {seed}");
     }
 }

@@ -181,7 +181,7 @@ pub(super) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     while !condition().await {
         assert!(began.elapsed() < codis_testbed::PATIENCE, "this did not happen: {what}");
         let pause = began.elapsed() / 8;
-        sleep(pause.clamp(Duration::from_millis(5), Duration::from_millis(50))).await;
+        sleep(pause.clamp(Duration::from_millis(5), Duration::from_millis(100))).await;
     }
 }
 

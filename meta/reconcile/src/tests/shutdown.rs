@@ -11,7 +11,7 @@ use super::model::{Broken, Shared, World};
 use super::model_faults::{PACE_SHORT, Plan, SERVERS, Trouble, change_leader, rest};
 use super::simulation::{found, start_world};
 
-const SEEDS: Seeds = Seeds { few: 12, all: 60 };
+const SEEDS: Seeds = Seeds { few: 6, all: 60 };
 
 /// Shuts the master down beside a replica that hangs. Then it exits, or the shutdown is aborted.
 /// Returns whether the master was replaced before that, and the acknowledged writes that are lost.

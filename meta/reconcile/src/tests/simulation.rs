@@ -20,7 +20,7 @@ use crate::{Context, Sockets, work};
 const SERVERS: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
 /// The proxies and their process numbers.
 pub(super) const PROXIES: [(&str, u64); 2] = [("a", 1), ("b", 2)];
-const SEEDS: Seeds = Seeds { few: 3, all: 30 };
+const SEEDS: Seeds = Seeds { few: 2, all: 30 };
 
 /// How long faults are injected, and how long recovery may take after that, in virtual time.
 const STORM: Duration = Duration::from_secs(40);

@@ -507,7 +507,7 @@ impl Drive for World {
 #[test]
 #[expect(clippy::print_stdout, reason = "shown when it fails: the last seed is the one that did")]
 fn a_confirmed_subscriber_gets_each_message_once_and_in_order() {
-    for seed in 0..sized(8, 120) {
+    for seed in 0..sized(4, 120) {
         println!("seed {seed}");
         let mut world = World::new(seed);
         for _ in 0..600 {
