@@ -123,7 +123,17 @@ pub(crate) struct Retention {
 }
 
 fn retention(text: &str) -> Result<Retention, String> {
-    let minutes = text.trim().strip_suffix('m').and_then(|number| number.trim().parse().ok());
+    let number = |text: &str| text.trim().parse::<u64>().ok();
+    let before_m = text.trim().strip_suffix('m');
+    if let Some((years, rest)) = before_m.and_then(|time| time.split_once('y'))
+        && let (Some(years), Some(rest)) = (number(years), number(rest))
+    {
+        return Err(format!(
+            "{rest}m can mean {rest} minutes or {rest} months; write {years}y{rest}min or \
+             {years}y{rest}mo"
+        ));
+    }
+    let minutes = before_m.and_then(number);
     Ok(Retention { seconds: whole_seconds(text)?, minutes })
 }
 

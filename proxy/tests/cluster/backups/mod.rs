@@ -282,7 +282,9 @@ fn a_schedule_that_would_delete_backups_earlier_needs_clear_units_and_consent() 
     let keep_days = || stored()["schedule"]["keep_s"].as_f64().expect("a number") / 86_400.0;
     bed.admin.run(&format!("{line} 30d"));
     eventually("there is one", || !stored()["last_scheduled"].is_null());
-    for (keep, words) in [("3M", "or 3 months"), ("3m", "or 3 months"), ("1w", "only 7d")] {
+    let refused =
+        [("3M", "or 3 months"), ("3m", "or 3 months"), ("1y6m", "or 1y6mo"), ("1w", "only 7d")];
+    for (keep, words) in refused {
         let ran = bed.admin.try_run(&format!("{line} {keep}"));
         assert!(ran.code != Some(0) && ran.err.contains(words), "{keep}: {}", ran.err);
         assert_eq!(keep_days(), 30.0);
