@@ -28,10 +28,8 @@ fn a_member_continues_with_the_data_dir_of_a_release() {
         let (then, now) = (Report::of_release(fixture), Report::of_today(fixture));
         now.assert_continues(&then);
         assert_eq!(now.proxies(), then.proxies());
-        match then.is_busy() {
-            true => assert!(now.epoch() >= then.epoch(), "the epoch went back"),
-            false => assert_eq!(now.epoch(), then.epoch()),
-        }
+        let epochs = now.epoch().checked_sub(then.epoch()).expect("the epoch does not go back");
+        assert!(then.is_busy() || epochs <= then.epochs_of_restart(), "{epochs} new epochs");
 
         let (_proxy, end) = complete(fixture, &[]);
         assert_eq!(end.proxies(), then.proxies());

@@ -103,6 +103,15 @@ impl Report {
         self.status["epoch"].as_u64().expect("an epoch")
     }
 
+    /// How many epochs can begin because all servers are restarted. From cluster version 4 on, the
+    /// topology has the run id of each master.
+    pub fn epochs_of_restart(&self) -> u64 {
+        match self.status["upgrade"]["cluster_version"].as_u64() {
+            Some(4..) => self.groups().len() as u64,
+            _ => 0,
+        }
+    }
+
     /// Whether a move, a promotion, a sync or a change of rules is under way.
     pub fn is_busy(&self) -> bool {
         let mut servers = self.groups().iter().flat_map(|group| list(&group["servers"]));

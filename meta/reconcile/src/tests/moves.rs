@@ -231,10 +231,11 @@ async fn moves_stop_while_they_are_paused() {
         sources.first().is_some_and(|source| source.doing == "paused")
     };
     until("it is paused", doing).await;
-    let left = from.client().run("DBSIZE");
+    // Not `DBSIZE`: the leader writes keys of its own at any time.
+    let left = count(&from);
     queue(&meta, 512, 1023, 2).await;
     sleep(Duration::from_millis(300)).await;
-    assert_eq!(from.client().run("DBSIZE"), left);
+    assert_eq!(count(&from), left);
     assert!(is_copying(&meta, 0).await && !is_copying(&meta, 600).await);
     meta.set("migration_interval", "0s").await;
     meta.set("migration_disabled", "false").await;

@@ -174,7 +174,7 @@ fn s3_keeps_a_continuous_backup_through_an_outage_and_refuses_wrong_credentials(
     caught_up(&bed.admin, url);
     bed.admin.run(&format!("backup verify --from {url}"));
     assert!(exported(&bed.admin, &from(url)) == content(&mut client));
-    bed.admin.run(&format!("backup schedule --to {url} --every 1s --keep 1s"));
+    bed.admin.run(&format!("backup schedule --to {url} --every 1s --keep 1s --confirm"));
     eventually("the continuous backup expires", || {
         !bed.admin.try_run(&format!("backup list --from {url}")).out.contains("continuous")
     });
