@@ -39,7 +39,7 @@ pub struct Rules {
 }
 
 /// One run of a server. All proxies use the same value for it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Process(pub u32);
 
 impl Process {

@@ -89,7 +89,12 @@ impl World {
     }
 
     fn new_process(&mut self, group: usize, at_new_address: bool) {
-        let run = self.number();
+        let (number, old) = (self.number(), self.masters[group].run);
+        // Runs whose cursors have the same tag are too rare to be met by chance.
+        let tag = |run: u64| Process::of(&run.to_string()).map(|process| process.0 % 3067);
+        let mut runs = number * 1_000_000..;
+        let is_twin = self.rng.u8(..8) == 0;
+        let run = runs.find(|run| !is_twin || tag(*run) == tag(old)).expect("a run");
         let master = &mut self.masters[group];
         (master.run, master.is_down, master.is_locked) = (run, false, false);
         if at_new_address {
@@ -186,7 +191,8 @@ impl World {
             }
             ["HSCAN", _, cursor] => {
                 let cursor: u64 = cursor.parse().expect("a number");
-                let (next, field) = ((cursor + 1) % FIELDS, (cursor + 3 * run) % FIELDS);
+                let (next, field) =
+                    ((cursor + 1) % FIELDS, (cursor + 3 * (run + run / 1_000_000)) % FIELDS);
                 format!("*2\r\n{}*1\r\n{}", bulk(&next.to_string()), bulk(&field.to_string()))
             }
             _ => "+OK\r\n".into(),

@@ -32,6 +32,7 @@ use crate::engine::core::routing::lending::Loan;
 use crate::engine::core::routing::resend::Resends;
 use crate::engine::core::routing::settle::Settling;
 use crate::engine::core::routing::split::{SpareParts, SplitRequest};
+use crate::engine::core::routing::tags::Tags;
 use crate::engine::core::servers::dedicated::Leases;
 use crate::engine::core::servers::failover::Failover;
 use crate::engine::core::servers::processes::Processes;
@@ -72,6 +73,7 @@ pub(crate) struct Core {
     pub(crate) redirects: bool,
     /// Another proxy of the product cannot check short cursors.
     pub(crate) needs_long_cursors: bool,
+    tags: Tags,
 
     pub(crate) routes: Routes,
     pub(crate) settling: Settling,
@@ -149,6 +151,7 @@ impl Core {
             is_cut_off: false,
             redirects: false,
             needs_long_cursors: false,
+            tags: Tags::default(),
             routes: Routes::new(),
             settling: Settling::new(),
             failover: Failover::default(),

@@ -4,7 +4,6 @@ use crate::clients::CutReason;
 use crate::command::ids;
 use crate::engine::Engine;
 use crate::engine::commands::survey;
-use crate::engine::core::routing::walk;
 use crate::engine::core::servers::lookout;
 use crate::engine::core::{InFlight, Kind, Role};
 use crate::engine::features::blocking;
@@ -21,7 +20,7 @@ impl Engine {
             Kind::Walk { session, sequence, tag } => {
                 self.record_latency(entry.command, entry.since_us, backend, entry);
                 let process = self.core.backends[backend].process;
-                let reply = walk::tagged(reply, tag, process, self.core.needs_long_cursors);
+                let reply = self.core.tag_cursor(reply, tag, process);
                 self.core.deliver(session, sequence, &reply);
             }
             Kind::Silent { session, sequence } => {

@@ -1,15 +1,16 @@
 //! HSCAN, SSCAN and ZSCAN: a walk over one key that survives a change of server.
 //!
 //! A server's cursor is a place in a hash table, and each process has its own hash seed. So the
-//! client's cursor also names the process, by a *tag* above the server's bits. Any proxy can check
-//! it. If another process answers, the client gets a cursor that starts the walk again.
-//! Redis allows an element to be returned more than once.
+//! client's cursor also names the process, by a [tag](super::tags) above the server's bits. Any
+//! proxy can check it. If another process answers, the client gets a cursor that starts the walk
+//! again. Redis allows an element to be returned more than once.
 //!
 //! | form | high bits | low bits |
 //! |---|---|---|
 //! | short | a 1, and a tag of 12 bits | 18 bits: the bucket before the server's cursor |
-//! | long | a tag of 14 bits | 32 bits: the server's cursor |
-//! | release 0.4 | a tag of 21 bits | the same |
+//! | restart | a 1, and the lowest level of the next tag | 18 zeros |
+//! | long | a tag of 15 bits | 32 bits: the server's cursor |
+//! | release 0.4 | another hash, of 21 bits | the same |
 //!
 //! Release 0.4 checks only its own form, so that is issued while the leader reports such a proxy.
 //!
@@ -18,6 +19,7 @@
 //! large table does not ignore the tag of the short form, and takes it for a place further on. That
 //! is why this form names the bucket before.
 
+use super::tags::{LEVELS, Tags, tag_of};
 use crate::command::{CommandId, ids};
 use crate::engine::core::{Call, Core, Destination, Flow, Kind, is_reserved};
 use crate::resp::request::strict_integer;
@@ -36,7 +38,6 @@ const SHORT: u64 = 1 << (SHORT_CURSOR_BITS - 1);
 const SHORT_SERVER_BITS: u32 = 18;
 const SHORT_TAG_BITS: u32 = SHORT_CURSOR_BITS - 1 - SHORT_SERVER_BITS;
 const LONG_SERVER_BITS: u32 = 32;
-const LONG_TAG_BITS: u32 = CURSOR_END.ilog2() - LONG_SERVER_BITS;
 const RELEASED_TAG_BITS: u32 = 21;
 
 /// The index of the cursor among the arguments.
@@ -49,41 +50,52 @@ pub(crate) struct Tag([u8; 3]);
 /// What a [`Tag`] holds.
 enum Form {
     Unchecked,
-    /// A walk that starts again.
-    Restart,
-    Short(u64),
-    Long(u64),
+    /// A walk that starts again, with a tag of this level or a higher one.
+    Restart(usize),
+    Checked(u32),
 }
 
-/// The tag of a process in this many bits. It is never 0.
-fn tag_of(process: Process, bits: u32) -> u64 {
-    u64::from(process.0 % ((1 << bits) - 1) + 1)
+/// How a walk goes on at a process, and the lowest level of its next tag. The level never falls
+/// while the process stays, or two proxies that know different processes would restart it for ever.
+#[derive(Clone, Copy)]
+enum Verdict {
+    Continue(usize),
+    Restart(usize),
+}
+
+/// The tag that release 0.4 gives to a process.
+fn released_tag_of(process: Process) -> u32 {
+    process.0 % ((1 << RELEASED_TAG_BITS) - 1) + 1
 }
 
 impl Tag {
-    fn new(bits: u64, is_short: bool) -> Self {
-        let [low, middle, high, ..] = (bits << 1 | u64::from(is_short)).to_le_bytes();
+    fn new(bits: u64, is_restart: bool) -> Self {
+        let [low, middle, high, ..] = (bits << 1 | u64::from(is_restart)).to_le_bytes();
         Self([low, middle, high])
     }
 
     fn form(self) -> Form {
         let [low, middle, high] = self.0;
-        match (u64::from(u32::from_le_bytes([low, middle, high, 0]) >> 1), low & 1 == 1) {
+        match (u32::from_le_bytes([low, middle, high, 0]) >> 1, low & 1 == 1) {
+            (level, true) => Form::Restart(level as usize),
             (0, false) => Form::Unchecked,
-            (0, true) => Form::Restart,
-            (bits, true) => Form::Short(bits),
-            (bits, false) => Form::Long(bits),
+            (bits, false) => Form::Checked(bits),
         }
     }
 
     /// Whether a cursor with this tag can be continued at a process.
-    fn fits(self, process: Process) -> bool {
+    fn check(self, process: Process, tags: &Tags) -> Verdict {
         match self.form() {
-            Form::Unchecked | Form::Restart => true,
-            Form::Short(bits) => bits == tag_of(process, SHORT_TAG_BITS),
-            Form::Long(bits) => {
-                [LONG_TAG_BITS, RELEASED_TAG_BITS].iter().any(|all| bits == tag_of(process, *all))
-            }
+            Form::Unchecked => Verdict::Continue(0),
+            Form::Restart(level) => Verdict::Continue(level),
+            Form::Checked(bits) if bits == released_tag_of(process) => Verdict::Continue(0),
+            Form::Checked(bits) => match (0..LEVELS).find(|it| tag_of(process, *it) == bits) {
+                None => Verdict::Restart(0),
+                Some(level) => match tags.level_of(process, level) {
+                    same if same == level => Verdict::Continue(level),
+                    higher => Verdict::Restart(higher),
+                },
+            },
         }
     }
 }
@@ -98,26 +110,31 @@ fn step(bucket: u64, steps: i32) -> u64 {
 /// The tag of a client's cursor, and the server's cursor.
 fn decode(cursor: u64) -> (Tag, u64) {
     match cursor.checked_sub(SHORT).filter(|rest| *rest < SHORT) {
-        Some(rest) if rest >> SHORT_SERVER_BITS == 0 => (Tag::new(0, true), 0),
+        Some(rest) if rest >> SHORT_SERVER_BITS < LEVELS as u64 => {
+            (Tag::new(rest >> SHORT_SERVER_BITS, true), 0)
+        }
         Some(rest) => {
             let bucket = step(rest % (1 << SHORT_SERVER_BITS), 1);
-            (Tag::new(rest >> SHORT_SERVER_BITS, true), bucket)
+            (Tag::new(rest >> SHORT_SERVER_BITS, false), bucket)
         }
         None => (Tag::new(cursor >> LONG_SERVER_BITS, false), cursor % (1 << LONG_SERVER_BITS)),
     }
 }
 
-/// The client's cursor for that of a server; `None` for a walk that starts again.
-fn encode(server: Option<u32>, process: Process, is_for_release_0_4: bool) -> u64 {
-    let long = |bits, server: u32| tag_of(process, bits) << LONG_SERVER_BITS | u64::from(server);
-    match server {
-        Some(0) => 0,
-        _ if is_for_release_0_4 => long(RELEASED_TAG_BITS, server.unwrap_or(0)),
-        None => SHORT,
-        Some(server) if server >> SHORT_SERVER_BITS == 0 => {
-            SHORT | tag_of(process, SHORT_TAG_BITS) << SHORT_SERVER_BITS | step(server.into(), -1)
-        }
-        Some(server) => long(LONG_TAG_BITS, server),
+/// The client's cursor for that of a server.
+fn encode(server: u32, verdict: Verdict, process: Process, tags: &Tags, needs_long: bool) -> u64 {
+    let long = |tag: u32, server: u32| u64::from(tag) << LONG_SERVER_BITS | u64::from(server);
+    let tag = match verdict {
+        Verdict::Restart(_) if needs_long => return long(released_tag_of(process), 0),
+        Verdict::Restart(level) => return SHORT | (level as u64) << SHORT_SERVER_BITS,
+        Verdict::Continue(_) if server == 0 => return 0,
+        Verdict::Continue(_) if needs_long => return long(released_tag_of(process), server),
+        Verdict::Continue(lowest) => tag_of(process, tags.level_of(process, lowest)),
+    };
+    if server >> SHORT_SERVER_BITS == 0 && tag >> SHORT_TAG_BITS == 0 {
+        SHORT | u64::from(tag) << SHORT_SERVER_BITS | step(server.into(), -1)
+    } else {
+        long(tag, server)
     }
 }
 
@@ -136,15 +153,14 @@ pub(crate) fn untagged(request: &Request<'_>) -> (Tag, Vec<Vec<u8>>) {
     (tag, words)
 }
 
-/// The client's reply, if `process` has answered a request whose cursor had the tag `asked`.
-pub(crate) fn tagged(reply: &[u8], asked: Tag, process: Process, needs_long: bool) -> Vec<u8> {
+fn tagged(reply: &[u8], asked: Tag, process: Process, tags: &Tags, needs_long: bool) -> Vec<u8> {
     let page = read::elements(reply).and_then(|mut parts| {
         let next: u64 = str::from_utf8(read::text(parts.next()?)?).ok()?.parse().ok()?;
         Some((next, parts.next()?))
     });
     let Some((next, elements)) = page else { return reply.to_vec() };
     let Ok(next) = u32::try_from(next) else { return encode::error(CURSOR_TOO_LARGE) };
-    let cursor = encode(asked.fits(process).then_some(next), process, needs_long);
+    let cursor = encode(next, asked.check(process, tags), process, tags, needs_long);
     let mut out = Vec::with_capacity(reply.len() + 16);
     write::array(&mut out, 2);
     write::bulk(&mut out, cursor.to_string().as_bytes());
@@ -156,6 +172,11 @@ pub(crate) const CURSOR_TOO_LARGE: &str =
     "ERR the cursor of the server does not fit into the proxy's: it has more than 32 bits";
 
 impl Core {
+    /// The client's reply, if `process` has answered a request whose cursor had the tag `asked`.
+    pub(crate) fn tag_cursor(&self, reply: &[u8], asked: Tag, process: Process) -> Vec<u8> {
+        tagged(reply, asked, process, &self.tags, self.needs_long_cursors)
+    }
+
     /// Runs HSCAN, SSCAN or ZSCAN.
     pub(crate) fn walk(&mut self, call: Call<'_>) -> Flow {
         let Call { session, id, request } = call;
@@ -169,7 +190,8 @@ impl Core {
         // Proxies may choose different replicas. A walk that went back and forth between them would
         // never end, so it starts again at the master.
         if let Destination::To(backend) = destination
-            && (matches!(tag.form(), Form::Restart) || !tag.fits(self.backends[backend].process))
+            && let verdict = tag.check(self.backends[backend].process, &self.tags)
+            && matches!((tag.form(), verdict), (Form::Restart(_), _) | (_, Verdict::Restart(_)))
         {
             destination = self.route(slot, lane, false);
         }
@@ -188,6 +210,7 @@ impl Core {
 
 #[cfg(test)]
 mod tests {
+    use super::super::tags::tests::twin;
     use super::*;
     use proptest::prelude::*;
 
@@ -198,7 +221,11 @@ mod tests {
 
     /// The cursor that a client gets for the server's `next`, if it has asked with `tag`.
     fn answer(next: u64, tag: Tag, process: u32) -> u64 {
-        let reply = tagged(&page(next), tag, Process(process), false);
+        answer_knowing(next, tag, Process(process), &Tags::default())
+    }
+
+    fn answer_knowing(next: u64, tag: Tag, process: Process, tags: &Tags) -> u64 {
+        let reply = tagged(&page(next), tag, process, tags, false);
         let cursor = read::elements(&reply).and_then(|mut all| read::text(all.next()?));
         cursor.and_then(strict_integer).expect("a cursor") as u64
     }
@@ -226,8 +253,47 @@ mod tests {
             let (tag, sent) = ask(cursor);
             prop_assert_eq!((sent, answer(0, tag, process)), (server, 0));
             let (restart, sent) = ask(answer(0, tag, process ^ 1));
-            prop_assert!(matches!(restart.form(), Form::Restart) && sent == 0);
+            prop_assert!(matches!(restart.form(), Form::Restart(0)) && sent == 0);
             prop_assert_eq!(answer(server, restart, process), cursor);
+        }
+
+        #[test]
+        fn a_walk_starts_again_at_a_process_with_the_same_tag(
+            process: u32,
+            server in servers(),
+            levels in 1..LEVELS,
+        ) {
+            let (old, new) = (Process(process), twin(Process(process), levels));
+            let mut tags = Tags::default();
+            tags.note(old);
+            let before = answer_knowing(server, ask(0).0, old, &tags);
+            tags.note(new);
+            let after = answer_knowing(server, ask(0).0, old, &tags);
+            for cursor in [before, after] {
+                let (restart, sent) = ask(answer_knowing(0, ask(cursor).0, new, &tags));
+                prop_assert!(matches!(restart.form(), Form::Restart(_)) && sent == 0);
+            }
+            let is_small = server < 1 << 18 && levels < LEVELS - 1;
+            prop_assert!(after < CURSOR_END && (!is_small || after < 1 << 31));
+        }
+
+        #[test]
+        fn a_walk_ends_although_only_one_of_two_proxies_knows_of_a_collision(
+            process: u32,
+            levels in 1..LEVELS,
+            first in 0..2_usize,
+        ) {
+            let (process, mut proxies) = (Process(process), [Tags::default(), Tags::default()]);
+            proxies[0].note(twin(process, levels));
+            proxies[0].note(process);
+            let (mut cursor, mut found) = (0, [false; 8]);
+            let calls = (first..first + 12).position(|call| {
+                let (tag, bucket) = ask(cursor);
+                found[bucket as usize] = true;
+                cursor = answer_knowing((bucket + 1) % 8, tag, process, &proxies[call % 2]);
+                cursor == 0
+            });
+            prop_assert!(calls.is_some() && found == [true; 8]);
         }
 
         #[test]
@@ -249,7 +315,7 @@ mod tests {
             server in servers(),
         ) {
             let released = u64::from(process % 0x1f_ffff + 1) << 32 | server;
-            let reply = tagged(&page(server), ask(0).0, Process(process), true);
+            let reply = tagged(&page(server), ask(0).0, Process(process), &Tags::default(), true);
             prop_assert_eq!(reply, page(released));
             let (tag, sent) = ask(released);
             prop_assert_eq!(sent, server);

@@ -50,6 +50,9 @@ impl Core {
         let target = &mut self.backends[backend];
         let found = Process::of(&target.handshake.greeted_run);
         target.process = found.or_else(|| Process::of(&target.address)).unwrap_or_default();
+        self.tags.note(target.process);
+        self.prune_tags();
+        let target = &self.backends[backend];
         if target.replica || target.retired {
             return;
         }
@@ -64,8 +67,14 @@ impl Core {
         }
     }
 
+    fn prune_tags(&mut self) {
+        let masters = self.processes.0.values().map(|(process, _)| *process);
+        self.tags.prune(masters.chain(self.backends.iter().map(|(_, backend)| backend.process)));
+    }
+
     /// Returns whether the master had another process.
     fn replace_process(&mut self, master: Address, process: Process) -> bool {
+        self.tags.note(process);
         let known = self.processes.0.entry(master).or_insert((process, self.now_us));
         let is_other = known.0 != process;
         if is_other {
@@ -131,6 +140,7 @@ impl Core {
             }
         }
         self.lose_writes(lost);
+        self.prune_tags();
     }
 
     /// Until when to wait for a topology that names the present process of every master. `None` if

@@ -30,7 +30,7 @@ mod watch;
 use crate::command::{self, CommandId, Local, Route, ids};
 use crate::engine::core::connections::session::Elements;
 use crate::engine::core::routing::forward::FIRST_ARGUMENT;
-use crate::engine::core::routing::walk::{self, Tag};
+use crate::engine::core::routing::walk::Tag;
 use crate::engine::core::{Call, Core, Flags, Flow, Location, runs_script};
 use crate::engine::features::transaction::parts::leave_parts;
 use crate::ids::{BackendId, SessionId};
@@ -214,7 +214,7 @@ impl Transaction {
         let replies = sent.zip(elements).filter(|(it, _)| matches!(it, Queued::Server { .. }));
         for (index, (_, reply)) in replies.enumerate() {
             if let Some(tag) = self.walks.get(&index) {
-                *reply = walk::tagged(reply, *tag, process(index), core.needs_long_cursors);
+                *reply = core.tag_cursor(reply, *tag, process(index));
             }
         }
     }
