@@ -83,7 +83,9 @@ impl Period {
         if unit_of(rest).0.starts_with(['y', 'Y']) {
             (number, rest) = split(unit_of(rest).1)?;
         }
-        (unit_of(rest).0 == "M").then(|| Flaw::MinutesOrMonths(number.into()).of(text))
+        let with = |unit: &str| text.trim().replacen('M', unit, 1);
+        let (number, minutes, months) = (number.into(), with("min"), with("mo"));
+        (unit_of(rest).0 == "M").then(|| Flaw::MinutesOrMonths { number, minutes, months }.of(text))
     }
 
     /// Its text, with days as the largest unit.
@@ -309,6 +311,7 @@ mod tests {
         let message = "\"3M\" can mean 3 minutes or 3 months; write \"3min\" or \"3mo\"";
         assert_eq!(up_to("3M", 31), Err(message.into()));
         assert!(up_to("1y6M", 3650).is_err_and(|error| error.contains("or 6 months")));
+        assert!(up_to("1y6M", 3650).is_err_and(|error| error.ends_with("or \"1y6mo\"")));
         assert!(up_to("1M 2d", 365).is_err_and(|error| error.contains("or 1 months")));
         for (text, days) in [("3M", 30), ("3m", 31), ("3MIN", 31), ("0H3M", 31), ("180000MS", 31)] {
             assert_eq!(up_to(text, days), Ok(Period::from_secs(180)), "{text}");

@@ -56,8 +56,8 @@ pub(super) enum Flaw {
     MissingUnit,
     #[error("has its units out of order; begin with the largest, and use each once")]
     Order,
-    #[error("can mean {0} minutes or {0} months; write \"{0}min\" or \"{0}mo\"")]
-    MinutesOrMonths(String),
+    #[error("can mean {number} minutes or {number} months; write \"{minutes}\" or \"{months}\"")]
+    MinutesOrMonths { number: String, minutes: String, months: String },
     #[error(
         "can mean hours and minutes, or minutes and seconds; write \"{0}h{1}m\" or \"{0}m{1}s\""
     )]
