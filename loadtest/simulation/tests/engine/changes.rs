@@ -17,6 +17,8 @@ use std::sync::Arc;
 /// The first two stay in their groups, and the last one moves.
 const KEYS: [&str; 3] = ["a", "b", "m"];
 const FIELDS: u64 = 8;
+/// For so many topologies, a new process has the tag of its predecessor.
+const TWIN_EPOCHS: u64 = 24;
 
 #[derive(Default)]
 struct Master {
@@ -90,10 +92,9 @@ impl World {
 
     fn new_process(&mut self, group: usize, at_new_address: bool) {
         let (number, old) = (self.number(), self.masters[group].run);
-        // Runs whose cursors have the same tag are too rare to be met by chance.
         let tag = |run: u64| Process::of(&run.to_string()).map(|process| process.0 % 3067);
         let mut runs = number * 1_000_000..;
-        let is_twin = self.rng.u8(..8) == 0;
+        let is_twin = self.epoch < TWIN_EPOCHS;
         let run = runs.find(|run| !is_twin || tag(*run) == tag(old)).expect("a run");
         let master = &mut self.masters[group];
         (master.run, master.is_down, master.is_locked) = (run, false, false);
