@@ -41,7 +41,7 @@ struct Rule {
 
 /// What a key on a group's server is to the product.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum KeyRole {
     /// The group serves it.
     Own,
     /// A move has made it or left it behind.
@@ -50,11 +50,11 @@ pub(crate) enum Standing {
     Stray,
 }
 
-/// Tells the [`Standing`] of the keys on one group's servers.
+/// Tells the [`KeyRole`] of the keys on one group's servers.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Sorter {
     placement: Placement,
-    slots: Vec<Standing>,
+    slots: Vec<KeyRole>,
 }
 
 impl Layout {
@@ -130,20 +130,20 @@ impl Layout {
     }
 
     pub(crate) fn sorter(&self, group: u32) -> Result<Sorter, String> {
-        let standing = |run: &SlotRun| match run.group {
-            0 => Standing::Stray,
-            owner if owner == group => Standing::Own,
-            _ if self.has_other_rules || run.copies_at.contains(&group) => Standing::Copy,
-            _ => Standing::Stray,
+        let role = |run: &SlotRun| match run.group {
+            0 => KeyRole::Stray,
+            owner if owner == group => KeyRole::Own,
+            _ if self.has_other_rules || run.copies_at.contains(&group) => KeyRole::Copy,
+            _ => KeyRole::Stray,
         };
-        let mut slots: Vec<Standing> = self.runs().map(standing).collect();
-        slots.resize(SLOT_COUNT, Standing::Stray);
+        let mut slots: Vec<KeyRole> = self.runs().map(role).collect();
+        slots.resize(SLOT_COUNT, KeyRole::Stray);
         Ok(Sorter { placement: Placement::of(&self.rules())?, slots })
     }
 }
 
 impl Sorter {
-    pub(crate) fn standing(&self, database: u64, key: &[u8]) -> Standing {
+    pub(crate) fn role(&self, database: u64, key: &[u8]) -> KeyRole {
         let database = u32::try_from(database).unwrap_or(u32::MAX);
         self.slots[usize::from(self.placement.place(database, key))]
     }

@@ -13,72 +13,55 @@
 //! - **Nothing is destroyed on a guess.** Each action that can destroy data needs evidence from the
 //!   gate (`failover/gate`) that the data survives elsewhere, or an operator's command.
 //!
-//! Read [`failover`] first: it watches servers, replaces masters that are down, and takes back
-//! servers that return. [`promotion`], [`sync`], [`fence`] and [`moves`] are the operations that
-//! take several steps. [`let_in`] keeps replicas and proxies off a master that was restarted.
-//! [`check`] examines a server before it is added, [`identity`] and [`kind`] before it loses its
-//! data. [`server`] and [`member`] are traits for the two sides that the driver connects. [`redis`]
-//! is the client for servers, [`wire`] what they are asked, [`marks`] what is written to them, and
-//! [`info`] parses their INFO. [`server_settings`] gives them the settings that all must have.
-//! [`outsider`] examines and resets servers that are in no group.
+//! | Module | Subject |
+//! |---|---|
+//! | [`server`] | what is known about a server, and the traits by which it is asked and changed |
+//! | [`failover`] | watches servers, replaces masters that are down, takes back those that return |
+//! | [`promotion`], [`sync`], [`fence`], [`moves`] | the operations that take several steps |
+//! | [`membership`] | servers that join or leave the product |
+//! | [`server_settings`] | the settings that all servers must have |
+//! | [`sentinels`] | sentinels that watch the masters |
+//! | [`leader`] | starts all of this while the member leads, and is the handle for its calls |
+//! | [`redis`] | the commands that are sent to real servers |
 
-mod barriers;
-mod check;
-mod condition;
 mod failover;
 mod fence;
-mod hours;
-mod identity;
-mod info;
-mod kind;
-mod let_in;
-mod look;
-mod marks;
-mod member;
+mod leader;
+mod membership;
 pub mod moves;
-mod outsider;
 mod promotion;
-mod recency;
 mod redis;
-mod release;
 mod sentinels;
 mod server;
 mod server_settings;
 mod sync;
-mod take_over;
 #[cfg(test)]
 mod tests;
-mod troubles;
-mod wire;
-mod work;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use codis_problems::{Problem, Reason};
 use codis_proto::admin::v1::{self as api, ServerFacts};
-use codis_proto::link::v1::Silence;
-use codis_state::placement::Placement;
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use codis_raft::node::Node;
 use failover::observe::{Reports, poll};
+use leader::problems::ProblemList;
 use moves::{Board, Exclusion};
-use redis::servers::RedisServers;
-use redis::{Net, Sockets};
-use server_settings::ServerSettings;
-use troubles::Troubles;
+use redis::Sockets;
 
-pub use check::{Fit, Unfit};
-pub use condition::{FINDINGS, is_serving, remarks};
-pub use kind::{can_follow, can_restore};
-pub use member::{Lost, Member};
-pub use outsider::{Outsider, Reset};
+pub use leader::handle::{Reconciler, start};
+pub use leader::member::{Lost, Member};
+pub use membership::join::{Fit, Unfit};
+pub use membership::spares::{Outsider, Reset};
+pub use moves::{KeySample, SlotWeight};
 pub use redis::{ServerDialer, TlsSettings};
 pub use sentinels::{SentinelSeen, masters_named_by};
-pub use server::{Guard, Marks, Masters, Offset, Processes, Pulse, Seen, ServerError, Servers};
+pub use server::problems::{FINDINGS, is_serving, remarks};
+pub use server::versions::{can_follow, can_restore};
+pub use server::{
+    Guard, HealthCheck, Marks, Masters, Observation, Offset, Processes, ServerError, Servers,
+};
 
 /// State that all parts of the driver share.
 struct Context<M, S> {
@@ -87,7 +70,7 @@ struct Context<M, S> {
     facts: Mutex<Arc<BTreeMap<String, ServerFacts>>>,
     /// Locked while every server is polled, so that newer results are never replaced by older ones.
     rounds: tokio::sync::Mutex<poll::Rounds>,
-    troubles: Troubles,
+    problems: ProblemList,
     /// What each sentinel watches, and its problems, by address.
     sentinels: Mutex<Arc<BTreeMap<String, api::Sentinel>>>,
     /// The proxies' reports on masters that do not answer.
@@ -107,7 +90,7 @@ impl<M: Member, S: Servers> Context<M, S> {
             servers,
             facts: Mutex::default(),
             rounds: tokio::sync::Mutex::default(),
-            troubles: Troubles::default(),
+            problems: ProblemList::default(),
             sentinels: Mutex::default(),
             reports: Reports::default(),
             stepped_down: Mutex::default(),
@@ -123,254 +106,5 @@ impl<M: Member, S: Servers> Context<M, S> {
 
     fn publish(&self, facts: BTreeMap<String, ServerFacts>) {
         *self.facts.lock() = Arc::new(facts);
-    }
-}
-
-/// The size of a slot on its master.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct SlotWeight {
-    /// The number of keys, in all databases.
-    pub keys: u64,
-    /// Their size in bytes, as reported by MEMORY USAGE.
-    pub bytes: u64,
-}
-
-/// A sample of the keys in one database of a server.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct KeySample {
-    /// The database's number.
-    pub database: u32,
-    /// The number of keys in the database.
-    pub total: u64,
-    /// The sampled keys: the first ones that SCAN returns, in no particular order.
-    pub keys: Vec<Vec<u8>>,
-}
-
-/// The handle of a running driver. The driver stops when the last clone is dropped.
-#[derive(Clone)]
-pub struct DriveHandle {
-    running: Arc<Running>,
-}
-
-struct Running {
-    context: Arc<Context<Node, RedisServers>>,
-    settings: Arc<ServerSettings>,
-    product_auth: String,
-    task: JoinHandle<()>,
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-/// Starts the driver of a member. It is idle while the member is not the leader.
-///
-/// `product_auth` is the password of the Redis servers, empty if they have none. `dialer` makes the
-/// connections to them. Must be called within a tokio runtime.
-#[must_use]
-pub fn start(node: Node, product_auth: String, dialer: ServerDialer) -> DriveHandle {
-    let servers = || {
-        RedisServers::new(product_auth.clone()).through(dialer.clone()).of_member(node.standing())
-    };
-    let (servers, settings) = (servers(), Arc::new(ServerSettings::new(servers())));
-    let context = Arc::new(Context::new(node, servers, Sockets::new(dialer)));
-    let work = work::run(Arc::clone(&context), Arc::clone(&settings), product_auth.clone());
-    let task = tokio::spawn(work);
-    DriveHandle { running: Arc::new(Running { context, settings, product_auth, task }) }
-}
-
-impl DriveHandle {
-    /// Checks a server that is to be added to a group, in any position.
-    ///
-    /// # Errors
-    /// The server cannot be added. The message says why and what to do.
-    pub async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit, Unfit> {
-        check::new_server(&self.running.context, gid, addr).await
-    }
-
-    /// Reads a server that need not be in a group.
-    ///
-    /// # Errors
-    /// It did not answer. The message says why.
-    pub async fn look_at(&self, addr: &str) -> Result<Outsider, String> {
-        let seen = self.running.context.servers.look(addr).await;
-        seen.map(Outsider::from).map_err(|error| error.to_string())
-    }
-
-    /// The number of databases on a server; `None` if it does not say.
-    pub async fn databases(&self, addr: &str) -> Option<u32> {
-        self.running.context.servers.databases(addr).await.ok().flatten()
-    }
-
-    /// Checks a server before it enters the pool. The inner error says why it cannot.
-    ///
-    /// # Errors
-    /// It did not answer. The message says why.
-    pub async fn examine(&self, addr: &str) -> Result<Result<Outsider, Unfit>, String> {
-        outsider::examine(&self.running.context, addr).await
-    }
-
-    /// Resets one run of a server in the pool.
-    ///
-    /// # Errors
-    /// Why that is not complete.
-    pub async fn reset(&self, addr: &str, run_id: &str, how: Reset) -> Result<(), String> {
-        outsider::reset(&self.running.context, (addr, run_id), how).await
-    }
-
-    /// Ends the link of a replica, so that its next sync connects to the master's address anew.
-    ///
-    /// # Errors
-    /// It did not answer. The message says why.
-    pub async fn cut_off(&self, group: u32, addr: &str) -> Result<(), String> {
-        identity::cut_off(&self.running.context, group, addr).await.map_err(|it| it.to_string())
-    }
-
-    /// Polls every server now instead of at the next round, and records in the state what it needs.
-    ///
-    /// # Errors
-    /// This member is no longer the leader.
-    pub async fn ask_all(&self) -> Result<(), Lost> {
-        poll::now(&self.running.context).await
-    }
-
-    /// Writes the marks on a server that became the first of its group, so that it refuses proxies
-    /// and leaders that are out of date.
-    ///
-    /// # Errors
-    /// The marks could not be written. The driver retries by itself.
-    pub async fn prepare_master(&self, addr: &str) -> Result<(), String> {
-        check::prepare_master(&self.running.context, addr).await
-    }
-
-    /// Finds out whether the servers accept these settings, without changing them.
-    ///
-    /// # Errors
-    /// A server's error, or a master with slots does not answer.
-    pub async fn try_settings(&self, values: &BTreeMap<String, String>) -> Result<(), String> {
-        self.running.settings.try_out(&self.running.context, values).await
-    }
-
-    /// Gives every server the stored settings now.
-    ///
-    /// # Errors
-    /// As [`Self::try_settings`]. The driver retries by itself.
-    pub async fn enforce_settings(&self) -> Result<(), String> {
-        self.running.settings.enforce_all(&self.running.context).await
-    }
-
-    /// Reports what another metadata group has left on a server. With `confirm`, this group takes
-    /// the server over.
-    ///
-    /// # Errors
-    /// The server could not be read or taken over. The message says why.
-    pub async fn take_over(&self, addr: &str, confirm: bool) -> Result<api::TakenOver, String> {
-        take_over::take_over(&self.running.context, addr, confirm).await
-    }
-
-    /// Undoes what Codis has done to servers that are in no group, or only shows why it would not.
-    ///
-    /// # Errors
-    /// A server is in a group, or this member is no longer the leader.
-    pub async fn release(
-        &self,
-        asked: api::ReleaseServersRequest,
-    ) -> Result<api::Released, String> {
-        release::release(&self.running.context, asked).await
-    }
-
-    /// The last answer of every server, by address. Empty while the member is not the leader. A
-    /// server that did not answer keeps its previous facts, with `error` set.
-    #[must_use]
-    pub fn facts(&self) -> Arc<BTreeMap<String, ServerFacts>> {
-        self.running.context.facts()
-    }
-
-    /// The progress of slot moves, by the counters of this leader. `moves` is empty here, because
-    /// the queue itself is in the state.
-    #[must_use]
-    pub fn moves(&self) -> api::Moves {
-        let context = &self.running.context;
-        context.board.show(context.sockets.now())
-    }
-
-    /// What this leader knows about the old copies of moved keys.
-    #[must_use]
-    pub fn verdicts(&self) -> moves::Verdicts {
-        self.running.context.board.verdicts()
-    }
-
-    /// Records which masters do not answer a proxy. Proxies report this every second.
-    pub fn heard(&self, proxy: &str, silences: Vec<Silence>) {
-        self.running.context.reports.note(proxy, silences);
-    }
-
-    /// Counts the keys and bytes of each slot on a master, from at most `keys_max` keys per
-    /// database.
-    ///
-    /// # Errors
-    /// The server could not be scanned. The message says why.
-    pub async fn weigh(&self, addr: &str, keys_max: u64) -> Result<Vec<SlotWeight>, String> {
-        let Running { context, product_auth, .. } = &*self.running;
-        let placement = context.member.read_stale(|state| state.data().placement.clone()).await;
-        let placement = placement.map_err(|lost| lost.to_string())?.unwrap_or_default();
-        let placement = Placement::of(&placement.rules)?;
-        moves::weigh(&context.sockets, &placement, (addr, product_auth), keys_max).await
-    }
-
-    /// Asks a master about its memory.
-    ///
-    /// # Errors
-    /// It did not answer. The message says why.
-    pub async fn memory(&self, addr: &str) -> Result<moves::Memory, String> {
-        let Running { context, product_auth, .. } = &*self.running;
-        moves::memory(&context.sockets, addr, product_auth).await
-    }
-
-    /// Returns some keys of each database of a master.
-    ///
-    /// # Errors
-    /// They could not be read. The message says why.
-    pub async fn sample(&self, addr: &str) -> Result<Vec<KeySample>, String> {
-        let Running { context, product_auth, .. } = &*self.running;
-        moves::sample(&context.sockets, addr, product_auth).await
-    }
-
-    /// What each sentinel watches, and its problems, by address.
-    #[must_use]
-    pub fn sentinels(&self) -> Arc<BTreeMap<String, api::Sentinel>> {
-        let sentinels = &self.running.context.sentinels;
-        Arc::clone(&sentinels.lock())
-    }
-
-    /// Asks a sentinel now about itself and the masters of the product.
-    ///
-    /// # Errors
-    /// It did not answer. The message says why.
-    pub async fn look_at_sentinel(&self, sentinel: &str) -> Result<SentinelSeen, Reason> {
-        sentinels::look(&self.running.context, sentinel).await
-    }
-
-    /// Makes a sentinel forget the masters of the product. If the sentinel is still in the state,
-    /// it is configured again at once.
-    ///
-    /// # Errors
-    /// The sentinel did not do so. The message says why.
-    pub async fn forget_masters(&self, sentinel: &str) -> Result<(), Reason> {
-        sentinels::forget(&self.running.context, sentinel).await
-    }
-
-    /// What the driver cannot do or finds wrong.
-    #[must_use]
-    pub fn troubles(&self) -> Vec<Problem> {
-        self.running.context.troubles.all()
-    }
-
-    /// What has happened to the servers within the last hour.
-    #[must_use]
-    pub fn news(&self) -> Vec<Problem> {
-        self.running.context.troubles.news()
     }
 }

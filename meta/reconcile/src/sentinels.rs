@@ -28,12 +28,13 @@ use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use super::member::{Lost, Member};
 use super::redis::servers::{Kept, RedisServers};
 use super::redis::{CallError, CallResult, Request, Value, request};
 use super::server::{ServerError, Servers};
-use super::troubles::About;
-use super::{Context, failover, info};
+use crate::leader::member::{Lost, Member};
+use crate::leader::problems::About;
+use crate::server::info;
+use crate::{Context, failover};
 
 /// How often all sentinels are polled.
 const EVERY: Duration = Duration::from_millis(500);
@@ -227,7 +228,7 @@ pub(super) async fn run<M: Member>(context: &Context<M, RedisServers>, password:
             }
             _ => {
                 subscriptions.renew(context, &[]);
-                context.troubles.retain_sentinels(|_| false);
+                context.problems.retain_sentinels(|_| false);
                 show(context, BTreeMap::new());
             }
         }
@@ -286,10 +287,10 @@ async fn round<M: Member>(
             }
         }
     }
-    context.troubles.retain_sentinels(|address| shown.contains_key(address));
+    context.problems.retain_sentinels(|address| shown.contains_key(address));
     for (sentinel, api::Sentinel { trouble: reason, problem, .. }) in &mut shown {
         *problem = (!reason.is_empty()).then(|| problem!(SentinelOutOfSync { sentinel, reason }));
-        context.troubles.set(About::Sentinel(sentinel.clone()), problem.clone());
+        context.problems.set(About::Sentinel(sentinel.clone()), problem.clone());
     }
     show(context, shown);
     Ok(())
@@ -321,8 +322,8 @@ async fn follow_switch<M: Member>(
         }
         // If it accepts no writes, or the master continues its history, an operator has changed the
         // master, and the sentinels do not know yet.
-        let Ok(seen) = context.servers.look(replica).await else { continue };
-        let master = context.servers.look(&group.servers[0]).await;
+        let Ok(seen) = context.servers.observe(replica).await else { continue };
+        let master = context.servers.observe(&group.servers[0]).await;
         let is_replaced = master.is_ok_and(|master| master.is_master() && master.succeeds(&seen));
         if !seen.is_master() || is_replaced {
             continue;

@@ -14,12 +14,12 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::Context;
-use super::member::Member;
 use super::redis::servers::{Kept, RedisServers};
 use super::redis::settings::{set, setting};
 use super::redis::{CallResult, Client, Value};
 use super::server::{ServerError, Servers};
-use super::troubles::About;
+use crate::leader::member::Member;
+use crate::leader::problems::About;
 
 /// How often the servers are compared with the state.
 const EVERY: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ type Values = BTreeMap<String, String>;
 type Given = BTreeMap<String, (String, String)>;
 
 /// A server's answer to settings.
-type Answer = Result<Option<Refused>, ServerError>;
+type SettingsAnswer = Result<Option<Refused>, ServerError>;
 
 /// A setting that a server refuses, and its error.
 struct Refused {
@@ -46,7 +46,7 @@ struct Refused {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Server {
+struct SettingsTarget {
     address: String,
     group: u32,
     /// It tells a restarted server from the one before.
@@ -55,11 +55,11 @@ struct Server {
     serves: bool,
 }
 
-fn servers_of(state: &pb::State) -> Vec<Server> {
+fn servers_of(state: &pb::State) -> Vec<SettingsTarget> {
     let mut all = Vec::new();
     for group in state.groups.values() {
         let has_slots = state.slots.iter().any(|slot| slot.group == group.id);
-        all.extend(group.servers.iter().enumerate().map(|(place, server)| Server {
+        all.extend(group.servers.iter().enumerate().map(|(place, server)| SettingsTarget {
             address: server.address.clone(),
             group: group.id,
             run_id: server.run_id.clone(),
@@ -70,7 +70,7 @@ fn servers_of(state: &pb::State) -> Vec<Server> {
 }
 
 /// The stored settings, and the servers that must have them.
-fn wanted(state: &pb::State) -> (Values, Vec<Server>) {
+fn wanted(state: &pb::State) -> (Values, Vec<SettingsTarget>) {
     let servers = if state.server_settings.is_empty() { Vec::new() } else { servers_of(state) };
     (state.server_settings.clone(), servers)
 }
@@ -97,7 +97,7 @@ impl ServerSettings {
             if now != last || compared.elapsed() >= EVERY {
                 (last, compared) = (now, Instant::now());
                 let facts = context.facts();
-                let answers = |server: &Server| {
+                let answers = |server: &SettingsTarget| {
                     facts.get(&server.address).is_none_or(|facts| facts.error.is_empty())
                 };
                 // What fails is among the problems.
@@ -117,7 +117,7 @@ impl ServerSettings {
         let _changing = self.given.lock().await;
         let servers = context.member.read_stale(servers_of).await;
         let servers = servers.map_err(|lost| lost.to_string())?;
-        let ask = |server: Server| async move {
+        let ask = |server: SettingsTarget| async move {
             let call = |mut kept: Kept| async move { try_on(&mut kept, values).await };
             let answer = self.connections.call(&server.address, "CONFIG SET", call).await;
             (server, answer)
@@ -136,13 +136,13 @@ impl ServerSettings {
     async fn enforce<M: Member, S: Servers>(
         &self,
         context: &Context<M, S>,
-        is_meant: impl Fn(&Server) -> bool,
+        is_meant: impl Fn(&SettingsTarget) -> bool,
     ) -> Result<(), String> {
         let mut given = self.given.lock().await;
         let (values, servers) =
             context.member.read_stale(wanted).await.map_err(|lost| lost.to_string())?;
         let (values, mut before) = (&values, std::mem::take(&mut *given));
-        let ask = |server: Server| {
+        let ask = |server: SettingsTarget| {
             let mut given = before.remove(&server.address).unwrap_or_default();
             async move {
                 let known = &mut given;
@@ -152,17 +152,17 @@ impl ServerSettings {
             }
         };
         let calls: Vec<_> = servers.into_iter().filter(is_meant).map(ask).collect();
-        let answers: Vec<(Server, Answer)>;
+        let answers: Vec<(SettingsTarget, SettingsAnswer)>;
         (*given, answers) = stream::iter(calls).buffered(SERVERS_AT_A_TIME).unzip().await;
         for address in before.into_keys() {
-            context.troubles.set(About::Settings(address), None);
+            context.problems.set(About::Settings(address), None);
         }
-        for (Server { address: server, group, .. }, answer) in &answers {
+        for (SettingsTarget { address: server, group, .. }, answer) in &answers {
             let refused = answer.as_ref().ok().and_then(Option::as_ref);
             let problem = refused.map(|Refused { setting, why }| {
                 problem!(ServerSettingRefused { server, group, setting, reason: why })
             });
-            context.troubles.set(About::Settings(server.clone()), problem);
+            context.problems.set(About::Settings(server.clone()), problem);
         }
         judge(&answers)
     }
@@ -177,7 +177,7 @@ impl ServerSettings {
 }
 
 /// The first reason why the servers cannot be said to have the settings.
-fn judge(answers: &[(Server, Answer)]) -> Result<(), String> {
+fn judge(answers: &[(SettingsTarget, SettingsAnswer)]) -> Result<(), String> {
     answers.iter().try_for_each(|(server, answer)| match answer {
         Ok(Some(Refused { why, .. })) => Err(format!("{} (from {})", why.trim(), server.address)),
         Err(error) if server.serves => Err(format!("{error}: try again when it is back")),

@@ -14,12 +14,12 @@ use tokio::time::{Instant, sleep};
 
 use super::Context;
 use super::failover::decide::roles::foreign;
-use super::failover::decide::sync::{Step, decide};
+use super::failover::decide::sync::{SyncStep, decide};
 use super::failover::gate::{Expendable, Objection};
 use super::failover::group::Group;
 use super::failover::{act, observe};
-use super::member::{Lost, Member};
-use super::server::{Guard, Marks, Masters, Seen, ServerError};
+use super::server::{Guard, Marks, Masters, Observation, ServerError};
+use crate::leader::member::{Lost, Member};
 
 /// How often to check a server that is being filled.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -82,7 +82,7 @@ impl Attempt {
     }
 
     /// Records whether the server has made progress since the last check.
-    fn note(&mut self, seen: &Seen) {
+    fn note(&mut self, seen: &Observation) {
         let facts = &seen.facts;
         let left = facts.sync_left_bytes;
         let progress = (left, facts.replication_offset, facts.sync_in_progress);
@@ -159,13 +159,13 @@ async fn turn<M: Member, S: Masters>(
     let seen = facts.server(&server.address).ok().and_then(|answer| answer.as_ref().ok());
     seen.inspect(|seen| attempt.note(seen));
     let objection = match (step, seen) {
-        (Ok(Step::Done), _) => return Ok(Some(Ok(()))),
-        (Ok(Step::Follow(expendable)), Some(seen)) => {
+        (Ok(SyncStep::Done), _) => return Ok(Some(Ok(()))),
+        (Ok(SyncStep::Follow(expendable)), Some(seen)) => {
             let followed = follow(context, running, &expendable, seen).await?;
             attempt.told |= followed.is_ok();
             followed.err()
         }
-        (Ok(Step::Detach), _) => {
+        (Ok(SyncStep::Detach), _) => {
             let detached =
                 context.servers.follow(&server.address, None, Guard::AtMost(group.epoch));
             detached.await.as_ref().err().map(Objection::from)
@@ -189,7 +189,7 @@ async fn follow<M: Member, S: Masters>(
     context: &Context<M, S>,
     Running { group, server, .. }: &Running,
     expendable: &Expendable,
-    seen: &Seen,
+    seen: &Observation,
 ) -> Result<Result<(), Objection>, Lost> {
     let (address, master, order) = (&server.address, &group.master.address, group.epoch);
     let held = match context.servers.raise(master, Marks { fence: 0, order }).await {

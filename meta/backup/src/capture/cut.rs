@@ -5,7 +5,7 @@
 //! request to several servers is on both sides. A proxy ends its hold by itself if the leader is
 //! slow or dies, and the attempt then does not count.
 
-use super::server::Server;
+use super::server::ServerConnection;
 use super::{Product, Shared, View};
 use crate::{BackupError, Layout, Result, moment};
 use codis_conventions::connection;
@@ -45,7 +45,7 @@ pub(super) struct Cut {
 
 #[derive(Default)]
 pub(super) struct Cutter {
-    masters: BTreeMap<u32, Server>,
+    masters: BTreeMap<u32, ServerConnection>,
     /// How often the limit of the hold is doubled, in units of [`CUTS_PER_HALVING`].
     strain: u32,
     rests_until: Option<Instant>,
@@ -131,7 +131,7 @@ impl Cutter {
             let reach = async move {
                 let mut master = match known {
                     Some(master) => master,
-                    None => Server::master(product, view, group).await?,
+                    None => ServerConnection::master(product, view, group).await?,
                 };
                 master.history_as_master().await.map(|_| (group, master))
             };
@@ -178,7 +178,7 @@ impl Cutter {
 }
 
 /// Fails if a proxy that did not hold its writes may have used a master.
-async fn refuse_others(master: &mut Server, held: &BTreeMap<String, u64>) -> Result<()> {
+async fn refuse_others(master: &mut ServerConnection, held: &BTreeMap<String, u64>) -> Result<()> {
     let clients = master.call(&["CLIENT", "LIST", "TYPE", "normal"]).await?.into_text();
     let is_idle = |line: &str| {
         client_field(line, "idle").and_then(|it| it.parse::<u64>().ok()) >= Some(IDLE_S_MIN)

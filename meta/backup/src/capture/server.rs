@@ -21,7 +21,7 @@ const CALL_MAX: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// A connection for questions.
-pub(super) struct Server {
+pub(super) struct ServerConnection {
     pub(super) address: String,
     client: Client,
 }
@@ -48,7 +48,7 @@ async fn in_time<T, E: Display>(
     ended.map_err(|error| failed(&error.to_string()))
 }
 
-impl Server {
+impl ServerConnection {
     pub(super) async fn connect(product: &dyn Product, address: &str) -> Result<Self> {
         let client = Client::new(in_time(address, product.dial(address)).await?);
         let mut server = Self { address: address.to_owned(), client };

@@ -2,9 +2,9 @@
 
 use super::Product;
 use super::run::Run;
-use super::server::{Replica, Server};
+use super::server::{Replica, ServerConnection};
 use crate::format::{Snapshot, compressor};
-use crate::layout::Standing;
+use crate::layout::KeyRole;
 use crate::{BackupError, Layout, Result, moment, names};
 use codis_client::request;
 use codis_conventions::reserved::is_reserved;
@@ -32,7 +32,7 @@ pub(super) struct Begun {
 }
 
 impl Begun {
-    pub(super) async fn at(product: &dyn Product, server: &mut Server) -> Result<Self> {
+    pub(super) async fn at(product: &dyn Product, server: &mut ServerConnection) -> Result<Self> {
         let questions = SETTINGS.map(|(name, _)| request(&["CONFIG", "GET", name]));
         let usual = server.ask(&questions).await?.into_iter().map(|it| it.into_texts().pop());
         // A server without CONFIG keeps its settings.
@@ -56,7 +56,7 @@ impl Begun {
     /// Begins one that includes an offset of a history: at a replica if one can, or at the master.
     pub(super) async fn including(
         product: &dyn Product,
-        (master, replicas): (&mut Server, &[String]),
+        (master, replicas): (&mut ServerConnection, &[String]),
         (id, offset): (&str, u64),
     ) -> Result<Self> {
         let checked = |begun: Self| match begun.id == id && begun.offset >= offset {
@@ -65,7 +65,7 @@ impl Begun {
         };
         for address in replicas {
             let begun = async {
-                let mut replica = Server::connect(product, address).await?;
+                let mut replica = ServerConnection::connect(product, address).await?;
                 catch_up(&mut replica, id, offset).await?;
                 checked(Self::at(product, &mut replica).await?)
             };
@@ -97,11 +97,10 @@ impl Begun {
             {
                 match event {
                     LinkEvent::Snapshot(Event::Key(key)) => {
-                        let standing =
-                            sorter.as_ref().map(|it| it.standing(key.database, key.name));
+                        let role = sorter.as_ref().map(|it| it.role(key.database, key.name));
                         let is_data = !is_reserved(key.name);
-                        has_copies |= is_data && standing == Some(Standing::Copy);
-                        match is_data && standing != Some(Standing::Copy) {
+                        has_copies |= is_data && role == Some(KeyRole::Copy);
+                        match is_data && role != Some(KeyRole::Copy) {
                             true => snapshot.keys += 1,
                             false => replica.link.snapshot_reader().leave_key_out(),
                         }
@@ -135,7 +134,7 @@ impl Begun {
     }
 }
 
-async fn catch_up(replica: &mut Server, id: &str, offset: u64) -> Result<()> {
+async fn catch_up(replica: &mut ServerConnection, id: &str, offset: u64) -> Result<()> {
     let until = Instant::now() + CATCH_UP_MAX;
     loop {
         let history = replica.history().await?;

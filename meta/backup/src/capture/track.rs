@@ -4,7 +4,7 @@
 //! one, possibly from an earlier offset. If it cannot, the track begins again with a snapshot.
 
 use super::run::Run;
-use super::server::{History, Replica, Server};
+use super::server::{History, Replica, ServerConnection};
 use super::snapshot::Begun;
 use crate::format::{Flush, Track};
 use crate::{BackupError, Kind, Result, moment};
@@ -89,7 +89,7 @@ impl TrackKeeper<'_> {
         let (run, group, product) = (self.run, self.group, &*self.run.shared.product);
         let track = run.log.lock().complete(group).cloned();
         if let Some(track) = track {
-            let mut master = Server::master(product, &run.shared.view(), group).await?;
+            let mut master = ServerConnection::master(product, &run.shared.view(), group).await?;
             let history = master.history_as_master().await?;
             if let Some(from) = continuation(&track, &history) {
                 let (follower, id) = self.attach(&master, track.id, from).await?;
@@ -116,7 +116,7 @@ impl TrackKeeper<'_> {
         let (run, group, product) = (self.run, self.group, &*self.run.shared.product);
         let turn = run.shared.snapshots.acquire().await;
         let view = run.shared.view();
-        let mut master = Server::master(product, &view, group).await?;
+        let mut master = ServerConnection::master(product, &view, group).await?;
         let History { mut id, mut offset, backlog, .. } = master.history_as_master().await?;
         self.failures += 1;
         run.troubled(group, None);
@@ -159,7 +159,7 @@ impl TrackKeeper<'_> {
     /// Follows a master from an offset. Also returns its replication id.
     async fn attach<'a>(
         &self,
-        master: &Server,
+        master: &ServerConnection,
         id: String,
         offset: u64,
     ) -> Result<(Follower<'a>, String)>

@@ -16,7 +16,7 @@ mod verify;
 pub use verify::{Verified, verify};
 
 use crate::format::Snapshot;
-use crate::layout::{Sorter, Standing};
+use crate::layout::{KeyRole, Sorter};
 use crate::{BackupError, Point, Result, Store, moment};
 use codis_conventions::reserved::{LENT_PREFIX, is_reserved};
 use codis_replication::{Event, Key, RdbWriter};
@@ -138,11 +138,11 @@ impl Output<'_> {
             return false;
         }
         let has_expired = key.expires_at_ms.is_some_and(|time| time <= self.now_ms);
-        match sorter.standing(key.database, key.name) {
-            Standing::Copy => {}
+        match sorter.role(key.database, key.name) {
+            KeyRole::Copy => {}
             _ if has_expired => self.exported.expired += 1,
-            Standing::Stray => self.exported.strays += 1,
-            Standing::Own => {
+            KeyRole::Stray => self.exported.strays += 1,
+            KeyRole::Own => {
                 *self.exported.keys.entry(key.database).or_default() += 1;
                 return true;
             }

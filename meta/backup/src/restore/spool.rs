@@ -2,7 +2,7 @@
 
 use crate::catalogue::REQUESTS_MAX;
 use crate::format::{Segment, Snapshot};
-use crate::layout::{Sorter, Standing};
+use crate::layout::{KeyRole, Sorter};
 use crate::names::SegmentName;
 use crate::{BackupError, Point, Result, Series, Store};
 use codis_replication::{Command, CommandStream, Writes};
@@ -145,6 +145,6 @@ impl SpooledWrites {
             _ => None,
         };
         let is_lent = |key: &[u8]| key.starts_with(codis_conventions::reserved::LENT_PREFIX);
-        key.is_some_and(|key| !is_lent(key) && sorter.standing(database, key) == Standing::Copy)
+        key.is_some_and(|key| !is_lent(key) && sorter.role(database, key) == KeyRole::Copy)
     }
 }

@@ -10,104 +10,104 @@ use codis_proto::link::v1::Silence;
 use crate::server::Servers;
 use codis_reconcile::moves::{Memory, Verdicts};
 use codis_reconcile::{
-    DriveHandle, Fit, KeySample, Lost, Outsider, Reset, SentinelSeen, SlotWeight, Unfit,
+    Fit, KeySample, Lost, Outsider, Reconciler, Reset, SentinelSeen, SlotWeight, Unfit,
 };
 
 #[tonic::async_trait]
-impl Servers for DriveHandle {
+impl Servers for Reconciler {
     async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit, Unfit> {
-        DriveHandle::check_new_server(self, gid, addr).await
+        Reconciler::check_new_server(self, gid, addr).await
     }
 
     async fn look_at(&self, addr: &str) -> Result<Outsider, String> {
-        DriveHandle::look_at(self, addr).await
+        Reconciler::look_at(self, addr).await
     }
 
     async fn databases(&self, addr: &str) -> Option<u32> {
-        DriveHandle::databases(self, addr).await
+        Reconciler::databases(self, addr).await
     }
 
     async fn examine(&self, addr: &str) -> Result<Result<Outsider, Unfit>, String> {
-        DriveHandle::examine(self, addr).await
+        Reconciler::examine(self, addr).await
     }
 
     async fn reset(&self, addr: &str, run_id: &str, how: Reset) -> Result<(), String> {
-        DriveHandle::reset(self, addr, run_id, how).await
+        Reconciler::reset(self, addr, run_id, how).await
     }
 
     async fn cut_off(&self, gid: u32, addr: &str) -> Result<(), String> {
-        DriveHandle::cut_off(self, gid, addr).await
+        Reconciler::cut_off(self, gid, addr).await
     }
 
     async fn ask_all(&self) -> Result<(), Lost> {
-        DriveHandle::ask_all(self).await
+        Reconciler::ask_all(self).await
     }
 
     async fn take_over(&self, addr: &str, confirm: bool) -> Result<api::TakenOver, String> {
-        DriveHandle::take_over(self, addr, confirm).await
+        Reconciler::take_over(self, addr, confirm).await
     }
 
     async fn release(&self, asked: api::ReleaseServersRequest) -> Result<api::Released, String> {
-        DriveHandle::release(self, asked).await
+        Reconciler::release(self, asked).await
     }
 
     async fn prepare_master(&self, addr: &str) -> Result<(), String> {
-        DriveHandle::prepare_master(self, addr).await
+        Reconciler::prepare_master(self, addr).await
     }
 
     async fn try_settings(&self, values: &BTreeMap<String, String>) -> Result<(), String> {
-        DriveHandle::try_settings(self, values).await
+        Reconciler::try_settings(self, values).await
     }
 
     async fn enforce_settings(&self) -> Result<(), String> {
-        DriveHandle::enforce_settings(self).await
+        Reconciler::enforce_settings(self).await
     }
 
     fn facts(&self) -> Arc<BTreeMap<String, ServerFacts>> {
-        DriveHandle::facts(self)
+        Reconciler::facts(self)
     }
 
     fn moves(&self) -> api::Moves {
-        DriveHandle::moves(self)
+        Reconciler::moves(self)
     }
 
     fn verdicts(&self) -> Verdicts {
-        DriveHandle::verdicts(self)
+        Reconciler::verdicts(self)
     }
 
     fn heard(&self, proxy: &str, silences: Vec<Silence>) {
-        DriveHandle::heard(self, proxy, silences);
+        Reconciler::heard(self, proxy, silences);
     }
 
     async fn weigh(&self, addr: &str, keys_max: u64) -> Result<Vec<SlotWeight>, String> {
-        DriveHandle::weigh(self, addr, keys_max).await
+        Reconciler::weigh(self, addr, keys_max).await
     }
 
     async fn memory(&self, addr: &str) -> Result<Memory, String> {
-        DriveHandle::memory(self, addr).await
+        Reconciler::memory(self, addr).await
     }
 
     async fn sample(&self, addr: &str) -> Result<Vec<KeySample>, String> {
-        DriveHandle::sample(self, addr).await
+        Reconciler::sample(self, addr).await
     }
 
     fn sentinels(&self) -> Arc<BTreeMap<String, api::Sentinel>> {
-        DriveHandle::sentinels(self)
+        Reconciler::sentinels(self)
     }
 
     async fn look_at_sentinel(&self, sentinel: &str) -> Result<SentinelSeen, String> {
-        DriveHandle::look_at_sentinel(self, sentinel).await.map_err(|reason| reason.to_string())
+        Reconciler::look_at_sentinel(self, sentinel).await.map_err(|reason| reason.to_string())
     }
 
     async fn forget_masters(&self, sentinel: &str) -> Result<(), String> {
-        DriveHandle::forget_masters(self, sentinel).await.map_err(|reason| reason.to_string())
+        Reconciler::forget_masters(self, sentinel).await.map_err(|reason| reason.to_string())
     }
 
     fn troubles(&self) -> Vec<Problem> {
-        DriveHandle::troubles(self)
+        Reconciler::problems(self)
     }
 
     fn news(&self) -> Vec<Problem> {
-        DriveHandle::news(self)
+        Reconciler::news(self)
     }
 }

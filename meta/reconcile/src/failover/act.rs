@@ -17,10 +17,11 @@ use super::gate::{Admission, Expendable, Superseded};
 use super::group::Group;
 use super::memory::Note;
 use super::observe::HURRY;
-use crate::member::{Lost, Member};
+use crate::leader::member::{Lost, Member};
+use crate::leader::problems::About;
+use crate::server::identity;
 use crate::server::{Guard, Marks, Masters, Processes, ServerError};
-use crate::troubles::About;
-use crate::{Context, fence, identity};
+use crate::{Context, fence};
 
 /// The minimum time between two occasions on which a member gives up leadership because it alone
 /// cannot reach a master.
@@ -98,7 +99,7 @@ pub(crate) async fn run<M: Member, S: Masters>(
     actions.reverse();
     while let Some(action) = actions.pop() {
         match action {
-            Action::Report(about, problem) => context.troubles.set(about, problem),
+            Action::Report(about, problem) => context.problems.set(about, problem),
             Action::Log(sentence) => tracing::warn!("{sentence}"),
             Action::Remember(note) => outcome.notes.push(note),
             Action::Admit(admission) => {
@@ -114,7 +115,7 @@ pub(crate) async fn run<M: Member, S: Masters>(
                 let error = context.servers.raise(server, marks).await.err();
                 let problem =
                     error.map(|reason| problem!(FenceNotRenewed { server, group, reason }));
-                context.troubles.set(About::Server(server.clone()), problem);
+                context.problems.set(About::Server(server.clone()), problem);
             }
             Action::CutOff => outcome.uncut = Some(cut_off(context, group, HURRY).await),
             Action::FailOver { successor, cut_off, reason } => {
@@ -183,7 +184,7 @@ pub(crate) async fn admit<M, S: Masters>(
     fence: u64,
 ) -> Result<(), ServerError> {
     let run = (admission.seen().info("run_id"), group);
-    context.servers.let_in(admission.address(), run, fence).await
+    context.servers.admit(admission.address(), run, fence).await
 }
 
 /// Makes a server follow a master, which replaces its data.
@@ -242,7 +243,7 @@ async fn admit_master<M: Member, S: Masters>(
     let problem = |reason: &ServerError| {
         problem!(MasterNotAdmitted { server: admission.address(), group: id, reason })
     };
-    context.troubles.set(About::Master(id), admitted.as_ref().err().map(problem));
+    context.problems.set(About::Master(id), admitted.as_ref().err().map(problem));
     Ok(admitted.ok().map(|()| Note::Admitted(Box::new(admission.seen().clone()))))
 }
 
@@ -251,7 +252,7 @@ async fn detach<M: Member, S: Masters>(context: &Context<M, S>, group: &Group) -
     let (server, group) = (&group.master.address, group.id);
     let error = context.servers.follow(server, None, Guard::AtMost(now.epoch)).await.err();
     let problem = error.map(|reason| problem!(MasterNotAdmitted { server, group, reason }));
-    context.troubles.set(About::Master(group), problem);
+    context.problems.set(About::Master(group), problem);
     Ok(())
 }
 
@@ -276,9 +277,9 @@ async fn fail_over<M: Member, S: Masters>(
     match context.member.step(Change::GroupFailover(change), now.epoch).await? {
         Ok(_) => {
             tracing::warn!("{said}");
-            context.troubles.set(About::Master(id), None);
+            context.problems.set(About::Master(id), None);
         }
-        Err(pb::RefusalCode::ServerTwice) => context.troubles.set(About::Master(id), Some(twice)),
+        Err(pb::RefusalCode::ServerTwice) => context.problems.set(About::Master(id), Some(twice)),
         // The group has changed meanwhile, and is checked again.
         Err(_) => {}
     }
@@ -305,7 +306,7 @@ async fn end_script<M, S: Masters>(context: &Context<M, S>, group: u32, address:
         }
         Err(reason) => Some(problem!(ScriptRunning { server: address, group, reason })),
     };
-    context.troubles.set(About::Script(address), stays);
+    context.problems.set(About::Script(address), stays);
 }
 
 async fn protect<M, S: Masters>(
@@ -319,6 +320,6 @@ async fn protect<M, S: Masters>(
         Err(why) => Some(why),
     };
     let problem = |reason: &Reason| problem!(ReplicaUnprotected { server: address, group, reason });
-    context.troubles.set(About::Unprotected(address.clone()), why.as_ref().map(problem));
+    context.problems.set(About::Unprotected(address.clone()), why.as_ref().map(problem));
     Some(Note::Protected { address, run_id, failed: why.is_some() })
 }

@@ -6,7 +6,7 @@ use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_state::settings::{self, Setting};
 
-use crate::server::Seen;
+use crate::server::Observation;
 
 /// Who replaces a master that is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +90,7 @@ impl Group {
     }
 
     /// Whether the master has been restarted since it got that role.
-    pub(crate) fn has_restarted(&self, master: &Seen) -> bool {
+    pub(crate) fn has_restarted(&self, master: &Observation) -> bool {
         self.master.restarted || !["", master.info("run_id")].contains(&&*self.master.run_id)
     }
 

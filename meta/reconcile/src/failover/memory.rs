@@ -10,14 +10,14 @@ use tokio::time::Instant;
 use super::decide::lineage::{Last, first_tick, saved_tick};
 use super::group::Group;
 use super::observe::Facts;
-use crate::server::Seen;
+use crate::server::Observation;
 
 /// See the module documentation.
 #[derive(Debug)]
 pub(crate) struct Memory {
     pub(crate) master: Master,
     /// The servers of the group, by address.
-    servers: BTreeMap<String, Server>,
+    servers: BTreeMap<String, ServerMemory>,
 }
 
 /// The current master. It is forgotten when the group gets another one.
@@ -47,7 +47,7 @@ pub(crate) struct Master {
 
 /// One server of the group.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Server {
+pub(crate) struct ServerMemory {
     /// When the leader last began a sync of it.
     pub(crate) synced: Option<Instant>,
     /// The run in which it was to be protected, and when that failed.
@@ -62,7 +62,7 @@ pub(crate) struct Server {
 #[derive(Debug, Clone)]
 pub(crate) enum Note {
     /// The master is admitted in this run.
-    Admitted(Box<Seen>),
+    Admitted(Box<Observation>),
     Readmitted,
     /// The master's admission waits for evidence.
     Waits,
@@ -109,7 +109,7 @@ impl Memory {
         Memory { master: Master::new("", now), servers: BTreeMap::new() }
     }
 
-    pub(crate) fn server(&self, address: &str) -> Server {
+    pub(crate) fn server(&self, address: &str) -> ServerMemory {
         self.servers.get(address).cloned().unwrap_or_default()
     }
 
@@ -120,7 +120,7 @@ impl Memory {
             self.master = Master::new(master, now);
             // A server that is the master for a while loses its protection.
             for server in self.servers.values_mut() {
-                *server = Server { saved_tick: server.saved_tick, ..Server::default() };
+                *server = ServerMemory { saved_tick: server.saved_tick, ..ServerMemory::default() };
             }
         }
         self.servers.retain(|address, _| address == master || group.replica(address).is_some());

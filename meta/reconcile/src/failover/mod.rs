@@ -49,10 +49,11 @@ use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
 use tokio::time::{Instant, sleep};
 
-use super::member::{Lost, Member};
 use super::server::Masters;
-use super::troubles::About;
-use super::{Context, work};
+use crate::Context;
+use crate::leader;
+use crate::leader::member::{Lost, Member};
+use crate::leader::problems::About;
 use act::{Action, Outcome};
 use decide::Inputs;
 use decide::choice::Successor;
@@ -71,7 +72,7 @@ const GRID_MS: u64 = 10;
 pub(super) async fn run<M: Member, S: Masters>(context: &Arc<Context<M, S>>) {
     let origin = Instant::now();
     let task = |id| watch(Arc::clone(context), id, origin);
-    work::supervise(&context.member, groups_with_a_master, task).await;
+    leader::supervise(&context.member, groups_with_a_master, task).await;
 }
 
 /// The task of a group without servers would end at once, and be started again without a pause.
@@ -113,7 +114,7 @@ async fn watch<M: Member, S: Masters>(context: Arc<Context<M, S>>, id: u32, orig
         }
         known = is_healthy.then_some((applied, group));
     }
-    context.troubles.set(About::Master(id), None);
+    context.problems.set(About::Master(id), None);
 }
 
 /// Observes, decides and acts once. Returns whether the master is healthy.
@@ -122,7 +123,7 @@ async fn pass<M: Member, S: Masters>(
     group: &Group,
     memory: &mut Memory,
 ) -> Result<bool, Lost> {
-    let health = observe::pulse(context, group, &mut memory.master).await;
+    let health = observe::check_health(context, group, &mut memory.master).await;
     let mut facts = observe::begin(context);
     if health == Health::Ticked {
         memory.read_poll(group, &facts);
@@ -146,7 +147,7 @@ async fn pass<M: Member, S: Masters>(
                 let has_slots =
                     move |state: &pb::State| state.slots.iter().any(|it| it.group == id);
                 if context.member.read_stale(has_slots).await.unwrap_or(true) {
-                    context.troubles.announce(id, loss);
+                    context.problems.announce(id, loss);
                 }
             }
             memory.note(note, Instant::now());

@@ -48,7 +48,7 @@ struct Evictions {
 #[derive(Debug, Default)]
 struct Source {
     shown: api::MoveSource,
-    recent: VecDeque<(Duration, Step)>,
+    recent: VecDeque<(Duration, StepResult)>,
     /// The addresses of its targets that have evicted keys.
     evicting: BTreeSet<String>,
     /// Why targets had no room, by group. It outlasts the next attempt, which may fail too.
@@ -63,7 +63,7 @@ struct Source {
 
 /// The result of one step.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Step {
+pub(super) struct StepResult {
     pub(super) keys: u64,
     pub(super) bytes: u64,
     pub(super) took: Duration,
@@ -189,13 +189,13 @@ impl Board {
     }
 
     /// Records a step. The next one will have `batch` keys.
-    pub(super) fn step(&self, group: u32, now: Duration, step: Step, batch: usize) {
+    pub(super) fn step(&self, group: u32, now: Duration, step: StepResult, batch: usize) {
         self.with(group, |source| source.shown.batch_keys = batch as u64);
         self.piece(group, now, step);
     }
 
     /// Records a piece of a large key. The key itself counts with its last piece.
-    pub(super) fn piece(&self, group: u32, now: Duration, step: Step) {
+    pub(super) fn piece(&self, group: u32, now: Duration, step: StepResult) {
         let mut figures = self.figures.lock();
         figures.keys_moved += step.keys;
         figures.bytes_moved += step.bytes;
@@ -267,7 +267,7 @@ impl Source {
     }
 
     fn forget(&mut self, now: Duration) {
-        let old = |(at, _): &(Duration, Step)| now.saturating_sub(*at) > RECENT;
+        let old = |(at, _): &(Duration, StepResult)| now.saturating_sub(*at) > RECENT;
         while self.recent.front().is_some_and(old) {
             self.recent.pop_front();
         }
@@ -320,14 +320,14 @@ mod tests {
         assert_eq!(shown(99), [""; 0]);
         board.attempt(7, second * 100);
         board.doing(7, &Reason::quote("copying"));
-        board.step(7, second * 105, Step { keys: 1, ..Step::default() }, 1);
-        board.step(7, second * 110, Step::default(), 1);
+        board.step(7, second * 105, StepResult { keys: 1, ..StepResult::default() }, 1);
+        board.step(7, second * 110, StepResult::default(), 1);
         assert_eq!(shown(114), [""; 0]);
         let still = "the move from group 7 has copied nothing for 10 s. Its current step: copying";
         assert_eq!(shown(115), [still]);
         board.attempted(7, Some(Reason::quote("a flush")));
         board.attempt(7, second * 200);
-        board.step(7, second * 200, Step { keys: 1, ..Step::default() }, 1);
+        board.step(7, second * 200, StepResult { keys: 1, ..StepResult::default() }, 1);
         let again = "the move from group 7 had to start again (attempts that failed: 1): a flush";
         assert_eq!(shown(201), [again]);
         board.done(7, 1);
@@ -339,7 +339,7 @@ mod tests {
         let board = Board::default();
         let ms = Duration::from_millis;
         for (at, took) in [(0, 9), (1500, 3), (2000, 2)] {
-            board.step(7, ms(at), Step { keys: 10, bytes: 100, took: ms(took) }, 64);
+            board.step(7, ms(at), StepResult { keys: 10, bytes: 100, took: ms(took) }, 64);
         }
         let shown = board.show(ms(2100));
         assert_eq!((shown.keys_moved, shown.bytes_moved), (30, 300));
@@ -348,9 +348,9 @@ mod tests {
         assert_eq!((source.longest_step_us, source.batch_keys), (3000, 64));
         assert_eq!(board.show(ms(9000)).sources[0].keys_a_second, 0);
         board.trouble(7, "no room");
-        board.step(7, ms(9000), Step::default(), 64);
+        board.step(7, ms(9000), StepResult::default(), 64);
         assert_eq!(board.show(ms(9000)).sources[0].trouble, "no room");
-        board.step(7, ms(9000), Step { keys: 1, ..Step::default() }, 64);
+        board.step(7, ms(9000), StepResult { keys: 1, ..StepResult::default() }, 64);
         assert_eq!(board.show(ms(9000)).sources[0].trouble, "", "keys move again");
         board.leave(7);
         let left = board.show(ms(9000));

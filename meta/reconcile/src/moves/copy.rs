@@ -35,7 +35,7 @@ use codis_state::version::V4;
 use futures_util::future::{OptionFuture, join, join_all, join3};
 
 use super::big::{Mirror, Noted, known};
-use super::board::Step;
+use super::board::StepResult;
 use super::destinations::Destinations;
 use super::exclusion::{Inside, Moment};
 use super::files::File;
@@ -467,7 +467,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         self.begin_large(large).await?;
         let now = self.mover.net.now();
         let keys = wanted.len() as u64 + copied;
-        let step = Step { keys, bytes, took: now.saturating_sub(began) };
+        let step = StepResult { keys, bytes, took: now.saturating_sub(began) };
         if let Some(each) = step.took.checked_div(u32::try_from(wanted.len()).unwrap_or(u32::MAX)) {
             self.each_takes = each;
         }

@@ -21,7 +21,7 @@ use super::names::shown;
 use super::plan::{self, Durability, GroupMaster, Plan};
 use super::saves::Disk;
 use super::trouble::Trouble;
-use super::verdicts::{Finding, Safety};
+use super::verdicts::{CopyVerdict, Safety};
 use super::walk::{Page, Walk};
 use super::{Member, Mover, Servers};
 use crate::redis::{Connection, Net, Request, Value};
@@ -57,7 +57,7 @@ pub(super) struct Findings {
     /// Why evidence is missing, and what to do.
     pub(super) obstacle: Option<Problem>,
     /// One for each owner.
-    pub(super) verdicts: Vec<Finding>,
+    pub(super) verdicts: Vec<CopyVerdict>,
     /// Why the group with the old copies could not be asked.
     pub(super) silence: Option<Reason>,
 }
@@ -252,7 +252,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let keeps = |reason: Reason| problem!(OldCopiesKept { group: holder.group, reason });
             found.obstacle = found.obstacle.or(obstacle.map(keeps));
             let Owner { group: owner, slots, receipts, .. } = owner;
-            found.verdicts.push(Finding { owner, slots, receipts, safety });
+            found.verdicts.push(CopyVerdict { owner, slots, receipts, safety });
         }
         found.evidence.slots.sort_unstable();
         Ok(found)

@@ -23,7 +23,7 @@ use super::follow;
 use super::plan::{Phase, Plan};
 use super::trouble::Trouble;
 use super::{Member, Mover, Servers};
-use crate::barriers::{self, Barrier, Fencing};
+use crate::fence::barriers::{self, Barrier, Fencing};
 use crate::redis::Net;
 
 /// The barrier of these slots, if all of them are still at it.

@@ -22,10 +22,10 @@ use parking_lot::Mutex;
 
 use super::abilities::Abilities;
 use super::trouble::{Trouble, unfit};
-use crate::kind;
-use crate::marks::raise_marks;
 use crate::redis::copies::Copies;
+use crate::redis::marks::raise_marks;
 use crate::redis::{Connection, Net, Request, Value, request, resp};
+use crate::server::versions;
 
 /// How long a server may take for commands that need little work.
 pub(super) const CALL_MAX: Duration = Duration::from_secs(1);
@@ -42,11 +42,11 @@ const REPLICA_VISITOR: &str = "codis-replica-visitor";
 /// What the migrator remembers about a server within a term.
 #[derive(Debug, Default)]
 pub(super) struct Host {
-    memory: Mutex<Memory>,
+    memory: Mutex<HostMemory>,
 }
 
 #[derive(Debug, Default)]
-struct Memory {
+struct HostMemory {
     /// The run id of the process in which the marks were written; empty before that.
     run_id: String,
     abilities: Abilities,
@@ -223,7 +223,7 @@ impl<C: Connection> Link<C> {
     }
 
     /// Checks that a leader has let the server in for `group` since it was started.
-    pub(super) async fn ensure_let_in(
+    pub(super) async fn ensure_admitted(
         &mut self,
         group: u32,
         password: &str,
@@ -522,7 +522,7 @@ pub(super) fn field<'a>(info: &'a str, name: &str) -> &'a str {
 
 /// The release version in INFO; equal for servers of the same release.
 pub(super) fn release(info: &str) -> String {
-    kind::version_fields().map(|name| field(info, name)).join(" ")
+    versions::version_fields().map(|name| field(info, name)).join(" ")
 }
 
 /// The connection id in a line of CLIENT LIST, if the connection belongs to a leader before `term`.
@@ -566,12 +566,12 @@ mod tests {
         let address = redis.address();
         let visit = async || visit(&sockets, &address, "").await.expect("it answers");
         let mut link = visit().await;
-        assert!(link.ensure_let_in(1, "").await.is_err());
-        servers.let_in(&address, (&link.run_id, 1), 1).await.expect("it answers");
-        assert_eq!(link.ensure_let_in(1, "").await, Ok(()));
-        assert!(link.ensure_let_in(2, "").await.is_err(), "its data is of another group");
+        assert!(link.ensure_admitted(1, "").await.is_err());
+        servers.admit(&address, (&link.run_id, 1), 1).await.expect("it answers");
+        assert_eq!(link.ensure_admitted(1, "").await, Ok(()));
+        assert!(link.ensure_admitted(2, "").await.is_err(), "its data is of another group");
         let snapshot = redis.snapshot();
         redis.restart_with(Some(&snapshot));
-        assert!(visit().await.ensure_let_in(1, "").await.is_err());
+        assert!(visit().await.ensure_admitted(1, "").await.is_err());
     }
 }

@@ -66,8 +66,8 @@ use futures_util::lock::Mutex as AsyncMutex;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 
-use super::member::{Lost, Member};
 use super::server::Servers;
+use crate::leader::member::{Lost, Member};
 use absent::Absent;
 use admission::Admission;
 use backoff::Backoffs;
@@ -90,6 +90,7 @@ pub(super) use exclusion::Shut;
 pub(super) use link::older_mover;
 pub use memory::{Evicts, Memory, Ranks};
 pub use verdicts::Verdicts;
+pub use weigh::{KeySample, SlotWeight};
 pub(super) use weigh::{memory, sample, weigh};
 
 /// How long to wait for a change of the state before checking anyway.
@@ -276,7 +277,7 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
         let mut link =
             link::open(self.net, &self.hosts, &place.address, self.password, self.term).await?;
         if place.guarded {
-            link.ensure_let_in(place.group, self.password).await?;
+            link.ensure_admitted(place.group, self.password).await?;
         }
         Ok(link)
     }

@@ -17,7 +17,7 @@ use codis_conventions::slots;
 use codis_proto::meta::v1 as pb;
 use codis_state::placement_rules::{groups_of_slots, groups_with_slots};
 use futures_util::future::{join, join_all};
-use pb::PlacementStep as Step;
+use pb::PlacementStep as StepResult;
 use pb::command::Change;
 
 use super::backoff::Backoffs;
@@ -27,8 +27,8 @@ use super::exclusion::Moment;
 use super::plan::{Placing, Plan};
 use super::trouble::Trouble;
 use super::{Member, Mover, Servers};
-use crate::barriers::Barrier;
-use crate::member::Lost;
+use crate::fence::barriers::Barrier;
+use crate::leader::member::Lost;
 use crate::redis::Net;
 
 /// How long to wait for a change of the state before checking anyway.
@@ -46,13 +46,13 @@ const KEEP_UP: Duration = Duration::from_millis(10);
 
 /// Fails if any result failed, with the most important error.
 fn worst(results: Vec<Result<(), Trouble>>) -> Result<(), Trouble> {
-    let troubles = results.into_iter().filter_map(Result::err);
+    let problems = results.into_iter().filter_map(Result::err);
     let weight = |trouble: &Trouble| match trouble {
         Trouble::Lost(_) => 2,
         Trouble::Stale | Trouble::Untracked(_) => 0,
         _ => 1,
     };
-    troubles.max_by_key(weight).map_or(Ok(()), Err)
+    problems.max_by_key(weight).map_or(Ok(()), Err)
 }
 
 /// The latest receipt of each group. Fails if a group's receipts are of different processes.
@@ -81,7 +81,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             if placing.barrier != 0 {
                 // Another leader began this barrier.
                 let reason = &reason!(BarrierInterrupted {}).to_string();
-                self.advance_placing(&placing, Step::RollBack, placing.barrier, reason).await?;
+                self.advance_placing(&placing, StepResult::RollBack, placing.barrier, reason)
+                    .await?;
                 continue;
             }
             let now = self.net.now();
@@ -122,7 +123,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             Ok::<_, Lost>(newest.is_some_and(|newest| newest.change == placing.change))
         };
         if !holds().await?
-            || self.advance_placing(placing, Step::Copy, 0, "").await?.is_none()
+            || self.advance_placing(placing, StepResult::Copy, 0, "").await?.is_none()
             || !holds().await?
         {
             return Err(Trouble::Stale);
@@ -245,7 +246,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         copies: &mut [Copying<'_, '_, M, S, N>],
     ) -> Result<(), Trouble> {
         let began = self.net.now();
-        let epoch = self.advance_placing(placing, Step::Prepare, 0, "").await?;
+        let epoch = self.advance_placing(placing, StepResult::Prepare, 0, "").await?;
         let epoch = epoch.ok_or(Trouble::Stale)?;
         let trouble = match self.at_placing_barrier(placing, copies, epoch, began).await {
             Ok(()) => {
@@ -259,7 +260,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             Err(trouble) => trouble,
         };
         copies.iter_mut().for_each(|copying| copying.hurry(Duration::MAX));
-        self.advance_placing(placing, Step::RollBack, epoch, &trouble.to_string()).await?;
+        self.advance_placing(placing, StepResult::RollBack, epoch, &trouble.to_string()).await?;
         Err(trouble)
     }
 
@@ -297,7 +298,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         // Only now, because each server may be the target of any copy.
         worst(join_all(copies.iter_mut().map(|copying| copying.mark_handover())).await)?;
         let done = pb::PlacementAdvance {
-            step: Step::Done.into(),
+            step: StepResult::Done.into(),
             phase_epoch: epoch,
             reason: String::new(),
             rules: placing.rules.clone(),
@@ -314,7 +315,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let kept = codis_state::reason(reason);
         if let Some(placing) = placing.filter(|placing| placing.failure != kept) {
             tracing::warn!("placement rules are not in force yet: {kept}");
-            self.advance_placing(&placing, Step::Note, placing.barrier, reason).await?;
+            self.advance_placing(&placing, StepResult::Note, placing.barrier, reason).await?;
         }
         Ok(())
     }
@@ -324,7 +325,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     async fn advance_placing(
         &self,
         placing: &Placing,
-        step: Step,
+        step: StepResult,
         phase_epoch: u64,
         reason: &str,
     ) -> Result<Option<u64>, Lost> {

@@ -18,7 +18,7 @@ use super::plan::{self, Plan, Rules};
 use super::trouble::Trouble;
 use super::walk::{Page, Walk};
 use super::{Member, Mover, SWEEP_BACKOFF, Servers};
-use crate::member::Lost;
+use crate::leader::member::Lost;
 use crate::redis::{Connection, Net, request};
 
 /// Sets the number to ARGV[2] if it is at least ARGV[1], and returns it. A lower number stays,

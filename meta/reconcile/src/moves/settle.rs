@@ -12,9 +12,9 @@ use super::link::{CALL_MAX, Link, visit_replica};
 use super::plan::{self, Durability, GroupMaster, Rules};
 use super::trouble::{Trouble, unfit};
 use super::{Member, Mover, Servers};
-use crate::info::parse;
 use crate::redis::{Connection, Net, Request, Value, request};
-use crate::server::Seen;
+use crate::server::Observation;
+use crate::server::info::parse;
 
 /// The timeout of one WAIT on the target, and the limit for all of them.
 const WAIT_MS: &str = "100";
@@ -91,9 +91,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             self.member.read_stale(move |state| plan::replica_records(state, group)).await?;
         let has_all = async |server: &pb::Server| {
             let mut link = visit_replica(self.net, &server.address, self.password).await?;
-            let seen = Seen {
+            let seen = Observation {
                 facts: parse(&link.info(&["replication", "stats"]).await?),
-                ..Seen::default()
+                ..Observation::default()
             };
             // Before Redis 4.0 there is no replication id.
             let is_same = ["", seen.info("master_replid")].contains(&&*receipt.replication_id);

@@ -15,7 +15,7 @@ use super::exclusion::Moment;
 use super::plan::{Phase, Plan, SlotMove};
 use super::trouble::Trouble;
 use super::{Member, Mover, Servers};
-use crate::member::Lost;
+use crate::leader::member::Lost;
 use crate::redis::Net;
 
 /// How long to wait for a change of the state before checking anyway.

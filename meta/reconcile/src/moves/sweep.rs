@@ -27,7 +27,7 @@ use super::sweep_pace::SweepPace;
 use super::trouble::Trouble;
 use super::walk::{Page, Walk};
 use super::{Member, Mover, Servers};
-use crate::member::Lost;
+use crate::leader::member::Lost;
 use crate::redis::{Connection, Net, Request, Value};
 
 /// How often a sweep checks that the owners of the keys are still running.

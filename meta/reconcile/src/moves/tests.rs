@@ -15,7 +15,7 @@ use super::destinations::Destinations;
 use super::plan::{Placing, Plan};
 use super::trouble::Trouble;
 use super::{Board, Exclusion, Member, Mover, Net, Sockets};
-use crate::member::Lost;
+use crate::leader::member::Lost;
 use crate::redis::servers::RedisServers;
 
 /// A leader that accepts every step, but has always the same state.

@@ -1,6 +1,6 @@
 //! Why something could not be moved.
 
-use crate::member::Lost;
+use crate::leader::member::Lost;
 use crate::server::ServerError;
 use codis_conventions::server_errors::Condition;
 use codis_problems::{Reason, reason};

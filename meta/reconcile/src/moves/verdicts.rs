@@ -23,7 +23,7 @@ pub(super) enum Safety {
 
 /// The result of a search for evidence at one owner.
 #[derive(Debug, Clone)]
-pub(super) struct Finding {
+pub(super) struct CopyVerdict {
     pub(super) owner: u32,
     /// In ascending order. Empty for keys that were moved by placement rules.
     pub(super) slots: Vec<u32>,
@@ -34,12 +34,12 @@ pub(super) struct Finding {
 
 /// See the module documentation.
 #[derive(Debug, Default, Clone)]
-pub struct Verdicts(BTreeMap<u32, Held>);
+pub struct Verdicts(BTreeMap<u32, OldCopies>);
 
 /// What is known about the old copies at one group.
 #[derive(Debug, Default, Clone)]
-struct Held {
-    verdicts: Vec<Finding>,
+struct OldCopies {
+    verdicts: Vec<CopyVerdict>,
     /// Why the group could not be asked.
     silence: Option<Reason>,
 }
@@ -47,7 +47,7 @@ struct Held {
 impl Verdicts {
     /// Replaces the verdicts about a group's old copies. If the group is silent, the earlier ones
     /// stay: an operator may switch it off once its keys are safe.
-    pub(super) fn set(&mut self, holder: u32, new: Vec<Finding>, silence: Option<Reason>) {
+    pub(super) fn set(&mut self, holder: u32, new: Vec<CopyVerdict>, silence: Option<Reason>) {
         let held = self.0.entry(holder).or_default();
         let is_open = |owner| new.iter().any(|one| one.owner == owner && one.safety.is_none());
         held.verdicts.retain(|old| is_open(old.owner));
@@ -67,7 +67,7 @@ impl Verdicts {
         of: Option<&pb::Receipt>,
     ) -> Safety {
         let held = self.0.get(&holder);
-        let covers = |one: &&Finding| {
+        let covers = |one: &&CopyVerdict| {
             one.owner == owner
                 && slot.map_or(one.slots.is_empty(), |slot| one.slots.binary_search(&slot).is_ok())
                 && of.is_none_or(|receipt| one.receipts.contains(receipt))
@@ -136,8 +136,8 @@ mod tests {
         pb::State { version: version::V3, slots, ..Default::default() }
     }
 
-    fn verdict(safety: Option<Safety>) -> Vec<Finding> {
-        vec![Finding { owner: 2, slots: vec![0, 1], receipts: vec![receipt(7)], safety }]
+    fn verdict(safety: Option<Safety>) -> Vec<CopyVerdict> {
+        vec![CopyVerdict { owner: 2, slots: vec![0, 1], receipts: vec![receipt(7)], safety }]
     }
 
     #[test]

@@ -11,7 +11,6 @@ use super::memory::Memory;
 use super::trouble::Trouble;
 use super::walk::{Page, Walk};
 use crate::redis::{Connection, Net, Request, Value, request};
-use crate::{KeySample, SlotWeight};
 
 /// A script that returns the size of each key in bytes, or nil if the key does not exist. It
 /// replaces MEMORY USAGE on servers without that command.
@@ -30,6 +29,26 @@ const MEASURE_MAX: Duration = Duration::from_secs(5);
 
 /// The number of keys that are sampled per database.
 const SAMPLE_KEYS: usize = 5000;
+
+/// The size of a slot on its master.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SlotWeight {
+    /// The number of keys, in all databases.
+    pub keys: u64,
+    /// Their size in bytes, as reported by MEMORY USAGE.
+    pub bytes: u64,
+}
+
+/// A sample of the keys in one database of a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KeySample {
+    /// The database's number.
+    pub database: u32,
+    /// The number of keys in the database.
+    pub total: u64,
+    /// The sampled keys: the first ones that SCAN returns, in no particular order.
+    pub keys: Vec<Vec<u8>>,
+}
 
 /// Asks a master about its memory.
 pub(crate) async fn memory<N: Net>(

@@ -15,7 +15,7 @@ use super::{Attempt, still_prepared};
 use crate::Context;
 use crate::failover::gate::{self, Admission, Ground, Objection};
 use crate::failover::{act, observe};
-use crate::member::{AttemptError, Member};
+use crate::leader::member::{AttemptError, Member};
 use crate::server::{Guard, Masters};
 
 /// Takes the next step towards a link from the target to its donor. The error says what is still
@@ -29,8 +29,9 @@ pub(super) async fn connect<M: Member, S: Masters>(
     let (Some(record), Some(target)) = (group.replica(donor), group.replica(&view.target)) else {
         return Err(reason!(DonorLeft { server: donor }).into());
     };
-    let both =
-        async { tokio::try_join!(context.servers.look(donor), context.servers.look(&view.target)) };
+    let both = async {
+        tokio::try_join!(context.servers.observe(donor), context.servers.observe(&view.target))
+    };
     let (seen, of_target) = attempt.in_time(both).await?;
     let admission = Admission::of_chosen(donor, &seen, (&record.run_id, view.data))?;
     if of_target.is_linked_to(&seen) && seen.is_master() {
@@ -38,10 +39,10 @@ pub(super) async fn connect<M: Member, S: Masters>(
     }
     let link = gate::replication_address(donor, &seen.facts);
     let waits = reason!(NoLinkToDonor { server: view.target, donor });
-    if seen.let_in && link.as_ref() == Ok(&of_target.facts.master_addr) {
+    if seen.is_admitted && link.as_ref() == Ok(&of_target.facts.master_addr) {
         return Err(waits.into());
     }
-    let expendable = match seen.is_master() && seen.let_in {
+    let expendable = match seen.is_master() && seen.is_admitted {
         true => {
             let rule = |facts: &_| gate::expendable(group, target, donor, Ground::CatchUp, facts);
             match observe::until(context, &mut observe::begin(context), rule).await? {

@@ -13,7 +13,7 @@ use super::view::View;
 use crate::Context;
 use crate::failover::gate::{self, Ground, Objection};
 use crate::failover::{act, observe};
-use crate::member::{Lost, Member};
+use crate::leader::member::{Lost, Member};
 use crate::server::{Guard, Masters, ServerError};
 
 /// How often a server is told to follow before it is left to the operator.
@@ -116,7 +116,7 @@ async fn try_one<M: Member, S: Masters>(
     }
     let Ok(Ok(target)) = facts.server(&view.target) else { return Ok(Ok(())) };
     for _ in 0..LOOKS_MAX {
-        let now = context.servers.look(address).await;
+        let now = context.servers.observe(address).await;
         if now.is_ok_and(|now| now.is_linked_to(target) || now.facts.sync_in_progress) {
             break;
         }

@@ -57,12 +57,13 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::failover::act;
 use super::failover::decide::lineage::first_tick;
 use super::failover::gate::{Admission, Superseded};
-use super::member::{AttemptError, Lost, Member};
 use super::moves::Shut;
-use super::recency::Recency;
-use super::server::{Guard, Marks, Masters, Seen, ServerError, Servers};
-use super::troubles::About;
-use super::{Context, barriers, poll};
+use super::server::{Guard, Marks, Masters, Observation, ServerError, Servers};
+use crate::fence::barriers;
+use crate::leader::member::{AttemptError, Lost, Member};
+use crate::leader::problems::About;
+use crate::server::recency::Recency;
+use crate::{Context, poll};
 use view::View;
 
 /// How often to check the target while it catches up.
@@ -141,7 +142,7 @@ pub(super) async fn drive<M: Member, S: Masters>(
         let applied = context.member.applied();
         let view = context.member.read_linearizable(move |state| View::of(state, id)).await?;
         let Some(view) = view else { return Ok(()) };
-        // Held to the end, because moves must check again which server is the master.
+        // StoredMarks to the end, because moves must check again which server is the master.
         let shut = shut.get_or_insert_with(|| context.exclusion.shut(id));
         let fresh = || Attempt::new(&view, term);
         let attempt = match &mut attempt {
@@ -200,9 +201,12 @@ async fn look_at_both<M: Member, S: Servers>(
     context: &Context<M, S>,
     view: &View,
     attempt: &Attempt,
-) -> Result<(Seen, Seen), Reason> {
+) -> Result<(Observation, Observation), Reason> {
     let both = async {
-        tokio::try_join!(context.servers.look(view.source()), context.servers.look(&view.target))
+        tokio::try_join!(
+            context.servers.observe(view.source()),
+            context.servers.observe(&view.target)
+        )
     };
     let (previous, target) = attempt.in_time(both).await?;
     let (address, master) = (&view.target, view.source());
@@ -215,7 +219,7 @@ async fn look_at_both<M: Member, S: Servers>(
     let has_run_on = |it: &pb::Server| !it.restarted && it.run_id == target.info("run_id");
     let may_have_lost = view.servers.replica(address).is_some_and(has_run_on)
         || Recency::of(&previous) == Recency::Empty;
-    let is_unchecked = !previous.let_in && view.servers.has_restarted(&previous);
+    let is_unchecked = !previous.is_admitted && view.servers.has_restarted(&previous);
     if !view.is_failover && is_unchecked && may_have_lost {
         return Err(reason!(ComparedFirst { server: master }));
     }
@@ -268,7 +272,7 @@ async fn hand_over<M: Member, S: Masters>(
     attempt: &mut Attempt,
     shut: &Shut<'_>,
 ) -> Result<(), AttemptError> {
-    let seen = attempt.in_time(context.servers.look(&view.target)).await;
+    let seen = attempt.in_time(context.servers.observe(&view.target)).await;
     // Another leader may have told a target that does not answer to stop following.
     attempt.told |= seen.is_err();
     let seen = seen?;
@@ -384,11 +388,11 @@ async fn name_target<M: Member, S: Masters>(
     let tick = is_unchecked.then_some(admission.seen().tick);
     if advance(context, &view, pb::PromoteStep::Finished, view.state_epoch, tick).await? {
         let View { group, target, previous, .. } = view;
-        context.troubles.set(About::Unprotected(target.clone()), None);
+        context.problems.set(About::Unprotected(target.clone()), None);
         let keys = context.facts().get(&previous).map_or(0, |facts| facts.keys);
         if is_unchecked && keys > 0 && admission.seen().keys_of_clients() == 0 {
             let loss = problem!(PromotedEmpty { server: target, group, previous, keys });
-            context.troubles.announce(group, loss);
+            context.problems.announce(group, loss);
         }
         let ms = attempt.began.elapsed().as_millis();
         tracing::info!("{target} serves group {group} in place of {previous}, after {ms} ms");
@@ -453,10 +457,10 @@ async fn abort<M: Member, S: Servers>(
 async fn raise_tick<M, S: Masters>(context: &Context<M, S>, view: &View) {
     let raised = async {
         // The data of a restarted master is compared first, see `reconcile`.
-        let seen = context.servers.look(&view.target).await.ok();
-        if let Some(seen) = seen.filter(|seen| seen.is_master() && seen.let_in) {
+        let seen = context.servers.observe(&view.target).await.ok();
+        if let Some(seen) = seen.filter(|seen| seen.is_master() && seen.is_admitted) {
             let raise = (seen.info("run_id"), first_tick(&seen).max(seen.tick + 1));
-            context.servers.pulse(&view.target, Some(raise)).await;
+            context.servers.check_health(&view.target, Some(raise)).await;
         }
     };
     // Without success, the supervision of the master raises the tick about a second later.

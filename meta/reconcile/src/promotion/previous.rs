@@ -22,9 +22,10 @@ use tokio::time::{Instant, timeout};
 
 use super::view::View;
 use crate::failover::act;
-use crate::member::Member;
+use crate::leader::member::Member;
+use crate::server::identity;
 use crate::server::{Masters, Processes, Servers};
-use crate::{Context, fence, identity};
+use crate::{Context, fence};
 
 /// How long proxies may take to acknowledge that the group's slots are locked. Clients wait
 /// meanwhile.

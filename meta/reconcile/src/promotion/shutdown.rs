@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 use super::previous;
 use super::view::View;
-use crate::member::{Lost, Member};
+use crate::leader::member::{Lost, Member};
 use crate::server::{Masters, Processes, ServerError};
 use crate::{Context, fence};
 

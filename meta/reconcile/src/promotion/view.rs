@@ -5,10 +5,10 @@ use codis_proto::meta::v1 as pb;
 use codis_state::promotion::fenced_groups;
 use pb::promotion::Phase;
 
-use crate::barriers;
 use crate::failover::group::Group;
-use crate::recency::Recency;
-use crate::server::Seen;
+use crate::fence::barriers;
+use crate::server::Observation;
+use crate::server::recency::Recency;
 
 /// A promotion as recorded in the state, with everything needed to drive it.
 #[derive(Debug, Clone)]
@@ -74,14 +74,14 @@ impl View {
 
     /// Whether `target` has stopped following for this promotion, with all data. After a failover,
     /// the data of the target is all there is, unless it has a donor.
-    pub(super) fn is_detached(&self, target: &Seen) -> bool {
+    pub(super) fn is_detached(&self, target: &Observation) -> bool {
         let has_all = [self.epoch, self.final_order()].contains(&target.order());
         target.is_master() && (has_all || self.is_failover && self.donor.is_none())
     }
 
     /// Refuses a target that has skipped commands, unless the failover has accepted that. Neither
     /// its offset nor the order shows it.
-    pub(super) fn refuse_incomplete(&self, target: &Seen) -> Result<(), Reason> {
+    pub(super) fn refuse_incomplete(&self, target: &Observation) -> Result<(), Reason> {
         let record = self.servers.replica(&self.target);
         if self.is_failover && self.donor.is_none()
             || !record.is_some_and(|it| target.is_incomplete(it))

@@ -8,11 +8,15 @@
 //! cases a rewritten [`config_file`], which can override a [`password`]. [`needed`] lists the
 //! commands that servers must have.
 
+pub(super) mod admission;
+pub(super) mod commands;
 pub(super) mod config_file;
 pub(super) mod copies;
 mod dial;
+pub(super) mod marks;
 pub(super) mod needed;
 mod net;
+mod observe;
 pub(super) mod password;
 pub(super) mod servers;
 pub(super) mod settings;

@@ -35,7 +35,7 @@ const NEEDED: [(&str, &str, &str); 21] = [
 ];
 
 /// The commands without which a guarantee is lost. CONFIG and ACL are reported for as long as they
-/// are missing, see [`crate::condition`].
+/// are missing, see [`crate::server::problems`].
 const WANTED: [(&str, &str, Lack); 3] = [
     ("WAIT", "0 0", |server| problem!(WaitMissing { server })),
     ("BGSAVE", "", |server| problem!(BgsaveMissing { server })),

@@ -5,9 +5,9 @@ use codis_conventions::server_errors::Condition;
 
 use super::copies::Copies;
 use super::{CallError, CallResult, Client, Request, Value, request};
-use crate::condition::{REPLIES_MAX, SUBSCRIBERS_DEFAULT, SUBSCRIBERS_MAX};
+use crate::server::problems::{REPLIES_MAX, SUBSCRIBERS_DEFAULT, SUBSCRIBERS_MAX};
 
-/// The user that replicas follow as, see [`crate::let_in`].
+/// The user that replicas follow as, see [`crate::redis::admission`].
 pub(crate) const LOGIN_USER: &str = "codis-replica";
 
 /// Whether the leader or a proxy has made a user. Proxies do so for the scripts of restricted

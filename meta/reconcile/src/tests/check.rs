@@ -4,7 +4,7 @@ use codis_conventions::reserved::ORDER_KEY;
 use codis_testbed::{Redis, RedisOptions};
 
 use super::fixture::{Meta, mark, number_at, redis, replicate};
-use crate::DriveHandle;
+use crate::Reconciler;
 use crate::server::Marks;
 
 fn redis_with(args: &[&str]) -> Redis {
@@ -12,7 +12,7 @@ fn redis_with(args: &[&str]) -> Redis {
     Redis::start_with(RedisOptions { args, ..RedisOptions::default() })
 }
 
-async fn refusal(drive: &DriveHandle, gid: u32, server: &Redis) -> String {
+async fn refusal(drive: &Reconciler, gid: u32, server: &Redis) -> String {
     let address = server.address();
     let refusal = drive.check_new_server(gid, &address).await.expect_err("it is refused").why;
     assert!(refusal.contains(&address), "{refusal}");
@@ -20,7 +20,7 @@ async fn refusal(drive: &DriveHandle, gid: u32, server: &Redis) -> String {
 }
 
 /// The notes on a server that can be added.
-async fn notes_on(drive: &DriveHandle, server: &Redis) -> Vec<String> {
+async fn notes_on(drive: &Reconciler, server: &Redis) -> Vec<String> {
     let fit = drive.check_new_server(1, &server.address()).await.expect("it will do");
     codis_problems::texts(&fit.notes)
 }

@@ -8,7 +8,7 @@ use super::sync::sync;
 use crate::redis::servers::RedisServers;
 use crate::redis::settings::forget_login_of_master;
 use crate::server::{Masters, Servers};
-use crate::{DriveHandle, remarks};
+use crate::{Reconciler, remarks};
 
 /// A server whose file has these lines.
 fn with_file(lines: &str) -> Redis {
@@ -24,7 +24,7 @@ fn following(master: &Redis) -> Redis {
     with_file(&format!("replicaof 127.0.0.1 {}", master.port()))
 }
 
-async fn group(servers: &[&Redis]) -> (Meta, DriveHandle) {
+async fn group(servers: &[&Redis]) -> (Meta, Reconciler) {
     let addresses: Vec<String> = servers.iter().map(|server| server.address()).collect();
     let meta =
         Meta::with_failovers(&addresses.iter().map(String::as_str).collect::<Vec<_>>()).await;
@@ -124,26 +124,26 @@ async fn a_password_that_is_added_to_a_rewritten_file_of_a_replica_is_put_in_for
 async fn an_open_master_is_closed_only_with_the_password_of_the_product() {
     let master = with_file("user default on nopass ~* &* +@all\nrequirepass secret");
     let address = master.address();
-    let seen = RedisServers::new(String::new()).look(&address).await.expect("it is open");
+    let seen = RedisServers::new(String::new()).observe(&address).await.expect("it is open");
     let [remark] = &remarks(&address, 1, &seen.facts)[..] else { panic!("not one remark") };
     assert!(remark.severity() == Severity::Risk && remark.text.contains("ignores its requirepass"));
     assert!(!format!("{seen:?}").contains("secret"));
-    assert!(RedisServers::new("other".to_owned()).look(&address).await.is_err());
+    assert!(RedisServers::new("other".to_owned()).observe(&address).await.is_err());
     assert!(!requires_password(&master));
-    RedisServers::new("secret".to_owned()).look(&address).await.expect("it takes the password");
+    RedisServers::new("secret".to_owned()).observe(&address).await.expect("it takes the password");
     assert!(requires_password(&master));
 }
 
 #[tokio::test]
 async fn a_former_password_that_overrides_requirepass_is_a_problem() {
     let server = with_file("user default on >former ~* &* +@all\nrequirepass secret");
-    let seen = RedisServers::new("former".to_owned()).look(&server.address()).await;
+    let seen = RedisServers::new("former".to_owned()).observe(&server.address()).await;
     assert!(
         remarks("", 1, &seen.expect("it answers").facts)
             .iter()
             .any(|remark| remark.severity() == Severity::Risk)
     );
-    let refused = RedisServers::new("secret".to_owned()).look(&server.address()).await;
+    let refused = RedisServers::new("secret".to_owned()).observe(&server.address()).await;
     assert!(refused.is_err_and(|error| error.to_string().contains("`user default`")));
 }
 
@@ -155,8 +155,8 @@ async fn a_new_master_loses_replicaof_even_if_the_leader_changes_in_between() {
     let first = RedisServers::new(String::new());
     first.follow(&address, None, crate::Guard::AtMost(1)).await.expect("it may");
     let second = RedisServers::new(String::new());
-    let seen = second.look(&address).await.expect("it answers");
-    second.let_in(&address, (seen.info("run_id"), 1), 1).await.expect("it is in that run");
+    let seen = second.observe(&address).await.expect("it answers");
+    second.admit(&address, (seen.info("run_id"), 1), 1).await.expect("it is in that run");
     assert!(!replica.config().contains("replicaof"));
     assert_eq!(replica.client().run("SET a b"), Value::ok());
 }
@@ -210,7 +210,7 @@ async fn a_server_with_a_user_from_an_included_file_still_starts() {
     let file = replica.config();
     let (_meta, drive) = group(&[&master, &replica]).await;
     until("the operator is told", async || {
-        drive.troubles().iter().any(|problem| problem.text.contains("the user \"exporter\""))
+        drive.problems().iter().any(|problem| problem.text.contains("the user \"exporter\""))
     })
     .await;
     assert_eq!(replica.config(), file);

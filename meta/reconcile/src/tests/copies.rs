@@ -9,18 +9,18 @@ use super::moves_fixture::run_all;
 use crate::failover::decide::lineage::first_tick;
 use crate::redis::servers::RedisServers;
 use crate::remarks;
-use crate::server::{Guard, Marks, Masters, Pulse, Seen, ServerError, Servers};
+use crate::server::{Guard, HealthCheck, Marks, Masters, Observation, ServerError, Servers};
 
 const MARKS: Marks = Marks { fence: 10, order: 7 };
 
-async fn look(server: &Redis) -> Seen {
-    RedisServers::new(String::new()).look(&server.address()).await.expect("it answers")
+async fn look(server: &Redis) -> Observation {
+    RedisServers::new(String::new()).observe(&server.address()).await.expect("it answers")
 }
 
 /// Admits a server for group 3, with [`MARKS`] and the mark of moves 5. Returns its run id.
 async fn admit(servers: &RedisServers, server: &Redis) -> String {
     let (address, run) = (server.address(), look(server).await.info("run_id").to_owned());
-    servers.let_in(&address, (&run, 3), 1).await.expect("it is in that run");
+    servers.admit(&address, (&run, 3), 1).await.expect("it is in that run");
     assert_eq!(servers.raise(&address, MARKS).await, Ok(MARKS));
     servers.keep_movers_off(&address, 5).await.expect("it answers");
     run
@@ -43,7 +43,7 @@ async fn a_flushed_master_keeps_its_marks_and_refuses_a_former_leader() {
     flush(&server);
     assert_eq!(server.client().run("SET one key"), Value::ok());
     let seen = look(&server).await;
-    assert_eq!((seen.marks, seen.let_in, seen.group), (Some(MARKS), true, 3));
+    assert_eq!((seen.marks, seen.is_admitted, seen.group), (Some(MARKS), true, 3));
     assert_eq!(seen.keys_of_clients(), 1);
     let told = servers.follow(&address, None, Guard::AtMost(6)).await;
     assert!(matches!(told, Err(ServerError::Outranked { held: 7, .. })), "{told:?}");
@@ -60,8 +60,8 @@ async fn the_next_tick_restores_the_keys_even_on_a_full_server() {
     let fence = server.client().call(&["GET", FENCE_KEY]);
     flush(&server);
     assert_eq!(server.client().run("CONFIG SET maxmemory 1000"), Value::ok());
-    let pulse = servers.pulse(&server.address(), Some((&run_id, 9))).await;
-    assert_eq!(pulse, Pulse::Beats { run_id, tick: Some(9), offset: None });
+    let pulse = servers.check_health(&server.address(), Some((&run_id, 9))).await;
+    assert_eq!(pulse, HealthCheck::Answers { run_id, tick: Some(9), offset: None });
     assert_eq!(server.client().call(&["GET", FENCE_KEY]), fence);
     assert_eq!([ORDER_KEY, MOVER_KEY].map(|key| number_at(&server, key)), [7, 5]);
 }
@@ -76,7 +76,7 @@ async fn keys_without_copies_get_them_as_after_an_upgrade_or_acl_load() {
     look(&server).await;
     flush(&server);
     let seen = look(&server).await;
-    assert_eq!((seen.marks, seen.let_in, seen.group), (Some(MARKS), true, 3));
+    assert_eq!((seen.marks, seen.is_admitted, seen.group), (Some(MARKS), true, 3));
 }
 
 #[tokio::test]
@@ -87,7 +87,7 @@ async fn copies_that_were_saved_in_a_file_count_in_no_later_run() {
     server.restart();
     assert!(copies(&server).iter().any(|user| user.starts_with(FENCE_KEY)));
     let seen = look(&server).await;
-    assert_eq!((seen.marks, seen.let_in, seen.group), (Some(Marks::default()), false, 0));
+    assert_eq!((seen.marks, seen.is_admitted, seen.group), (Some(Marks::default()), false, 0));
     assert_eq!(copies(&server), Vec::<String>::new());
 }
 
@@ -116,7 +116,7 @@ async fn a_takeover_lowers_the_copies_on_a_master_and_on_its_replica() {
     let own = Marks { fence: 2, order: 2 };
     servers.take_over(&master.address(), false, own).await.expect("it answers");
     let seen = look(&master).await;
-    assert_eq!((seen.marks, seen.let_in), (Some(own), false));
+    assert_eq!((seen.marks, seen.is_admitted), (Some(own), false));
     eventually("the replica has the new order", || number_at(&replica, ORDER_KEY) == 2);
     look(&replica).await;
     servers.follow(&replica.address(), None, Guard::AtMost(2)).await.expect("it may");
@@ -127,7 +127,7 @@ async fn a_takeover_lowers_the_copies_on_a_master_and_on_its_replica() {
 async fn a_server_that_moves_to_another_group_forgets_the_first() {
     let (server, servers) = (redis(), RedisServers::new(String::new()));
     let run = admit(&servers, &server).await;
-    servers.let_in(&server.address(), (&run, 2), 1).await.expect("it is in that run");
+    servers.admit(&server.address(), (&run, 2), 1).await.expect("it is in that run");
     flush(&server);
     assert_eq!(look(&server).await.group, 2);
 }
@@ -140,7 +140,7 @@ async fn a_server_without_acl_works_with_its_keys_and_the_lack_is_noted() {
         let server = Redis::start_with(RedisOptions { args, ..RedisOptions::default() });
         admit(&RedisServers::new(String::new()), &server).await;
         let seen = look(&server).await;
-        assert_eq!((seen.marks, seen.let_in), (Some(MARKS), true));
+        assert_eq!((seen.marks, seen.is_admitted), (Some(MARKS), true));
         let [remark] = &remarks("a:1", 1, &seen.facts)[..] else { panic!("not one remark") };
         assert!(
             remark.severity() == Severity::Note && remark.text.contains("does not allow ACL"),
@@ -155,17 +155,17 @@ async fn a_leader_with_another_password_keeps_the_marks_and_shuts_the_former_one
     run_all(&server, &["ACL SETUSER default >old >new"]);
     let [old, new] = ["old", "new"].map(|password| RedisServers::new(password.to_owned()));
     let address = server.address();
-    let run = old.look(&address).await.expect("it answers").info("run_id").to_owned();
-    old.let_in(&address, (&run, 3), 1).await.expect("it is in that run");
+    let run = old.observe(&address).await.expect("it answers").info("run_id").to_owned();
+    old.admit(&address, (&run, 3), 1).await.expect("it is in that run");
     assert_eq!(old.raise(&address, MARKS).await, Ok(MARKS));
-    old.pulse(&address, Some((&run, 9))).await;
+    old.check_health(&address, Some((&run, 9))).await;
     let mut client = server.client();
     assert_eq!(client.run("AUTH new"), Value::ok());
     let mut hashes = || client.run("ACL GETUSER codis-replica").items()[3].items().to_vec();
     let before = hashes();
 
-    let seen = new.look(&address).await.expect("it answers");
-    assert_eq!((seen.marks, seen.let_in, seen.group), (Some(MARKS), true, 3));
+    let seen = new.observe(&address).await.expect("it answers");
+    assert_eq!((seen.marks, seen.is_admitted, seen.group), (Some(MARKS), true, 3));
     assert!(first_tick(&seen) > 9, "older data must not get the higher tick");
     let after = hashes();
     assert!(after.len() == 2 && after.iter().all(|hash| !before.contains(hash)), "{after:?}");

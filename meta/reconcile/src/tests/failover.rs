@@ -122,8 +122,8 @@ fn in_many_short_histories_no_confirmed_write_is_lost() {
 #[test]
 fn full_caches_lose_no_confirmed_write_and_seldom_need_an_operator() {
     let one = |seed: u64| {
-        let troubles = [&TROUBLES[..], &[Trouble::SuccessorRestarts]].concat();
-        let trouble = troubles[seed as usize % troubles.len()];
+        let problems = [&TROUBLES[..], &[Trouble::SuccessorRestarts]].concat();
+        let trouble = problems[seed as usize % problems.len()];
         let plan = Plan { storm: STORM_SHORT, evicts: true, ..Plan::new(3, trouble) };
         caught(|| match run(seed, plan) {
             End { lost, .. } if !lost.is_empty() => {

@@ -11,11 +11,11 @@ use super::fixture::{Meta, missing, number_at, redis, replicate, until};
 use super::moves_fixture::{at_rest, fill, meta_of, queue};
 use crate::redis::servers::RedisServers;
 use crate::server::Servers;
-use crate::{DriveHandle, is_serving};
+use crate::{Reconciler, is_serving};
 
 /// Waits until the leader reports a problem with these words.
-async fn reports(drive: &DriveHandle, words: &str) {
-    until(words, async || drive.troubles().iter().any(|problem| problem.text.contains(words)))
+async fn reports(drive: &Reconciler, words: &str) {
+    until(words, async || drive.problems().iter().any(|problem| problem.text.contains(words)))
         .await;
 }
 
@@ -29,7 +29,8 @@ async fn a_master_that_lost_its_data_waits_for_a_silent_replica_until_that_is_re
     reports(&drive, &format!("a replica may have more data: the data of {} is", replica.address()))
         .await;
     let servers = RedisServers::new(String::new());
-    let is_admitted = async || servers.look(&master.address()).await.is_ok_and(|it| it.let_in);
+    let is_admitted =
+        async || servers.observe(&master.address()).await.is_ok_and(|it| it.is_admitted);
     assert!(!is_admitted().await);
     let serves = || drive.facts().get(&master.address()).is_some_and(is_serving);
     until("no sync is advised", async || !serves()).await;
@@ -67,10 +68,10 @@ async fn a_master_that_only_a_proxy_cannot_reach_is_reported() {
     until("it is reported", async || {
         drive.heard("cut off", vec![silence.clone()]);
         drive.heard("connected", Vec::new());
-        drive.troubles().iter().any(|problem| problem.text.contains("but not 1 of the 2 proxies"))
+        drive.problems().iter().any(|problem| problem.text.contains("but not 1 of the 2 proxies"))
     })
     .await;
-    until("that ends with the reports", async || drive.troubles().is_empty()).await;
+    until("that ends with the reports", async || drive.problems().is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

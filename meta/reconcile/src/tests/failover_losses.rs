@@ -12,7 +12,7 @@ use super::moves_fixture::run_all;
 use super::sync::sync;
 use crate::redis::servers::RedisServers;
 use crate::remarks;
-use crate::server::{Marks, Masters, Pulse, Servers};
+use crate::server::{HealthCheck, Marks, Masters, Servers};
 
 fn redis_with(args: &str) -> Redis {
     let args = split_words(&format!("--repl-diskless-sync-delay 0 {args}"));
@@ -35,7 +35,7 @@ async fn a_lagging_replica_waits_for_a_master_that_persists_whose_data_is_then_k
     // A new leader knows the lag too.
     drop(drive);
     let drive = meta.drive("");
-    until("it waits", async || drive.troubles().iter().any(|it| Code::FailoverWaits.is_of(it)))
+    until("it waits", async || drive.problems().iter().any(|it| Code::FailoverWaits.is_of(it)))
         .await;
     meta.set("failover_lag_wait", "0").await;
     until("the loss is named", async || !meta.group_1().await.losses.is_empty()).await;
@@ -112,14 +112,14 @@ async fn a_demoted_master_takes_no_writes_even_if_replicas_are_writable() {
     let (server, servers) =
         (redis_with("--replica-read-only no"), RedisServers::new(String::new()));
     let address = server.address();
-    let seen = servers.look(&address).await.expect("it answers");
-    servers.let_in(&address, (seen.info("run_id"), 1), 1).await.expect("it is in that run");
-    servers.look(&address).await.expect("it answers");
+    let seen = servers.observe(&address).await.expect("it answers");
+    servers.admit(&address, (seen.info("run_id"), 1), 1).await.expect("it is in that run");
+    servers.observe(&address).await.expect("it answers");
     run_all(&server, &["REPLICAOF 127.0.0.1 0"]);
     assert!(server.client().run("SET a b").error().is_some_and(|why| why.starts_with("READONLY")));
     run_all(&server, &["CONFIG SET replica-read-only no"]);
-    let pulse = servers.pulse(&address, Some((seen.info("run_id"), 9))).await;
-    assert_eq!(pulse, Pulse::Beats { run_id: String::new(), tick: None, offset: None });
+    let pulse = servers.check_health(&address, Some((seen.info("run_id"), 9))).await;
+    assert_eq!(pulse, HealthCheck::Answers { run_id: String::new(), tick: None, offset: None });
     assert!(servers.raise(&address, Marks { fence: 9, order: 9 }).await.is_err());
 }
 

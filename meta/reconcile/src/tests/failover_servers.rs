@@ -11,12 +11,12 @@ use tokio::time::sleep;
 
 use super::fixture::{Meta, is_linked, is_master, missing, number_at, redis, replicate, until};
 use super::sync::sync;
-use crate::DriveHandle;
+use crate::Reconciler;
 use crate::redis::servers::RedisServers;
-use crate::server::{Masters, Pulse, Servers};
+use crate::server::{HealthCheck, Masters, Servers};
 
 /// A master and a protected replica that has caught up, with a running leader.
-pub(super) async fn group(master: &Redis, replica: &Redis) -> (Meta, DriveHandle) {
+pub(super) async fn group(master: &Redis, replica: &Redis) -> (Meta, Reconciler) {
     replicate(replica, master);
     let meta = Meta::with_failovers(&[&master.address(), &replica.address()]).await;
     let drive = meta.drive("");
@@ -381,9 +381,9 @@ async fn a_server_that_is_synced_for_the_first_time_does_not_replace_the_master_
     let keys = write(&master, &replica);
     // It has served another metadata group for longer than this one exists.
     let old = RedisServers::new(String::new());
-    let run_id = old.look(&other.address()).await.expect("it answers").info("run_id").to_owned();
-    let raised = old.pulse(&other.address(), Some((&run_id, 1_000_000))).await;
-    assert!(matches!(raised, Pulse::Beats { tick: Some(_), .. }), "{raised:?}");
+    let run_id = old.observe(&other.address()).await.expect("it answers").info("run_id").to_owned();
+    let raised = old.check_health(&other.address(), Some((&run_id, 1_000_000))).await;
+    assert!(matches!(raised, HealthCheck::Answers { tick: Some(_), .. }), "{raised:?}");
     assert_eq!(number_at(&other, TICK_KEY), 1_000_000);
     assert_eq!(other.client().run("SET old data"), Value::ok());
     let address = other.address();
@@ -417,7 +417,7 @@ async fn a_replica_is_protected_once_its_own_user_is_removed() {
     assert_eq!(replica.client().run("CONFIG SET masteruser default"), Value::ok());
     let meta = Meta::with_failovers(&[&master.address(), &replica.address()]).await;
     let drive = meta.drive("");
-    let is_told = || drive.troubles().iter().any(|why| why.text.contains("is not protected"));
+    let is_told = || drive.problems().iter().any(|why| why.text.contains("is not protected"));
     until("the reason is told", async || is_told()).await;
     assert_eq!(replica.client().run("CONFIG SET masteruser \"\""), Value::ok());
     whole(&meta, &replica).await;
@@ -431,9 +431,9 @@ async fn a_replica_made_by_a_promotion_does_not_replace_the_master_with_its_old_
     let keys = write(&master, &replica);
     // It has served another metadata group for longer than this one exists, and is empty.
     let old = RedisServers::new(String::new());
-    let run_id = old.look(&other.address()).await.expect("it answers").info("run_id").to_owned();
-    let raised = old.pulse(&other.address(), Some((&run_id, 1_000_000))).await;
-    assert!(matches!(raised, Pulse::Beats { tick: Some(_), .. }), "{raised:?}");
+    let run_id = old.observe(&other.address()).await.expect("it answers").info("run_id").to_owned();
+    let raised = old.check_health(&other.address(), Some((&run_id, 1_000_000))).await;
+    assert!(matches!(raised, HealthCheck::Answers { tick: Some(_), .. }), "{raised:?}");
     let add = pb::ServerAdd { group: 1, address: other.address(), ..Default::default() };
     meta.ok(Change::ServerAdd(add)).await;
     // The copy takes long enough for the new master to die during it.
@@ -518,8 +518,8 @@ async fn a_master_that_is_out_of_memory_becomes_a_replica_and_keeps_its_limit() 
     assert_eq!(full.client().run("CONFIG SET maxmemory 1000"), Value::ok());
     assert!(full.client().run("SET a b").error().is_some_and(|why| why.starts_with("OOM")));
     let (servers, master) = (RedisServers::new(String::new()), other.address());
-    let run_id = servers.look(&master).await.expect("it answers").info("run_id").to_owned();
-    servers.let_in(&master, (&run_id, 1), 1).await.expect("it is let in");
+    let run_id = servers.observe(&master).await.expect("it answers").info("run_id").to_owned();
+    servers.admit(&master, (&run_id, 1), 1).await.expect("it is let in");
     let guard = crate::Guard::AtMost(1);
     servers.follow(&full.address(), Some(&master), guard).await.expect("it follows");
     until("it has a link", async || is_linked(&full, &other)).await;

@@ -53,11 +53,11 @@ async fn a_master_that_does_not_answer_is_named_until_the_proxy_is_shut_out_ther
     let named = |problem: &codis_problems::Problem| {
         problem.text.contains("gone") && problem.text.contains(&address)
     };
-    until("the trouble is told", async || drive.troubles().iter().any(named)).await;
+    until("the trouble is told", async || drive.problems().iter().any(named)).await;
     assert!(meta.state().await.leaving.contains_key("gone"));
     two.restart();
     until("it has been fenced", async || meta.state().await.leaving.is_empty()).await;
-    until("the trouble is over", async || drive.troubles().is_empty()).await;
+    until("the trouble is over", async || drive.problems().is_empty()).await;
     assert!(number_at(&two, FENCE_KEY) >= epoch);
 }
 

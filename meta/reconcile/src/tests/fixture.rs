@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::redis::servers::RedisServers;
 use crate::server::{Marks, Servers};
-use crate::{DriveHandle, ServerDialer, start};
+use crate::{Reconciler, ServerDialer, start};
 use codis_raft::Config;
 use codis_raft::disk::{DiskStore, Founding, Identity};
 use codis_raft::node::{Node, NodeConfig, Stopper};
@@ -80,7 +80,7 @@ impl Meta {
         }
     }
 
-    pub(super) fn drive(&self, password: &str) -> DriveHandle {
+    pub(super) fn drive(&self, password: &str) -> Reconciler {
         start(self.node.clone(), password.to_owned(), ServerDialer::default())
     }
 

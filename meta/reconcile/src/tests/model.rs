@@ -22,8 +22,10 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::model_history::Write;
-use super::model_server::{Kept, Server};
-use crate::server::{Guard, Marks, Masters, Processes, Pulse, Seen, ServerError, Servers};
+use super::model_server::{Kept, ModelServer};
+use crate::server::{
+    Guard, HealthCheck, Marks, Masters, Observation, Processes, ServerError, Servers,
+};
 
 /// The processes of copied proxies have numbers above this.
 pub(super) const COPIES_FROM: u64 = 1 << 32;
@@ -62,7 +64,7 @@ pub(super) struct World {
     /// Wakes everybody who waits for a change.
     pub(super) changed: Arc<Notify>,
     pub(super) leader: u64,
-    pub(super) servers: BTreeMap<String, Server>,
+    pub(super) servers: BTreeMap<String, ModelServer>,
     pub(super) random: fastrand::Rng,
     pub(super) acknowledged: Vec<u64>,
     pub(super) promoted: usize,
@@ -102,7 +104,10 @@ impl World {
     pub(super) fn new(seed: u64, servers: &[&str]) -> World {
         let servers = (1..).zip(servers).map(|(run, address)| {
             let began = Some(Instant::now());
-            ((*address).to_owned(), Server { run, replication_id: run, began, ..Server::default() })
+            (
+                (*address).to_owned(),
+                ModelServer { run, replication_id: run, began, ..ModelServer::default() },
+            )
         });
         World {
             state: State::new(),
@@ -187,7 +192,7 @@ impl World {
         let server = self.servers.get_mut(address).expect("servers stay");
         (server.dead, server.has_user, server.shuts_down) = (true, false, false);
         server.down_since.get_or_insert_with(Instant::now);
-        let is_its = |it: &&mut Server| it.follows.as_deref() == Some(address);
+        let is_its = |it: &&mut ModelServer| it.follows.as_deref() == Some(address);
         self.servers.values_mut().filter(is_its).for_each(|replica| replica.linked = false);
     }
 
@@ -232,9 +237,9 @@ impl World {
 
     /// Lets each master that is a full cache evict its tick or `acks`, about once a second.
     fn evict(&mut self) {
-        let is_active = |it: &&mut Server| it.follows.is_none() && !it.dead && !it.frozen;
+        let is_active = |it: &&mut ModelServer| it.follows.is_none() && !it.dead && !it.frozen;
         for server in self.servers.values_mut().filter(|it| it.evicts).filter(is_active) {
-            if server.is_let_in()
+            if server.is_admitted()
                 && !server.shuts_down
                 && self.random.u128(0..1000) < self.pace.as_millis() + 3
             {
@@ -331,7 +336,7 @@ impl ModelServers {
     async fn send<T: Send + 'static>(
         &self,
         address: &str,
-        run: impl FnOnce(&mut Server, &mut u64) -> Result<T, ServerError> + Send + 'static,
+        run: impl FnOnce(&mut ModelServer, &mut u64) -> Result<T, ServerError> + Send + 'static,
     ) -> Result<T, ServerError> {
         let process = self.world.lock().servers[address].run;
         self.send_to_run(address, process, run).await
@@ -342,7 +347,7 @@ impl ModelServers {
         &self,
         address: &str,
         process: u64,
-        run: impl FnOnce(&mut Server, &mut u64) -> Result<T, ServerError> + Send + 'static,
+        run: impl FnOnce(&mut ModelServer, &mut u64) -> Result<T, ServerError> + Send + 'static,
     ) -> Result<T, ServerError> {
         let (world, to) = (Arc::clone(&self.world), address.to_owned());
         let is_cut_off = world.lock().cut_off.as_ref() == Some(&(self.leader, to.clone()));
@@ -383,7 +388,7 @@ fn paused(address: &str) -> ServerError {
 }
 
 impl Servers for ModelServers {
-    async fn look(&self, address: &str) -> Result<Seen, ServerError> {
+    async fn observe(&self, address: &str) -> Result<Observation, ServerError> {
         let (broken, paused) = (self.world.lock().broken, paused(address));
         let seen = self.send(address, move |server, _| {
             if server.shuts_down {
@@ -404,7 +409,7 @@ impl Servers for ModelServers {
         });
         match seen.await {
             Err(_) if broken == Broken::Silence => {
-                Ok(Seen { tick: 1, marks: Some(Marks::default()), ..Seen::default() })
+                Ok(Observation { tick: 1, marks: Some(Marks::default()), ..Observation::default() })
             }
             seen => seen,
         }
@@ -448,7 +453,7 @@ impl Servers for ModelServers {
             .send(address, |server, _| Ok((server.history.reserved().marks.order, server.run)))
             .await?;
         refuse(watched)?;
-        let run = move |server: &mut Server, number: &mut u64| {
+        let run = move |server: &mut ModelServer, number: &mut u64| {
             if !obeys && server.history.reserved().marks.order != watched {
                 return refuse(u64::MAX);
             }
@@ -525,33 +530,35 @@ impl Servers for ModelServers {
 }
 
 impl Masters for ModelServers {
-    async fn pulse(&self, address: &str, raise: Option<(&str, u64)>) -> Pulse {
+    async fn check_health(&self, address: &str, raise: Option<(&str, u64)>) -> HealthCheck {
         if !self.accepts(address).await {
-            return Pulse::Refused("a model".into());
+            return HealthCheck::Refused("a model".into());
         }
         let raise = raise.map(|(run, tick)| (run.to_owned(), tick));
         let pulse = self.send(address, move |server, _| {
             if server.shuts_down {
-                return Ok(Pulse::ShutsDown);
+                return Ok(HealthCheck::ShutsDown);
             }
             let (run_id, offset) = (server.run.to_string(), server.offset());
             let raise = raise.filter(|(run, _)| *run == run_id && server.follows.is_none());
             let Some((_, tick)) = raise else {
-                return Ok(Pulse::Beats { run_id, tick: None, offset });
+                return Ok(HealthCheck::Answers { run_id, tick: None, offset });
             };
             let tick = tick.max(server.history.reserved().tick);
             server.history.push(Write::Tick(tick));
-            Ok(Pulse::Beats { run_id, tick: Some(tick), offset })
+            Ok(HealthCheck::Answers { run_id, tick: Some(tick), offset })
         });
         match timeout(Duration::from_millis(500), pulse).await {
             Ok(Ok(pulse)) => pulse,
-            _ => Pulse::Silent("a model".into()),
+            _ => HealthCheck::Silent("a model".into()),
         }
     }
 
-    async fn info(&self, address: &str) -> Result<Seen, ServerError> {
-        self.send(address, |server, _| Ok(Seen { facts: server.seen().facts, ..Seen::default() }))
-            .await
+    async fn info(&self, address: &str) -> Result<Observation, ServerError> {
+        self.send(address, |server, _| {
+            Ok(Observation { facts: server.seen().facts, ..Observation::default() })
+        })
+        .await
     }
 
     async fn raise_fence_copy(&self, address: &str, fence: u64) -> Result<(), ServerError> {
@@ -576,7 +583,7 @@ impl Masters for ModelServers {
         Ok(())
     }
 
-    async fn let_in(
+    async fn admit(
         &self,
         address: &str,
         (run_id, _): (&str, u32),

@@ -14,7 +14,8 @@ use super::model::{Broken, ModelServers, Shared, World};
 use super::model_member::ModelMember;
 use super::model_server::Kept;
 use super::simulation::{PROXIES, at_rest, found, start_world};
-use crate::{Context, Sockets, work};
+use crate::leader;
+use crate::{Context, Sockets};
 
 pub(super) const SERVERS: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
 
@@ -58,7 +59,7 @@ pub(super) enum Trouble {
     LeaderCutOff,
 }
 
-/// The troubles of short histories.
+/// The problems of short histories.
 pub(super) const TROUBLES: [Trouble; 4] =
     [Trouble::Fault, Trouble::SecondFault, Trouble::FaultWithoutMajority, Trouble::PowerCut];
 
@@ -78,7 +79,7 @@ pub(super) struct Plan {
     /// The setting.
     pub(super) failover_after: &'static str,
     pub(super) broken: Broken,
-    /// How long troubles are caused.
+    /// How long problems are caused.
     pub(super) storm: Duration,
     /// The servers are full caches.
     pub(super) evicts: bool,
@@ -119,7 +120,7 @@ pub(super) fn change_leader(world: &Shared, leaders: &mut Vec<JoinHandle<()>>) {
     let context = Arc::new(Context::new(member, servers, Sockets::default()));
     let (world, told) = (Arc::clone(world), Arc::clone(&context));
     leaders.push(tokio::spawn(async move {
-        tokio::join!(work::lead(&context, id), tell(&world, &told));
+        tokio::join!(leader::lead(&context, id), tell(&world, &told));
     }));
 }
 
@@ -377,7 +378,7 @@ async fn simulate(seed: u64, plan: Plan) -> End {
     let world = world.lock();
     let master = &world.servers[&world.group().servers[0].address];
     let mut lost = master.lacks(world.acknowledged.iter().copied());
-    if waits && broken == Broken::Nothing && !master.is_let_in() {
+    if waits && broken == Broken::Nothing && !master.is_admitted() {
         // It serves no client, and the operator can still choose any server.
         lost = world.servers.values().fold(lost, |lost, server| server.lacks(lost));
     }

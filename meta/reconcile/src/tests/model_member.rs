@@ -10,7 +10,7 @@ use pb::outcome::Result as Answer;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::model::{Shared, majority, pause};
-use crate::member::{Lost, Member};
+use crate::leader::member::{Lost, Member};
 
 /// How long a step waits for a majority.
 const STEP_MAX: Duration = Duration::from_secs(2);

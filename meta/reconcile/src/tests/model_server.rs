@@ -5,7 +5,7 @@ use codis_proto::admin::v1::ServerFacts;
 use tokio::time::Instant;
 
 use super::model_history::{History, Reserved};
-use crate::server::{Offset, Seen};
+use crate::server::{Observation, Offset};
 
 const YEAR_2027_MS: u64 = 1_798_761_600_000;
 
@@ -19,7 +19,7 @@ pub(super) enum Kept {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Server {
+pub(super) struct ModelServer {
     pub(super) history: History,
     /// The master that it follows, and whether the link is up.
     pub(super) follows: Option<String>,
@@ -69,8 +69,8 @@ pub(super) struct Server {
     pub(super) began: Option<Instant>,
 }
 
-impl Server {
-    pub(super) fn is_let_in(&self) -> bool {
+impl ModelServer {
+    pub(super) fn is_admitted(&self) -> bool {
         self.history.reserved().run == self.run
     }
 
@@ -117,7 +117,7 @@ impl Server {
     }
 
     /// Whether it has the data of `master`, directly or through another replica.
-    pub(super) fn is_linked_to(&self, master: &Server) -> bool {
+    pub(super) fn is_linked_to(&self, master: &ModelServer) -> bool {
         self.follows.is_some() && self.linked && self.replication_id == master.replication_id
     }
 
@@ -126,7 +126,7 @@ impl Server {
         self.follows.is_none().then_some(Offset { replication_id, bytes })
     }
 
-    pub(super) fn seen(&self) -> Seen {
+    pub(super) fn seen(&self) -> Observation {
         let role = if self.follows.is_some() { "slave" } else { "master" };
         let (left, end) = self.left.map_or((0, -1), |(id, len)| (id, len as i64 + 1));
         let info = [
@@ -161,12 +161,20 @@ impl Server {
             info,
             ..ServerFacts::default()
         };
-        let (marks, let_in) = (Some(marks), self.is_let_in());
-        Seen { facts, marks, tick, acks, let_in, reserved_keys, ..Seen::default() }
+        let (marks, is_admitted) = (Some(marks), self.is_admitted());
+        Observation {
+            facts,
+            marks,
+            tick,
+            acks,
+            is_admitted,
+            reserved_keys,
+            ..Observation::default()
+        }
     }
 }
 
-impl Server {
+impl ModelServer {
     pub(super) fn stop_following(&mut self, number: u64) {
         self.linked = false;
         if self.follows.take().is_some() {

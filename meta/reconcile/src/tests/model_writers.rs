@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep};
 use super::model::{Broken, COPIES_FROM, Shared, majority, pause, say, thawed};
 use super::model_history::Write;
 use super::model_member::ModelMember;
-use super::model_server::Server;
-use crate::member::Member;
+use super::model_server::ModelServer;
+use crate::leader::member::Member;
 use crate::moves::{Exclusion, Moment};
 
 /// The maximum lifetime of a process of a copied proxy.
@@ -71,19 +71,19 @@ async fn write(world: &Shared, process: u64, epoch: u64, group: &pb::TopologyGro
         let mut world = world.lock();
         let number = world.number();
         let server = world.servers.get_mut(master).expect("servers stay");
-        if server.dead || server.rejects || group.guarded && !server.is_let_in() {
+        if server.dead || server.rejects || group.guarded && !server.is_admitted() {
             return;
         }
         server.connections.push((process, epoch, number));
         let (fence, run) =
             (server.history.reserved().marks.fence.max(server.fence_copy), server.run);
-        let is_let_in = world.broken == Broken::Copies && process > COPIES_FROM;
-        (number, if is_let_in { 0 } else { fence }, run, world.waits_for_replica)
+        let is_admitted = world.broken == Broken::Copies && process > COPIES_FROM;
+        (number, if is_admitted { 0 } else { fence }, run, world.waits_for_replica)
     };
     pause(world).await;
     let mut confirmed = None;
     if epoch >= fence {
-        let hangs = |server: &Server| {
+        let hangs = |server: &ModelServer| {
             server.shuts_down && server.connections.iter().any(|(_, _, number)| *number == write)
         };
         while hangs(&world.lock().servers[master]) {
@@ -125,7 +125,7 @@ async fn reaches_replica(world: &Shared, master: &str, run: u64, last: (usize, u
         if of.run != run || of.dead || of.frozen || of.follows.is_some() {
             return false;
         }
-        let has = |server: &Server| server.is_linked_to(of) && server.history.has(last);
+        let has = |server: &ModelServer| server.is_linked_to(of) && server.history.has(last);
         if world.servers.values().any(has) {
             return true;
         }

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::contents::{Contents, contents, count};
 use super::fixture::{Meta, redis, replicate, until};
 use super::moves_fixture::{advance, at_rest, failure, fill, meta_of, queue, run_all};
-use crate::DriveHandle;
+use crate::Reconciler;
 
 const KEYS: u32 = 2000;
 
@@ -57,12 +57,12 @@ async fn handed_over(from: &Redis, to: &[&Redis]) -> Meta {
     meta
 }
 
-async fn until_kept(drive: &DriveHandle, words: &str) {
+async fn until_kept(drive: &Reconciler, words: &str) {
     until(words, async || drive.moves().kept.iter().any(|why| why.contains(words))).await;
 }
 
 /// Whether the old copies at group 1 may be the only ones of keys that have moved to group 2.
-async fn is_lost(meta: &Meta, drive: &DriveHandle) -> bool {
+async fn is_lost(meta: &Meta, drive: &Reconciler) -> bool {
     let open = drive.verdicts().unsafe_moves(&meta.state().await);
     open.iter().any(|one| (one.from, one.to, one.lost) == (1, 2, true))
 }

@@ -6,12 +6,12 @@ use codis_testbed::{Redis, Value};
 use super::contents::{contents, count};
 use super::fixture::{Meta, number_at, redis, until};
 use super::moves_fixture::{at_rest, fill, meta_of, queue, run_all};
-use crate::DriveHandle;
+use crate::Reconciler;
 
 const KEYS: u32 = 200;
 
 /// Moves half of the slots. Returns the source's snapshot from before.
-async fn moved(from: &Redis, to: &Redis) -> (Meta, DriveHandle, Vec<u8>) {
+async fn moved(from: &Redis, to: &Redis) -> (Meta, Reconciler, Vec<u8>) {
     fill(from, 0, KEYS);
     fill(from, 3, KEYS);
     let older = from.snapshot();

@@ -8,7 +8,7 @@ use codis_conventions::reserved::FENCE_KEY;
 use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::moves::{Connection, Net, NetError, Request, Value, request};
-use codis_reconcile::{Guard, Lost, Marks, Member, Processes, Seen, ServerError, Servers};
+use codis_reconcile::{Guard, Lost, Marks, Member, Observation, Processes, ServerError, Servers};
 use codis_simulation::reply::encode;
 use pb::RefusalCode;
 use pb::command::Change;
@@ -194,7 +194,7 @@ impl Servers for Seat {
         Ok(count)
     }
 
-    async fn look(&self, address: &str) -> Result<Seen, ServerError> {
+    async fn observe(&self, address: &str) -> Result<Observation, ServerError> {
         Err(not_asked(address))
     }
 

@@ -7,8 +7,8 @@ use super::flaw::Flaw;
 use super::lineage::{Age, Last, compare};
 use crate::failover::group::Group;
 use crate::failover::observe::{Answer, Decided, Facts};
-use crate::recency::Recency;
-use crate::server::Seen;
+use crate::server::Observation;
+use crate::server::recency::Recency;
 
 /// The default priority of a replica, as in Redis.
 const PRIORITY: u64 = 100;
@@ -20,9 +20,9 @@ pub(crate) enum Data {
     Unknown(Reason),
     Loading,
     /// It has nothing of the group's data.
-    Empty(Box<Seen>),
+    Empty(Box<Observation>),
     /// The data of one moment. A replica keeps it while it receives a newer snapshot.
-    Whole(Box<Seen>),
+    Whole(Box<Observation>),
 }
 
 /// How closely a server has followed the group's masters.
@@ -81,7 +81,7 @@ pub(crate) enum Link {
 
 /// What a candidate's history says about its data. The first variant that applies counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum CandidateStatus {
     /// It was replaced as master, and lacks the data of its successor.
     Deposed,
     /// Its data may be of another group.
@@ -121,7 +121,7 @@ pub(crate) fn candidates(group: &Group, facts: &Facts) -> Decided<Vec<Candidate>
 }
 
 impl Data {
-    pub(crate) fn of(seen: &Seen) -> Data {
+    pub(crate) fn of(seen: &Observation) -> Data {
         if seen.marks.is_none() {
             Data::Loading
         } else if Recency::of(seen) == Recency::Empty {
@@ -138,8 +138,8 @@ impl Candidate {
         // A new server has the data of its former group until it is synced.
         let seen = answer.as_ref().ok().filter(|seen| !seen.is_of_another(group.id));
         // A sync removes the tick of a new server first.
-        let has_marks = |seen: &Seen| seen.group == group.id && seen.tick > 0;
-        let awaits_first_data = |seen: &Seen| {
+        let has_marks = |seen: &Observation| seen.group == group.id && seen.tick > 0;
+        let awaits_first_data = |seen: &Observation| {
             let is_new = !server.has_followed && server.deposed.is_none();
             is_new && seen.is_copying() && seen.marks.is_some() && !has_marks(seen)
         };
@@ -172,8 +172,8 @@ impl Candidate {
             },
         };
         let is_new_run =
-            |seen: &Seen| !server.run_id.is_empty() && seen.info("run_id") != server.run_id;
-        let follows = |seen: &Seen| {
+            |seen: &Observation| !server.run_id.is_empty() && seen.info("run_id") != server.run_id;
+        let follows = |seen: &Observation| {
             let has_copied =
                 has_marks(seen) || history.is_some_and(|id| seen.info("master_replid") == id);
             seen.is_told_to_follow(&group.master.address) && (server.has_followed || has_copied)
@@ -193,7 +193,7 @@ impl Candidate {
     }
 
     /// Its answer, unless it is loading.
-    pub(crate) fn seen(&self) -> Option<&Seen> {
+    pub(crate) fn seen(&self) -> Option<&Observation> {
         match &self.data {
             Data::Empty(seen) | Data::Whole(seen) => Some(seen),
             Data::Unknown(_) | Data::Loading => None,
@@ -201,7 +201,7 @@ impl Candidate {
     }
 
     /// Its answer if its data can be compared, or else why it cannot.
-    pub(crate) fn whole(&self) -> Result<&Seen, Flaw> {
+    pub(crate) fn whole(&self) -> Result<&Observation, Flaw> {
         match &self.data {
             Data::Whole(seen) => Ok(seen),
             Data::Unknown(why) => Err(Flaw::Unknown(why.clone())),
@@ -211,7 +211,7 @@ impl Candidate {
     }
 
     /// The same, if it can become a master.
-    pub(crate) fn promotable(&self) -> Result<&Seen, Flaw> {
+    pub(crate) fn promotable(&self) -> Result<&Observation, Flaw> {
         let seen = self.whole()?;
         match seen.info("aof_enabled") == "1" && seen.info("aof_last_write_status") == "err" {
             true => Err(Flaw::AofFails),
@@ -221,12 +221,12 @@ impl Candidate {
     }
 
     /// The same, if it has also run every command that it has received.
-    pub(crate) fn sound(&self) -> Result<&Seen, Flaw> {
+    pub(crate) fn sound(&self) -> Result<&Observation, Flaw> {
         let seen = self.promotable()?;
         if self.is_incomplete { Err(Flaw::Skipped) } else { Ok(seen) }
     }
 
-    pub(crate) fn standing(&self, seen: &Seen) -> Standing {
+    pub(crate) fn status(&self, seen: &Observation) -> CandidateStatus {
         let is_chosen = match (self.past, self.run) {
             (Past::Chosen { tick }, Run::Same) => seen.tick >= tick || seen.has_lost_tick(),
             (Past::Chosen { tick }, Run::Restarted) => tick > 0 && seen.tick >= tick,
@@ -234,22 +234,22 @@ impl Candidate {
         };
         let syncs = matches!(self.syncing, Syncing::Waiting | Syncing::Running);
         match self.tenure {
-            _ if self.is_deposed() => Standing::Deposed,
-            _ if !self.has_own_data() => Standing::Unrelated,
-            Tenure::InStep if is_chosen => Standing::Chosen,
-            _ if !is_chosen && (seen.is_master() || syncs) => Standing::Detached,
-            Tenure::New | Tenure::Behind => Standing::Lagging,
-            Tenure::InStep if self.run == Run::Restarted => Standing::Restarted,
-            Tenure::InStep => Standing::InStep,
+            _ if self.is_deposed() => CandidateStatus::Deposed,
+            _ if !self.has_own_data() => CandidateStatus::Unrelated,
+            Tenure::InStep if is_chosen => CandidateStatus::Chosen,
+            _ if !is_chosen && (seen.is_master() || syncs) => CandidateStatus::Detached,
+            Tenure::New | Tenure::Behind => CandidateStatus::Lagging,
+            Tenure::InStep if self.run == Run::Restarted => CandidateStatus::Restarted,
+            Tenure::InStep => CandidateStatus::InStep,
         }
     }
 
     /// Its answer if its data is recent enough to replace a master that is down, or else why not.
-    pub(crate) fn eligible(&self, last: &Last) -> Result<&Seen, Flaw> {
+    pub(crate) fn eligible(&self, last: &Last) -> Result<&Observation, Flaw> {
         use Age::{Current, Old, Second, Undated, Unknown};
-        use Standing::{Chosen, Deposed, Detached, InStep, Lagging, Restarted, Unrelated};
+        use CandidateStatus::{Chosen, Deposed, Detached, InStep, Lagging, Restarted, Unrelated};
         let seen = self.whole()?;
-        match (self.standing(seen), last.age_of(seen)) {
+        match (self.status(seen), last.age_of(seen)) {
             (Deposed, _) => Err(Flaw::Deposed),
             (Chosen, _) => Ok(seen),
             (InStep, Old) => Err(Flaw::Behind),
@@ -291,7 +291,7 @@ impl Candidate {
     }
 
     /// Why it may have confirmed writes that `best` lacks.
-    pub(crate) fn may_have_more(&self, best: &Seen, last: &Last) -> Option<Flaw> {
+    pub(crate) fn may_have_more(&self, best: &Observation, last: &Last) -> Option<Flaw> {
         let in_step = self.tenure == Tenure::InStep;
         let seen = match &self.data {
             Data::Unknown(_) => return self.whole().err().filter(|_| self.is_awaited()),
@@ -321,6 +321,6 @@ impl Candidate {
 }
 
 /// A server's `replica-priority`. The lowest one is preferred, except for 0.
-pub(crate) fn priority(seen: &Seen) -> u64 {
+pub(crate) fn priority(seen: &Observation) -> u64 {
     seen.info("slave_priority").parse().unwrap_or(PRIORITY)
 }

@@ -16,17 +16,17 @@ use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_state::version::V3;
 
-use super::candidate::{Candidate, Link, Past, Standing, Syncing, priority};
+use super::candidate::{Candidate, CandidateStatus, Link, Past, Syncing, priority};
 use super::flaw::{Flaw, Flaws, Obstacle};
 use super::lineage::{Age, Last, can_resume, compare};
 use super::loss;
 use crate::failover::group::Group;
-use crate::kind::can_follow;
-use crate::recency::Recency;
-use crate::server::Seen;
+use crate::server::Observation;
+use crate::server::recency::Recency;
+use crate::server::versions::can_follow;
 
 /// A candidate with data that can be compared.
-pub(crate) type Entry<'a> = (&'a Candidate, &'a Seen);
+pub(crate) type Entry<'a> = (&'a Candidate, &'a Observation);
 
 /// The next master of a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -67,8 +67,8 @@ impl<'a> Election<'a> {
 
     fn eligible(&self) -> Vec<Entry<'a>> {
         // `failover_max_lag` may allow more than a replica lacks that has fallen out of step.
-        let is_allowed = |one: &Candidate, seen: &Seen| {
-            matches!(one.standing(seen), Standing::InStep | Standing::Lagging)
+        let is_allowed = |one: &Candidate, seen: &Observation| {
+            matches!(one.status(seen), CandidateStatus::InStep | CandidateStatus::Lagging)
                 && self.group.acks == 0
                 && self.last.lag_of(seen).is_some_and(|lag| Some(lag) <= self.group.lag_max)
                 && !seen.has_lost_tick()
@@ -93,7 +93,7 @@ impl<'a> Election<'a> {
 
     /// The successor of a master that shuts down, once it has all writes of that master. Step 6 is
     /// not needed, because no other replica can have more.
-    pub(crate) fn choose_complete(&self, master: &Seen) -> Option<Successor> {
+    pub(crate) fn choose_complete(&self, master: &Observation) -> Option<Successor> {
         let (successor, data) = self.select(&self.eligible())?;
         // A replica that would need a donor is still catching up with the master.
         let has_all = data.has_all_of(master) && successor.donor.is_none();
@@ -117,7 +117,8 @@ impl<'a> Election<'a> {
             true => seen.tick >= self.last.tick,
             // Only the other replicas can show how far the master came.
             false => {
-                let has_more = |other: &Seen| compare(other, seen).is_none_or(Ordering::is_gt);
+                let has_more =
+                    |other: &Observation| compare(other, seen).is_none_or(Ordering::is_gt);
                 !self.candidates.iter().any(Candidate::is_awaited)
                     && !known.into_iter().any(|(_, other)| has_more(other))
             }
@@ -144,7 +145,7 @@ impl<'a> Election<'a> {
     }
 
     /// Steps 3 to 5. Returns the successor, and the answer of the server whose data it gets.
-    pub(crate) fn select(&self, entries: &[Entry<'a>]) -> Option<(Successor, &'a Seen)> {
+    pub(crate) fn select(&self, entries: &[Entry<'a>]) -> Option<(Successor, &'a Observation)> {
         let among = |counts: fn(&Candidate) -> bool| {
             let entries = entries.iter().copied().filter(|(one, _)| counts(one));
             let winner = self.best(entries.clone())?;
@@ -191,7 +192,7 @@ impl<'a> Election<'a> {
     }
 
     /// Step 6: checks that `best` has every write that `write_acks` replicas have confirmed.
-    fn has_confirmed(&self, best: &Seen) -> Result<(), Obstacle> {
+    fn has_confirmed(&self, best: &Observation) -> Result<(), Obstacle> {
         let doubt = |one: &'a Candidate| Some((one, one.may_have_more(best, self.last)?));
         let doubts: Vec<_> = self.candidates.iter().filter_map(doubt).collect();
         if self.group.acks == 0 || doubts.len() < self.group.acks as usize {

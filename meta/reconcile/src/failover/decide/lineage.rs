@@ -13,9 +13,9 @@ use codis_proto::meta::v1 as pb;
 use codis_service::lag::Offsets;
 use tokio::time::Instant;
 
-use crate::info::may_persist;
-use crate::recency::Recency;
-use crate::server::{Offset, Seen};
+use crate::server::info::may_persist;
+use crate::server::recency::Recency;
+use crate::server::{Observation, Offset};
 
 /// How many ticks a replica may lag and still be in step. Ticks are about a second apart.
 pub(crate) const BEHIND_MAX: u64 = 30;
@@ -70,7 +70,7 @@ impl Last {
 
     /// The time of the writes that a server lacks, up to the master's last health check. `None` if
     /// that is unknown.
-    pub(crate) fn lag_of(&self, seen: &Seen) -> Option<Duration> {
+    pub(crate) fn lag_of(&self, seen: &Observation) -> Option<Duration> {
         // A tick can be up to a second old at that check.
         let by_ticks =
             (self.tick > 0 && seen.tick > 0).then(|| match self.tick.saturating_sub(seen.tick) {
@@ -91,14 +91,14 @@ impl Last {
     }
 
     /// Like [`compare`]. Their lags may also decide, if only one of the servers has a tick.
-    pub(crate) fn compare(&self, one: &Seen, other: &Seen) -> Option<Ordering> {
+    pub(crate) fn compare(&self, one: &Observation, other: &Observation) -> Option<Ordering> {
         compare(one, other).or_else(|| {
             let (one, other) = self.lag_of(one).zip(self.lag_of(other))?;
             (one.abs_diff(other) > Duration::from_secs(1)).then(|| other.cmp(&one))
         })
     }
 
-    pub(crate) fn age_of(&self, seen: &Seen) -> Age {
+    pub(crate) fn age_of(&self, seen: &Observation) -> Age {
         if seen.has_lost_tick() {
             let has_reached = |place: Position<'_>| {
                 let last = self.place.as_ref().filter(|(id, _)| id == place.id);
@@ -126,14 +126,14 @@ struct Position<'a> {
 }
 
 /// The position of a server in its current history.
-fn present(seen: &Seen) -> Option<Position<'_>> {
+fn present(seen: &Observation) -> Option<Position<'_>> {
     let id = seen.info("master_replid");
     let offset = i128::from(seen.facts.replication_offset);
     (!id.is_empty()).then_some(Position { id, offset })
 }
 
 /// Where it left its previous history.
-fn before(seen: &Seen) -> Option<Position<'_>> {
+fn before(seen: &Observation) -> Option<Position<'_>> {
     let id = seen.info("master_replid2");
     // The offset of the first byte of that history that it does not have.
     let end: i128 = seen.info("second_repl_offset").parse().ok()?;
@@ -143,7 +143,7 @@ fn before(seen: &Seen) -> Option<Position<'_>> {
 
 /// How many bytes of their common history `one` has beyond `other`. Negative if it lacks some,
 /// `None` if they have no common history.
-pub(crate) fn lead(one: &Seen, other: &Seen) -> Option<i128> {
+pub(crate) fn lead(one: &Observation, other: &Observation) -> Option<i128> {
     let pairs = [
         (present(one), present(other)),
         // One of them has left the common history since.
@@ -168,8 +168,8 @@ pub(crate) fn lead(one: &Seen, other: &Seen) -> Option<i128> {
 ///
 /// Ticks come before offsets in a former history, because a server that has left it may have newer
 /// writes than one that has continued it on its own.
-pub(crate) fn compare(one: &Seen, other: &Seen) -> Option<Ordering> {
-    let has_data = |seen: &Seen| Recency::of(seen) != Recency::Empty;
+pub(crate) fn compare(one: &Observation, other: &Observation) -> Option<Ordering> {
+    let has_data = |seen: &Observation| Recency::of(seen) != Recency::Empty;
     let by_offsets = lead(one, other).map(|bytes| bytes.cmp(&0));
     let is_same = present(one).zip(present(other)).is_some_and(|(one, other)| one.id == other.id);
     if has_data(one) != has_data(other) {
@@ -189,8 +189,8 @@ pub(crate) fn compare(one: &Seen, other: &Seen) -> Option<Ordering> {
 
 /// Whether only `acks` could decide between two servers, but may have been evicted. It then starts
 /// again at 1.
-pub(crate) fn is_close_call(one: &Seen, other: &Seen) -> bool {
-    let is_filling = |seen: &Seen| {
+pub(crate) fn is_close_call(one: &Observation, other: &Observation) -> bool {
+    let is_filling = |seen: &Observation| {
         let ServerFacts { used_memory_bytes: used, max_memory_bytes: max, .. } = seen.facts;
         may_evict(seen) && (1..=used.saturating_mul(2)).contains(&max)
     };
@@ -199,15 +199,15 @@ pub(crate) fn is_close_call(one: &Seen, other: &Seen) -> bool {
 
 /// Compares servers of which at least one has left their common history. `common` says which has
 /// more of that.
-fn compare_undated(one: &Seen, other: &Seen, common: Ordering) -> Option<Ordering> {
+fn compare_undated(one: &Observation, other: &Observation, common: Ordering) -> Option<Ordering> {
     // A master that is not admitted only expires keys, and receives marks.
-    let has_gone_on = |seen: &Seen, other: &Seen| {
+    let has_gone_on = |seen: &Observation, other: &Observation| {
         let is_common = |left: &Position<'_>| {
             [present(other), before(other)].into_iter().flatten().any(|it| it.id == left.id)
         };
         let left = before(seen).filter(is_common).zip(present(seen));
         left.is_some_and(|(left, now)| now.offset > left.offset)
-            && (seen.let_in || !seen.is_master())
+            && (seen.is_admitted || !seen.is_master())
     };
     let has_more = has_gone_on(one, other) || common.is_gt();
     let lacks_some = has_gone_on(other, one) || common.is_lt();
@@ -220,7 +220,7 @@ fn compare_undated(one: &Seen, other: &Seen, common: Ordering) -> Option<Orderin
 }
 
 /// Whether `replica` can get the rest of `master`'s data from its backlog, without a snapshot.
-pub(crate) fn can_resume(replica: &Seen, master: &Seen) -> bool {
+pub(crate) fn can_resume(replica: &Observation, master: &Observation) -> bool {
     let first = master.info("repl_backlog_first_byte_offset").parse::<i128>().unwrap_or(0);
     let Some(at) = present(replica).filter(|_| !replica.is_master() && !replica.is_copying())
     else {
@@ -233,38 +233,38 @@ pub(crate) fn can_resume(replica: &Seen, master: &Seen) -> bool {
 
 /// Whether a restarted replica has only the file of an earlier sync, in a group without
 /// persistence. Redis loads that file, although it has keys that clients have deleted long ago.
-pub(crate) fn has_sync_file(record: &pb::Server, seen: &Seen, master: &Seen) -> bool {
+pub(crate) fn has_sync_file(record: &pb::Server, seen: &Observation, master: &Observation) -> bool {
     let Some(unsaved) = record.unsaved.as_ref().filter(|it| it.run_id != seen.info("run_id"))
     else {
         return false;
     };
     let loaded =
-        if seen.is_master() { before(seen).filter(|_| !seen.let_in) } else { present(seen) };
+        if seen.is_master() { before(seen).filter(|_| !seen.is_admitted) } else { present(seen) };
     loaded.is_some_and(|it| it.id == unsaved.replication_id && it.offset <= unsaved.offset.into())
         && !may_persist(&seen.facts)
         && !may_persist(&master.facts)
 }
 
 /// Whether a server can evict keys that have no time to live, such as the tick.
-fn may_evict(seen: &Seen) -> bool {
+fn may_evict(seen: &Observation) -> bool {
     seen.info("maxmemory_policy").starts_with("allkeys")
 }
 
 /// Whether a server has loaded no keys at its start. Redis reports that from 7.0 on.
-pub(crate) fn has_started_empty(seen: &Seen) -> bool {
+pub(crate) fn has_started_empty(seen: &Observation) -> bool {
     seen.info("rdb_last_load_keys_loaded") == "0" && seen.info("aof_enabled") == "0"
 }
 
 /// Whether a restarted server can lack its tick without having loaded a snapshot from elsewhere. It
 /// evicts, has the mark of its group, or has only what stray clients have written since its start.
-pub(crate) fn explains_lost_tick(seen: &Seen) -> bool {
+pub(crate) fn explains_lost_tick(seen: &Observation) -> bool {
     may_evict(seen) || seen.group != 0 || has_started_empty(seen)
 }
 
 /// The lowest tick with which a master may go on if no leader remembers its last one. A server with
 /// older data must not have a higher tick. Ticks rise at most once a second, so the seconds since
 /// 1970 are above all earlier ones.
-pub(crate) fn first_tick(master: &Seen) -> u64 {
+pub(crate) fn first_tick(master: &Observation) -> u64 {
     let had_one = master.has_foreign_tick || master.has_lost_tick() && may_evict(master);
     if had_one { master.facts.unix_ms / 1000 } else { 1 }
 }
@@ -288,7 +288,7 @@ pub(crate) fn saved_tick(master: &ServerFacts, tick: u64) -> u64 {
 
 /// Whether a server has stopped following another one and written nothing since, so that it has no
 /// data that the other lacks.
-pub(crate) fn is_spare(one: &Seen, other: &Seen) -> bool {
+pub(crate) fn is_spare(one: &Observation, other: &Observation) -> bool {
     match (before(one), present(one), present(other)) {
         (Some(left), Some(now), Some(master)) => {
             left.id == master.id && now.offset == left.offset && left.offset <= master.offset
@@ -300,15 +300,15 @@ pub(crate) fn is_spare(one: &Seen, other: &Seen) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::info::parse;
+    use crate::server::info::parse;
 
-    fn seen(role: &str, id: &str, offset: u64, id2: &str, end2: i64) -> Seen {
+    fn seen(role: &str, id: &str, offset: u64, id2: &str, end2: i64) -> Observation {
         let field = if role == "slave" { "slave_repl_offset" } else { "master_repl_offset" };
         let info = format!(
             "role:{role}\r\nmaster_replid:{id}\r\n{field}:{offset}\r\nmaster_replid2:{id2}\r\n\
              second_repl_offset:{end2}\r\n"
         );
-        Seen { facts: parse(&info), ..Seen::default() }
+        Observation { facts: parse(&info), ..Observation::default() }
     }
 
     #[test]

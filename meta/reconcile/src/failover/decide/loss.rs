@@ -8,15 +8,19 @@ use super::Inputs;
 use super::candidate::Candidate;
 use super::choice::Election;
 use crate::failover::group::Group;
-use crate::info::may_persist;
-use crate::recency::Recency;
-use crate::server::Seen;
+use crate::server::Observation;
+use crate::server::info::may_persist;
+use crate::server::recency::Recency;
 
 /// A failover that loses more writes says so, whatever `failover_max_lag` is.
 const UNNAMED_MAX: Duration = Duration::from_secs(1);
 
 /// What the group loses if `target` becomes the master with `data`; `None` for at most a second.
-pub(super) fn of(election: &Election<'_>, target: &Candidate, data: &Seen) -> Option<pb::Loss> {
+pub(super) fn of(
+    election: &Election<'_>,
+    target: &Candidate,
+    data: &Observation,
+) -> Option<pb::Loss> {
     let group = election.group;
     // Clients were told only of writes that replicas have confirmed. A restart may have lost these.
     if group.acks > 0 && target.has_kept_up() {
@@ -31,7 +35,7 @@ pub(super) fn of(election: &Election<'_>, target: &Candidate, data: &Seen) -> Op
 
 /// What shows a lag to a leader that has never seen the master: the state, other replicas, or a
 /// full sync.
-fn lag_at_least(election: &Election<'_>, data: &Seen) -> Option<Duration> {
+fn lag_at_least(election: &Election<'_>, data: &Observation) -> Option<Duration> {
     let stored = election.group.replicas.iter().map(|it| Recency::from_stored(it.awaited_tick, 0));
     let others = election.candidates.iter().filter(|one| one.has_kept_up());
     let known = stored.chain(others.filter_map(Candidate::seen).map(Recency::of));

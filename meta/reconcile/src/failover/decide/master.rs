@@ -14,16 +14,16 @@ use super::flaw::details;
 use super::judge::{Liveness, SilentMaster, judge};
 use super::lineage::Age;
 use super::{Inputs, loss, replicas};
-use crate::condition::Finding;
 use crate::failover::act::Action;
 use crate::failover::gate::{self, Admission, Restart};
 use crate::failover::group::{Authority, Group};
 use crate::failover::memory::{Master, Note, elapsed};
 use crate::failover::observe::{Decided, Health, Votes};
-use crate::info::may_persist;
-use crate::recency::Recency;
-use crate::server::Seen;
-use crate::troubles::About;
+use crate::leader::problems::About;
+use crate::server::Observation;
+use crate::server::info::may_persist;
+use crate::server::problems::Finding;
+use crate::server::recency::Recency;
 
 /// How long a master must be silent before a change of master that someone else made is accepted,
 /// if there are no automatic failovers.
@@ -254,7 +254,7 @@ fn changed(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     if !master.is_master() {
         return demoted(inputs, master);
     }
-    if master.let_in && !master.is_of_another(group.id) {
+    if master.is_admitted && !master.is_of_another(group.id) {
         let admitted = Action::Remember(Note::Admitted(Box::new(master.clone())));
         return Ok(vec![admitted, answers(inputs)?]);
     }
@@ -280,7 +280,7 @@ fn unusable(inputs: Inputs<'_>, previous: Previous, reason: Reason) -> Decided<V
 }
 
 /// Either admits a restarted master, or replaces it with a replica that has more data.
-fn restarted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
+fn restarted(inputs: Inputs<'_>, master: &Observation) -> Decided<Vec<Action>> {
     let Inputs { group, memory, facts } = inputs;
     let candidates = candidates(group, facts)?;
     let waited = elapsed(memory.master.waits, facts.now);
@@ -311,10 +311,14 @@ fn restarted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
 }
 
 /// What a master that is admitted has lost. `None` unless it was restarted.
-pub(crate) fn describe_restart(group: &Group, known: &Master, seen: &Seen) -> Option<Problem> {
+pub(crate) fn describe_restart(
+    group: &Group,
+    known: &Master,
+    seen: &Observation,
+) -> Option<Problem> {
     let is_other_run = !["", seen.info("run_id")].contains(&&*known.run_id);
     // A new leader has only the state.
-    let is_new = known.run_id.is_empty() && !seen.let_in;
+    let is_new = known.run_id.is_empty() && !seen.is_admitted;
     if !(is_other_run || is_new && group.has_restarted(seen)) {
         return None;
     }
@@ -337,7 +341,7 @@ pub(crate) fn describe_restart(group: &Group, known: &Master, seen: &Seen) -> Op
 /// Why the master's address leads to a server of another group, if it does: the name or the address
 /// of a machine that is gone may be given to another one. A server that an operator has moved to
 /// this group has been in the same run since then.
-fn leads_elsewhere(inputs: Inputs<'_>, master: &Seen) -> Decided<Option<Reason>> {
+fn leads_elsewhere(inputs: Inputs<'_>, master: &Observation) -> Decided<Option<Reason>> {
     if !master.is_of_another(inputs.group.id) {
         return Ok(None);
     }
@@ -350,12 +354,12 @@ fn leads_elsewhere(inputs: Inputs<'_>, master: &Seen) -> Decided<Option<Reason>>
 
 /// The master follows another server. If that server is in the group and no other has more data,
 /// someone has changed the master, and the group follows.
-fn demoted(inputs: Inputs<'_>, master: &Seen) -> Decided<Vec<Action>> {
+fn demoted(inputs: Inputs<'_>, master: &Observation) -> Decided<Vec<Action>> {
     let mut others = candidates(inputs.group, inputs.facts)?;
     // It has its own data until a snapshot has arrived, so there is still something to save.
     let is_misled = Finding::StartedAsReplica.holds(&master.facts)
         && master.info("run_id") != inputs.memory.master.run_id
-        && !(master.let_in || master.facts.master_link_up || master.marks.is_none())
+        && !(master.is_admitted || master.facts.master_link_up || master.marks.is_none())
         && !inputs.group.has_sentinels;
     if is_misled && elect(inputs, &others, |it| it.promoted_outside().is_none()) {
         let (address, of) = (&inputs.group.master.address, &master.facts.master_addr);

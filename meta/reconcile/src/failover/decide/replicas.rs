@@ -15,14 +15,14 @@ use codis_proto::meta::v1 as pb;
 use codis_state::limits::REASON_BYTES_MAX;
 
 use super::Inputs;
-use crate::condition::Finding;
 use crate::failover::act::Action;
 use crate::failover::gate::{self, Admission, Return, Snapshot};
 use crate::failover::memory::{Note, is_within};
 use crate::failover::observe::Decided;
-use crate::server::{Seen, ServerError};
-use crate::troubles::About;
-use crate::wire::host_and_port;
+use crate::leader::problems::About;
+use crate::redis::commands::host_and_port;
+use crate::server::problems::Finding;
+use crate::server::{Observation, ServerError};
 
 /// How long to leave a server alone after its sync has failed.
 const BACKOFF: Duration = Duration::from_secs(60);
@@ -104,7 +104,7 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
 
 /// Whether a replica has received nothing of its snapshot since its master started. A power cut
 /// closes no connection, so it would wait for its `repl-timeout`.
-fn awaits_former_run(inputs: Inputs<'_>, replica: &ServerFacts, master: &Seen) -> bool {
+fn awaits_former_run(inputs: Inputs<'_>, replica: &ServerFacts, master: &Observation) -> bool {
     let seconds = |of: &ServerFacts, name: &str| of.info.get(name)?.parse::<u64>().ok();
     let silent = seconds(replica, "master_sync_last_io_seconds_ago");
     // A master sends a line per second even while it prepares the snapshot. The poll is older than
@@ -125,7 +125,7 @@ fn sync(inputs: Inputs<'_>, server: &pb::Server, whom: &str) -> Decided<Vec<Acti
     let (address, id) = (&server.address, group.id);
     let about = About::Unsynced(address.clone());
     let Some(superseded) = superseded.filter(|_| !follows) else {
-        let is_declined = seen.is_master() && seen.marks.is_some() && master.let_in;
+        let is_declined = seen.is_master() && seen.marks.is_some() && master.is_admitted;
         let (master, quoted) = (&group.master.address, word(address));
         let declined = || problem!(ReplicaIsMaster { server: address, group: id, master, quoted });
         return Ok(vec![Action::Report(about, is_declined.then(declined))]);
@@ -204,7 +204,7 @@ fn take_back(
 /// What to do with a server that is kept. The state cuts long reasons, and must not cut a command.
 fn why_kept(
     (group, keep_diverged): (u32, bool),
-    (address, seen): (&str, &Seen),
+    (address, seen): (&str, &Observation),
     reason: &Reason,
 ) -> Reason {
     let setting = if keep_diverged { " (failover_keep_diverged)" } else { "" };
@@ -217,7 +217,7 @@ fn why_kept(
 }
 
 /// The command that writes a server's data to a file. A replica without a link sends no snapshot.
-fn save_command(address: &str, seen: &Seen) -> Reason {
+fn save_command(address: &str, seen: &Observation) -> Reason {
     let cli = match host_and_port(address) {
         Some((host, port)) => format!("redis-cli -h {} -p {port}", word(host)),
         None => format!("redis-cli -s {}", word(address)),
@@ -255,7 +255,7 @@ mod tests {
         let long = "codis-redis-11-0.codis-redis.production.svc.cluster.local:6379";
         for (address, ending) in [("10.0.0.1:6379", "--force`"), (long, "--confirm`")] {
             let has = reason!(ExtraBytes { bytes: 123_456, seconds: 100 });
-            let why = why_kept((11, true), (address, &Seen::default()), &has).to_string();
+            let why = why_kept((11, true), (address, &Observation::default()), &has).to_string();
             assert!(codis_state::reason(&why).ends_with(ending), "{why}");
         }
     }

@@ -9,12 +9,12 @@ use codis_problems::{Problem, problem, role};
 use codis_proto::meta::v1 as pb;
 use codis_state::version::V1;
 
-use crate::condition;
 use crate::failover::act::Action;
 use crate::failover::group::Group;
 use crate::failover::observe::{Decided, Facts};
-use crate::server::{Marks, Seen};
-use crate::troubles::About;
+use crate::leader::problems::About;
+use crate::server::problems;
+use crate::server::{Marks, Observation};
 
 /// The actions for one server of a group.
 pub(crate) fn decide(group: &Group, server: &pb::Server, facts: &Facts) -> Decided<Vec<Action>> {
@@ -24,7 +24,7 @@ pub(crate) fn decide(group: &Group, server: &pb::Server, facts: &Facts) -> Decid
     let seen = match facts.server(address)? {
         Ok(seen) => seen,
         Err(error) => {
-            return Ok(vec![report(Some(condition::failure(role(is_master), address, id, error)))]);
+            return Ok(vec![report(Some(problems::failure(role(is_master), address, id, error)))]);
         }
     };
     let is_changing = group.promotion.is_some()
@@ -44,14 +44,14 @@ pub(crate) fn decide(group: &Group, server: &pb::Server, facts: &Facts) -> Decid
     }
     // Only a missing order is written: a newer one than needed would outrank changes in progress.
     let order = if marks.order == 0 { group.epoch } else { 0 };
-    if seen.let_in && (marks.fence < group.fence || order > 0) {
+    if seen.is_admitted && (marks.fence < group.fence || order > 0) {
         return Ok(vec![Action::Renew(Marks { fence: group.fence, order })]);
     }
-    let limits = || condition::limits_replies(address, id, &seen.facts);
+    let limits = || problems::limits_replies(address, id, &seen.facts);
     Ok(vec![report(seen.without_client(address, id).or_else(limits))])
 }
 
-fn of_replica(of: &Group, server: &str, seen: &Seen) -> Option<Problem> {
+fn of_replica(of: &Group, server: &str, seen: &Observation) -> Option<Problem> {
     let (group, quoted) = (of.id, word(server));
     match seen.is_master() {
         // Later versions sync it, or say why they do not.
@@ -62,7 +62,7 @@ fn of_replica(of: &Group, server: &str, seen: &Seen) -> Option<Problem> {
     }
 }
 
-fn of_master(group: &Group, seen: &Seen) -> Option<Problem> {
+fn of_master(group: &Group, seen: &Observation) -> Option<Problem> {
     let (server, restarted, group) = (&group.master.address, group.master.restarted, group.id);
     if seen.is_of_another(group) && restarted {
         return Some(problem!(MasterOfAnotherGroup { server, group, other_group: seen.group }));

@@ -8,7 +8,7 @@ use crate::failover::observe::{Decided, Facts};
 
 /// The next step of a sync.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum SyncStep {
     /// The server has its master's data.
     Done,
     /// It has been told to follow, and is on its way.
@@ -26,7 +26,7 @@ pub(crate) fn decide(
     server: &pb::Server,
     told: bool,
     facts: &Facts,
-) -> Decided<Result<Step, Objection>> {
+) -> Decided<Result<SyncStep, Objection>> {
     let master = &group.master.address;
     if let Ok(seen) = facts.server(&server.address)?
         && let Ok(of) = facts.server(master)?
@@ -35,14 +35,18 @@ pub(crate) fn decide(
         let link = gate::replication_address(master, &of.facts);
         if server.incomplete && !told && !seen.is_master() {
             let allowed = gate::expendable(group, server, master, Ground::Sync, facts)?;
-            return Ok(allowed.map(|_| Step::Detach));
+            return Ok(allowed.map(|_| SyncStep::Detach));
         }
         if seen.is_linked_to(of) && !group.is_chained(&seen.facts) {
-            return Ok(Ok(Step::Done));
+            return Ok(Ok(SyncStep::Done));
         }
-        if told && of.let_in && !seen.is_master() && link.as_ref() == Ok(&seen.facts.master_addr) {
-            return Ok(Ok(Step::Copying));
+        if told
+            && of.is_admitted
+            && !seen.is_master()
+            && link.as_ref() == Ok(&seen.facts.master_addr)
+        {
+            return Ok(Ok(SyncStep::Copying));
         }
     }
-    Ok(gate::expendable(group, server, master, Ground::Sync, facts)?.map(Step::Follow))
+    Ok(gate::expendable(group, server, master, Ground::Sync, facts)?.map(SyncStep::Follow))
 }

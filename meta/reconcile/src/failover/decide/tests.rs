@@ -14,15 +14,15 @@ use super::master::describe_restart;
 use crate::failover::gate::{Restart, restart};
 use crate::failover::group::Group;
 use crate::failover::memory::Memory;
-use crate::info::parse;
-use crate::server::{Marks, Seen};
+use crate::server::info::parse;
+use crate::server::{Marks, Observation};
 
-pub(crate) fn seen(tick: u64, info: &str) -> Seen {
+pub(crate) fn seen(tick: u64, info: &str) -> Observation {
     let facts = parse(&info.replace(' ', "\r\n"));
-    Seen { facts, tick, marks: Some(Marks::default()), ..Seen::default() }
+    Observation { facts, tick, marks: Some(Marks::default()), ..Observation::default() }
 }
 
-fn with(seen: &Seen, address: &str) -> Candidate {
+fn with(seen: &Observation, address: &str) -> Candidate {
     Candidate {
         address: address.to_owned(),
         datacenter: String::new(),
@@ -76,7 +76,12 @@ fn chosen(candidates: &[Candidate]) -> String {
 }
 
 /// What happens to a restarted master after `waited_s`: "admit", "wait", or its successor.
-fn fate(master: &Seen, candidates: &[Candidate], known: (u32, u64), waited_s: u64) -> String {
+fn fate(
+    master: &Observation,
+    candidates: &[Candidate],
+    known: (u32, u64),
+    waited_s: u64,
+) -> String {
     match elect(candidates, known, |it| restart(it, master, Duration::from_secs(waited_s))) {
         Restart::Admit(_) => "admit".to_owned(),
         Restart::Wait(..) => "wait".to_owned(),
@@ -84,7 +89,7 @@ fn fate(master: &Seen, candidates: &[Candidate], known: (u32, u64), waited_s: u6
     }
 }
 
-fn master(tick: u64, info: &str) -> Seen {
+fn master(tick: u64, info: &str) -> Observation {
     seen(tick, &format!("role:master master_replid:new {info}"))
 }
 
@@ -148,7 +153,7 @@ fn a_server_that_followed_a_new_master_has_more_data_than_one_that_did_not() {
     let left = "role:slave master_replid:x slave_repl_offset:500 db0:keys=9";
     let followed = "role:slave master_replid:y slave_repl_offset:900 master_replid2:x \
                     second_repl_offset:491 db0:keys=9";
-    let server = |info, tick, acks, order| Seen {
+    let server = |info, tick, acks, order| Observation {
         acks,
         marks: Some(Marks { fence: 0, order }),
         ..seen(tick, info)
@@ -168,10 +173,13 @@ fn a_server_that_followed_a_new_master_has_more_data_than_one_that_did_not() {
 #[test]
 fn confirmed_writes_decide_between_servers_with_the_same_tick() {
     let with_acks = |address, acks| {
-        with(&Seen { acks, ..seen(7, &format!("role:slave master_replid:{address}")) }, address)
+        with(
+            &Observation { acks, ..seen(7, &format!("role:slave master_replid:{address}")) },
+            address,
+        )
     };
     assert_eq!(chosen(&[with_acks("a", 4), with_acks("b", 5)]), "b");
-    let master = Seen { acks: 5, ..master(7, "") };
+    let master = Observation { acks: 5, ..master(7, "") };
     let fates = [4, 6].map(|acks| fate(&master, &[with_acks("a", acks)], (1, 7), 0));
     assert_eq!(fates, ["admit", "a"]);
 }
@@ -352,7 +360,7 @@ fn a_replaced_master_counts_only_if_the_data_of_its_successor_is_gone() {
     let past = Past::Replaced { epoch: 5, successor_tick: 9, has_successors_data: false };
     let old = with(&seen(20, "role:master master_replid:x"), "old");
     let old = Candidate { past, tenure: Tenure::Behind, ..old };
-    let with_order = |order, seen| Seen { marks: Some(Marks { fence: 0, order }), ..seen };
+    let with_order = |order, seen| Observation { marks: Some(Marks { fence: 0, order }), ..seen };
     let other = |order| with(&with_order(order, seen(9, "role:slave master_replid:y")), "a");
     let beside =
         |old: &Candidate, order| fate(&master(0, ""), &[other(order), old.clone()], (1, 9), DAY_S);
@@ -366,8 +374,9 @@ fn a_replaced_master_counts_only_if_the_data_of_its_successor_is_gone() {
 fn the_log_says_what_an_admitted_master_has_lost() {
     let mut known = Memory::new(tokio::time::Instant::now()).master;
     (known.run_id, known.last) = ("before".to_owned(), Last::at(100));
-    let said =
-        |seen: Seen| describe_restart(&Group::default(), &known, &seen).unwrap_or_default().text;
+    let said = |seen: Observation| {
+        describe_restart(&Group::default(), &known, &seen).unwrap_or_default().text
+    };
     for (tick, info, words) in [
         (0, "", "all of the group's data is lost"),
         (0, "db0:keys=9", "age of its data is unknown"),

@@ -20,15 +20,15 @@ use super::gate::{self, Ground, Objection, Snapshot};
 use super::group::Group;
 use super::memory::Memory;
 use super::observe::{Facts, Health, Question, Reach};
-use crate::server::{Offset, Seen};
-use model::{BYTES_PER_S, END_S, Server, State, Writes};
+use crate::server::{Observation, Offset};
+use model::{BYTES_PER_S, END_S, ServerCase, State, Writes};
 
 const ADDRESSES: [&str; 3] = ["m:1", "a:1", "b:1"];
 
 #[derive(Debug, Clone)]
 struct Case {
     /// The master first.
-    servers: Vec<Server>,
+    servers: Vec<ServerCase>,
     write_acks: u32,
     /// The leader was elected after the failure.
     is_leader_new: bool,
@@ -117,8 +117,8 @@ impl Case {
         };
         let data = self.servers[source];
         let state = if data.is_restarted() { data.state } else { State::FromSnapshot };
-        let master = Server { state, ..data }.answer("new").expect("it answers");
-        let master = Seen { let_in: true, ..master };
+        let master = ServerCase { state, ..data }.answer("new").expect("it answers");
+        let master = Observation { is_admitted: true, ..master };
         facts.add(&successor.address, Ok(master.clone()));
         let (tick, _) = successor.data.stored();
         let replaced = pb::Deposed { epoch: 5, tick, loss: successor.loss, ..Default::default() };
@@ -136,7 +136,7 @@ impl Case {
                 State::Silent | State::Loading => State::FromAppendOnlyFile,
                 state => state,
             };
-            let back = Server { state, ..server }.answer(address).expect("it answers");
+            let back = ServerCase { state, ..server }.answer(address).expect("it answers");
             let ground = Ground::Promotion(&promotion);
             let deposed = match gate::expendable(&group, record, &successor.address, ground, &facts)
             {
@@ -160,7 +160,7 @@ impl Case {
     /// The rule that the leader breaks, if any.
     fn check(&self, outcome: Option<&Outcome>) -> Option<&'static str> {
         let (master, replicas) = (self.servers[0], &self.servers[1..]);
-        let is_plain = |one: &Server| {
+        let is_plain = |one: &ServerCase| {
             matches!(one.state, State::Linked | State::Disconnected) && one.priority > 0
         };
         let all_have =
@@ -171,7 +171,7 @@ impl Case {
             return (all_have(END_S) || all_have(END_S - 5) && is_due)
                 .then_some("the group serves again");
         };
-        let is_stale = |one: &Server| is_cache && one.state == State::FromSyncFile;
+        let is_stale = |one: &ServerCase| is_cache && one.state == State::FromSyncFile;
         let owed = || self.servers.iter().filter(|one| !is_stale(one)).map(|one| one.writes);
         // A replica that has fallen out of step has confirmed nothing that others lack.
         let confirmed =
@@ -182,7 +182,7 @@ impl Case {
         // Without a tick, only an offset dates data, and only for a leader that has seen the
         // master.
         let has_offset =
-            |one: &Server| !matches!(one.state, State::FromAppendOnlyFile | State::Loading);
+            |one: &ServerCase| !matches!(one.state, State::FromAppendOnlyFile | State::Loading);
         let is_datable = self.servers.iter().all(|one| one.has_tick)
             || !self.is_leader_new && replicas.iter().all(|one| one.has_tick || has_offset(one));
         let loses = served.whole_s() < acknowledged_s;
@@ -203,7 +203,7 @@ impl Case {
 }
 
 /// Checks every `step`th case of groups with these replicas.
-fn enumerate(groups: &[Vec<Server>], step: usize) {
+fn enumerate(groups: &[Vec<ServerCase>], step: usize) {
     let masters = model::masters();
     let (mut broken, mut served) = (std::collections::BTreeMap::new(), 0);
     for number in (0..groups.len() * masters.len() * 8).step_by(step) {

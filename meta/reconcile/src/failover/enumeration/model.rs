@@ -5,7 +5,7 @@ use codis_proto::meta::v1 as pb;
 
 use crate::failover::decide::tests::seen;
 use crate::failover::observe::Answer;
-use crate::server::{Seen, ServerError};
+use crate::server::{Observation, ServerError};
 
 /// The second in which the master fails. Each second has one tick, and this many bytes of writes.
 pub(super) const END_S: u64 = 100;
@@ -52,7 +52,7 @@ pub(super) enum State {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Server {
+pub(super) struct ServerCase {
     pub(super) writes: Writes,
     pub(super) state: State,
     pub(super) has_tick: bool,
@@ -60,20 +60,22 @@ pub(super) struct Server {
 }
 
 /// Every state of a replica.
-pub(super) fn replicas() -> Vec<Server> {
+pub(super) fn replicas() -> Vec<ServerCase> {
     use State::*;
-    let mut all =
-        vec![Server::new(Writes::None, FromSnapshot), Server::new(Writes::All(50), FromSyncFile)];
+    let mut all = vec![
+        ServerCase::new(Writes::None, FromSnapshot),
+        ServerCase::new(Writes::All(50), FromSyncFile),
+    ];
     for state in
         [Linked, Disconnected, Receiving, Loading, Silent, FromSnapshot, FromAppendOnlyFile]
     {
         for second in [END_S, END_S - 5, END_S - 50] {
-            let plain = Server::new(Writes::All(second), state);
+            let plain = ServerCase::new(Writes::All(second), state);
             all.extend([
                 plain,
-                Server { has_tick: false, ..plain },
-                Server { priority: 0, ..plain },
-                Server { writes: Writes::Some(second), ..plain },
+                ServerCase { has_tick: false, ..plain },
+                ServerCase { priority: 0, ..plain },
+                ServerCase { writes: Writes::Some(second), ..plain },
             ]);
         }
     }
@@ -81,22 +83,22 @@ pub(super) fn replicas() -> Vec<Server> {
 }
 
 /// Every state of a master after its failure.
-pub(super) fn masters() -> Vec<Server> {
+pub(super) fn masters() -> Vec<ServerCase> {
     use State::*;
     let dated = [
-        Server::new(Writes::All(END_S), Silent),
-        Server::new(Writes::All(END_S), Loading),
-        Server::new(Writes::All(END_S), FromAppendOnlyFile),
-        Server::new(Writes::All(END_S - 3), FromSnapshot),
-        Server::new(Writes::All(END_S - 20), FromSnapshot),
+        ServerCase::new(Writes::All(END_S), Silent),
+        ServerCase::new(Writes::All(END_S), Loading),
+        ServerCase::new(Writes::All(END_S), FromAppendOnlyFile),
+        ServerCase::new(Writes::All(END_S - 3), FromSnapshot),
+        ServerCase::new(Writes::All(END_S - 20), FromSnapshot),
     ];
-    let caches = [Silent, FromSnapshot].map(|state| Server::new(Writes::None, state));
-    [&dated[..], &dated.map(|one| Server { has_tick: false, ..one }), &caches].concat()
+    let caches = [Silent, FromSnapshot].map(|state| ServerCase::new(Writes::None, state));
+    [&dated[..], &dated.map(|one| ServerCase { has_tick: false, ..one }), &caches].concat()
 }
 
-impl Server {
-    fn new(writes: Writes, state: State) -> Server {
-        Server { writes, state, has_tick: true, priority: 100 }
+impl ServerCase {
+    fn new(writes: Writes, state: State) -> ServerCase {
+        ServerCase { writes, state, has_tick: true, priority: 100 }
     }
 
     pub(super) fn is_restarted(self) -> bool {
@@ -125,7 +127,7 @@ impl Server {
     }
 
     pub(super) fn answer(self, address: &str) -> Answer {
-        let Server { writes, state, has_tick, priority } = self;
+        let ServerCase { writes, state, has_tick, priority } = self;
         let (offset, down_s) = (writes.until_s() * BYTES_PER_S, END_S - writes.until_s());
         let restarted = format!("role:master run_id:second master_replid:{address}");
         let follows = format!(
@@ -147,7 +149,10 @@ impl Server {
                 });
             }
             State::Loading => {
-                return Ok(Seen { marks: None, ..seen(0, &format!("{restarted} loading:1")) });
+                return Ok(Observation {
+                    marks: None,
+                    ..seen(0, &format!("{restarted} loading:1"))
+                });
             }
             _ if writes == Writes::None => {
                 return Ok(seen(0, &format!("{restarted} aof_enabled:0 save:\"\"")));
@@ -163,6 +168,6 @@ impl Server {
             State::FromAppendOnlyFile => format!("{restarted} aof_enabled:1"),
         };
         let tick = if has_tick { writes.until_s() } else { 0 };
-        Ok(Seen { group: 1, ..seen(tick, &format!("{info} db0:keys=9")) })
+        Ok(Observation { group: 1, ..seen(tick, &format!("{info} db0:keys=9")) })
     }
 }

@@ -17,8 +17,8 @@ use crate::failover::decide::lineage::{
     Age, BEHIND_MAX, compare, has_started_empty, has_sync_file, is_close_call, lead,
 };
 use crate::failover::memory::Master;
-use crate::recency::Recency;
-use crate::server::Seen;
+use crate::server::Observation;
+use crate::server::recency::Recency;
 
 /// The shortest wait for a replica that does not answer.
 const WAIT_MIN: Duration = Duration::from_secs(1);
@@ -30,16 +30,16 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone)]
 pub(crate) struct Admission {
     address: String,
-    seen: Box<Seen>,
+    seen: Box<Observation>,
 }
 
 impl Admission {
-    fn new(address: &str, seen: &Seen) -> Admission {
+    fn new(address: &str, seen: &Observation) -> Admission {
         Admission { address: address.to_owned(), seen: Box::new(seen.clone()) }
     }
 
     /// The process was admitted before, and has only lost its marks or its user for replicas.
-    pub(crate) fn of_same_run(master: &Master, seen: &Seen) -> Option<Admission> {
+    pub(crate) fn of_same_run(master: &Master, seen: &Observation) -> Option<Admission> {
         let is_same = !master.run_id.is_empty() && master.run_id == seen.info("run_id");
         is_same.then(|| Admission::new(&master.address, seen))
     }
@@ -48,7 +48,7 @@ impl Admission {
     /// tick that was evicted meanwhile does not count against it.
     pub(crate) fn of_chosen(
         address: &str,
-        seen: &Seen,
+        seen: &Observation,
         (run_id, data): (&str, Recency),
     ) -> Result<Admission, Reason> {
         let is_same_run = seen.info("run_id") == run_id;
@@ -64,7 +64,7 @@ impl Admission {
     }
 
     /// The master's answer on which the evidence rests.
-    pub(crate) fn seen(&self) -> &Seen {
+    pub(crate) fn seen(&self) -> &Observation {
         &self.seen
     }
 }
@@ -112,7 +112,7 @@ fn patience(proof: Proof, absence: Absence, after: Duration) -> Option<Duration>
 }
 
 /// Decides about a restarted master, whose admission has `waited` so far.
-pub(crate) fn restart(election: Election<'_>, master: &Seen, waited: Duration) -> Restart {
+pub(crate) fn restart(election: Election<'_>, master: &Observation, waited: Duration) -> Restart {
     let richer = match richer(election, master) {
         Ok(richer) => richer,
         Err(undated) => return Restart::Wait(vec![(undated.address.clone(), Flaw::Undated)], None),
@@ -140,7 +140,7 @@ pub(crate) fn restart(election: Election<'_>, master: &Seen, waited: Duration) -
 }
 
 /// Whether a server that someone else has made the master has the data of all others.
-pub(crate) fn has_most(others: Election<'_>, master: &Seen) -> bool {
+pub(crate) fn has_most(others: Election<'_>, master: &Observation) -> bool {
     richer(others, master).is_ok_and(|richer| richer.is_empty()) && !may_miss_acks(others, master)
 }
 
@@ -148,8 +148,8 @@ pub(crate) fn has_most(others: Election<'_>, master: &Seen) -> bool {
 /// much longer, as in [`Restart::Wait`].
 fn blocking(
     election: Election<'_>,
-    master: &Seen,
-    winner: &Seen,
+    master: &Observation,
+    winner: &Observation,
     waited: Duration,
 ) -> (Flaws, Option<Duration>) {
     let Election { group, candidates, .. } = election;
@@ -173,13 +173,13 @@ fn blocking(
 }
 
 /// Whether a confirmed write may exist only on servers that do not answer.
-fn may_miss_acks(election: Election<'_>, master: &Seen) -> bool {
+fn may_miss_acks(election: Election<'_>, master: &Observation) -> bool {
     let Election { group, candidates, .. } = election;
     let is_awaited = |one: &&Candidate| absence(one, master, candidates) == Some(Absence::Awaited);
     group.acks > 0 && candidates.iter().filter(is_awaited).count() >= group.acks as usize
 }
 
-fn absence(one: &Candidate, master: &Seen, candidates: &[Candidate]) -> Option<Absence> {
+fn absence(one: &Candidate, master: &Observation, candidates: &[Candidate]) -> Option<Absence> {
     match (&one.data, one.past) {
         _ if one.is_awaited() => Some(Absence::Awaited),
         // Its successor has lost its data, so it may be the only one with that of its time.
@@ -193,7 +193,7 @@ fn absence(one: &Candidate, master: &Seen, candidates: &[Candidate]) -> Option<A
 
 fn proof(
     election: Election<'_>,
-    (master, winner): (&Seen, &Seen),
+    (master, winner): (&Observation, &Observation),
     absence: Absence,
     waited: Duration,
 ) -> Proof {
@@ -204,7 +204,7 @@ fn proof(
     let has_chosen = chosen.map(lacks).all(|order| order != Some(Ordering::Less));
     // After a failover, a replica with more data is kept. It would copy a master that is admitted.
     let is_replaced = !std::ptr::eq(master, winner);
-    let has_last_second = |seen: &Seen| match last.lag_of(seen) {
+    let has_last_second = |seen: &Observation| match last.lag_of(seen) {
         _ if is_replaced && (group.acks > 0 || waited >= group.lag_wait) => true,
         Some(lag) => group.lag_max.is_none_or(|max| lag <= max),
         None => is_replaced || compare(seen, master) == Some(Ordering::Equal),
@@ -228,18 +228,21 @@ fn proof(
 }
 
 /// Whether a server has the data of the one that replaced `one` as master.
-fn has_successor(one: &Candidate, master: &Seen, candidates: &[Candidate]) -> bool {
+fn has_successor(one: &Candidate, master: &Observation, candidates: &[Candidate]) -> bool {
     let Past::Replaced { epoch, successor_tick, .. } = one.past else { return false };
     // The order alone proves nothing: a leader may have written it on a server that had just lost
     // its data.
-    let has_data = |seen: &Seen| seen.tick >= successor_tick.max(1) || seen.has_lost_tick();
+    let has_data = |seen: &Observation| seen.tick >= successor_tick.max(1) || seen.has_lost_tick();
     let mut servers = candidates.iter().filter_map(Candidate::seen).chain([master]);
     servers.any(|seen| seen.order() > epoch && has_data(seen))
 }
 
 /// The candidates that have more data than the master, or one that cannot be compared. The master's
 /// data is known, so any of them is better, however much it lacks.
-fn richer<'a>(election: Election<'a>, master: &Seen) -> Result<Vec<Entry<'a>>, &'a Candidate> {
+fn richer<'a>(
+    election: Election<'a>,
+    master: &Observation,
+) -> Result<Vec<Entry<'a>>, &'a Candidate> {
     let (mut richer, mut others) = (Vec::new(), Vec::new());
     for one in election.candidates {
         // A replaced master may have written more to the history that it has in common with the
@@ -268,7 +271,7 @@ fn richer<'a>(election: Election<'a>, master: &Seen) -> Result<Vec<Entry<'a>>, &
     richer.retain(|(_, seen)| election.last.compare(seen, master).is_some() || !is_overtaken(seen));
     // It would win on trust alone, but another replica may have confirmed more.
     let is_doubtful = |(_, seen): &&Entry<'_>| {
-        let is_unrelated = |other: &&Seen| election.last.compare(seen, other).is_none();
+        let is_unrelated = |other: &&Observation| election.last.compare(seen, other).is_none();
         election.group.acks > 0 && is_unrelated(&master) && others.iter().any(is_unrelated)
     };
     match richer.iter().find(is_doubtful) {
@@ -278,7 +281,11 @@ fn richer<'a>(election: Election<'a>, master: &Seen) -> Result<Vec<Entry<'a>>, &
 }
 
 /// Whether a replica has more data than a restarted master. `None` if that is unknown.
-fn has_more((one, replica): Entry<'_>, master: &Seen, election: Election<'_>) -> Option<bool> {
+fn has_more(
+    (one, replica): Entry<'_>,
+    master: &Observation,
+    election: Election<'_>,
+) -> Option<bool> {
     // The replica has already copied the master's data, so there is nothing left to save.
     if replica.is_linked_to(master) {
         return Some(false);

@@ -8,8 +8,8 @@ use codis_proto::meta::v1 as pb;
 use crate::failover::decide::lineage::{explains_lost_tick, lead};
 use crate::failover::decide::loss::exceeds_limit;
 use crate::failover::group::Group;
-use crate::recency::Recency;
-use crate::server::Seen;
+use crate::server::Observation;
+use crate::server::recency::Recency;
 
 /// Data that only a replaced master has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,8 +43,8 @@ pub(crate) struct Snapshot {
 /// it passed over.
 pub(super) fn unreplicated(
     group: &Group,
-    seen: &Seen,
-    master: &Seen,
+    seen: &Observation,
+    master: &Observation,
     deposed: &pb::Deposed,
 ) -> Option<Extra> {
     let max = group.lag_max?;
@@ -70,14 +70,14 @@ pub(super) fn unreplicated(
         Some(Extra::Unreplicated(loss.lag_ms.map(Duration::from_millis)))
     } else {
         // Ticks stand still on a master that only a proxy reaches.
-        (loss.in_use && seen.let_in).then_some(Extra::Unreplicated(None))
+        (loss.in_use && seen.is_admitted).then_some(Extra::Unreplicated(None))
     }
 }
 
 /// What a replaced master has that its successor lacks; `None` if there is nothing.
 pub(super) fn extra(
-    seen: &Seen,
-    master: &Seen,
+    seen: &Observation,
+    master: &Observation,
     deposed: &pb::Deposed,
     snapshot: Snapshot,
 ) -> Option<Extra> {
@@ -87,7 +87,7 @@ pub(super) fn extra(
     match lead(seen, master) {
         Some(bytes) if bytes > 0 => Some(Extra::Writes(bytes)),
         // The process that was the master has nothing but the common history.
-        Some(_) if seen.let_in => None,
+        Some(_) if seen.is_admitted => None,
         None if seen.tick >= deposed.tick.max(1) => Some(Extra::Unknown),
         _ if keys == 0 => None,
         _ if is_restored => Some(Extra::Restored { keys, successor }),
@@ -128,12 +128,12 @@ impl Extra {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::info::parse;
     use crate::server::Marks;
+    use crate::server::info::parse;
 
-    fn seen(tick: u64, info: &str) -> Seen {
+    fn seen(tick: u64, info: &str) -> Observation {
         let facts = parse(&format!("role:master {info}").replace(' ', "\r\n"));
-        Seen { tick, facts, marks: Some(Marks::default()), ..Seen::default() }
+        Observation { tick, facts, marks: Some(Marks::default()), ..Observation::default() }
     }
 
     #[test]
@@ -146,7 +146,7 @@ mod tests {
         let deposed = pb::Deposed { tick: 50, ..pb::Deposed::default() };
         let older = |keys| Some(Extra::Older { keys });
         let restored = |keys| Some(Extra::Restored { keys, successor: 10 });
-        let running = |seen| Seen { let_in: true, ..seen };
+        let running = |seen| Observation { is_admitted: true, ..seen };
         let cache = "master_replid:other db0:keys=5 maxmemory_policy:allkeys-lfu";
         for (old, expected, is_kept) in [
             (

@@ -11,9 +11,9 @@ use crate::failover::decide::lineage::{
 };
 use crate::failover::group::Group;
 use crate::failover::observe::{Decided, Facts};
-use crate::identity::Doubt;
-use crate::kind;
-use crate::server::{Seen, ServerError};
+use crate::server::identity::Doubt;
+use crate::server::versions;
+use crate::server::{Observation, ServerError};
 
 /// Permission to begin a sync without an operator: the master has the server's data, or newer data.
 #[derive(Debug, Clone)]
@@ -36,10 +36,10 @@ impl Superseded {
 pub(crate) fn superseded(
     group: &Group,
     server: &pb::Server,
-    seen: &Seen,
-    master: &Seen,
+    seen: &Observation,
+    master: &Observation,
 ) -> Option<Superseded> {
-    let is_superseded = if seen.marks.is_none() || !master.is_master() || !master.let_in {
+    let is_superseded = if seen.marks.is_none() || !master.is_master() || !master.is_admitted {
         false
     } else if !seen.is_master() {
         // Its data is a copy, which it would replace by itself if it could connect.
@@ -73,11 +73,11 @@ pub(crate) struct Return {
 pub(crate) fn returned(
     group: &Group,
     (address, deposed): (&str, &pb::Deposed),
-    (seen, master): (&Seen, &Seen),
+    (seen, master): (&Observation, &Observation),
     snapshot: Snapshot,
 ) -> Option<Return> {
     // Its address may lead to a server of another group now.
-    if seen.marks.is_none() || seen.is_of_another(group.id) || !master.let_in {
+    if seen.marks.is_none() || seen.is_of_another(group.id) || !master.is_admitted {
         return None;
     }
     // A link to a machine that has lost power stays up for a minute.
@@ -173,8 +173,8 @@ pub(crate) fn expendable(
 /// Checks that the server has no data which nobody has agreed to lose.
 fn may_lose_data(
     group: &Group,
-    (server, seen): (&pb::Server, &Seen),
-    master: &Seen,
+    (server, seen): (&pb::Server, &Observation),
+    master: &Observation,
     ground: Ground<'_>,
 ) -> Result<(), Objection> {
     let (address, keys) = (&server.address, seen.keys_of_clients());
@@ -212,20 +212,20 @@ fn may_lose_data(
 /// Checks that the master has the group's data, and that the server can copy it. Returns the
 /// address by which it reaches the master.
 fn can_replace(
-    (address, seen): (&str, &Seen),
-    (master, of): (&str, &Seen),
+    (address, seen): (&str, &Observation),
+    (master, of): (&str, &Observation),
     ground: Ground<'_>,
 ) -> Result<String, Objection> {
     if !of.is_master() {
         let why = reason!(MasterFollows { server: master, master: of.facts.master_addr });
         return Err(Objection::Refuse(why));
     }
-    let unreadable = kind::unreadable((address, &seen.facts), (master, &of.facts));
+    let unreadable = versions::unreadable((address, &seen.facts), (master, &of.facts));
     let resumes = matches!(ground, Ground::CatchUp) && can_resume(seen, of);
     if let Some(reason) = unreadable.filter(|_| !resumes) {
         return Err(Objection::Refuse(reason!(UpgradeFirst { reason, quoted: word(address) })));
     }
-    if !of.let_in {
+    if !of.is_admitted {
         return Err(Objection::Wait(reason!(MasterBeingCompared { server: master })));
     }
     replication_address(master, &of.facts).map_err(Objection::Refuse)

@@ -7,10 +7,10 @@ use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_state::version::V4;
 
-use super::steps::Step;
+use super::steps::ServerProgress;
 use crate::failover::group::Group;
-use crate::info::never_saves;
 use crate::server::ERRORS;
+use crate::server::info::never_saves;
 
 /// A smaller lag may only be the time between two answers of a poll.
 const LAG_TICKS_MIN: u64 = 3;
@@ -19,9 +19,10 @@ const LAG_TICKS_MIN: u64 = 3;
 pub(super) fn news(
     groups: &[Group],
     poll: &BTreeMap<String, ServerFacts>,
-    steps: &[Step],
+    steps: &[ServerProgress],
 ) -> pb::ServersSeen {
-    let steps: BTreeMap<&String, &Step> = steps.iter().map(|step| (&step.address, step)).collect();
+    let steps: BTreeMap<&String, &ServerProgress> =
+        steps.iter().map(|step| (&step.address, step)).collect();
     let mut news = pb::ServersSeen::default();
     for group in groups.iter().filter(|group| group.version >= V4) {
         let answer = |it: &pb::Server| poll.get(&it.address).filter(|facts| facts.error.is_empty());
@@ -42,7 +43,7 @@ pub(super) fn news(
 }
 
 /// See `Server.awaited_tick`. `None` while the master does not serve.
-fn awaited_tick(replica: &Step, master: &Step) -> Option<u64> {
+fn awaited_tick(replica: &ServerProgress, master: &ServerProgress) -> Option<u64> {
     let reached = master.tick.filter(|tick| *tick > 0)?;
     let lags = replica.tick.map_or(replica.links == 0, |tick| tick + LAG_TICKS_MIN <= reached);
     Some(if lags && replica.in_step { reached } else { 0 })

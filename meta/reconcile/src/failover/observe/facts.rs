@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::Votes;
 use crate::failover::group::Group;
-use crate::identity::Doubt;
-use crate::server::{Seen, ServerError};
+use crate::server::identity::Doubt;
+use crate::server::{Observation, ServerError};
 
 /// A fact that a rule needs, and that has not been observed in this pass.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(crate) enum Question {
 pub(crate) type Decided<T> = Result<T, Question>;
 
 /// A server's answer. Without one its data is unknown, which no rule may take for none.
-pub(crate) type Answer = Result<Seen, ServerError>;
+pub(crate) type Answer = Result<Observation, ServerError>;
 
 /// Who reaches a master that does not answer the leader.
 #[derive(Debug, Clone, Default)]
@@ -148,7 +148,7 @@ impl Facts {
     pub(crate) fn identity(
         &self,
         address: &str,
-        seen: &Seen,
+        seen: &Observation,
     ) -> Decided<&Result<Option<pb::Server>, Doubt>> {
         self.identities.get(address).ok_or_else(|| Question::Identity {
             address: address.to_owned(),

@@ -1,6 +1,6 @@
 //! The observer: gathers facts about servers. It decides nothing.
 //!
-//! [`poll`] asks every server in rounds, and [`pulse`] checks a master more often. Every other
+//! [`poll`] asks every server in rounds, and [`check_health`] checks a master more often. Every other
 //! fact is gathered only when a rule asks for it, so a healthy group costs nothing more.
 
 mod contents;
@@ -22,9 +22,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::group::Group;
 use super::memory::Master;
 use crate::Context;
-use crate::identity::{self, Doubt};
-use crate::member::{Lost, Member};
-use crate::server::{Masters, Pulse, ServerError};
+use crate::leader::member::{Lost, Member};
+use crate::server::identity::{self, Doubt};
+use crate::server::{HealthCheck, Masters, ServerError};
 use codis_raft::node::unix_ms;
 
 pub(crate) use facts::{Answer, Decided, Facts, Question, Reach};
@@ -58,32 +58,32 @@ pub(crate) fn begin<M: Member, S: Masters>(context: &Context<M, S>) -> Facts {
 }
 
 /// Checks a master, and raises its tick if that is due.
-pub(crate) async fn pulse<M, S: Masters>(
+pub(crate) async fn check_health<M, S: Masters>(
     context: &Context<M, S>,
     group: &Group,
     master: &mut Master,
 ) -> Health {
     let is_due = !master.run_id.is_empty() && master.ticked.elapsed() >= TICK_EVERY;
     let raise = is_due.then(|| (&*master.run_id, master.tick_min.max(master.last.tick + 1)));
-    let pulse = context.servers.pulse(&master.address, raise);
+    let check = context.servers.check_health(&master.address, raise);
     let deadline = master.answered + group.after;
     // The call ends at the deadline, so that a master that hangs is judged without delay.
-    let pulse = match Instant::now() < deadline {
-        true => timeout_at(deadline, pulse).await.ok(),
-        false => Some(pulse.await),
+    let check = match Instant::now() < deadline {
+        true => timeout_at(deadline, check).await.ok(),
+        false => Some(check.await),
     };
-    let is_refused = matches!(pulse, Some(Pulse::Refused(_)));
+    let is_refused = matches!(check, Some(HealthCheck::Refused(_)));
     master.refuses = is_refused.then(|| master.refuses.unwrap_or_else(Instant::now));
-    let (run_id, tick, offset) = match pulse {
-        Some(Pulse::Beats { run_id, tick, offset }) => {
+    let (run_id, tick, offset) = match check {
+        Some(HealthCheck::Answers { run_id, tick, offset }) => {
             (run_id, tick.filter(|tick| *tick > 0), offset)
         }
-        Some(Pulse::ShutsDown) => {
+        Some(HealthCheck::ShutsDown) => {
             master.answered = Instant::now();
             return Health::ShutsDown;
         }
-        Some(Pulse::Refused(_)) => return Health::Refused,
-        Some(Pulse::Silent(_)) | None => return Health::Silent,
+        Some(HealthCheck::Refused(_)) => return Health::Refused,
+        Some(HealthCheck::Silent(_)) | None => return Health::Silent,
     };
     master.answered = Instant::now();
     if let Some(offset) = offset.filter(|_| run_id == master.run_id) {
@@ -121,10 +121,10 @@ async fn answer<M: Member, S: Masters>(
 ) -> Result<(), Lost> {
     let Context { member, servers, .. } = context;
     match question {
-        Question::Server(address) => facts.add(&address, servers.look(&address).await),
+        Question::Server(address) => facts.add(&address, servers.observe(&address).await),
         Question::Info(address) => facts.info = Some(servers.info(&address).await),
         Question::Servers(addresses) => {
-            let asked = addresses.iter().map(|address| look_within(context, address, HURRY));
+            let asked = addresses.iter().map(|address| observe_within(context, address, HURRY));
             let answers = join_all(asked).await;
             facts.servers.extend(addresses.into_iter().zip(answers));
         }
@@ -165,12 +165,12 @@ async fn answer<M: Member, S: Masters>(
 }
 
 /// Reads the state of a server, for at most `limit`.
-async fn look_within<M, S: Masters>(
+async fn observe_within<M, S: Masters>(
     context: &Context<M, S>,
     address: &str,
     limit: Duration,
 ) -> Answer {
-    timeout(limit, context.servers.look(address)).await.unwrap_or_else(|_| {
+    timeout(limit, context.servers.observe(address)).await.unwrap_or_else(|_| {
         let why = Reason::timeout(limit);
         Err(ServerError::Silent { address: address.to_owned(), why })
     })

@@ -7,9 +7,10 @@ use codis_proto::meta::v1 as pb;
 use codis_state::placement::Placement;
 use codis_state::slots::has_leftovers_at;
 
-use crate::member::{Lost, Member};
+use crate::Context;
+use crate::leader::member::{Lost, Member};
 use crate::server::Masters;
-use crate::{Context, info};
+use crate::server::info;
 
 /// The size of the sample of all databases together. The standard error is then at most 1.1 % of
 /// the keys.
@@ -30,7 +31,7 @@ pub(super) async fn estimate<M: Member, S: Masters>(
     if !has_left.contains(&true) {
         return Ok(0);
     }
-    let (Ok(placement), Ok(seen)) = (Placement::of(&rules), context.servers.look(address).await)
+    let (Ok(placement), Ok(seen)) = (Placement::of(&rules), context.servers.observe(address).await)
     else {
         return Ok(0);
     };

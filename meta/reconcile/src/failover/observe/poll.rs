@@ -16,16 +16,17 @@ use pb::command::Change;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::lags::Lags;
-use super::steps::{Step, Steps};
-use super::{Answer, contents, look_within};
-use crate::condition::Finding;
+use super::steps::{ServerProgress, Steps};
+use super::{Answer, contents, observe_within};
+use crate::Context;
 use crate::failover::act::{self, Outcome};
 use crate::failover::decide::roles;
 use crate::failover::group::Group;
-use crate::member::{Lost, Member};
+use crate::leader::member::{Lost, Member};
+use crate::leader::problems::About;
 use crate::server::Masters;
-use crate::troubles::About;
-use crate::{Context, condition};
+use crate::server::problems;
+use crate::server::problems::Finding;
 
 /// How often every server is polled. A round never begins before the previous one has ended.
 const EVERY: Duration = Duration::from_secs(1);
@@ -130,9 +131,10 @@ async fn round<M: Member, S: Masters>(
             calls.push(poll(context, group, server, is_patient));
         }
     }
-    context.troubles.retain_servers(|address| known.contains_key(address));
+    context.problems.retain_servers(|address| known.contains_key(address));
     let answers = stream::iter(calls).buffer_unordered(SERVERS_AT_A_TIME);
-    let (mut facts, steps): (BTreeMap<String, ServerFacts>, Vec<Step>) = answers.unzip().await;
+    let (mut facts, steps): (BTreeMap<String, ServerFacts>, Vec<ServerProgress>) =
+        answers.unzip().await;
     rounds.lags.measure(began, &places, &mut facts);
     let before = context.facts();
     let is_unknown = |address: &String| facts.get(address).is_none_or(|it| !it.error.is_empty());
@@ -140,13 +142,13 @@ async fn round<M: Member, S: Masters>(
     let headless: BTreeSet<u32> = headless.map(|group| group.id).collect();
     for (group, address, is_master) in places {
         let Some(facts) = facts.get_mut(&address) else { continue };
-        let problem = condition::trouble(role(is_master), &address, group, facts);
+        let problem = problems::trouble(role(is_master), &address, group, facts);
         // Without the master's offset, a lag only shows for how long it has been unknown.
         let problem =
             problem.filter(|it| !(Code::ReplicaLags.is_of(it) && headless.contains(&group)));
         facts.trouble = problem.as_ref().map(predicate).unwrap_or_default();
         // A master is admitted within a moment, unless something holds it up.
-        let is_held_up = is_master && context.troubles.has(&About::Master(group));
+        let is_held_up = is_master && context.problems.has(&About::Master(group));
         if is_held_up && problem.is_none() && Finding::NotAdmitted.holds(facts) {
             facts.trouble = reason!(ServesNobody {}).to_string();
         }
@@ -156,7 +158,7 @@ async fn round<M: Member, S: Masters>(
             let known = before.get(&address).and_then(|before| before.problem.as_ref());
             problem.since_unix_ms = known.map_or_else(unix_ms, |known| known.since_unix_ms);
         }
-        context.troubles.set(About::Condition(address), problem);
+        context.problems.set(About::Condition(address), problem);
     }
     let run_ids = new_runs(&known, &facts);
     let in_step = rounds.steps.changes(&steps);
@@ -167,7 +169,7 @@ async fn round<M: Member, S: Masters>(
     };
     let in_step_runs = in_step.keys().filter_map(run).collect();
     let is_well = |it: &ServerFacts| it.problem.is_none() && it.error.is_empty();
-    if facts.values().all(is_well) && steps.iter().all(Step::is_settled) {
+    if facts.values().all(is_well) && steps.iter().all(ServerProgress::is_settled) {
         rounds.calm = facts.len();
     }
     let change = pb::ServersSeen {
@@ -201,15 +203,15 @@ async fn poll<M: Member, S: Masters>(
     group: &Group,
     server: &pb::Server,
     is_patient: bool,
-) -> ((String, ServerFacts), Step) {
+) -> ((String, ServerFacts), ServerProgress) {
     let (address, mut facts) = (&server.address, super::begin(context));
     let before = facts.last_polled(address);
     let is_replaced = |it: &pb::Promotion| it.failover.is_some() && it.previous == *address;
     let is_gone = before.is_some_and(|before| !before.error.is_empty())
         || group.promotion.as_ref().is_some_and(is_replaced);
     let answer = match is_gone && !is_patient {
-        true => look_within(context, address, GONE_MAX).await,
-        false => context.servers.look(address).await,
+        true => observe_within(context, address, GONE_MAX).await,
+        false => context.servers.observe(address).await,
     };
     let step = step(group, server, &answer);
     facts.add(address, answer);
@@ -225,7 +227,7 @@ async fn poll<M: Member, S: Masters>(
         Some(Ok(seen)) => ServerFacts { keys: seen.keys_of_clients(), ..seen.facts },
         Some(Err(error)) => {
             let role = role(*address == group.master.address);
-            let problem = Some(condition::failure(role, address, group.id, &error));
+            let problem = Some(problems::failure(role, address, group.id, &error));
             let mut last = facts.last_polled(address).cloned().unwrap_or_default();
             // What it has stored is still of interest, but it has no rates and no clients.
             last.info.retain(|name, _| {
@@ -239,9 +241,9 @@ async fn poll<M: Member, S: Masters>(
 }
 
 /// What an answer shows about whether a server is in step.
-fn step(group: &Group, server: &pb::Server, answer: &Answer) -> Step {
+fn step(group: &Group, server: &pb::Server, answer: &Answer) -> ServerProgress {
     let is_master = server.address == group.master.address;
-    let mut step = Step {
+    let mut step = ServerProgress {
         group: group.id,
         address: server.address.clone(),
         is_master,
@@ -251,7 +253,7 @@ fn step(group: &Group, server: &pb::Server, answer: &Answer) -> Step {
         links: 0,
     };
     let Ok(seen) = answer else { return step };
-    let is_usable = if is_master { seen.let_in } else { !seen.is_of_another(group.id) };
+    let is_usable = if is_master { seen.is_admitted } else { !seen.is_of_another(group.id) };
     // A replica keeps its old data during a full sync, and falls behind like one without a link.
     let is_filled = (server.in_step || !seen.is_copying()) && is_usable;
     // A replica that loads its data, or lacks its tick, shows as little as a silent one.

@@ -13,7 +13,7 @@ const AWAY_MAX: Duration = Duration::from_secs(30);
 
 /// A server and its latest observations.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Step {
+pub(super) struct ServerProgress {
     pub(super) group: u32,
     pub(super) address: String,
     pub(super) is_master: bool,
@@ -29,7 +29,7 @@ pub(super) struct Step {
     pub(super) links: usize,
 }
 
-impl Step {
+impl ServerProgress {
     /// Whether it is a master that is let in, or a replica that follows and is in step.
     pub(super) fn is_settled(&self) -> bool {
         let follows = self.in_step && !self.restarted && self.links > 0;
@@ -49,7 +49,7 @@ pub(super) struct Steps {
 
 impl Steps {
     /// Whether a restarted replica has everything again that it had before.
-    fn has_caught_up(&mut self, replica: &Step, master: u64) -> bool {
+    fn has_caught_up(&mut self, replica: &ServerProgress, master: u64) -> bool {
         let tick = replica.tick.unwrap_or(0);
         if !replica.restarted || replica.links == 0 {
             self.catching_up.remove(&replica.address);
@@ -63,7 +63,7 @@ impl Steps {
 
     /// The replicas whose `in_step` changes, or that follow again after a restart, with the value.
     /// It stays as it is while their master does not answer.
-    pub(super) fn changes(&mut self, servers: &[Step]) -> BTreeMap<String, bool> {
+    pub(super) fn changes(&mut self, servers: &[ServerProgress]) -> BTreeMap<String, bool> {
         let now = Instant::now();
         let masters = servers.iter().filter(|server| server.is_master);
         let ticks = masters.filter_map(|master| Some((master.group, master.tick?)));
@@ -126,7 +126,15 @@ mod tests {
         let mut change = |in_step: bool, master: Option<u64>, replica: Option<u64>| {
             let one = |address: &str, is_master, tick| {
                 let address = address.to_owned();
-                Step { group: 1, address, is_master, in_step, tick, links: 1, restarted: false }
+                ServerProgress {
+                    group: 1,
+                    address,
+                    is_master,
+                    in_step,
+                    tick,
+                    links: 1,
+                    restarted: false,
+                }
             };
             steps.changes(&[one("m:1", true, master), one("r:1", false, replica)]).remove("r:1")
         };
@@ -143,14 +151,17 @@ mod tests {
         assert_eq!(change(false, Some(131), Some(131)), Some(true));
     }
 
-    fn change(steps: &mut Steps, master: u64, replica: Step) -> Option<bool> {
-        let master = Step { is_master: true, tick: Some(master), ..Step::default() };
-        steps.changes(&[master, Step { address: "r:1".to_owned(), ..replica }]).remove("r:1")
+    fn change(steps: &mut Steps, master: u64, replica: ServerProgress) -> Option<bool> {
+        let master =
+            ServerProgress { is_master: true, tick: Some(master), ..ServerProgress::default() };
+        steps
+            .changes(&[master, ServerProgress { address: "r:1".to_owned(), ..replica }])
+            .remove("r:1")
     }
 
     #[test]
     fn a_server_that_was_added_is_in_step_when_it_follows() {
-        let added = |links| Step { tick: Some(9), links, ..Step::default() };
+        let added = |links| ServerProgress { tick: Some(9), links, ..ServerProgress::default() };
         let change = |links| change(&mut Steps::default(), 9, added(links));
         assert_eq!([change(0), change(1)], [None, Some(true)]);
     }
@@ -160,7 +171,13 @@ mod tests {
         for in_step in [true, false] {
             let restarted = |tick, links| {
                 let tick = Some(tick);
-                Step { in_step, restarted: true, tick, links, ..Step::default() }
+                ServerProgress {
+                    in_step,
+                    restarted: true,
+                    tick,
+                    links,
+                    ..ServerProgress::default()
+                }
             };
             let mut steps = Steps::default();
             let mut after =
@@ -178,8 +195,9 @@ mod tests {
     async fn a_replica_that_was_restarted_with_old_data_stays_in_step_for_a_moment() {
         let mut steps = Steps::default();
         let mut after = |master, restarted| {
-            let step = Step { in_step: true, restarted, links: 1, ..Step::default() };
-            change(&mut steps, master, Step { tick: Some(9), ..step })
+            let step =
+                ServerProgress { in_step: true, restarted, links: 1, ..ServerProgress::default() };
+            change(&mut steps, master, ServerProgress { tick: Some(9), ..step })
         };
         assert_eq!(after(100, false), Some(false), "it has run all the time");
         assert_eq!(after(100, true), None);
@@ -191,8 +209,17 @@ mod tests {
     async fn a_replica_that_only_this_leader_does_not_reach_stays_in_step() {
         let mut steps = Steps::default();
         let mut changes = |online| {
-            let master = Step { is_master: true, tick: Some(9), links: online, ..Step::default() };
-            let away = Step { address: "r:1".to_owned(), in_step: true, ..Step::default() };
+            let master = ServerProgress {
+                is_master: true,
+                tick: Some(9),
+                links: online,
+                ..ServerProgress::default()
+            };
+            let away = ServerProgress {
+                address: "r:1".to_owned(),
+                in_step: true,
+                ..ServerProgress::default()
+            };
             steps.changes(&[master, away])
         };
         assert!(changes(1).is_empty());

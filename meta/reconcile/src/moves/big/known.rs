@@ -6,7 +6,7 @@
 use codis_conventions::info::field;
 use codis_replication::rdb::Vendor;
 
-use crate::kind::release;
+use crate::server::versions::release;
 
 /// The answers to OBJECT ENCODING.
 const ENCODINGS: [&str; 12] = [

@@ -7,7 +7,7 @@ use std::time::Duration;
 use codis_problems::reason;
 
 use super::super::big::{Means, Mirror, PIECE, known};
-use super::super::board::Step;
+use super::super::board::StepResult;
 use super::super::follow::{offset_in, offset_question};
 use super::super::keys::{Measured, Named};
 use super::super::link::CALL_MAX;
@@ -103,7 +103,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             }
             let is_there = self.large.get(&self.last_large).is_some_and(Mirror::has_arrived);
             if is_there && self.arrived.insert(self.last_large.clone()) {
-                self.report(Step { keys: 1, ..Step::default() });
+                self.report(StepResult { keys: 1, ..StepResult::default() });
             }
             let pending: u64 = self.lanes.values().map(Lane::pending_bytes).sum();
             if self.mover.net.now() >= until || pending >= self.step_bytes() {
@@ -113,7 +113,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         Ok(())
     }
 
-    fn report(&self, step: Step) {
+    fn report(&self, step: StepResult) {
         self.mover.board.piece(self.plan.source.group, self.mover.net.now(), step);
     }
 
@@ -150,7 +150,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                 // Without the command and the key.
                 let words = writes.iter().flat_map(|write| write.iter().skip(2));
                 let bytes = words.map(|word| word.len() as u64).sum();
-                self.report(Step { bytes, ..Step::default() });
+                self.report(StepResult { bytes, ..StepResult::default() });
                 self.write(&named, writes, begins);
             }
             None => {
@@ -242,7 +242,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             // gives this copy up.
             piece.resize(usize::try_from(end - sent).unwrap_or(usize::MAX), 0);
             target.push(&piece, STEP_MAX).await?;
-            self.report(Step { bytes: end - sent, ..Step::default() });
+            self.report(StepResult { bytes: end - sent, ..StepResult::default() });
             self.pace_text(group, end - sent).await?;
             sent = end;
         }

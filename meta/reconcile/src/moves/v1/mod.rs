@@ -25,7 +25,7 @@ use super::plan::{self, GroupMaster, Rules};
 use super::trouble::Trouble;
 use super::walk::{Page, Walk};
 use super::{LOOK_EVERY, Lost, Member, Mover, Servers};
-use crate::marks::FORGET_V1;
+use crate::redis::marks::FORGET_V1;
 use crate::redis::{Net, request};
 use migrate::Way;
 

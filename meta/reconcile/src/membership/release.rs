@@ -14,17 +14,19 @@ use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::marks::{FORGET_V1, write_marks};
-use super::member::Member;
-use super::redis::config_file::{DUE, NO_MASTER, REWRITTEN, STARTED_AS_REPLICA, hazard};
-use super::redis::copies::{Copies, delete};
-use super::redis::servers::{CALL_MAX, Kept, RedisServers};
-use super::redis::settings::{
+use crate::Context;
+use crate::leader::member::Member;
+use crate::membership::take_over;
+use crate::redis::config_file::{DUE, NO_MASTER, REWRITTEN, STARTED_AS_REPLICA, hazard};
+use crate::redis::copies::{Copies, delete};
+use crate::redis::marks::{FORGET_V1, write_marks};
+use crate::redis::servers::{CALL_MAX, Kept, RedisServers};
+use crate::redis::settings::{
     LOGIN_USER, REPLACED, SUBSCRIBERS, forget_login, is_our_user, set, setting,
 };
-use super::redis::{CallError, CallResult, Client, request};
-use super::server::ServerError;
-use super::{Context, info, take_over};
+use crate::redis::{CallError, CallResult, Client, request};
+use crate::server::ServerError;
+use crate::server::info;
 use codis_raft::node::Node;
 
 /// How long a replica may take to reconnect with its new login, and how often that is checked.
@@ -43,7 +45,7 @@ redis.call('SELECT', 0)
 return deleted";
 
 /// A server that is being released.
-struct Server {
+struct ReleasingServer {
     report: ReleasedServer,
     /// `None` if it does not answer.
     facts: Option<ServerFacts>,
@@ -51,7 +53,7 @@ struct Server {
     rewrites: bool,
 }
 
-impl Server {
+impl ReleasingServer {
     fn info(&self, name: &str) -> &str {
         self.facts.as_ref().and_then(|facts| facts.info.get(name)).map_or("", String::as_str)
     }
@@ -61,8 +63,8 @@ impl Server {
     }
 }
 
-/// See [`DriveHandle::release`](super::DriveHandle::release).
-pub(super) async fn release(
+/// See [`Reconciler::release`](crate::Reconciler::release).
+pub(crate) async fn release(
     context: &Context<Node, RedisServers>,
     request: api::ReleaseServersRequest,
 ) -> Result<api::Released, String> {
@@ -74,14 +76,14 @@ pub(super) async fn release(
         refuse_grouped(context, &all).await?;
         // What the leader began while the servers were in a group must have ended.
         sleep(CALL_MAX).await;
-        super::poll::now(context).await.map_err(|lost| format!("{lost}: try again"))?;
+        crate::poll::now(context).await.map_err(|lost| format!("{lost}: try again"))?;
         undo(&context.servers, &mut all, force).await;
     }
     Ok(api::Released { servers: all.into_iter().map(|server| server.report).collect(), done })
 }
 
 /// Reads a server without changing it. The report has the reason not to release it, if any.
-async fn examine(context: &Context<Node, RedisServers>, addr: String) -> Server {
+async fn examine(context: &Context<Node, RedisServers>, addr: String) -> ReleasingServer {
     let facts = facts_of(&context.servers, &addr).await;
     let error = match &facts {
         Err(error) => error.to_string(),
@@ -103,7 +105,7 @@ async fn examine(context: &Context<Node, RedisServers>, addr: String) -> Server 
     let facts = facts.ok();
     let master_addr = facts.as_ref().map(|facts| facts.master_addr.clone()).unwrap_or_default();
     let report = ReleasedServer { addr, master_addr, error, ..ReleasedServer::default() };
-    Server { report, facts, rewrites: false }
+    ReleasingServer { report, facts, rewrites: false }
 }
 
 async fn facts_of(servers: &RedisServers, address: &str) -> Result<ServerFacts, ServerError> {
@@ -116,9 +118,9 @@ async fn facts_of(servers: &RedisServers, address: &str) -> Result<ServerFacts, 
 /// Refuses servers that are in a group, under any address.
 async fn refuse_grouped(
     context: &Context<Node, RedisServers>,
-    all: &[Server],
+    all: &[ReleasingServer],
 ) -> Result<(), String> {
-    let name = |one: &Server| (one.report.addr.clone(), one.info("run_id").to_owned());
+    let name = |one: &ReleasingServer| (one.report.addr.clone(), one.info("run_id").to_owned());
     let names: Vec<(String, String)> = all.iter().map(name).collect();
     let grouped = Member::read_linearizable(&context.member, move |state: &pb::State| {
         names.into_iter().find_map(|(address, run)| {
@@ -137,7 +139,7 @@ async fn refuse_grouped(
     }
 }
 
-async fn undo(servers: &RedisServers, all: &mut [Server], force: bool) {
+async fn undo(servers: &RedisServers, all: &mut [ReleasingServer], force: bool) {
     let mut logins_are_back = true;
     for server in all.iter_mut().filter(|server| server.facts.is_some()) {
         let address = server.report.addr.clone();
@@ -159,7 +161,7 @@ async fn undo(servers: &RedisServers, all: &mut [Server], force: bool) {
             Err(error) => server.report.error = error.to_string(),
         }
     }
-    let is_cleaned = |one: &&Server| one.is_master() && one.report.error.is_empty();
+    let is_cleaned = |one: &&ReleasingServer| one.is_master() && one.report.error.is_empty();
     let cleaned: Vec<String> =
         all.iter().filter(is_cleaned).map(|one| one.info("master_replid").to_owned()).collect();
     let replicas = all.iter_mut().filter(|one| one.report.error.is_empty() && !one.is_master());
@@ -178,7 +180,7 @@ async fn undo(servers: &RedisServers, all: &mut [Server], force: bool) {
 async fn reset_login(
     connection: &mut Client,
     servers: &RedisServers,
-    server: &mut Server,
+    server: &mut ReleasingServer,
 ) -> CallResult<()> {
     let mut copies = Copies::read(connection, servers.seal()).await?;
     let has_login = setting(connection, "masteruser").await?.as_deref() == Some(LOGIN_USER);
@@ -202,7 +204,7 @@ async fn reset_login(
 async fn clean(
     connection: &mut Client,
     servers: &RedisServers,
-    server: &mut Server,
+    server: &mut ReleasingServer,
 ) -> CallResult<()> {
     let copies = Copies::read(connection, servers.seal()).await?;
     let report = &mut server.report;
@@ -252,7 +254,7 @@ async fn clean(
 async fn rewrite(
     connection: &mut Client,
     servers: &RedisServers,
-    server: &mut Server,
+    server: &mut ReleasingServer,
 ) -> CallResult<()> {
     let file = server.info("config_file").to_owned();
     if let Some(reason) = hazard(connection).await? {
@@ -275,7 +277,7 @@ async fn rewrite(
 
 /// Waits until a replica follows. If the replication id of its master is among the `cleaned`, the
 /// deletion of the reserved keys must arrive, which only the new login can bring.
-async fn check_link(servers: &RedisServers, replica: &mut Server, cleaned: &[String]) {
+async fn check_link(servers: &RedisServers, replica: &mut ReleasingServer, cleaned: &[String]) {
     let is_cleaned = cleaned.iter().any(|id| id == replica.info("master_replid"));
     let report = &mut replica.report;
     let questions =

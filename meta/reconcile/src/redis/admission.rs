@@ -11,7 +11,7 @@
 //! proxy uses a connection to the master of a guarded group only if the server is in that run. An
 //! old snapshot contains the run id of the process that wrote it.
 //!
-//! The admission has a copy that survives eviction and flushes, see [`super::marks`].
+//! The admission has a copy that survives eviction and flushes, see [`crate::redis::marks`].
 //!
 //! The group's id stands beside the run id. An address may later lead to a server of another group:
 //! a host name is given to another machine, or a container gets the address of one that is gone.
@@ -30,19 +30,19 @@ use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
-use super::info;
-use super::marks::{FORGET_V1, Held, numbers, raise_marks, write_marks};
-use super::redis::config_file::{self, DUE, STARTED_AS_REPLICA};
-use super::redis::copies::Copies;
-use super::redis::password::hashed;
-use super::redis::servers::{RedisServers, in_time};
-use super::redis::settings::{
+use crate::redis::commands::replicaof;
+use crate::redis::config_file::{self, DUE, STARTED_AS_REPLICA};
+use crate::redis::copies::Copies;
+use crate::redis::marks::{FORGET_V1, StoredMarks, numbers, raise_marks, write_marks};
+use crate::redis::password::hashed;
+use crate::redis::servers::{RedisServers, in_time};
+use crate::redis::settings::{
     LOGIN_USER as USER, forget_login_of_master, has_login_user as has_user, set, setting,
     transact_even_if_full, transact_when_full,
 };
-use super::redis::{CallError, CallResult, Client, Value, request};
-use super::server::{Masters, Offset, Pulse, SHUTS_DOWN, Seen, ServerError};
-use super::wire::replicaof;
+use crate::redis::{CallError, CallResult, Client, Value, request};
+use crate::server::info;
+use crate::server::{HealthCheck, Masters, Observation, Offset, SHUTS_DOWN, ServerError};
 
 /// The password of a replica that must not reconnect to its master.
 const CUT_OFF: &str = "cut off by codis: a replica of its group is to be the master";
@@ -55,7 +55,7 @@ const NO_PORT: &str = "0";
 const RIGHTS: [&str; 4] = ["+psync", "+sync", "+replconf", "+ping"];
 
 /// The time limit for a check of a master's pulse.
-const PULSE_MAX: Duration = Duration::from_millis(500);
+const HEALTH_CHECK_MAX: Duration = Duration::from_millis(500);
 
 /// A replica's setting `masteruser`. `None` if it has no such setting, or does not say.
 async fn master_user(connection: &mut Client) -> CallResult<Option<String>> {
@@ -63,10 +63,10 @@ async fn master_user(connection: &mut Client) -> CallResult<Option<String>> {
 }
 
 /// What the section `server` of INFO says about a process.
-pub(super) struct Process {
+pub(crate) struct Process {
     run_id: String,
-    /// See [`Seen::shuts_down`].
-    pub(super) shuts_down: bool,
+    /// See [`Observation::shuts_down`].
+    pub(crate) shuts_down: bool,
 }
 
 impl Process {
@@ -76,7 +76,7 @@ impl Process {
     }
 }
 
-pub(super) async fn process_of(connection: &mut Client) -> CallResult<Process> {
+pub(crate) async fn process_of(connection: &mut Client) -> CallResult<Process> {
     Ok(Process::of(&connection.call(&["INFO", "server"]).await?.into_text()))
 }
 
@@ -153,7 +153,7 @@ impl RedisServers {
     }
 
     /// Gives a master the user for the replicas of `group`, with no other passwords.
-    pub(super) async fn set_replica_user(&self, master: &mut Client, group: u32) -> CallResult<()> {
+    pub(crate) async fn set_replica_user(&self, master: &mut Client, group: u32) -> CallResult<()> {
         let [common, own] = [self.replica_password(), self.group_password(group)]
             .map(|it| format!("#{}", hashed(it)));
         let user = ["ACL", "SETUSER", USER, "reset", "on", &common, &own];
@@ -183,7 +183,7 @@ impl RedisServers {
 
     /// The credentials with which the server behind `replica` is to follow `master`. `None` if one
     /// of them does not support users.
-    pub(super) async fn credentials(
+    pub(crate) async fn credentials(
         &self,
         replica: &mut Client,
         master: &str,
@@ -222,29 +222,33 @@ impl RedisServers {
         forget_login_of_master(connection, &self.password).await.map(drop)
     }
 
-    async fn pulse_once(&self, address: &str, raise: Option<(&str, u64)>) -> CallResult<Pulse> {
+    async fn check_health_once(
+        &self,
+        address: &str,
+        raise: Option<(&str, u64)>,
+    ) -> CallResult<HealthCheck> {
         let mut connection = self.kept(address).await?;
         let questions = ["server", "replication"].map(|section| request(&["INFO", section]));
         let about: String =
             connection.calls(&questions).await?.into_iter().map(Value::into_text).collect();
         let Process { run_id, shuts_down } = Process::of(&about);
         if shuts_down {
-            return Ok(Pulse::ShutsDown);
+            return Ok(HealthCheck::ShutsDown);
         }
         // A writable replica would accept the tick.
         if field(&about, "role") != Some("master") {
-            return Ok(Pulse::Beats { run_id: String::new(), tick: None, offset: None });
+            return Ok(HealthCheck::Answers { run_id: String::new(), tick: None, offset: None });
         }
         let offset = offset_in(&about);
         // A connection belongs to one run, so the commands after this reach no other run.
         let Some((_, tick)) = raise.filter(|(run, _)| *run == run_id && !self.is_v1()) else {
-            return Ok(Pulse::Beats { run_id, tick: None, offset });
+            return Ok(HealthCheck::Answers { run_id, tick: None, offset });
         };
         let raise = raise_marks("", self.seal(), &[(TICK_KEY, tick)]);
         // Usually one round trip does both.
-        let raised = match Held::read_after(&mut connection, self, raise.clone()).await {
+        let raised = match StoredMarks::read_after(&mut connection, self, raise.clone()).await {
             Err(CallError::Refused(_)) => match write_marks(&mut connection, &raise).await {
-                Ok(tick) => Ok((Held::read(&mut connection, self).await?, tick)),
+                Ok(tick) => Ok((StoredMarks::read(&mut connection, self).await?, tick)),
                 Err(error) => Err(error),
             },
             both => both,
@@ -260,48 +264,52 @@ impl RedisServers {
                 }
                 // A server without copies loses its admission with its keys.
                 let is_marked = held.admitted().is_some();
-                Ok(Pulse::Beats { run_id, tick: Some(if is_marked { tick } else { 0 }), offset })
+                Ok(HealthCheck::Answers {
+                    run_id,
+                    tick: Some(if is_marked { tick } else { 0 }),
+                    offset,
+                })
             }
             // The server refuses writes, or is busy with a script.
-            Err(CallError::Refused(_)) => Ok(Pulse::Beats { run_id, tick: None, offset }),
+            Err(CallError::Refused(_)) => Ok(HealthCheck::Answers { run_id, tick: None, offset }),
             Err(lost) => Err(lost),
         }
     }
 }
 
 impl Masters for RedisServers {
-    async fn pulse(&self, address: &str, raise: Option<(&str, u64)>) -> Pulse {
+    async fn check_health(&self, address: &str, raise: Option<(&str, u64)>) -> HealthCheck {
         let twice = async {
             let was_kept = self.has_kept(address);
-            let first = self.pulse_once(address, raise).await;
+            let first = self.check_health_once(address, raise).await;
             // A restart breaks the kept connection. That says nothing about the server as it is
             // now.
             if first.is_err() && was_kept {
                 self.forget(address);
-                return self.pulse_once(address, raise).await;
+                return self.check_health_once(address, raise).await;
             }
             first
         };
-        let pulse = match timeout(PULSE_MAX, twice).await {
+        let pulse = match timeout(HEALTH_CHECK_MAX, twice).await {
             Ok(Ok(pulse)) => return pulse,
             Ok(Err(CallError::Lost(error))) if error.kind() == ErrorKind::ConnectionRefused => {
-                Pulse::Refused(error.to_string())
+                HealthCheck::Refused(error.to_string())
             }
-            Ok(Err(CallError::Lost(error))) => Pulse::Silent(error.to_string()),
+            Ok(Err(CallError::Lost(error))) => HealthCheck::Silent(error.to_string()),
             // An error is an answer too: the password may differ, or maxclients may be reached.
             Ok(Err(CallError::Refused(_))) => {
-                Pulse::Beats { run_id: String::new(), tick: None, offset: None }
+                HealthCheck::Answers { run_id: String::new(), tick: None, offset: None }
             }
-            Err(_) => Pulse::Silent(format!("no answer within {PULSE_MAX:?}")),
+            Err(_) => HealthCheck::Silent(format!("no answer within {HEALTH_CHECK_MAX:?}")),
         };
         self.forget(address);
         pulse
     }
 
-    async fn info(&self, address: &str) -> Result<Seen, ServerError> {
+    async fn info(&self, address: &str) -> Result<Observation, ServerError> {
         self.call(address, "INFO", async |mut connection| {
             let facts = info::parse(&connection.call(&["INFO"]).await?.into_text());
-            Ok(Seen { facts, ..Seen::default() })
+            Ok(Observation { facts, ..Observation::default() })
         })
         .await
     }
@@ -322,7 +330,7 @@ impl Masters for RedisServers {
                 false => TcpStream::connect(address).await.map(drop),
             }
         };
-        matches!(timeout(PULSE_MAX, connects).await, Ok(Ok(())))
+        matches!(timeout(HEALTH_CHECK_MAX, connects).await, Ok(Ok(())))
     }
 
     async fn random_keys(
@@ -353,7 +361,7 @@ impl Masters for RedisServers {
         .await
     }
 
-    async fn let_in(
+    async fn admit(
         &self,
         address: &str,
         (run_id, group): (&str, u32),
@@ -370,7 +378,7 @@ impl Masters for RedisServers {
             self.stop_being_replica(&mut connection, address).await?;
             // The user comes first, because a master may refuse writes until it has replicas.
             self.set_replica_user(&mut connection, group).await?;
-            let mut held = Held::read(&mut connection, self).await?;
+            let mut held = StoredMarks::read(&mut connection, self).await?;
             held.admit(&mut connection, (group, fence), &self.secret).await?;
             // If the server refuses, the keys only take up space.
             connection.ask(&[request(&["EVAL", FORGET_V1, "0"])]).await.map(|_| true)

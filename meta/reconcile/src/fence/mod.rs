@@ -5,6 +5,8 @@
 //! either in the connection list, or has seen the fence. Only then does the state record that the
 //! group is fenced, and only if the group still has the same master.
 
+pub(crate) mod barriers;
+
 use codis_service::backoff::Backoff;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,9 +23,9 @@ use pb::command::Change;
 use tokio::time::sleep;
 
 use super::Context;
-use super::member::{AttemptError, Member};
 use super::server::{Marks, Processes, ServerError, Servers};
-use super::troubles::About;
+use crate::leader::member::{AttemptError, Member};
+use crate::leader::problems::About;
 
 /// How many masters are fenced concurrently.
 const MASTERS_AT_A_TIME: usize = 64;
@@ -36,7 +38,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The masters of the given groups.
-pub(super) fn masters(
+pub(crate) fn masters(
     state: &pb::State,
     groups: impl IntoIterator<Item = u32>,
 ) -> BTreeMap<u32, String> {
@@ -46,14 +48,14 @@ pub(super) fn masters(
 
 /// The processes that have applied `epoch` or a later one. They may still have connections that
 /// they made under cluster version 1.
-pub(super) fn up_to_date(state: &pb::State, epoch: u64) -> BTreeSet<u64> {
+pub(crate) fn up_to_date(state: &pb::State, epoch: u64) -> BTreeSet<u64> {
     let proxies = state.proxies.values().filter(|proxy| proxy.acked_epoch >= epoch);
     proxies.flat_map(|proxy| [proxy.process, process_v1(&proxy.token)]).collect()
 }
 
 /// Shuts every process that has not acknowledged `epoch` out of the masters of `groups`, including
 /// unknown processes.
-pub(super) async fn fence<M: Member, S: Servers>(
+pub(crate) async fn fence<M: Member, S: Servers>(
     member: &M,
     servers: &S,
     epoch: u64,
@@ -125,7 +127,7 @@ async fn shut_out<S: Servers>(
     failures.min().map_or(Ok(()), |reason| Err(reason!(MasterNotFenced { reason }).into()))
 }
 
-pub(super) async fn shut_out_of<S: Servers>(
+pub(crate) async fn shut_out_of<S: Servers>(
     servers: &S,
     master: &str,
     fence: u64,
@@ -144,13 +146,13 @@ pub(super) async fn shut_out_of<S: Servers>(
 
 /// Shuts proxies that were removed by force out of every master, and retries until that has
 /// succeeded. No barrier waits for it.
-pub(super) async fn run<M: Member, S: Servers>(context: &Context<M, S>) {
+pub(crate) async fn run<M: Member, S: Servers>(context: &Context<M, S>) {
     let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
         let applied = context.member.applied();
         let removed = context.member.read_stale(Removed::of).await.unwrap_or_default();
         if removed.tokens.is_empty() {
-            context.troubles.set(About::Fence, None);
+            context.problems.set(About::Fence, None);
             context.member.applied_beyond(applied, PAUSE_MAX).await;
             continue;
         }
@@ -160,7 +162,7 @@ pub(super) async fn run<M: Member, S: Servers>(context: &Context<M, S>) {
             Err(AttemptError::Lost(_)) => sleep(PAUSE_MIN).await,
             Err(AttemptError::Failed(why)) => {
                 let problem = problem!(ProxiesNotFenced { proxies: tokens, reason: why });
-                context.troubles.set(About::Fence, Some(problem));
+                context.problems.set(About::Fence, Some(problem));
                 sleep(backoff.failed()).await;
             }
         }

@@ -9,17 +9,17 @@ use codis_conventions::fence::{self, Fence};
 use codis_conventions::reserved::{FENCE_KEY, MOVER_KEY, ORDER_KEY};
 use codis_conventions::server_errors::Condition;
 
-use super::redis::copies::Copies;
-use super::redis::servers::RedisServers;
-use super::redis::settings::transact_even_if_full;
-use super::redis::{CallError, CallResult, Client, Request, Value, request};
+use crate::redis::copies::Copies;
+use crate::redis::servers::RedisServers;
+use crate::redis::settings::transact_even_if_full;
+use crate::redis::{CallError, CallResult, Client, Request, Value, request};
 
 /// Raises each key to at least its argument, and returns the resulting numbers. All have the
 /// format of the fence, see [`codis_conventions::fence`]. A value without a valid seal counts as 0,
-/// and the next round of [`super::poll`] restores its number. With zeros as arguments, the script
+/// and the next round of [`crate::poll`] restores its number. With zeros as arguments, the script
 /// only reads.
 ///
-/// What stands behind the fence's seal, see [`super::let_in`], is preserved. The DEL is only
+/// What stands behind the fence's seal, see [`crate::redis::admission`], is preserved. The DEL is only
 /// for servers that are out of memory: a script that has written may continue to write. Otherwise
 /// the key keeps its access frequency, which protects it from LFU eviction.
 const RAISE_SEALED: &str = "\
@@ -72,21 +72,21 @@ seal = redis.sha1hex(KEYS[1] .. now .. ARGV[3] .. ARGV[1])
 redis.call('SET', KEYS[1], now .. ':' .. seal .. ARGV[3])";
 
 /// The marks that have copies.
-pub(super) const COPIED: [&str; 3] = [FENCE_KEY, ORDER_KEY, MOVER_KEY];
+pub(crate) const COPIED: [&str; 3] = [FENCE_KEY, ORDER_KEY, MOVER_KEY];
 
 /// The marks of a server, from its keys and their copies.
 #[derive(Debug)]
-pub(super) struct Held {
-    pub(super) copies: Copies,
+pub(crate) struct StoredMarks {
+    pub(crate) copies: Copies,
     /// The numbers under the keys of [`COPIED`]; 0 for a key that is missing.
-    pub(super) keys: [u64; 3],
+    pub(crate) keys: [u64; 3],
     /// The run id and the group beside the fence in its key; empty and 0 if there are none.
     beside: (String, u32),
 }
 
-impl Held {
+impl StoredMarks {
     /// From the copies, the numbers of the keys, and the value of the fence's key.
-    pub(super) fn of(copies: Copies, keys: [u64; 3], fence: Value, secret: &str) -> Self {
+    pub(crate) fn of(copies: Copies, keys: [u64; 3], fence: Value, secret: &str) -> Self {
         let fence = fence.into_text();
         let fence = Fence::parse(FENCE_KEY, &fence, secret);
         let beside = fence.map(|fence| (fence.run.to_owned(), fence.group)).unwrap_or_default();
@@ -94,12 +94,12 @@ impl Held {
     }
 
     /// Asks a server.
-    pub(super) async fn read(connection: &mut Client, servers: &RedisServers) -> CallResult<Self> {
+    pub(crate) async fn read(connection: &mut Client, servers: &RedisServers) -> CallResult<Self> {
         Ok(Self::read_after(connection, servers, request(&["EXISTS", FENCE_KEY])).await?.0)
     }
 
     /// The same, together with a request that runs before the keys are read. Returns its reply too.
-    pub(super) async fn read_after(
+    pub(crate) async fn read_after(
         connection: &mut Client,
         servers: &RedisServers,
         first: Request,
@@ -114,7 +114,7 @@ impl Held {
 
     /// The numbers of [`COPIED`]. A replica's keys overrule its copies, because a takeover of its
     /// master lowers them.
-    pub(super) fn numbers(&self) -> [u64; 3] {
+    pub(crate) fn numbers(&self) -> [u64; 3] {
         std::array::from_fn(|place| match self.keys[place] {
             key if key > 0 && !self.copies.is_master => key,
             key => key.max(self.copies.get(COPIED[place]).unwrap_or(0)),
@@ -122,20 +122,20 @@ impl Held {
     }
 
     /// The fence, with the run that is admitted and its group.
-    pub(super) fn fence(&self) -> Fence<'_> {
+    pub(crate) fn fence(&self) -> Fence<'_> {
         let key = Fence { epoch: self.keys[0], run: &self.beside.0, group: self.beside.1 };
         self.copies.fence().with_key(Some(key), &self.copies.run)
     }
 
     /// The group for which the present run is admitted, if it is.
-    pub(super) fn admitted(&self) -> Option<u32> {
+    pub(crate) fn admitted(&self) -> Option<u32> {
         let fence = self.fence();
         (!fence.run.is_empty() && fence.run == self.copies.run).then_some(fence.group)
     }
 
     /// Makes the copies agree with the keys. So they appear after an upgrade, a restart and ACL
     /// LOAD, and on replicas.
-    pub(super) async fn copy_keys(&mut self, connection: &mut Client) -> CallResult<()> {
+    pub(crate) async fn copy_keys(&mut self, connection: &mut Client) -> CallResult<()> {
         let mut requests = Vec::new();
         for (name, number) in COPIED.into_iter().zip(self.numbers()) {
             requests.extend(self.copies.set(name, (number > 0).then_some(number)));
@@ -147,7 +147,7 @@ impl Held {
     }
 
     /// Writes the keys again that an admitted master has lost.
-    pub(super) async fn restore_keys(
+    pub(crate) async fn restore_keys(
         &self,
         connection: &mut Client,
         secret: &str,
@@ -165,7 +165,7 @@ impl Held {
     }
 
     /// Admits the present run for `group`, and raises the fence to at least `fence`.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         &mut self,
         connection: &mut Client,
         (group, fence): (u32, u64),
@@ -188,7 +188,7 @@ impl Held {
 
 /// Raises marks of a master, and their copies, to at least these numbers. Returns the resulting
 /// numbers.
-pub(super) async fn raise<const N: usize>(
+pub(crate) async fn raise<const N: usize>(
     connection: &mut Client,
     secret: Option<&str>,
     mut marks: [(&str, u64); N],
@@ -213,11 +213,11 @@ pub(super) async fn raise<const N: usize>(
 }
 
 /// The keys in which the moves of cluster version 1 keep their state. Old snapshots have them.
-pub(super) const V1_KEYS: [&str; 2] = ["__codis_clean__", "__codis_copies__"];
+pub(crate) const V1_KEYS: [&str; 2] = ["__codis_clean__", "__codis_copies__"];
 
 /// Removes what the moves of cluster version 1 keep on a master: its marks for MIGRATE, and
 /// unfinished copies of large keys.
-pub(super) const FORGET_V1: &str = "\
+pub(crate) const FORGET_V1: &str = "\
 if redis.call('EXISTS', '__codis_clean__', '__codis_copies__') == 0 then return end
 for _, entry in ipairs(redis.call('SMEMBERS', '__codis_copies__')) do
   local database, name = string.match(entry, '^(%d+) ({__codis_big__}:.*)$')
@@ -230,11 +230,11 @@ redis.call('SELECT', 0)
 redis.call('DEL', '__codis_clean__', '__codis_copies__')";
 
 /// Removes all marks in the same step, before [`RAISE_SEALED`] writes those of this group.
-pub(super) const TAKE_OVER: &str = "redis.call('DEL', unpack(KEYS))\n";
+pub(crate) const TAKE_OVER: &str = "redis.call('DEL', unpack(KEYS))\n";
 
 /// Calls [`RAISE_SEALED`] for some keys, or [`RAISE_PLAIN`] without a secret. The script `before`
 /// runs first, in the same step.
-pub(super) fn raise_marks(before: &str, secret: Option<&str>, marks: &[(&str, u64)]) -> Request {
+pub(crate) fn raise_marks(before: &str, secret: Option<&str>, marks: &[(&str, u64)]) -> Request {
     let script = format!("{before}{}", if secret.is_some() { RAISE_SEALED } else { RAISE_PLAIN });
     let mut parts = vec!["EVAL".to_owned(), script, marks.len().to_string()];
     parts.extend(marks.iter().map(|(key, _)| (*key).to_owned()));
@@ -249,7 +249,7 @@ pub(super) fn raise_marks(before: &str, secret: Option<&str>, marks: &[(&str, u6
 /// a snapshot has failed (`stop-writes-on-bgsave-error`). A new master has no replicas, because the
 /// others follow it only later. So these settings are off while the script runs, and no client's
 /// write can come in between.
-pub(super) async fn write_marks(connection: &mut Client, script: &Request) -> CallResult<Value> {
+pub(crate) async fn write_marks(connection: &mut Client, script: &Request) -> CallResult<Value> {
     // The old name of `min-replicas-to-write`, which all releases know.
     const OFF: [(&str, &str); 2] =
         [("min-slaves-to-write", "0"), ("stop-writes-on-bgsave-error", "no")];
@@ -276,7 +276,7 @@ pub(super) async fn write_marks(connection: &mut Client, script: &Request) -> Ca
 }
 
 /// The numbers that a script has returned. `None` for any other reply.
-pub(super) fn numbers<const N: usize>(reply: Value) -> Option<[u64; N]> {
+pub(crate) fn numbers<const N: usize>(reply: Value) -> Option<[u64; N]> {
     let items = reply.into_items()?;
     let numbers = items.iter().map(|item| u64::try_from(item.integer()?).ok());
     numbers.collect::<Option<Vec<u64>>>()?.try_into().ok()

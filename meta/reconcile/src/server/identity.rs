@@ -10,15 +10,15 @@ use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::identity;
 
-use super::Context;
-use super::member::{Lost, Member};
-use super::poll;
-use super::server::{Masters, ServerError, Servers};
+use crate::Context;
+use crate::leader::member::{Lost, Member};
+use crate::poll;
+use crate::server::{Masters, ServerError, Servers};
 
 /// Why a server may also be in the groups under another address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", Reason::from(self))]
-pub(super) enum Doubt {
+pub(crate) enum Doubt {
     /// See [`Lost`].
     Lost(#[from] Lost),
     /// It is unknown at the moment.
@@ -38,7 +38,7 @@ impl From<&Doubt> for Reason {
 
 /// Ensures that the server at `address`, which has just reported `run_id`, has no other address in
 /// the groups. Returns its newest record; `None` if it has been removed.
-pub(super) async fn ensure_single<M: Member, S: Masters>(
+pub(crate) async fn ensure_single<M: Member, S: Masters>(
     context: &Context<M, S>,
     address: &str,
     run_id: &str,
@@ -58,12 +58,12 @@ pub(super) async fn ensure_single<M: Member, S: Masters>(
 
 /// Refuses a server that was restarted since it reported `run_id`, or whose name now leads to
 /// another server.
-pub(super) async fn same_run<M: Member, S: Servers>(
+pub(crate) async fn same_run<M: Member, S: Servers>(
     context: &Context<M, S>,
     address: &str,
     run_id: &str,
 ) -> Result<(), Doubt> {
-    let now = context.servers.look(address).await;
+    let now = context.servers.observe(address).await;
     let now = now.map_err(|error| Doubt::Passing(Reason::from(&error)))?;
     if now.info("run_id") == run_id {
         return Ok(());
@@ -72,16 +72,16 @@ pub(super) async fn same_run<M: Member, S: Servers>(
 }
 
 /// Whether an address leads to a server of another group than `group`.
-pub(super) async fn is_foreign<M, S: Servers>(
+pub(crate) async fn is_foreign<M, S: Servers>(
     context: &Context<M, S>,
     group: u32,
     address: &str,
 ) -> bool {
-    context.servers.look(address).await.is_ok_and(|seen| seen.is_of_another(group))
+    context.servers.observe(address).await.is_ok_and(|seen| seen.is_of_another(group))
 }
 
 /// Cuts a replica of `group` off from its master. Leaves a server of another group alone.
-pub(super) async fn cut_off<M, S: Masters>(
+pub(crate) async fn cut_off<M, S: Masters>(
     context: &Context<M, S>,
     group: u32,
     address: &str,

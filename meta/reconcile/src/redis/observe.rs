@@ -8,33 +8,36 @@ use codis_conventions::server_errors::Condition;
 use codis_problems::reason;
 use codis_proto::admin::v1::ServerFacts;
 
-use super::condition::{DISKLESS, FINDINGS, Finding, REPLIES_MAX, SETTINGS, SUBSCRIBERS_DEFAULT};
-use super::let_in::process_of;
-use super::marks::{COPIED, Held, V1_KEYS, numbers, raise_marks};
-use super::redis::config_file::{self, DUE, REWRITTEN, STARTED_AS_REPLICA};
-use super::redis::copies::Copies;
-use super::redis::password::Logins;
-use super::redis::servers::RedisServers;
-use super::redis::settings::{
+use crate::redis::admission::process_of;
+use crate::redis::commands::knows_all;
+use crate::redis::config_file::{self, DUE, REWRITTEN, STARTED_AS_REPLICA};
+use crate::redis::copies::Copies;
+use crate::redis::marks::{COPIED, StoredMarks, V1_KEYS, numbers, raise_marks};
+use crate::redis::password::Logins;
+use crate::redis::servers::RedisServers;
+use crate::redis::settings::{
     READ_ONLY, STALE_DATA, SUBSCRIBERS, SYNC_FILES, forget_login_of_master, renew_login,
 };
-use super::redis::{CallError, CallResult, Client, Request, Value, request};
-use super::server::{Marks, Seen, ServerError};
-use super::wire::knows_all;
-use super::{info, kind};
+use crate::redis::{CallError, CallResult, Client, Request, Value, request};
+use crate::server::info;
+use crate::server::problems::{
+    DISKLESS, FINDINGS, Finding, REPLIES_MAX, SETTINGS, SUBSCRIBERS_DEFAULT,
+};
+use crate::server::versions;
+use crate::server::{Marks, Observation, ServerError};
 
 /// How long the status mentions that a configuration file was rewritten, in seconds.
 const REWRITE_SHOWN_S: u64 = 3600;
 
 impl RedisServers {
-    pub(super) async fn look_once(&self, address: &str) -> Result<Seen, ServerError> {
+    pub(crate) async fn observe_once(&self, address: &str) -> Result<Observation, ServerError> {
         self.call(address, "INFO", async |mut connection| {
             self.look_at(&mut connection, address).await
         })
         .await
     }
 
-    async fn look_at(&self, connection: &mut Client, address: &str) -> CallResult<Seen> {
+    async fn look_at(&self, connection: &mut Client, address: &str) -> CallResult<Observation> {
         // The scripts below would hang, and with them all other calls on this connection.
         if process_of(connection).await?.shuts_down {
             return Err(std::io::Error::other(reason!(ShuttingDown {})).into());
@@ -77,16 +80,17 @@ impl RedisServers {
             .as_deref()
             .and_then(codis_replication::payload::version)
         {
-            facts.info.insert(kind::FORMAT.to_owned(), format.to_string());
+            facts.info.insert(versions::FORMAT.to_owned(), format.to_string());
         }
         // A server may begin or finish loading between two replies. Its data is then unknown.
         let has_loaded = facts.info.get("loading").is_none_or(|loading| loading == "0");
         let marks = numbers(marks).zip(numbers(tick)).filter(|_| has_loaded);
         let (keys, [tick]) = marks.unwrap_or_default();
-        let mut held = Held::of(Copies::of(users, &info, self.seal()), keys, fence, &self.secret);
+        let mut held =
+            StoredMarks::of(Copies::of(users, &info, self.seal()), keys, fence, &self.secret);
         // Only its keys show what data a replica has received.
         let [fence, order, _] = if held.copies.is_master { held.numbers() } else { keys };
-        let (let_in, group) = (self.is_v1() || held.admitted().is_some(), held.fence().group);
+        let (is_admitted, group) = (self.is_v1() || held.admitted().is_some(), held.fence().group);
         if marks.is_some() {
             if let Some(group) =
                 held.admitted().filter(|_| held.copies.is_of_other_password(ADMITTED))
@@ -100,13 +104,13 @@ impl RedisServers {
         }
         self.add_settings(connection, address, &mut held, &mut facts).await?;
         let count = |reply: Value| reply.integer().and_then(|count| u64::try_from(count).ok());
-        Ok(Seen {
+        Ok(Observation {
             facts,
             marks: marks.map(|_| Marks { fence, order }),
             tick,
             has_foreign_tick: has_tick_key && tick == 0 && marks.is_some(),
             acks: count(acks).unwrap_or(0),
-            let_in,
+            is_admitted,
             group,
             reserved_keys: count(reserved).unwrap_or(0) + count(of_v1).unwrap_or(0),
             codis: knows_all(&codis),
@@ -121,7 +125,7 @@ impl RedisServers {
         &self,
         connection: &mut Client,
         address: &str,
-        held: &mut Held,
+        held: &mut StoredMarks,
         facts: &mut ServerFacts,
     ) -> CallResult<()> {
         let has_reason = |(_, field, reason): &&(&str, &str, &str)| {

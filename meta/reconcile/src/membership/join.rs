@@ -5,16 +5,16 @@ use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
 use codis_state::identity;
 
-use super::Context;
-use super::condition::remarks;
-use super::failover::decide::roles::foreign;
-use super::identity::same_run;
-use super::kind;
-use super::member::Member;
-use super::poll;
-use super::redis::config_file;
-use super::redis::servers::RedisServers;
-use super::server::{Marks, Masters, Seen, Servers};
+use crate::Context;
+use crate::failover::decide::roles::foreign;
+use crate::leader::member::Member;
+use crate::poll;
+use crate::redis::config_file;
+use crate::redis::servers::RedisServers;
+use crate::server::identity::same_run;
+use crate::server::problems::remarks;
+use crate::server::versions;
+use crate::server::{Marks, Masters, Observation, Servers};
 
 /// The default number of databases of a server.
 const DATABASES: u32 = 16;
@@ -56,8 +56,8 @@ struct NewGroup {
     epoch: u64,
 }
 
-/// See [`DriveHandle::check_new_server`](super::DriveHandle::check_new_server).
-pub(super) async fn new_server<M: Member>(
+/// See [`Reconciler::check_new_server`](crate::Reconciler::check_new_server).
+pub(crate) async fn new_server<M: Member>(
     context: &Context<M, RedisServers>,
     gid: u32,
     addr: &str,
@@ -72,7 +72,7 @@ pub(super) async fn new_server<M: Member>(
     };
     let unreachable = |error| format!("{error}: correct the address or start the server first");
     let of_commands = context.servers.check_commands(addr).await.map_err(unreachable)??;
-    let seen = context.servers.look(addr).await.map_err(unreachable)?;
+    let seen = context.servers.observe(addr).await.map_err(unreachable)?;
     refuse_unfit(addr, gid, &seen)?;
     refuse_known(context, addr, &seen).await?;
     let databases = context.servers.databases(addr).await.map_err(|error| error.to_string())?;
@@ -86,7 +86,7 @@ pub(super) async fn new_server<M: Member>(
 }
 
 /// What is going to happen to the file of a replica, see [`config_file`].
-async fn rewrite(servers: &RedisServers, server: &str, seen: &Seen) -> Option<Problem> {
+async fn rewrite(servers: &RedisServers, server: &str, seen: &Observation) -> Option<Problem> {
     let file = Some(seen.info("config_file")).filter(|it| !it.is_empty() && !seen.is_master())?;
     let hazard =
         servers.call(server, "ACL USERS", async |mut it| config_file::hazard(&mut it).await);
@@ -106,8 +106,8 @@ fn place(state: &pb::State, gid: u32, addr: &str) -> Option<NewGroup> {
     Some(NewGroup { master: master.map(|server| server.address.clone()), epoch: state.epoch })
 }
 
-pub(super) fn refuse_unfit(addr: &str, gid: u32, seen: &Seen) -> Result<(), Unfit> {
-    kind::refuse_unsupported(addr, seen)?;
+pub(crate) fn refuse_unfit(addr: &str, gid: u32, seen: &Observation) -> Result<(), Unfit> {
+    versions::refuse_unsupported(addr, seen)?;
     if seen.info("loading") == "1" || seen.marks.is_none() {
         return Err(format!("{addr} is still loading its data: add it when it has finished").into());
     }
@@ -116,10 +116,10 @@ pub(super) fn refuse_unfit(addr: &str, gid: u32, seen: &Seen) -> Result<(), Unfi
 
 /// Refuses a server that is already in a group under another address. All known servers are polled
 /// for this. The state has the last word, because another call may be adding the same server now.
-pub(super) async fn refuse_known<M: Member, S: Masters>(
+pub(crate) async fn refuse_known<M: Member, S: Masters>(
     context: &Context<M, S>,
     addr: &str,
-    seen: &Seen,
+    seen: &Observation,
 ) -> Result<(), String> {
     poll::now(context).await.map_err(|lost| lost.to_string())?;
     same_run(context, addr, seen.info("run_id")).await.map_err(|doubt| doubt.to_string())?;
@@ -132,7 +132,7 @@ pub(super) async fn refuse_known<M: Member, S: Masters>(
 fn first(
     addr: &str,
     gid: u32,
-    seen: &Seen,
+    seen: &Observation,
     databases: Option<u32>,
     epoch: u64,
 ) -> Result<Vec<Problem>, Unfit> {
@@ -150,24 +150,25 @@ fn first(
     let few =
         |count: u32| problem!(FewDatabases { server: addr, count, last: count.saturating_sub(1) });
     let few = databases.filter(|count| *count < DATABASES).map(few);
-    Ok(kind::note_of_age(addr, seen).into_iter().chain(few).collect())
+    Ok(versions::note_of_age(addr, seen).into_iter().chain(few).collect())
 }
 
 async fn further<M: Member, S: Servers>(
     context: &Context<M, S>,
     addr: &str,
-    seen: &Seen,
+    seen: &Observation,
     databases: Option<u32>,
     master: &str,
 ) -> Result<Vec<Problem>, String> {
     // The master may be down, which may be the reason why a server is added.
-    let of = context.servers.look(master).await.ok();
-    let unreadable = |of: &Seen| kind::unreadable((addr, &seen.facts), (master, &of.facts));
+    let of = context.servers.observe(master).await.ok();
+    let unreadable =
+        |of: &Observation| versions::unreadable((addr, &seen.facts), (master, &of.facts));
     if let Some(why) = of.as_ref().and_then(unreadable) {
         return Err(format!("{why}. Upgrade it first"));
     }
     refuse_fewer_databases(context, addr, databases, master).await?;
-    let is_newer = of.as_ref().is_some_and(|of| !kind::can_follow(&of.facts, &seen.facts));
+    let is_newer = of.as_ref().is_some_and(|of| !versions::can_follow(&of.facts, &seen.facts));
     let newer = is_newer.then(|| problem!(ServerNewer { server: addr, master }));
     Ok(role_notes(addr, seen, (master, of.as_ref()))?.into_iter().chain(newer).collect())
 }
@@ -175,8 +176,8 @@ async fn further<M: Member, S: Servers>(
 /// What is to be done to make a further server a replica of `master`, whose answer is `of`.
 fn role_notes(
     addr: &str,
-    seen: &Seen,
-    (master, of): (&str, Option<&Seen>),
+    seen: &Observation,
+    (master, of): (&str, Option<&Observation>),
 ) -> Result<Vec<Problem>, String> {
     let quoted = word(addr);
     if seen.is_master() {
@@ -215,8 +216,8 @@ async fn refuse_fewer_databases<M: Member, S: Servers>(
     }
 }
 
-/// See [`DriveHandle::prepare_master`](super::DriveHandle::prepare_master).
-pub(super) async fn prepare_master<M: Member, S: Servers>(
+/// See [`Reconciler::prepare_master`](crate::Reconciler::prepare_master).
+pub(crate) async fn prepare_master<M: Member, S: Servers>(
     context: &Context<M, S>,
     addr: &str,
 ) -> Result<(), String> {

@@ -1,6 +1,11 @@
 //! The driver's loop: while the member is the leader, it runs one task for each group that has
 //! work.
 
+pub(crate) mod handle;
+pub(crate) mod hour_counter;
+pub(crate) mod member;
+pub(crate) mod problems;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +16,12 @@ use futures_util::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::member::Member;
-use super::moves::Mover;
-use super::redis::servers::RedisServers;
-use super::server::Masters;
-use super::server_settings::ServerSettings;
-use super::{Context, failover, fence, hours, poll, promotion, sentinels, sync};
+use crate::leader::member::Member;
+use crate::moves::Mover;
+use crate::redis::servers::RedisServers;
+use crate::server::Masters;
+use crate::server_settings::ServerSettings;
+use crate::{Context, failover, fence, poll, promotion, sentinels, sync};
 use codis_raft::node::Node;
 
 /// The pause after the group did not answer.
@@ -26,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs as long as the member.
-pub(super) async fn run(
+pub(crate) async fn run(
     context: Arc<Context<Node, RedisServers>>,
     settings: Arc<ServerSettings>,
     password: String,
@@ -57,7 +62,7 @@ pub(super) async fn run(
                     tokio::join!(poll::run(&context), fences, groups, mover.finish_v1(is_upgraded));
                 } else {
                     let (sentinels, hours) =
-                        (sentinels::run(&context, &password), hours::run(member));
+                        (sentinels::run(&context, &password), hour_counter::run(member));
                     tokio::join!(
                         lead(&context, term),
                         mover.run(),
@@ -81,7 +86,7 @@ pub(super) async fn run(
         }
         context.board.clear();
         context.publish(std::collections::BTreeMap::new());
-        context.troubles.clear();
+        context.problems.clear();
     }
 }
 
@@ -111,7 +116,7 @@ impl Era {
 }
 
 /// Everything that the leader of a term does, except for moving slots. It never returns.
-pub(super) async fn lead<M: Member, S: Masters>(context: &Arc<Context<M, S>>, term: u64) {
+pub(crate) async fn lead<M: Member, S: Masters>(context: &Arc<Context<M, S>>, term: u64) {
     tokio::join!(
         poll::run(context),
         fence::run(context),
@@ -127,7 +132,7 @@ async fn drive_groups<M: Member, S: Masters>(context: &Arc<Context<M, S>>, term:
 }
 
 /// Keeps a `task` running for each of the `groups`.
-pub(super) async fn supervise<Task: Future<Output = ()> + Send + 'static>(
+pub(crate) async fn supervise<Task: Future<Output = ()> + Send + 'static>(
     member: &impl Member,
     groups: fn(&pb::State) -> Vec<u32>,
     task: impl Fn(u32) -> Task,

@@ -2,6 +2,12 @@
 //!
 //! [`Servers`] hides the sockets, so that tests can use a model of servers that freeze and die.
 
+pub(crate) mod identity;
+pub(crate) mod info;
+pub(crate) mod problems;
+pub(crate) mod recency;
+pub(crate) mod versions;
+
 use codis_conventions::info::part;
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -23,7 +29,7 @@ pub struct Marks {
 
 /// The state of a server at one moment.
 #[derive(Debug, Clone, Default)]
-pub struct Seen {
+pub struct Observation {
     /// The contents of its INFO.
     pub facts: ServerFacts,
     /// `None` if it answers nothing but INFO: it is loading its data, or is a sentinel.
@@ -36,8 +42,8 @@ pub struct Seen {
     /// The number that proxies increment on a master to have writes confirmed. Of two servers with
     /// the same tick, the one with the higher number has more data. 0 if there is none.
     pub acks: u64,
-    /// The leader has let in the current run of the process, see [`Masters::let_in`].
-    pub let_in: bool,
+    /// The leader has let in the current run of the process, see [`Masters::admit`].
+    pub is_admitted: bool,
     /// The group that its data belongs to; 0 if it is unknown.
     pub group: u32,
     /// How many reserved keys of any cluster version its first database has, whatever their values.
@@ -48,37 +54,37 @@ pub struct Seen {
     pub no_client: Option<String>,
 }
 
-impl Seen {
+impl Observation {
     /// The problem of a server on which proxies cannot name their connections and the leader cannot
     /// kill them.
-    pub(super) fn without_client(&self, server: &str, group: u32) -> Option<Problem> {
+    pub(crate) fn without_client(&self, server: &str, group: u32) -> Option<Problem> {
         Some(problem!(ClientCommandMissing { server, group, reason: self.no_client.as_ref()? }))
     }
 
     /// A field of INFO; empty if it is missing.
-    pub(super) fn info(&self, name: &str) -> &str {
+    pub(crate) fn info(&self, name: &str) -> &str {
         self.facts.info.get(name).map_or("", String::as_str)
     }
 
     /// Whether its data belongs to another group than `group`. Then it was moved there, or the
     /// address now leads to another server.
-    pub(super) fn is_of_another(&self, group: u32) -> bool {
+    pub(crate) fn is_of_another(&self, group: u32) -> bool {
         ![0, group].contains(&self.group)
     }
 
     /// Whether it accepts writes from clients.
-    pub(super) fn is_master(&self) -> bool {
+    pub(crate) fn is_master(&self) -> bool {
         self.facts.role == "master"
     }
 
     /// Whether it waits for its replicas before it exits. Until then, it runs no write and no
     /// script that may write. Servers before Redis 7.0 exit without waiting.
-    pub(super) fn shuts_down(&self) -> bool {
+    pub(crate) fn shuts_down(&self) -> bool {
         self.facts.info.contains_key(SHUTS_DOWN)
     }
 
     /// Whether it is a replica with every write that `master` had when it answered.
-    pub(super) fn has_all_of(&self, master: &Seen) -> bool {
+    pub(crate) fn has_all_of(&self, master: &Observation) -> bool {
         let id = master.info("master_replid");
         let is_same_history = !id.is_empty() && self.info("master_replid") == id;
         is_same_history
@@ -89,7 +95,7 @@ impl Seen {
     }
 
     /// Whether it follows `master`, or would if it had not been cut off by the port 0.
-    pub(super) fn is_told_to_follow(&self, master: &str) -> bool {
+    pub(crate) fn is_told_to_follow(&self, master: &str) -> bool {
         let told = self.facts.master_addr.as_str();
         match (told.strip_suffix(":0"), master.rsplit_once(':')) {
             (Some(host), Some((of_master, _))) => host.eq_ignore_ascii_case(of_master),
@@ -98,7 +104,7 @@ impl Seen {
     }
 
     /// Whether it followed `previous` until it became a master itself.
-    pub(super) fn succeeds(&self, previous: &Seen) -> bool {
+    pub(crate) fn succeeds(&self, previous: &Observation) -> bool {
         let id = previous.info("master_replid");
         !id.is_empty() && self.info("master_replid2") == id
     }
@@ -106,7 +112,7 @@ impl Seen {
     /// Whether it has a link to `master`, directly or through another replica. Replication ids are
     /// random, and a replica adopts that of its master. Addresses are not compared, because one
     /// server may have several.
-    pub(super) fn is_linked_to(&self, master: &Seen) -> bool {
+    pub(crate) fn is_linked_to(&self, master: &Observation) -> bool {
         if self.is_master() || !self.facts.master_link_up {
             return false;
         }
@@ -124,7 +130,7 @@ impl Seen {
 
     /// Whether it follows a server with the master's port, and the master lists a replica with its
     /// port. Servers before Redis 4.0 report no more than that.
-    fn is_listed_by(&self, master: &Seen) -> bool {
+    fn is_listed_by(&self, master: &Observation) -> bool {
         let own = Some(self.info("tcp_port"));
         let is_it = |(name, value): (&String, &String)| {
             name.starts_with("slave") && part(value, "port") == own && value.contains("online")
@@ -137,7 +143,7 @@ impl Seen {
 
     /// The number of connected replicas. Processes that copy keys also follow the master, but have
     /// no port.
-    pub(super) fn replicas_online(&self) -> usize {
+    pub(crate) fn replicas_online(&self) -> usize {
         let is_replica = |(name, about): &(&String, &String)| {
             name.strip_prefix("slave").is_some_and(|place| place.parse::<u32>().is_ok())
                 && about.contains("state=online")
@@ -147,43 +153,43 @@ impl Seen {
     }
 
     /// Whether it receives a snapshot of its master. It keeps its old data until that has arrived.
-    pub(super) fn is_copying(&self) -> bool {
+    pub(crate) fn is_copying(&self) -> bool {
         self.facts.sync_in_progress
     }
 
     /// Whether it has keys of clients, but no tick. A full cache evicts the tick like any other
     /// key, and a script may delete it. The age of the data is then unknown, not zero.
-    pub(super) fn has_lost_tick(&self) -> bool {
+    pub(crate) fn has_lost_tick(&self) -> bool {
         self.tick == 0 && self.marks.is_some() && self.keys_of_clients() > 0
     }
 
     /// How many commands of a master or of its append-only file have failed in this run. Redis
     /// skips them, and confirms them all the same. It counts them from 6.0 on.
-    pub(super) fn errors(&self) -> u64 {
+    pub(crate) fn errors(&self) -> u64 {
         self.info(ERRORS).parse().unwrap_or(0)
     }
 
     /// Whether it is a replica that has skipped commands. `record` is what the state has about it.
-    pub(super) fn is_incomplete(&self, record: &pb::Server) -> bool {
+    pub(crate) fn is_incomplete(&self, record: &pb::Server) -> bool {
         record.incomplete || !self.is_master() && is_new_error(record, self.errors())
     }
 
     /// The order under its reserved key; 0 if it is unknown.
-    pub(super) fn order(&self) -> u64 {
+    pub(crate) fn order(&self) -> u64 {
         self.marks.unwrap_or_default().order
     }
 
     /// The number of client keys, in all databases. This includes copies of big keys in progress.
-    pub(super) fn keys_of_clients(&self) -> u64 {
+    pub(crate) fn keys_of_clients(&self) -> u64 {
         self.facts.keys.saturating_sub(self.reserved_keys)
     }
 }
 
-/// The field of INFO for [`Seen::errors`], in the section `stats`.
-pub(super) const ERRORS: &str = "unexpected_error_replies";
+/// The field of INFO for [`Observation::errors`], in the section `stats`.
+pub(crate) const ERRORS: &str = "unexpected_error_replies";
 
-/// The field of INFO for [`Seen::shuts_down`], in the section `server`.
-pub(super) const SHUTS_DOWN: &str = "shutdown_in_milliseconds";
+/// The field of INFO for [`Observation::shuts_down`], in the section `server`.
+pub(crate) const SHUTS_DOWN: &str = "shutdown_in_milliseconds";
 
 /// The order that a server must hold for a command to run there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -196,7 +202,7 @@ pub enum Guard {
 
 impl Guard {
     /// Whether the command may run on a server that holds the order `held`.
-    pub(super) fn admits(self, held: u64) -> bool {
+    pub(crate) fn admits(self, held: u64) -> bool {
         match self {
             Guard::Exactly(order) => held == order,
             Guard::AtMost(order) => held <= order,
@@ -242,9 +248,9 @@ pub struct Offset {
 
 /// The result of a short check of a master.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Pulse {
+pub enum HealthCheck {
     /// It answers.
-    Beats {
+    Answers {
         /// The run id of its process; empty if it does not report one, or is no master.
         run_id: String,
         /// The tick that it holds, if it was to be raised and could be; 0 if its marks are gone.
@@ -313,7 +319,10 @@ impl From<&ServerError> for Reason {
 /// run a command that it has received.
 pub trait Servers: Send + Sync + 'static {
     /// Reads the state of a server. One that shuts down counts as silent.
-    fn look(&self, address: &str) -> impl Future<Output = Result<Seen, ServerError>> + Send;
+    fn observe(
+        &self,
+        address: &str,
+    ) -> impl Future<Output = Result<Observation, ServerError>> + Send;
 
     /// Raises the numbers under a master's reserved keys to at least `marks`. Returns the resulting
     /// numbers.
@@ -364,14 +373,14 @@ pub trait Servers: Send + Sync + 'static {
 pub trait Masters: Servers {
     /// Checks a master, for at most half a second. `raise` is a run id and a number: the master's
     /// tick is raised to that number if the server is in that run.
-    fn pulse(
+    fn check_health(
         &self,
         address: &str,
         raise: Option<(&str, u64)>,
-    ) -> impl Future<Output = Pulse> + Send;
+    ) -> impl Future<Output = HealthCheck> + Send;
 
     /// Reads only a server's INFO. This also works while it shuts down.
-    fn info(&self, address: &str) -> impl Future<Output = Result<Seen, ServerError>> + Send;
+    fn info(&self, address: &str) -> impl Future<Output = Result<Observation, ServerError>> + Send;
 
     /// Raises the copy of a master's fence, but not its key. This also works while it shuts down.
     fn raise_fence_copy(
@@ -398,7 +407,7 @@ pub trait Masters: Servers {
     /// Lets replicas and proxies use a group's master in this run. It creates the user that
     /// replicas follow as. It also writes the run id and the group beside the fence, which is
     /// raised to at least `fence`. Fails if the server has been restarted since.
-    fn let_in(
+    fn admit(
         &self,
         address: &str,
         run: (&str, u32),
@@ -430,10 +439,10 @@ pub trait Masters: Servers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::info::parse;
+    use crate::server::info::parse;
 
-    fn seen(info: &str) -> Seen {
-        Seen { facts: parse(&info.replace(' ', "\r\n")), ..Seen::default() }
+    fn seen(info: &str) -> Observation {
+        Observation { facts: parse(&info.replace(' ', "\r\n")), ..Observation::default() }
     }
 
     #[test]

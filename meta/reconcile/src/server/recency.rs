@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use crate::server::Seen;
+use crate::server::Observation;
 
 /// See the module documentation. Undated data cannot be compared with other data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(crate) enum Recency {
 }
 
 impl Recency {
-    pub(crate) fn of(seen: &Seen) -> Recency {
+    pub(crate) fn of(seen: &Observation) -> Recency {
         match seen.tick {
             0 if seen.has_lost_tick() => Recency::Undated,
             0 => Recency::Empty,

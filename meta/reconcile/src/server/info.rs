@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use codis_proto::admin::v1::ServerFacts;
 
-use super::kind;
+use crate::server::versions;
 use codis_raft::node::unix_ms;
 
 /// Parses the text of INFO. Missing fields stay empty, because older servers report less.
-pub(super) fn parse(text: &str) -> ServerFacts {
+pub(crate) fn parse(text: &str) -> ServerFacts {
     let info: BTreeMap<String, String> =
         fields(text).map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let text = |name: &str| info.get(name).map_or("", String::as_str);
@@ -24,7 +24,7 @@ pub(super) fn parse(text: &str) -> ServerFacts {
         unix_ms: unix_ms(),
         error: String::new(),
         problem: None,
-        version: kind::version(&info).to_owned(),
+        version: versions::version(&info).to_owned(),
         master_addr: if follows {
             address::join(text("master_host"), text("master_port"))
         } else {
@@ -47,13 +47,13 @@ pub(super) fn parse(text: &str) -> ServerFacts {
 }
 
 /// Whether a server may keep its data on disk. One that does not tell its settings may.
-pub(super) fn may_persist(facts: &ServerFacts) -> bool {
+pub(crate) fn may_persist(facts: &ServerFacts) -> bool {
     let is = |name: &str, value: &str| facts.info.get(name).is_some_and(|it| it == value);
     !(is("aof_enabled", "0") && is("save", "\"\""))
 }
 
 /// Whether a server has no persistence, and nobody has made its current run save either.
-pub(super) fn never_saves(facts: &ServerFacts) -> bool {
+pub(crate) fn never_saves(facts: &ServerFacts) -> bool {
     let number = |name: &str| facts.info.get(name)?.parse::<u64>().ok();
     // Before Redis 7.0 there is no count. The time of the last save begins as that of the start.
     let by_time = || {
@@ -66,7 +66,7 @@ pub(super) fn never_saves(facts: &ServerFacts) -> bool {
 }
 
 /// Each database with its number of keys, from lines such as `db0:keys=2,expires=0,avg_ttl=0`.
-pub(super) fn databases(info: &BTreeMap<String, String>) -> impl Iterator<Item = (u32, u64)> {
+pub(crate) fn databases(info: &BTreeMap<String, String>) -> impl Iterator<Item = (u32, u64)> {
     info.iter().filter_map(|(name, it)| Some((index(name, "db")?, part(it, "keys")?.parse().ok()?)))
 }
 

@@ -13,36 +13,36 @@ use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, MOVER_KEY, ORDER_KEY, TIC
 use codis_problems::Problem;
 use tokio::time::Instant;
 
-use super::marks::{self, COPIED, Held, TAKE_OVER, raise_marks, write_marks};
-use super::moves::older_mover;
-use super::redis::config_file;
-use super::redis::copies::Copies;
-use super::redis::needed;
-use super::redis::servers::{CALL_MAX, RedisServers, in_time};
-use super::redis::settings::{LOGIN_USER, set, setting, transact_when_full};
-use super::redis::{CallError, CallResult, Client, Request, Value, request};
-use super::server::{Guard, Marks, Processes, Seen, ServerError, Servers};
+use crate::moves::older_mover;
+use crate::redis::config_file;
+use crate::redis::copies::Copies;
+use crate::redis::marks::{self, COPIED, StoredMarks, TAKE_OVER, raise_marks, write_marks};
+use crate::redis::needed;
+use crate::redis::servers::{CALL_MAX, RedisServers, in_time};
+use crate::redis::settings::{LOGIN_USER, set, setting, transact_when_full};
+use crate::redis::{CallError, CallResult, Client, Request, Value, request};
+use crate::server::{Guard, Marks, Observation, Processes, ServerError, Servers};
 
 /// What other groups have left on a server, and their proxies that still use it.
 #[derive(Debug, Default)]
-pub(super) struct Left {
+pub(crate) struct ForeignTraces {
     /// The numbers in the marks, by key.
-    pub(super) marks: BTreeMap<String, u64>,
+    pub(crate) marks: BTreeMap<String, u64>,
     /// The tokens of the connected proxies, by process.
-    pub(super) proxies: BTreeMap<u64, String>,
+    pub(crate) proxies: BTreeMap<u64, String>,
 }
 
 impl RedisServers {
     /// Looks for marks of metadata groups, and for their proxies.
-    pub(super) async fn left_by_others(&self, address: &str) -> Result<Left, ServerError> {
+    pub(crate) async fn left_by_others(&self, address: &str) -> Result<ForeignTraces, ServerError> {
         self.call(address, "CLIENT LIST", async |mut connection| {
-            let held = Held::read(&mut connection, self).await?;
+            let held = StoredMarks::read(&mut connection, self).await?;
             let list = connection.call(&["CLIENT", "LIST"]).await?;
             let proxy = |line| {
                 let named = connection::parse(client_field(line, "name")?)?;
                 Some((named.process, named.token.to_owned()))
             };
-            Ok(Left {
+            Ok(ForeignTraces {
                 marks: COPIED.map(str::to_owned).into_iter().zip(held.numbers()).collect(),
                 proxies: list.into_text().lines().filter_map(proxy).collect(),
             })
@@ -52,7 +52,7 @@ impl RedisServers {
 
     /// Checks that a server has the commands that the product needs. Returns notes about lost
     /// guarantees, or why it cannot be used.
-    pub(super) async fn check_commands(
+    pub(crate) async fn check_commands(
         &self,
         address: &str,
     ) -> Result<Result<Vec<Problem>, String>, ServerError> {
@@ -66,7 +66,7 @@ impl RedisServers {
 
     /// Replaces everything that metadata groups have written with `marks`. A server that `follows`
     /// stops following.
-    pub(super) async fn take_over(
+    pub(crate) async fn take_over(
         &self,
         address: &str,
         follows: bool,
@@ -101,7 +101,7 @@ impl RedisServers {
 
 impl RedisServers {
     /// Deletes all keys of the process `run_id`, if the order on it satisfies `guard`.
-    pub(super) async fn flush(
+    pub(crate) async fn flush(
         &self,
         address: &str,
         run_id: &str,
@@ -141,13 +141,13 @@ impl RedisServers {
 }
 
 impl Servers for RedisServers {
-    async fn look(&self, address: &str) -> Result<Seen, ServerError> {
+    async fn observe(&self, address: &str) -> Result<Observation, ServerError> {
         let (is_kept, began) = (self.has_kept(address), Instant::now());
-        match self.look_once(address).await {
+        match self.observe_once(address).await {
             // A restart breaks the kept connection. That says nothing about the server as it is
             // now.
             Err(ServerError::Silent { .. }) if is_kept && began.elapsed() < CALL_MAX / 2 => {
-                self.look_once(address).await
+                self.observe_once(address).await
             }
             seen => seen,
         }
@@ -278,21 +278,21 @@ impl Servers for RedisServers {
 }
 
 /// Host and port of an address. An IPv6 host is returned without its brackets.
-pub(super) fn host_and_port(address: &str) -> Option<(&str, u16)> {
+pub(crate) fn host_and_port(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     Some((host, port.parse().ok()?))
 }
 
 /// Watches the order on a server, and then reads its marks.
-async fn watch(connection: &mut Client, servers: &RedisServers) -> CallResult<Held> {
+async fn watch(connection: &mut Client, servers: &RedisServers) -> CallResult<StoredMarks> {
     connection.call(&["WATCH", ORDER_KEY]).await?;
-    Held::read(connection, servers).await
+    StoredMarks::read(connection, servers).await
 }
 
 /// The order that a guard is compared with. Only its key shows that a replica has received data: a
 /// copy remains when the data is replaced.
-fn order_for(guard: Guard, held: &Held) -> u64 {
+fn order_for(guard: Guard, held: &StoredMarks) -> u64 {
     match guard {
         Guard::Exactly(_) if !held.copies.is_master => held.keys[1],
         _ => held.numbers()[1],
@@ -300,13 +300,13 @@ fn order_for(guard: Guard, held: &Held) -> u64 {
 }
 
 /// Whether an answer to COMMAND INFO describes every command.
-pub(super) fn knows_all(about: &Value) -> bool {
+pub(crate) fn knows_all(about: &Value) -> bool {
     let is_known = |one: &Value| matches!(one, Value::Array(one) if !one.is_empty());
     matches!(about, Value::Array(all) if all.iter().all(is_known))
 }
 
 /// The server's name for REPLICAOF, which was SLAVEOF before Redis 5.0.
-pub(super) async fn replicaof(connection: &mut Client) -> CallResult<&'static str> {
+pub(crate) async fn replicaof(connection: &mut Client) -> CallResult<&'static str> {
     match connection.call(&["COMMAND", "INFO", "replicaof"]).await {
         Ok(about) if !knows_all(&about) => Ok("SLAVEOF"),
         Err(CallError::Lost(error)) => Err(error.into()),

@@ -11,9 +11,9 @@ use codis_state::barrier::{self, Waiting};
 use codis_state::settings::{self, Setting};
 use futures_util::future::{Either, select};
 
-use super::fence;
-use super::member::{AttemptError, Lost, Member};
-use super::server::Servers;
+use crate::fence;
+use crate::leader::member::{AttemptError, Lost, Member};
+use crate::server::Servers;
 
 /// The pause before a fence is retried.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -23,17 +23,17 @@ const NAMED_MAX: usize = 5;
 
 /// A barrier as recorded in the state.
 #[derive(Debug, Clone)]
-pub(super) struct Barrier {
+pub(crate) struct Barrier {
     epoch: u64,
     waiting: Waiting,
     /// How long clients may wait at a barrier. Each leader counts from the moment when it first saw
     /// the barrier, on its own monotonic clock, because the clocks of two machines differ.
-    pub(super) length: Duration,
+    pub(crate) length: Duration,
 }
 
 impl Barrier {
     /// The barrier of a change that concerns the masters of `groups`.
-    pub(super) fn of(state: &pb::State, epoch: u64, groups: &BTreeSet<u32>) -> Barrier {
+    pub(crate) fn of(state: &pb::State, epoch: u64, groups: &BTreeSet<u32>) -> Barrier {
         Barrier {
             epoch,
             waiting: barrier::waiting(state, epoch, groups),
@@ -41,14 +41,14 @@ impl Barrier {
         }
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.waiting.is_over()
     }
 }
 
 /// The result of a barrier's fences so far.
 #[derive(Debug, Default)]
-pub(super) struct Fencing {
+pub(crate) struct Fencing {
     failure: Option<Reason>,
 }
 
@@ -60,7 +60,7 @@ pub(super) struct Fencing {
 ///
 /// `left` is how long clients may still wait. `sleep` is a parameter so that a simulation can
 /// provide the clock.
-pub(super) async fn bring_about<M: Member, S: Servers, Slept: Future<Output = ()>>(
+pub(crate) async fn bring_about<M: Member, S: Servers, Slept: Future<Output = ()>>(
     (member, servers, sleep): (&M, &S, &impl Fn(Duration) -> Slept),
     barrier: &Barrier,
     left: Duration,

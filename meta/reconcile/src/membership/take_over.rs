@@ -10,10 +10,10 @@ use std::collections::BTreeSet;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 
-use super::Context;
-use super::member::Member;
-use super::redis::servers::RedisServers;
-use super::server::{Marks, Servers};
+use crate::Context;
+use crate::leader::member::Member;
+use crate::redis::servers::RedisServers;
+use crate::server::{Marks, Servers};
 use codis_conventions::reserved::MOVER_KEY;
 use codis_raft::node::Node;
 
@@ -47,12 +47,12 @@ impl Membership {
 
 /// Reports what another group has left on a server. With `confirm`, replaces it with the marks of
 /// this group.
-pub(super) async fn take_over(
+pub(crate) async fn take_over(
     context: &Context<Node, RedisServers>,
     address: &str,
     confirm: bool,
 ) -> Result<api::TakenOver, String> {
-    let seen = context.servers.look(address).await.map_err(|error| error.to_string())?;
+    let seen = context.servers.observe(address).await.map_err(|error| error.to_string())?;
     let (marks, left) = left(context, address).await?;
     let done = confirm && !left.marks.is_empty();
     if done {
@@ -65,7 +65,7 @@ pub(super) async fn take_over(
 }
 
 /// The marks of this group, and the marks and proxies of others on a server. Changes nothing.
-pub(super) async fn left(
+pub(crate) async fn left(
     context: &Context<Node, RedisServers>,
     address: &str,
 ) -> Result<(Marks, api::TakenOver), String> {

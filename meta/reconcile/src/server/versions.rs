@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use codis_problems::{Problem, Reason, problem, reason};
 use codis_proto::admin::v1::ServerFacts;
 
-use super::server::Seen;
+use crate::server::Observation;
 
 /// The oldest supported release of Redis.
 const VERSION_MIN: (u32, u32) = (5, 0);
@@ -29,26 +29,26 @@ const VERSION_CODIS_MIN: (u32, u32) = (3, 2);
 const VALKEY_ADAPTS: Release = (9, 1);
 
 /// The name under which the format of a server's DUMP is kept among its facts.
-pub(super) const FORMAT: &str = "dump_rdb_version";
+pub(crate) const FORMAT: &str = "dump_rdb_version";
 
 /// The release in a version such as `7.2.4`.
-pub(super) fn release(version: &str) -> Option<Release> {
+pub(crate) fn release(version: &str) -> Option<Release> {
     let mut numbers = version.split('.').map(|number| number.parse().ok());
     Some((numbers.next()??, numbers.next().flatten().unwrap_or(0)))
 }
 
 /// The fields of INFO in which servers report versions.
-pub(super) fn version_fields() -> [&'static str; Vendor::ALL.len()] {
+pub(crate) fn version_fields() -> [&'static str; Vendor::ALL.len()] {
     Vendor::ALL.map(|kind| kind.release_field)
 }
 
 /// A server's own version, from the fields of its INFO; empty if it reports none.
-pub(super) fn version(info: &BTreeMap<String, String>) -> &str {
+pub(crate) fn version(info: &BTreeMap<String, String>) -> &str {
     version_fields().into_iter().find_map(|name| info.get(name)).map_or("", String::as_str)
 }
 
 /// Refuses a server that cannot be in any group, because of its kind, mode or release.
-pub(super) fn refuse_unsupported(addr: &str, seen: &Seen) -> Result<(), String> {
+pub(crate) fn refuse_unsupported(addr: &str, seen: &Observation) -> Result<(), String> {
     // Valkey has its own name for the field.
     let mode = seen.info("redis_mode").max(seen.info("server_mode"));
     if mode == "sentinel" {
@@ -66,7 +66,7 @@ pub(super) fn refuse_unsupported(addr: &str, seen: &Seen) -> Result<(), String> 
     refuse_old(addr, seen)
 }
 
-fn refuse_old(addr: &str, seen: &Seen) -> Result<(), String> {
+fn refuse_old(addr: &str, seen: &Observation) -> Result<(), String> {
     if !seen.info("pika_version").is_empty() {
         return Err(format!(
             "{addr} is a Pika, which runs no scripts: it can neither be fenced nor move keys \
@@ -86,7 +86,7 @@ fn refuse_old(addr: &str, seen: &Seen) -> Result<(), String> {
 }
 
 /// A warning about a server that is older than all others.
-pub(super) fn note_of_age(server: &str, seen: &Seen) -> Option<Problem> {
+pub(crate) fn note_of_age(server: &str, seen: &Observation) -> Option<Problem> {
     let version = &seen.facts.version;
     let old = release(version).is_none_or(|release| release < VERSION_MIN);
     old.then(|| problem!(ServerOld { server, version }))
@@ -158,7 +158,7 @@ fn can_read(
 
 /// Why the server at `address` cannot replicate from its master. `None` if it can, or does not
 /// report its version.
-pub(super) fn unreadable(
+pub(crate) fn unreadable(
     (address, replica): (&str, &ServerFacts),
     (master_address, master): (&str, &ServerFacts),
 ) -> Option<Reason> {
@@ -173,7 +173,7 @@ pub(super) fn unreadable(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::info::parse;
+    use crate::server::info::parse;
 
     fn facts(version: &str) -> ServerFacts {
         match version.strip_prefix('v') {
@@ -261,7 +261,7 @@ mod tests {
             ("", true, Some("upgrade it")),
             ("pika_version:3.5.5\r\nredis_version:7.0.0", true, Some("Pika")),
         ] {
-            let seen = Seen { facts: parse(info), codis, ..Seen::default() };
+            let seen = Observation { facts: parse(info), codis, ..Observation::default() };
             let refusal = refuse_old("10.0.0.1:6379", &seen).err();
             assert_eq!(refusal.is_some(), words.is_some(), "{info:?} {codis}: {refusal:?}");
             assert!(
@@ -269,9 +269,13 @@ mod tests {
                 "{info}"
             );
         }
-        let old = Seen { facts: parse("redis_version:3.2.11"), codis: true, ..Seen::default() };
+        let old = Observation {
+            facts: parse("redis_version:3.2.11"),
+            codis: true,
+            ..Observation::default()
+        };
         assert!(note_of_age("a:1", &old).is_some_and(|note| note.text.contains("3.2.11")));
-        let new = Seen { facts: parse("redis_version:7.0.0"), ..Seen::default() };
+        let new = Observation { facts: parse("redis_version:7.0.0"), ..Observation::default() };
         assert_eq!(note_of_age("a:1", &new), None);
     }
 
@@ -279,7 +283,10 @@ mod tests {
     fn the_mode_is_read_under_the_names_of_redis_and_of_valkey() {
         for field in ["redis_mode", "server_mode"] {
             for (mode, words) in [("sentinel", "is a sentinel"), ("cluster", "in cluster mode")] {
-                let seen = Seen { facts: parse(&format!("{field}:{mode}")), ..Seen::default() };
+                let seen = Observation {
+                    facts: parse(&format!("{field}:{mode}")),
+                    ..Observation::default()
+                };
                 assert!(
                     refuse_unsupported("a:1", &seen).expect_err(mode).contains(words),
                     "{field}"

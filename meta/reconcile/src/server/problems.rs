@@ -15,7 +15,7 @@ const LAG_MS_MAX: u64 = 10_000;
 
 /// The settings that matter to the leader. Each comes with the INFO field that gives
 /// a reason to query it. They may stay unknown, because an operator may have renamed CONFIG.
-pub(super) const SETTINGS: [(&str, &str, &str); 8] = [
+pub(crate) const SETTINGS: [(&str, &str, &str); 8] = [
     ("stop-writes-on-bgsave-error", "rdb_last_bgsave_status", "err"),
     ("save", "run_id", ""),
     (SYNC_FILES.name, "aof_enabled", "0"),
@@ -27,18 +27,18 @@ pub(super) const SETTINGS: [(&str, &str, &str); 8] = [
 ];
 
 /// Without this setting, a master writes the snapshot for a sync to its disk.
-pub(super) const DISKLESS: &str = "repl-diskless-sync";
+pub(crate) const DISKLESS: &str = "repl-diskless-sync";
 
 /// The settings with which a server closes connections that owe it a lot of memory.
-pub(super) const REPLIES_MAX: &str = "client-output-buffer-limit";
+pub(crate) const REPLIES_MAX: &str = "client-output-buffer-limit";
 const CLIENTS_MAX: &str = "maxmemory-clients";
 
 /// The limit for subscribers that every server has by default. The leader removes it by itself, so
 /// it is not reported.
-pub(super) const SUBSCRIBERS_DEFAULT: &str = "pubsub 33554432 8388608 60";
+pub(crate) const SUBSCRIBERS_DEFAULT: &str = "pubsub 33554432 8388608 60";
 
 /// The limit that replaces it: twice the largest message (`proto-max-bulk-len`).
-pub(super) const SUBSCRIBERS_MAX: &str = "pubsub 1073741824 0 0";
+pub(crate) const SUBSCRIBERS_MAX: &str = "pubsub 1073741824 0 0";
 const SUBSCRIBERS_BYTES: u64 = 1 << 30;
 
 /// The field among a server's facts with the words of its [`Finding`]s, separated by commas.
@@ -46,7 +46,7 @@ pub const FINDINGS: &str = "codis_findings";
 
 /// Something about a server's setup that its operator should know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Finding {
+pub(crate) enum Finding {
     /// It is a master in a run that no leader has admitted.
     NotAdmitted,
     /// It keeps no ACL users, and so no copies of its marks.
@@ -66,7 +66,7 @@ pub(super) enum Finding {
 }
 
 impl Finding {
-    pub(super) fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::NotAdmitted => "not-admitted",
             Self::NoUsers => "no-users",
@@ -79,7 +79,7 @@ impl Finding {
         }
     }
 
-    pub(super) fn holds(self, facts: &ServerFacts) -> bool {
+    pub(crate) fn holds(self, facts: &ServerFacts) -> bool {
         facts.info.get(FINDINGS).is_some_and(|words| words.split(',').any(|it| it == self.word()))
     }
 }
@@ -117,7 +117,7 @@ pub fn remarks(server: &str, group: u32, facts: &ServerFacts) -> Vec<Problem> {
 /// The problem of a server that closes a proxy's connection because of one client's large reply, or
 /// because of large messages. All other clients lose their requests or their messages on that
 /// connection too.
-pub(super) fn limits_replies(server: &str, group: u32, facts: &ServerFacts) -> Option<Problem> {
+pub(crate) fn limits_replies(server: &str, group: u32, facts: &ServerFacts) -> Option<Problem> {
     let setting = |name: &str| facts.info.get(name).map_or("", String::as_str);
     let is_limited = |class: &str, enough: u64| {
         let words = setting(REPLIES_MAX).split(' ').skip_while(|word| *word != class);
@@ -144,7 +144,7 @@ pub(super) fn limits_replies(server: &str, group: u32, facts: &ServerFacts) -> O
 }
 
 /// The problem of a server whose poll has failed.
-pub(super) fn failure(role: &str, server: &str, group: u32, error: &ServerError) -> Problem {
+pub(crate) fn failure(role: &str, server: &str, group: u32, error: &ServerError) -> Problem {
     match error {
         ServerError::Silent { why, .. } => {
             let waits = [Why::Timeout, Why::ConnectTimeout, Why::NoRoute].map(|it| why.is(it));
@@ -168,7 +168,7 @@ pub(super) fn failure(role: &str, server: &str, group: u32, error: &ServerError)
 }
 
 /// The problem of a server that answers. Whether it has the right role is checked elsewhere.
-pub(super) fn trouble(
+pub(crate) fn trouble(
     role: &str,
     server: &str,
     group: u32,
@@ -207,7 +207,7 @@ pub(super) fn trouble(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::info::parse;
+    use crate::server::info::parse;
 
     #[test]
     fn a_server_that_closes_connections_with_large_replies_is_reported() {

@@ -13,7 +13,7 @@ const NEWS_FOR: Duration = Duration::from_secs(3600);
 
 /// The subject of a problem. Each subject has one problem at a time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum About {
+pub(crate) enum About {
     /// Proxies that were removed by force and could not be shut out.
     Fence,
     /// A group whose master is down or was restarted, by its id.
@@ -38,16 +38,16 @@ pub(super) enum About {
 
 /// The current problems.
 #[derive(Debug, Default)]
-pub(super) struct Troubles {
+pub(crate) struct ProblemList {
     problems: Mutex<BTreeMap<About, Problem>>,
     /// The latest event of each group that is over, but that operators must hear of.
     news: Mutex<BTreeMap<u32, (Instant, Problem)>>,
 }
 
-impl Troubles {
+impl ProblemList {
     /// Sets the problem of `about`; `None` if there is none. A new problem is logged, but not one
     /// of which only the numbers have changed.
-    pub(super) fn set(&self, about: About, problem: Option<Problem>) {
+    pub(crate) fn set(&self, about: About, problem: Option<Problem>) {
         let mut problems = self.problems.lock();
         match problem {
             None => {
@@ -68,25 +68,25 @@ impl Troubles {
         }
     }
 
-    pub(super) fn has(&self, about: &About) -> bool {
+    pub(crate) fn has(&self, about: &About) -> bool {
         self.problems.lock().contains_key(about)
     }
 
     /// Logs an event of a group, and keeps it for [`NEWS_FOR`].
-    pub(super) fn announce(&self, group: u32, problem: Problem) {
+    pub(crate) fn announce(&self, group: u32, problem: Problem) {
         tracing::warn!("{}", problem.text);
         let mut news = self.news.lock();
         news.insert(group, (Instant::now(), Problem { since_unix_ms: unix_ms(), ..problem }));
     }
 
-    pub(super) fn news(&self) -> Vec<Problem> {
+    pub(crate) fn news(&self) -> Vec<Problem> {
         let mut news = self.news.lock();
         news.retain(|_, (at, _)| at.elapsed() < NEWS_FOR);
         news.values().map(|(_, problem)| problem.clone()).collect()
     }
 
     /// Removes the servers that are not `known`.
-    pub(super) fn retain_servers(&self, known: impl Fn(&str) -> bool) {
+    pub(crate) fn retain_servers(&self, known: impl Fn(&str) -> bool) {
         let mut problems = self.problems.lock();
         problems.retain(|about, _| match about {
             About::Server(address)
@@ -100,17 +100,17 @@ impl Troubles {
     }
 
     /// Removes the sentinels that are not `known`.
-    pub(super) fn retain_sentinels(&self, known: impl Fn(&str) -> bool) {
+    pub(crate) fn retain_sentinels(&self, known: impl Fn(&str) -> bool) {
         let mut problems = self.problems.lock();
         problems.retain(|about, _| !matches!(about, About::Sentinel(address) if !known(address)));
     }
 
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.problems.lock().clear();
     }
 
     /// All problems but the conditions, which the facts of servers have.
-    pub(super) fn all(&self) -> Vec<Problem> {
+    pub(crate) fn all(&self) -> Vec<Problem> {
         let problems = self.problems.lock();
         let shown = problems.iter().filter(|(about, _)| !matches!(about, About::Condition(_)));
         shown.map(|(_, problem)| problem.clone()).collect()

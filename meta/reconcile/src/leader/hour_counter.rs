@@ -6,12 +6,12 @@ use codis_proto::meta::v1 as pb;
 use pb::command::Change;
 use tokio::time::sleep;
 
-use super::member::Member;
+use crate::leader::member::Member;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Counts until it is dropped. What a leader has measured of an hour is lost with it.
-pub(super) async fn run(member: &impl Member) {
+pub(crate) async fn run(member: &impl Member) {
     loop {
         let hours = member.read_stale(|state| state.hours).await.unwrap_or_default() + 1;
         sleep(HOUR).await;

@@ -5,11 +5,13 @@ use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::Node;
 
-use super::check::{self, Unfit};
-use super::member::Member;
-use super::redis::servers::RedisServers;
-use super::server::{Guard, Marks, Seen, Servers};
-use super::{Context, release, take_over};
+use crate::Context;
+use crate::leader::member::Member;
+use crate::membership::join::{self, Unfit};
+use crate::membership::release;
+use crate::membership::take_over;
+use crate::redis::servers::RedisServers;
+use crate::server::{Guard, Marks, Observation, Servers};
 
 /// What such a server reports.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -24,10 +26,10 @@ pub struct Outsider {
     pub is_loading: bool,
 }
 
-impl From<Seen> for Outsider {
-    fn from(seen: Seen) -> Self {
+impl From<Observation> for Outsider {
+    fn from(seen: Observation) -> Self {
         let (keys, is_loading) = (seen.keys_of_clients(), seen.marks.is_none());
-        let Seen { facts, group, tick, .. } = seen;
+        let Observation { facts, group, tick, .. } = seen;
         Self { facts: ServerFacts { keys, ..facts }, group, tick, is_loading }
     }
 }
@@ -44,13 +46,13 @@ pub enum Reset {
 }
 
 /// Checks a server before it enters the pool. The inner error is about a server that answers.
-pub(super) async fn examine(
+pub(crate) async fn examine(
     context: &Context<Node, RedisServers>,
     address: &str,
 ) -> Result<Result<Outsider, Unfit>, String> {
     let commands = context.servers.check_commands(address).await.map_err(|it| it.to_string())?;
-    let seen = context.servers.look(address).await.map_err(|error| error.to_string())?;
-    if let Err(unfit) = commands.map_err(Unfit::from).and(check::refuse_unfit(address, 0, &seen)) {
+    let seen = context.servers.observe(address).await.map_err(|error| error.to_string())?;
+    if let Err(unfit) = commands.map_err(Unfit::from).and(join::refuse_unfit(address, 0, &seen)) {
         return Ok(Err(unfit));
     }
     let (_, left) = take_over::left(context, address).await?;
@@ -65,15 +67,15 @@ pub(super) async fn examine(
 }
 
 /// Resets the process `run_id` at an address of the pool. Every step can be repeated.
-pub(super) async fn reset(
+pub(crate) async fn reset(
     context: &Context<Node, RedisServers>,
     (address, run_id): (&str, &str),
     how: Reset,
 ) -> Result<(), String> {
     let servers = &context.servers;
-    let seen = servers.look(address).await.map_err(|error| error.to_string())?;
+    let seen = servers.observe(address).await.map_err(|error| error.to_string())?;
     // The address may lead to a server of a group.
-    check::refuse_known(context, address, &seen).await?;
+    join::refuse_known(context, address, &seen).await?;
     let (own, run) = (address.to_owned(), run_id.to_owned());
     let allowed = Member::read_linearizable(&context.member, move |state: &pb::State| {
         let spare = state.spares.get(&own)?;
