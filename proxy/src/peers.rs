@@ -7,6 +7,7 @@
 use crate::address::{host_port, join};
 use crate::config::ProxyConfig;
 use crate::listening::Listening;
+use crate::topology::Process;
 use codis_proto::link::v1::{Peer, Peers};
 use codis_service::hex::hex;
 use sha1::{Digest, Sha1};
@@ -82,8 +83,10 @@ pub struct View {
     pub redirects: bool,
     /// If it stops: the best proxies for its clients without TLS, and for those with TLS.
     pub refuges: [Vec<Endpoint>; 2],
-    /// Whether a proxy before release 0.5 runs, which cannot check short cursors.
+    /// Whether a proxy before release 0.5 may run, which cannot check short cursors.
     pub needs_long_cursors: bool,
+    /// The replicas that serve reads.
+    pub replicas: Vec<Process>,
 }
 
 impl View {
@@ -116,7 +119,10 @@ impl View {
         if view.is_leaving {
             view.refuges = [false, true].map(|is_encrypted| refuges(me, &peers, is_encrypted));
         }
-        Self { node, sentinel, needs_long_cursors: list.needs_long_cursors, ..view }
+        let has_older_leader = list.number > 0 && !list.knows_short_cursors;
+        view.needs_long_cursors = list.needs_long_cursors || has_older_leader;
+        view.replicas = list.replica_processes.iter().copied().map(Process).collect();
+        Self { node, sentinel, ..view }
     }
 
     /// Each node with its slots. They are shared equally.
@@ -235,6 +241,15 @@ mod tests {
 
     fn shown(endpoints: &[Endpoint]) -> Vec<String> {
         endpoints.iter().map(Endpoint::to_string).collect()
+    }
+
+    #[test]
+    fn cursors_are_long_under_a_leader_that_does_not_know_the_releases_of_proxies() {
+        let is_long = |number, knows_short_cursors| {
+            let list = Peers { number, knows_short_cursors, ..Peers::default() };
+            View::new(&Peer::default(), &list, Standing::Serving).needs_long_cursors
+        };
+        assert_eq!([is_long(0, false), is_long(1, false), is_long(1, true)], [false, true, false]);
     }
 
     #[test]

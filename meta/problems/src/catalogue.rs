@@ -715,7 +715,7 @@ table! { (Severity, Effect, Remedy);
         "到 {url} 的备份受阻：{reason}";
     BackupsExpire { url, keep, count, total } Note DataLoss None
         "backups in {url} would be kept for only {keep}. The next backup would delete the scheduled backups that are \
-         too old already: {count} of {total}"
+         too old: at least {count} of {total}"
         "{url} 中的备份将只保留 {keep}。其中的 {total} 个定时备份里有 {count} 个已经超期，\
          会在下一次备份之后被删除";
     BackupFolderOfLeader { url } Note None None

@@ -256,6 +256,13 @@ pub struct Peers {
     /// check.
     #[prost(bool, tag = "3")]
     pub needs_long_cursors: bool,
+    /// The leader sets `needs_long_cursors`. Without this, any proxy may be an older one.
+    #[prost(bool, tag = "4")]
+    pub knows_short_cursors: bool,
+    /// The CRC-32 of the run id of each replica that serves reads. A proxy may get a cursor of one to
+    /// which it has never connected.
+    #[prost(fixed32, repeated, tag = "5")]
+    pub replica_processes: ::prost::alloc::vec::Vec<u32>,
 }
 /// A key with many requests, estimated from samples of the last minute.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -42,6 +42,7 @@ impl Engine {
     /// Sets what clients are told about the product's proxies.
     pub fn on_view(&mut self, view: &Arc<View>) {
         self.core.needs_long_cursors = view.needs_long_cursors;
+        self.core.tags.list(&view.replicas);
         self.modes.on_view(&mut self.core, view);
         self.handle_events();
     }

@@ -73,7 +73,7 @@ pub(crate) struct Core {
     pub(crate) redirects: bool,
     /// Another proxy of the product cannot check short cursors.
     pub(crate) needs_long_cursors: bool,
-    tags: Tags,
+    pub(crate) tags: Tags,
 
     pub(crate) routes: Routes,
     pub(crate) settling: Settling,

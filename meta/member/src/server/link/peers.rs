@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::link::v1::{Peer, Peers};
-use codis_proto::meta::v1::Presence;
+use codis_proto::meta::v1::{self as pb, Presence};
 use codis_raft::node::unix_ms;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -33,6 +33,9 @@ const ABSENCE_MAX: Duration = Duration::from_millis(250);
 const ARRIVAL_MAX: Duration = Duration::from_secs(3);
 const ARRIVAL_PERIOD: Duration = Duration::from_millis(50);
 
+/// How often the list is compared with the replicas in the state.
+const REPLICAS_PERIOD: Duration = Duration::from_secs(1);
+
 /// The shortest time between two lists.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -43,6 +46,8 @@ pub(super) struct Roster {
     entries: Mutex<BTreeMap<u64, Entry>>,
     changed: Notify,
     list: watch::Sender<Option<Peers>>,
+    /// See `Peers.replica_processes`.
+    replicas: Mutex<Vec<u32>>,
 }
 
 struct Entry {
@@ -134,14 +139,19 @@ impl Roster {
                     peers.push((*peer).clone());
                 }
             }
-            let is_same =
-                |it: &Peers| it.peers == peers && it.needs_long_cursors == needs_long_cursors;
-            if list.as_ref().is_some_and(is_same) {
+            let new = Peers {
+                number: list.as_ref().map_or(0, |list| list.number),
+                peers,
+                needs_long_cursors,
+                knows_short_cursors: true,
+                replica_processes: self.replicas.lock().clone(),
+            };
+            if list.as_ref() == Some(&new) {
                 return false;
             }
             // The time keeps the numbers of different leaders apart.
-            let number = unix_ms().max(list.as_ref().map_or(0, |list| list.number + 1));
-            *list = Some(Peers { number, peers, needs_long_cursors });
+            let number = unix_ms().max(new.number + 1);
+            *list = Some(Peers { number, ..new });
             true
         });
         valid().map(|entry| entry.until).min().unwrap_or(now + SILENCE_MAX)
@@ -158,6 +168,12 @@ impl Roster {
         entries.values_mut().for_each(|entry| entry.report = None);
         self.list.send_replace(None);
     }
+}
+
+fn replica_processes(state: &pb::State) -> Vec<u32> {
+    let replicas = state.groups.values().flat_map(|group| group.servers.iter().skip(1));
+    let readable = replicas.filter(|server| server.replica_reads && !server.run_id.is_empty());
+    readable.map(|server| crc32fast::hash(server.run_id.as_bytes())).collect()
 }
 
 impl Links {
@@ -188,7 +204,10 @@ impl Links {
         })
         .await;
         loop {
-            let due = self.roster.update(Instant::now());
+            if let Ok(replicas) = self.node.read_stale(|it| replica_processes(it.data())).await {
+                *self.roster.replicas.lock() = replicas;
+            }
+            let due = self.roster.update(Instant::now()).min(Instant::now() + REPLICAS_PERIOD);
             sleep(PAUSE).await;
             // The list is updated in both cases.
             let _ = timeout_at(due, self.roster.changed.notified()).await;
@@ -258,6 +277,23 @@ mod tests {
         assert_eq!(needs_long_cursors(Instant::now()), Some(true));
         drop(old);
         assert_eq!(needs_long_cursors(Instant::now() + ABSENCE_MAX), Some(false));
+    }
+
+    #[test]
+    fn the_list_names_the_processes_of_replicas_that_serve_reads() {
+        let server = |run: &str, replica_reads| pb::Server {
+            run_id: run.into(),
+            replica_reads,
+            ..pb::Server::default()
+        };
+        let servers =
+            vec![server("m", true), server("a", true), server("b", false), server("", true)];
+        let groups = [(1, pb::Group { servers, ..pb::Group::default() })].into();
+        let roster = Roster::default();
+        *roster.replicas.lock() = replica_processes(&pb::State { groups, ..pb::State::default() });
+        roster.update(Instant::now());
+        let list = roster.list().borrow().clone().expect("it is made");
+        assert_eq!(list.replica_processes, [0xe8b7_be43]);
     }
 
     #[test]

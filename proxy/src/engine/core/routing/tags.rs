@@ -29,6 +29,8 @@ pub(super) fn tag_of(process: Process, level: usize) -> u32 {
 pub(crate) struct Tags {
     /// The oldest first.
     known: VecDeque<Process>,
+    /// The replicas that the leader has named last.
+    listed: Vec<Process>,
     /// The process of each tag; `None` if several have it.
     owners: AHashMap<u32, Option<Process>>,
 }
@@ -39,6 +41,14 @@ impl Tags {
         if !self.known.contains(&process) {
             self.known.push_back(process);
             self.claim(process, 0);
+        }
+    }
+
+    /// Records the replicas that serve reads. This shard may never have connected to them.
+    pub(crate) fn list(&mut self, replicas: &[Process]) {
+        if self.listed != replicas {
+            replicas.clone_into(&mut self.listed);
+            replicas.iter().for_each(|process| self.note(*process));
         }
     }
 
@@ -59,10 +69,11 @@ impl Tags {
         if self.known.len() <= GONE_MAX {
             return;
         }
-        let present: AHashSet<Process> = present.collect();
+        let present: AHashSet<Process> = present.chain(self.listed.iter().copied()).collect();
         let gone = self.known.iter().filter(|it| !present.contains(it)).count();
         let Some(mut excess) = gone.checked_sub(GONE_MAX).filter(|it| *it > 0) else { return };
-        for process in std::mem::take(self).known {
+        self.owners.clear();
+        for process in std::mem::take(&mut self.known) {
             if excess > 0 && !present.contains(&process) {
                 excess -= 1;
             } else {
@@ -93,16 +104,17 @@ pub(super) mod tests {
 
     #[test]
     fn a_process_is_remembered_while_it_is_present_and_for_a_while_after() {
-        let (present, gone) = (Process(0), Process(1));
+        let (present, gone, listed) = (Process(0), Process(1), Process(2000));
         let mut tags = Tags::default();
-        let levels = |tags: &Tags| [present, gone].map(|it| tags.level_of(twin(it, 1), 0));
+        tags.list(&[listed]);
+        let levels = |tags: &Tags| [present, gone, listed].map(|it| tags.level_of(twin(it, 1), 0));
         for process in 0..=GONE_MAX as u32 {
             tags.note(Process(process));
             tags.prune([present].into_iter());
         }
-        assert_eq!(levels(&tags), [1, 1]);
+        assert_eq!(levels(&tags), [1, 1, 1]);
         tags.note(Process(1000));
         tags.prune([present].into_iter());
-        assert_eq!((levels(&tags), tags.known.len()), ([1, 0], GONE_MAX + 1));
+        assert_eq!((levels(&tags), tags.known.len()), ([1, 0, 1], GONE_MAX + 2));
     }
 }
