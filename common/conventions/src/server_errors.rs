@@ -83,6 +83,12 @@ impl Condition {
     }
 }
 
+/// Whether a server has refused AUTH because its default user needs no password.
+#[must_use]
+pub fn needs_no_password(error: &str) -> bool {
+    error.contains("AUTH <password> called without any password")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,7 @@ use crate::compare::Depth;
 use crate::lane::Lane;
 use crate::{ImportError, Result};
 use codis_client::Value;
-use codis_conventions::info::{field, fields, keyspace, part};
+use codis_conventions::info::{Info, fields, keyspace, part};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,12 +91,12 @@ impl Census {
             part(master, "down").filter(|down| *down == "0")?;
             self.masters.insert(format!("{} {}", part(master, "addr")?, part(master, "failures")?));
         }
-        let number = |name| field(info, name)?.parse::<u64>().ok();
+        let Info { process, replication, stats, .. } = Info::parse(info);
         // This changes when a replica becomes the master.
-        let former = field(info, "master_replid2").unwrap_or_default();
-        self.masters.insert(format!("{} {former}", field(info, "run_id")?));
-        self.evicted += number("evicted_keys")?;
-        self.expired += number("expired_keys")?;
+        let former = replication.former_id.unwrap_or_default();
+        self.masters.insert(format!("{} {former}", process.run_id?));
+        self.evicted += stats.evicted_keys?;
+        self.expired += stats.expired_keys?;
         for (database, counts) in keyspace(info) {
             self.counts.entry(database).or_default().add(Count::parse(counts));
         }

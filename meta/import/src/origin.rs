@@ -6,12 +6,12 @@ use crate::commands::Commands;
 use crate::expiry::now_ms;
 use crate::lane::{PATIENCE, PAUSE, Replies};
 use crate::server::Server;
-use crate::source::{Source, histories_in, master_in, offset_in, slots_in};
+use crate::source::{Source, master_in, slots_in};
 use crate::wire::{self, Pipeline, VALUES_BYTES_MAX, good, scanned};
 use crate::write::{Item, passing};
 use crate::{ImportError, Result};
 use codis_client::{Socket, Value};
-use codis_conventions::info::{field, keyspace, part};
+use codis_conventions::info::{Info, Replication, keyspace, part};
 use codis_replication::link::Temporary;
 use std::io;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(crate) struct Origin {
     /// Whether it is a node of a Redis Cluster; `None` until it was asked.
     is_cluster: Option<bool>,
     /// Its `evicted_keys` when [`Self::present`] was last called.
-    evicted: Option<String>,
+    evicted: Option<u64>,
 }
 
 /// A copy of a key at one moment.
@@ -210,8 +210,8 @@ impl Origin {
 
     /// The replication ids under which it continues a link.
     pub(crate) async fn histories(&mut self) -> Result<Vec<String>> {
-        let info = self.call(&[b"INFO", b"replication"]).await?.into_text();
-        Ok(histories_in(&info).map(str::to_owned).collect())
+        let info = self.info(&[b"replication"]).await?.replication;
+        Ok(info.id.into_iter().chain(info.former_id).collect())
     }
 
     /// The slots of its shard; `None` unless it is a node of a Redis Cluster.
@@ -244,13 +244,13 @@ impl Origin {
 
     /// The current offset of the source's stream.
     pub(crate) async fn offset(&mut self) -> Result<u64> {
-        let info = self.call(&[b"INFO", b"replication"]).await?.into_text();
-        offset_in(&info).ok_or_else(|| self.failed(NO_OFFSET))
+        let info = self.info(&[b"replication"]).await?.replication;
+        info.offset.ok_or_else(|| self.failed(NO_OFFSET))
     }
 
     /// Learns which servers may replace the source: its replicas, and those of its master.
     pub(crate) async fn find_peers(&mut self) -> Result<()> {
-        let info = self.call(&[b"INFO", b"replication"]).await?.into_text();
+        let info = self.info(&[b"replication"]).await?.replication;
         self.source.note(&info);
         if let Some(master) = master_in(&info) {
             // That may take long, if it cannot be reached from here.
@@ -262,40 +262,37 @@ impl Origin {
 
     /// The current state of the source's stream.
     pub(crate) async fn present(&mut self) -> Result<Present> {
-        let info = self.call(&[b"INFO"]).await?.into_text();
-        self.evicted = field(&info, "evicted_keys").map(str::to_owned);
+        let Info { process, replication, stats, .. } = self.info(&[]).await?;
+        self.evicted = stats.evicted_keys;
         // Before Redis 4.0, the id is that of the process.
-        let id =
-            field(&info, "master_replid").or_else(|| field(&info, "run_id")).unwrap_or_default();
-        let of_master = match master_in(&info) {
+        let id = replication.id.clone().or(process.run_id).unwrap_or_default();
+        let of_master = match master_in(&replication) {
             Some(master) => self.source.ask(master).await,
             None => None,
         };
-        let of_master = of_master.filter(|info| field(info, "master_replid") == Some(id));
-        let offset = offset_in(of_master.as_ref().unwrap_or(&info));
-        let has_written = |(_, info): &(String, String)| {
-            let first = field(info, "second_repl_offset").and_then(|it| it.parse().ok());
-            field(info, "master_replid2") == Some(id) && offset_in(info) >= first
+        let of_master = of_master.filter(|info| info.id.as_ref() == Some(&id));
+        let offset = of_master.as_ref().unwrap_or(&replication).offset;
+        let has_written = |(_, info): &(String, Replication)| {
+            info.former_id.as_ref() == Some(&id) && info.offset >= info.former_end
         };
+        let rival = self.source.successor(&replication).await.filter(has_written);
         Ok(Present {
-            id: id.to_owned(),
+            id,
             offset: offset.ok_or_else(|| self.failed(NO_OFFSET))?,
-            rival: self
-                .source
-                .successor(&info)
-                .await
-                .filter(has_written)
-                .map(|(address, _)| address),
-            has_lost_master: field(&info, "master_link_status")
-                .is_some_and(|status| status != "up"),
+            rival: rival.map(|(address, _)| address),
+            has_lost_master: replication.is_link_up == Some(false),
         })
+    }
+
+    /// One section of INFO, or with none the usual ones.
+    async fn info(&mut self, section: &[&[u8]]) -> Result<Info> {
+        Ok(Info::parse(&self.call(&[&[&b"INFO"[..]], section].concat()).await?.into_text()))
     }
 
     /// Whether it has evicted keys since the end of the import. Reads can cause that.
     pub(crate) async fn has_evicted(&mut self) -> Result<bool> {
-        let Some(before) = self.evicted.clone() else { return Ok(false) };
-        let info = self.call(&[b"INFO", b"stats"]).await?.into_text();
-        Ok(field(&info, "evicted_keys").is_some_and(|now| now != before))
+        let Some(before) = self.evicted else { return Ok(false) };
+        Ok(self.info(&[b"stats"]).await?.stats.evicted_keys.is_some_and(|now| now != before))
     }
 
     /// The keys of a command according to the source; `None` if it cannot tell.
@@ -315,8 +312,7 @@ impl Origin {
         if let Some(known) = self.is_cluster {
             return Ok(known);
         }
-        let info = self.call(&[b"INFO", b"cluster"]).await?.into_text();
-        let is_cluster = field(&info, "cluster_enabled") == Some("1");
+        let is_cluster = self.info(&[b"cluster"]).await?.process.is_cluster == Some(true);
         self.is_cluster = Some(is_cluster);
         if is_cluster {
             self.run(&Pipeline::of(&[b"READONLY"])).await?;
@@ -354,7 +350,8 @@ impl Origin {
             let (address, answers) =
                 (self.source.server().address, self.read(database, &reads).await?);
             // A server that was restarted has other data, or none.
-            let info = |answer: &Vec<Value>| answer.last().and_then(Value::text).map(str::to_owned);
+            let info =
+                |answer: &Vec<Value>| answer.last().and_then(Value::text).map(Replication::parse);
             if answers.iter().filter_map(info).all(|info| self.source.is_continued_by(&info)) {
                 break answers;
             }
@@ -397,7 +394,8 @@ fn copied(
     names: impl Iterator<Item = Vec<u8>>,
     mut answers: Vec<Value>,
 ) -> Result<Vec<Copy>, String> {
-    let offset = answers.pop().and_then(|info| offset_in(info.text()?)).ok_or(NO_OFFSET)?;
+    let offset =
+        answers.pop().and_then(|info| Replication::parse(info.text()?).offset).ok_or(NO_OFFSET)?;
     let mut answers = answers.into_iter();
     let source_ms = answers.next().and_then(time_ms).ok_or("it does not report its time")?;
     let skew_ms = source_ms.wrapping_sub(now_ms()).cast_signed();

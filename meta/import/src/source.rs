@@ -3,7 +3,7 @@
 
 use crate::server::Server;
 use crate::wire;
-use codis_conventions::info::{field, part, replicas};
+use codis_conventions::info::Replication;
 use codis_service::address;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -30,25 +30,14 @@ struct Known {
     peers: BTreeSet<String>,
 }
 
-/// The master of a replica, from its INFO.
-pub(crate) fn master_in(info: &str) -> Option<String> {
-    Some(address::join(field(info, "master_host")?, field(info, "master_port")?))
+/// The address of a replica's master.
+pub(crate) fn master_in(info: &Replication) -> Option<String> {
+    info.master().map(|(host, port)| address::join(host, port))
 }
 
-/// The servers that a server is linked to. Imports announce no port.
-fn peers_in(info: &str) -> impl Iterator<Item = String> {
-    let address = |replica| Some(address::join(part(replica, "ip")?, part(replica, "port")?));
-    replicas(info).filter_map(address).chain(master_in(info))
-}
-
-/// The replication ids under which a server continues a link.
-pub(crate) fn histories_in(info: &str) -> impl Iterator<Item = &str> {
-    ["master_replid", "master_replid2"].into_iter().filter_map(|name| field(info, name))
-}
-
-/// The offset of a server's stream.
-pub(crate) fn offset_in(info: &str) -> Option<u64> {
-    field(info, "master_repl_offset")?.parse().ok()
+/// The servers that a server is linked to.
+fn peers_in(info: &Replication) -> impl Iterator<Item = String> {
+    info.replicas.iter().map(|it| address::join(&it.host, it.port)).chain(master_in(info))
 }
 
 impl Source {
@@ -74,31 +63,29 @@ impl Source {
     }
 
     /// Learns from the source's `INFO replication`.
-    pub(crate) fn note(&self, info: &str) {
+    pub(crate) fn note(&self, info: &Replication) {
         self.known.lock().peers.extend(peers_in(info));
     }
 
     /// Whether the server with this INFO has the data that the link has followed. Servers before
     /// Redis 4.0 do not tell.
-    pub(crate) fn is_continued_by(&self, info: &str) -> bool {
+    pub(crate) fn is_continued_by(&self, info: &Replication) -> bool {
         let history = self.history();
-        history.is_empty()
-            || field(info, "master_replid").is_none()
-            || histories_in(info).any(|id| id == history)
+        history.is_empty() || info.id.is_none() || info.has_followed(&history)
     }
 
     /// The `INFO replication` of another server, with the source's login. `None` if it is silent.
-    pub(crate) fn ask(&self, address: String) -> impl Future<Output = Option<String>> + use<> {
+    pub(crate) fn ask(&self, address: String) -> impl Future<Output = Option<Replication>> + use<> {
         let server = Server { address, ..self.server() };
         let ask = async move {
             wire::call(&mut wire::connect(&server).await?, &[b"INFO", b"replication"]).await
         };
-        async { Some(timeout(PEER_MAX, ask).await.ok()?.ok()?.into_text()) }
+        async { Some(Replication::parse(&timeout(PEER_MAX, ask).await.ok()?.ok()?.into_text())) }
     }
 
     /// A peer that is a master in the source's history, and not among the peers in `info`. Returns
     /// its address and INFO; of several, those of the one that is furthest.
-    pub(crate) async fn successor(&self, info: &str) -> Option<(String, String)> {
+    pub(crate) async fn successor(&self, info: &Replication) -> Option<(String, Replication)> {
         let mut peers = self.known.lock().peers.clone();
         peers_in(info).chain([self.server().address]).for_each(|peer| _ = peers.remove(&peer));
         let mut asked = JoinSet::new();
@@ -107,22 +94,20 @@ impl Source {
             asked.spawn(async { Some((peer, info.await?)) });
         }
         let history = self.history();
-        let leads = |(_, info): &(String, String)| {
-            field(info, "role") == Some("master") && histories_in(info).any(|id| id == history)
-        };
+        let leads = |(_, it): &(String, Replication)| it.is_master() && it.has_followed(&history);
         asked
             .join_all()
             .await
             .into_iter()
             .flatten()
             .filter(leads)
-            .max_by_key(|(_, info)| offset_in(info))
+            .max_by_key(|(_, info)| info.offset)
     }
 
     /// Moves on to a successor, if there is one. Returns whether the address is not `from`.
     pub(crate) async fn fail_over(&self, from: &str) -> bool {
         if self.server().address == from
-            && let Some((address, _)) = self.successor("").await
+            && let Some((address, _)) = self.successor(&Replication::default()).await
         {
             self.server.send_if_modified(|server| {
                 let is_new = server.address == from;
@@ -153,7 +138,10 @@ mod tests {
     fn peers_are_the_replicas_with_a_port_and_the_master() {
         let info = "master_host:::1\r\nmaster_port:7\r\nslave_priority:100\r\n\
                     slave0:ip=10.0.0.2,port=0,state=online\r\nslave1:ip=10.0.0.3,port=8,state=online";
-        assert_eq!(peers_in(info).collect::<Vec<_>>(), ["10.0.0.3:8", "[::1]:7"]);
+        assert_eq!(
+            peers_in(&Replication::parse(info)).collect::<Vec<_>>(),
+            ["10.0.0.3:8", "[::1]:7"]
+        );
     }
 
     #[test]

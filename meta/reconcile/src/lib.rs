@@ -53,20 +53,25 @@ use redis::Sockets;
 pub use leader::handle::{Reconciler, start};
 pub use leader::member::{Lost, Member};
 pub use membership::join::{Fit, Unfit};
-pub use membership::spares::{Outsider, Reset};
+pub use membership::spares::Reset;
 pub use moves::{KeySample, SlotWeight};
 pub use redis::{ServerDialer, TlsSettings};
 pub use sentinels::{SentinelSeen, masters_named_by};
-pub use server::problems::{FINDINGS, is_serving, remarks};
+pub use server::findings::FINDINGS;
+pub use server::problems::{is_serving, remarks};
 pub use server::versions::{can_follow, can_restore};
 pub use server::{
-    Guard, HealthCheck, Marks, Masters, Observation, Offset, Processes, ServerError, Servers,
+    Guard, HealthCheck, Lag, Marks, Masters, Observation, Offset, Polled, Processes, Repair,
+    ServerError, Servers, info_of,
 };
 
 /// State that all parts of the driver share.
 struct Context<M, S> {
     member: M,
     servers: S,
+    /// The results of the latest round of polls, by address.
+    polled: Mutex<Arc<BTreeMap<String, Polled>>>,
+    /// The same for operators.
     facts: Mutex<Arc<BTreeMap<String, ServerFacts>>>,
     /// Locked while every server is polled, so that newer results are never replaced by older ones.
     rounds: tokio::sync::Mutex<poll::Rounds>,
@@ -88,6 +93,7 @@ impl<M: Member, S: Servers> Context<M, S> {
         Self {
             member,
             servers,
+            polled: Mutex::default(),
             facts: Mutex::default(),
             rounds: tokio::sync::Mutex::default(),
             problems: ProblemList::default(),
@@ -100,11 +106,13 @@ impl<M: Member, S: Servers> Context<M, S> {
         }
     }
 
-    fn facts(&self) -> Arc<BTreeMap<String, ServerFacts>> {
-        Arc::clone(&self.facts.lock())
+    fn polled(&self) -> Arc<BTreeMap<String, Polled>> {
+        Arc::clone(&self.polled.lock())
     }
 
-    fn publish(&self, facts: BTreeMap<String, ServerFacts>) {
+    fn publish(&self, polled: BTreeMap<String, Polled>) {
+        let facts = polled.iter().map(|(address, it)| (address.clone(), it.facts())).collect();
+        *self.polled.lock() = Arc::new(polled);
         *self.facts.lock() = Arc::new(facts);
     }
 }

@@ -33,8 +33,8 @@ use super::redis::{CallError, CallResult, Request, Value, request};
 use super::server::{ServerError, Servers};
 use crate::leader::member::{Lost, Member};
 use crate::leader::problems::About;
-use crate::server::info;
 use crate::{Context, failover};
+use codis_conventions::info::fields;
 
 /// How often all sentinels are polled.
 const EVERY: Duration = Duration::from_millis(500);
@@ -456,7 +456,8 @@ pub(super) async fn look<M: Member>(
     let seen = sentinels.call(address, "SENTINEL SLAVES", ask).await;
     let (info, replicas) = seen.map_err(|error| Reason::from(&error))?;
     let replicas = masters.keys().cloned().zip(replicas).collect();
-    Ok(SentinelSeen { info: info::parse(&info).info, masters, replicas })
+    let info = fields(&info).map(|(name, it)| (name.to_owned(), it.to_owned())).collect();
+    Ok(SentinelSeen { info, masters, replicas })
 }
 
 async fn remove(sentinels: &RedisServers, address: &str, name: &str) -> Result<(), Reason> {

@@ -96,9 +96,9 @@ impl ServerSettings {
             let now = context.member.read_stale(wanted).await.ok();
             if now != last || compared.elapsed() >= EVERY {
                 (last, compared) = (now, Instant::now());
-                let facts = context.facts();
+                let polls = context.polled();
                 let answers = |server: &SettingsTarget| {
-                    facts.get(&server.address).is_none_or(|facts| facts.error.is_empty())
+                    polls.get(&server.address).is_none_or(|polled| polled.error.is_none())
                 };
                 // What fails is among the problems.
                 let _ = self.enforce(context, answers).await;

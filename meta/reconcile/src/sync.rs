@@ -19,6 +19,7 @@ use super::failover::gate::{Expendable, Objection};
 use super::failover::group::Group;
 use super::failover::{act, observe};
 use super::server::{Guard, Marks, Masters, Observation, ServerError};
+use crate::failover::inquiry;
 use crate::leader::member::{Lost, Member};
 
 /// How often to check a server that is being filled.
@@ -69,7 +70,7 @@ struct Attempt {
     /// The server has been told to follow the master.
     told: bool,
     /// The last progress of the server, and when it was made.
-    progress: (u64, u64, bool),
+    progress: (Option<u64>, Option<u64>, bool),
     since: Instant,
     /// The last failure.
     failure: Reason,
@@ -78,16 +79,21 @@ struct Attempt {
 impl Attempt {
     fn new(order: u64) -> Attempt {
         let failure = reason!(CannotConnect {});
-        Attempt { order, told: false, progress: (0, 0, false), since: Instant::now(), failure }
+        Attempt {
+            order,
+            told: false,
+            progress: (None, None, false),
+            since: Instant::now(),
+            failure,
+        }
     }
 
     /// Records whether the server has made progress since the last check.
     fn note(&mut self, seen: &Observation) {
-        let facts = &seen.facts;
-        let left = facts.sync_left_bytes;
-        let progress = (left, facts.replication_offset, facts.sync_in_progress);
+        let info = &seen.info.replication;
+        let progress = (info.sync_left_bytes, info.data_offset(), seen.is_copying());
         // A transfer does not always show its progress. Redis ends it if the master sends nothing.
-        let is_copying = facts.sync_in_progress || seen.info("loading") == "1";
+        let is_copying = seen.is_copying() || seen.is_loading();
         if progress != self.progress || is_copying {
             self.progress = progress;
             self.since = Instant::now();
@@ -154,7 +160,7 @@ async fn turn<M: Member, S: Masters>(
 ) -> Result<Option<Result<(), Reason>>, Lost> {
     let Running { group, server, .. } = running;
     let (mut facts, told) = (observe::begin(context), attempt.told);
-    let step = observe::until(context, &mut facts, |facts| decide(group, server, told, facts));
+    let step = inquiry::until(context, &mut facts, |facts| decide(group, server, told, facts));
     let step = step.await?;
     let seen = facts.server(&server.address).ok().and_then(|answer| answer.as_ref().ok());
     seen.inspect(|seen| attempt.note(seen));

@@ -70,10 +70,10 @@ fn is_no_successor(master: &IsolatedMaster, replica: &LostReplica, found: &Found
         // instead, the refusal may come from a firewall.
         Found::Refused => !replica.has_hung,
         Found::Info(info) => {
-            let field = |name| codis_conventions::info::field(info, name);
-            field("role") == Some("slave")
-                && (field("master_link_status") == Some("down")
-                    || field("master_replid") == Some(master.replication_id.as_str()))
+            let info = codis_conventions::info::Replication::parse(info);
+            info.is_replica()
+                && (info.is_link_up == Some(false)
+                    || info.id.as_ref() == Some(&master.replication_id))
         }
         Found::Unknown => false,
     }

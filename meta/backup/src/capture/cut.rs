@@ -133,7 +133,7 @@ impl Cutter {
                     Some(master) => master,
                     None => ServerConnection::master(product, view, group).await?,
                 };
-                master.history_as_master().await.map(|_| (group, master))
+                master.stream().await.map(|_| (group, master))
             };
             let silent = move |_| Err(BackupError::server(address, "it does not answer"));
             async move { timeout(ANSWER_MAX * 2, reach).await.unwrap_or_else(silent) }
@@ -161,8 +161,8 @@ impl Cutter {
             held.into_iter().collect::<Result<()>>()?;
             let unix_ms = moment::now();
             let positions = self.masters.iter_mut().map(|(group, master)| async move {
-                let history = master.history_as_master().await?;
-                Ok::<_, BackupError>((*group, (history.id, history.offset)))
+                let (id, offset, _) = master.stream().await?;
+                Ok::<_, BackupError>((*group, (id, offset)))
             });
             let positions = try_join_all(positions).await?.into_iter().collect();
             Ok(Cut { unix_ms, positions, layout: Layout::default() })

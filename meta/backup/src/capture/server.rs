@@ -5,7 +5,7 @@ use crate::{BackupError, Result};
 use codis_client::{Client, Request, Socket, Value, good, request};
 use codis_conventions::copies::FenceCopy;
 use codis_conventions::fence::{Fence, secret_of};
-use codis_conventions::info::field;
+use codis_conventions::info::{Info, Position, Replication};
 use codis_conventions::reserved::FENCE_KEY;
 use codis_conventions::text::without_arguments;
 use codis_replication::{Link, Login, Start};
@@ -24,19 +24,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 pub(super) struct ServerConnection {
     pub(super) address: String,
     client: Client,
-}
-
-/// Where the replication of a server is.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct History {
-    pub(super) id: String,
-    pub(super) offset: u64,
-    /// The id before the last promotion, and the offset up to which the server has its writes.
-    pub(super) former: (String, u64),
-    /// The lowest offset from which it can be followed; `None` if it never had a replica.
-    pub(super) backlog: Option<u64>,
-    pub(super) is_master: bool,
-    pub(super) is_linked: bool,
 }
 
 async fn in_time<T, E: Display>(
@@ -65,7 +52,7 @@ impl ServerConnection {
         let mut server = Self::connect(product, address).await?;
         if view.guarded.contains(&group) {
             let info = server.call(&["INFO", "server"]).await?.into_text();
-            let run = field(&info, "run_id").unwrap_or_default();
+            let run = &Info::parse(&info).process.run_id.unwrap_or_default();
             let secret = secret_of(product.password());
             let key = server.call(&["GET", FENCE_KEY]).await?.into_text();
             let users = server.ask(&[request(&["ACL", "USERS"])]).await?.pop();
@@ -96,28 +83,20 @@ impl ServerConnection {
         good(reply).map_err(|error| self.failed(without_arguments(&error.to_string())))
     }
 
-    pub(super) async fn history(&mut self) -> Result<History> {
-        let info = self.call(&["INFO", "replication"]).await?.into_text();
-        let text = |name| field(&info, name).unwrap_or_default();
-        let number = |name| text(name).parse::<u64>().ok();
-        // These two name the first byte after the offset.
-        let before = |name| number(name).unwrap_or(0).saturating_sub(1);
-        let offset = number("master_repl_offset").filter(|_| !text("master_replid").is_empty());
-        Ok(History {
-            id: text("master_replid").to_owned(),
-            offset: offset.ok_or_else(|| self.failed("backups need Redis 5 or newer"))?,
-            former: (text("master_replid2").to_owned(), before("second_repl_offset")),
-            backlog: (text("repl_backlog_active") == "1")
-                .then(|| before("repl_backlog_first_byte_offset")),
-            is_master: text("role") == "master",
-            is_linked: text("master_link_status") == "up",
-        })
+    pub(super) async fn replication(&mut self) -> Result<Replication> {
+        Ok(Replication::parse(&self.call(&["INFO", "replication"]).await?.into_text()))
     }
 
-    /// The same, if the server is still a master.
-    pub(super) async fn history_as_master(&mut self) -> Result<History> {
-        let history = self.history().await?;
-        history.is_master.then_some(history).ok_or_else(|| self.failed("it is not a master"))
+    /// The id and the offset of a master's replication stream, and all else that it says about it.
+    pub(super) async fn stream(&mut self) -> Result<(String, u64, Replication)> {
+        let info = self.replication().await?;
+        let Some(Position { id, offset }) = info.position() else {
+            return Err(self.failed("backups need Redis 5 or newer"));
+        };
+        if !info.is_master() {
+            return Err(self.failed("it is not a master"));
+        }
+        Ok((id.to_owned(), offset, info))
     }
 }
 

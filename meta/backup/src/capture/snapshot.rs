@@ -137,11 +137,11 @@ impl Begun {
 async fn catch_up(replica: &mut ServerConnection, id: &str, offset: u64) -> Result<()> {
     let until = Instant::now() + CATCH_UP_MAX;
     loop {
-        let history = replica.history().await?;
-        if !history.is_linked || history.id != id {
+        let info = replica.replication().await?;
+        if !info.is_linked() || info.id.as_deref() != Some(id) {
             return Err(replica.failed("it does not follow the master"));
         }
-        if history.offset >= offset {
+        if info.offset >= Some(offset) {
             return Ok(());
         }
         if Instant::now() >= until {

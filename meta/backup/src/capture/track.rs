@@ -4,10 +4,11 @@
 //! one, possibly from an earlier offset. If it cannot, the track begins again with a snapshot.
 
 use super::run::Run;
-use super::server::{History, Replica, ServerConnection};
+use super::server::{Replica, ServerConnection};
 use super::snapshot::Begun;
 use crate::format::{Flush, Track};
 use crate::{BackupError, Kind, Result, moment};
+use codis_conventions::info::Replication;
 use codis_conventions::reserved::{WAIT_KEY, is_reserved};
 use codis_replication::link::ACKNOWLEDGEMENT;
 use codis_replication::{Command, LinkEvent, Start, Writes};
@@ -63,15 +64,11 @@ async fn outgrown(run: &Run, group: u32) {
 }
 
 /// The offset from which a master continues a track, if it can.
-fn continuation(track: &Track, master: &History) -> Option<u64> {
-    let (former, switch) = &master.former;
-    let shared = match &track.id {
-        id if *id == master.id => master.offset,
-        id if id == former => *switch,
-        _ => return None,
-    };
+fn continuation(track: &Track, master: &Replication) -> Option<u64> {
+    let mut positions = [master.position(), master.former_position()].into_iter().flatten();
+    let shared = positions.find(|position| position.id == track.id)?.offset;
     let from = track.offset.min(shared);
-    (track.snapshot.as_ref()?.offset <= shared && master.backlog? <= from).then_some(from)
+    (track.snapshot.as_ref()?.offset <= shared && master.backlog_start()? <= from).then_some(from)
 }
 
 struct TrackKeeper<'a> {
@@ -90,8 +87,8 @@ impl TrackKeeper<'_> {
         let track = run.log.lock().complete(group).cloned();
         if let Some(track) = track {
             let mut master = ServerConnection::master(product, &run.shared.view(), group).await?;
-            let history = master.history_as_master().await?;
-            if let Some(from) = continuation(&track, &history) {
+            let (id, _, replication) = master.stream().await?;
+            if let Some(from) = continuation(&track, &replication) {
                 let (follower, id) = self.attach(&master, track.id, from).await?;
                 run.log.lock().switch(group, id, from);
                 run.troubled(group, None);
@@ -106,7 +103,7 @@ impl TrackKeeper<'_> {
             let restart =
                 Flush { unix_ms: moment::now(), restart_of: Some(group), ..Flush::default() };
             self.flushes.extend(track.flushes.iter().map(|(_, flush)| *flush));
-            self.flushes.extend((history.id != track.id).then_some(restart));
+            self.flushes.extend((id != track.id).then_some(restart));
             run.log.lock().end(group);
         }
         self.begin().await
@@ -117,12 +114,12 @@ impl TrackKeeper<'_> {
         let turn = run.shared.snapshots.acquire().await;
         let view = run.shared.view();
         let mut master = ServerConnection::master(product, &view, group).await?;
-        let History { mut id, mut offset, backlog, .. } = master.history_as_master().await?;
+        let (mut id, mut offset, replication) = master.stream().await?;
         self.failures += 1;
         run.troubled(group, None);
         // A master keeps its writes for replicas only after one has asked for a snapshot.
         let mut early = None;
-        if backlog.is_none() {
+        if replication.has_backlog != Some(true) {
             let begun = Begun::at(product, &mut master).await?;
             (id, offset) = (begun.id.clone(), begun.offset);
             early = Some(begun);
@@ -270,11 +267,15 @@ mod tests {
         let snapshot = Some(Snapshot { offset: 50, ..Snapshot::default() });
         let track = Track { id: "a".into(), offset: 100, snapshot, ..Track::default() };
         let from = |id: &str, former: &str, switch: u64, backlog: u64| {
-            let (id, former, backlog) = (id.into(), (former.into(), switch), Some(backlog));
-            continuation(
-                &track,
-                &History { id, offset: 200, former, backlog, ..History::default() },
-            )
+            let master = Replication {
+                id: Some(id.into()),
+                offset: Some(200),
+                former_id: Some(former.into()),
+                former_end: Some(switch + 1),
+                backlog_first_byte: Some(backlog + 1),
+                ..Replication::default()
+            };
+            continuation(&track, &master)
         };
         assert_eq!(from("a", "", 0, 100), Some(100));
         assert_eq!(from("b", "a", 150, 0), Some(100));

@@ -2,7 +2,7 @@
 
 use crate::{BackupError, Result};
 use codis_client::{CallError, Client, dial};
-use codis_conventions::info::field;
+use codis_conventions::info::Info;
 use codis_conventions::server_errors::Condition;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -116,8 +116,8 @@ impl<'a> Program<'a> {
             match (saved.await, logged("CRITICAL")) {
                 (_, Some(line)) => return Err(self.failed(&format!("refuses a write: {line}"))),
                 (Ok(info), None) => {
-                    let expired = field(&info.into_text(), "expired_keys").map(str::parse);
-                    return Ok(expired.and_then(std::result::Result::ok).unwrap_or(0));
+                    let expired = Info::parse(&info.into_text()).stats.expired_keys;
+                    return Ok(expired.unwrap_or(0));
                 }
                 (Err(CallError::Refused(why)), None) if !Condition::Loading.is_in(&why) => {
                     return Err(self.failed(&format!("cannot save: {}", last_words())));

@@ -85,12 +85,12 @@ impl Stats {
 }
 
 /// The addresses of the servers by their run ids.
-fn runs<'a>(status: &'a api::Status) -> BTreeMap<&'a str, &'a str> {
+fn runs<'a>(status: &'a api::Status) -> BTreeMap<String, &'a str> {
     let groups = status.groups.iter().flat_map(|groups| &groups.groups);
     let servers = groups.flat_map(|group| &group.servers);
     let run = |server: &'a api::Server| {
-        let run = server.facts.as_ref()?.info.get("run_id")?;
-        Some((run.as_str(), server.addr.as_str()))
+        let run = codis_reconcile::info_of(server.facts.as_ref()?).process.run_id?;
+        Some((run, server.addr.as_str()))
     };
     servers.filter_map(run).collect()
 }
@@ -99,7 +99,7 @@ fn runs<'a>(status: &'a api::Status) -> BTreeMap<&'a str, &'a str> {
 /// it.
 fn elected<'a>(
     sentinels: impl Iterator<Item = &'a SentinelSeen>,
-    runs: &BTreeMap<&str, &str>,
+    runs: &BTreeMap<String, &str>,
 ) -> BTreeMap<u32, String> {
     let mut votes = BTreeMap::<u32, BTreeMap<String, usize>>::new();
     for (name, master) in sentinels.flat_map(|sentinel| &sentinel.masters) {
@@ -148,7 +148,7 @@ mod tests {
         };
         let seen = [seen("1", "a"), seen("2", "b"), seen("2", "b")];
         let by = |runs: &[(&'static str, &'static str)]| {
-            elected(seen.iter(), &runs.iter().copied().collect())
+            elected(seen.iter(), &runs.iter().map(|(run, at)| (run.to_string(), *at)).collect())
         };
         assert_eq!(by(&[]), [(7, "10.0.0.1:2".to_owned())].into());
         assert_eq!(by(&[("b", "redis-b:2")]), [(7, "redis-b:2".to_owned())].into());

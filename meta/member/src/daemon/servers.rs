@@ -10,7 +10,7 @@ use codis_proto::link::v1::Silence;
 use crate::server::Servers;
 use codis_reconcile::moves::{Memory, Verdicts};
 use codis_reconcile::{
-    Fit, KeySample, Lost, Outsider, Reconciler, Reset, SentinelSeen, SlotWeight, Unfit,
+    Fit, KeySample, Lost, Observation, Polled, Reconciler, Reset, SentinelSeen, SlotWeight, Unfit,
 };
 
 #[tonic::async_trait]
@@ -19,15 +19,15 @@ impl Servers for Reconciler {
         Reconciler::check_new_server(self, gid, addr).await
     }
 
-    async fn look_at(&self, addr: &str) -> Result<Outsider, String> {
-        Reconciler::look_at(self, addr).await
+    async fn observe(&self, addr: &str) -> Result<Observation, String> {
+        Reconciler::observe(self, addr).await
     }
 
     async fn databases(&self, addr: &str) -> Option<u32> {
         Reconciler::databases(self, addr).await
     }
 
-    async fn examine(&self, addr: &str) -> Result<Result<Outsider, Unfit>, String> {
+    async fn examine(&self, addr: &str) -> Result<Result<Observation, Unfit>, String> {
         Reconciler::examine(self, addr).await
     }
 
@@ -65,6 +65,10 @@ impl Servers for Reconciler {
 
     fn facts(&self) -> Arc<BTreeMap<String, ServerFacts>> {
         Reconciler::facts(self)
+    }
+
+    fn polled(&self) -> Arc<BTreeMap<String, Polled>> {
+        Reconciler::polled(self)
     }
 
     fn moves(&self) -> api::Moves {

@@ -8,7 +8,9 @@ use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
 
 use codis_reconcile::moves::{Memory, Verdicts};
-use codis_reconcile::{Fit, KeySample, Lost, Outsider, Reset, SentinelSeen, SlotWeight, Unfit};
+use codis_reconcile::{
+    Fit, KeySample, Lost, Observation, Polled, Reset, SentinelSeen, SlotWeight, Unfit,
+};
 
 /// The Redis servers, as the leader talks to them.
 #[tonic::async_trait]
@@ -23,7 +25,7 @@ pub trait Servers: Send + Sync + 'static {
     ///
     /// # Errors
     /// Why it did not answer.
-    async fn look_at(&self, addr: &str) -> Result<Outsider, String> {
+    async fn observe(&self, addr: &str) -> Result<Observation, String> {
         Err(format!("{addr} cannot be asked"))
     }
 
@@ -36,8 +38,8 @@ pub trait Servers: Send + Sync + 'static {
     ///
     /// # Errors
     /// Why it did not answer.
-    async fn examine(&self, addr: &str) -> Result<Result<Outsider, Unfit>, String> {
-        self.look_at(addr).await.map(Ok)
+    async fn examine(&self, addr: &str) -> Result<Result<Observation, Unfit>, String> {
+        self.observe(addr).await.map(Ok)
     }
 
     /// Resets one run of a server in the pool.
@@ -102,6 +104,11 @@ pub trait Servers: Send + Sync + 'static {
     /// What each server last reported about itself, by address. Empty on a member that is not the
     /// leader.
     fn facts(&self) -> Arc<BTreeMap<String, ServerFacts>>;
+
+    /// The same for rules.
+    fn polled(&self) -> Arc<BTreeMap<String, Polled>> {
+        Arc::default()
+    }
 
     /// The progress of the slot moves. The list `moves` itself is empty.
     fn moves(&self) -> api::Moves;

@@ -183,7 +183,7 @@ pub(crate) async fn admit<M, S: Masters>(
     group: u32,
     fence: u64,
 ) -> Result<(), ServerError> {
-    let run = (admission.seen().info("run_id"), group);
+    let run = (admission.seen().stored_run_id(), group);
     context.servers.admit(admission.address(), run, fence).await
 }
 

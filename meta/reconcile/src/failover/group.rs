@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_state::settings::{self, Setting};
 
@@ -91,12 +90,14 @@ impl Group {
 
     /// Whether the master has been restarted since it got that role.
     pub(crate) fn has_restarted(&self, master: &Observation) -> bool {
-        self.master.restarted || !["", master.info("run_id")].contains(&&*self.master.run_id)
+        self.master.restarted
+            || !self.master.run_id.is_empty() && !master.is_run(&self.master.run_id)
     }
 
     /// Whether a server follows one of the group's replicas instead of its master.
-    pub(crate) fn is_chained(&self, server: &ServerFacts) -> bool {
-        self.replicas.iter().any(|other| other.address.eq_ignore_ascii_case(&server.master_addr))
+    pub(crate) fn is_chained(&self, server: &Observation) -> bool {
+        let Some(master) = server.master() else { return false };
+        self.replicas.iter().any(|other| other.address.eq_ignore_ascii_case(&master))
     }
 
     pub(crate) fn replica(&self, address: &str) -> Option<&pb::Server> {

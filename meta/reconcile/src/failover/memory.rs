@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use codis_proto::admin::v1::ServerFacts;
 use tokio::time::Instant;
 
 use super::decide::lineage::{Last, first_tick, saved_tick};
@@ -128,7 +127,7 @@ impl Memory {
 
     /// Takes from the last poll what later passes may not be able to ask.
     pub(crate) fn read_poll(&mut self, group: &Group, facts: &Facts) {
-        let is_admitted = |it: &&ServerFacts| it.info.get("run_id") == Some(&self.master.run_id);
+        let is_admitted = |it: &&Observation| it.is_run(&self.master.run_id);
         if let Some(polled) = facts.polled(&group.master.address).filter(is_admitted) {
             self.master.last.reach(polled);
             let master = self.servers.entry(group.master.address.clone()).or_default();
@@ -141,9 +140,9 @@ impl Memory {
         for replica in &group.replicas {
             let Some(polled) = facts.polled(&replica.address) else { continue };
             let server = self.servers.entry(replica.address.clone()).or_default();
-            let is_master = polled.role == "master";
+            let is_master = polled.is_master();
             server.promoted = is_master.then(|| server.promoted.unwrap_or(facts.now));
-            if polled.master_link_up {
+            if polled.is_linked() {
                 server.saved_tick = 0;
             }
         }
@@ -153,7 +152,7 @@ impl Memory {
         let master = &mut self.master;
         match note {
             Note::Admitted(seen) => {
-                seen.info("run_id").clone_into(&mut master.run_id);
+                seen.stored_run_id().clone_into(&mut master.run_id);
                 master.last.tick = master.last.tick.max(seen.tick);
                 if master.last.tick == 0 {
                     master.tick_min = master.tick_min.max(first_tick(&seen));

@@ -25,7 +25,7 @@
 //!    are refused, and keep their data.
 //! 2. Proxies use a master of a guarded group only in the run whose id is stored beside its fence.
 //! 3. The leader notices the new run, and the [`gate`] compares the data. If no replica has more,
-//!    the run is *admitted* (`let_in.rs`). Otherwise that replica becomes the master.
+//!    the run is *admitted* (`redis/admission.rs`). Otherwise that replica becomes the master.
 //!
 //! Nothing may change a master's tick before that comparison. A barrier may still write a fence
 //! there, which does no harm because it does not include the run id.
@@ -39,6 +39,7 @@ pub(crate) mod decide;
 mod enumeration;
 pub(crate) mod gate;
 pub(crate) mod group;
+pub(crate) mod inquiry;
 mod memory;
 pub(crate) mod observe;
 
@@ -130,7 +131,7 @@ async fn pass<M: Member, S: Masters>(
     }
     loop {
         let known = &*memory;
-        let actions = observe::until(context, &mut facts, |facts| {
+        let actions = inquiry::until(context, &mut facts, |facts| {
             let inputs = Inputs { group, memory: known, facts };
             let mut actions = decide::master::decide(inputs, health)?;
             actions.extend(decide::master::strand(inputs, health));

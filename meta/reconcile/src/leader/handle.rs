@@ -14,13 +14,13 @@ use super::member::Lost;
 use crate::Context;
 use crate::failover::observe::poll;
 use crate::membership::join::{self, Fit, Unfit};
-use crate::membership::spares::{self, Outsider, Reset};
+use crate::membership::spares::{self, Reset};
 use crate::membership::{release, take_over};
 use crate::moves::{self, KeySample, SlotWeight};
 use crate::redis::servers::RedisServers;
 use crate::redis::{Net, ServerDialer, Sockets};
 use crate::sentinels::{self, SentinelSeen};
-use crate::server::{Servers, identity};
+use crate::server::{Observation, Polled, Servers, identity};
 use crate::server_settings::ServerSettings;
 
 /// The handle of a running driver. The driver stops when the last clone is dropped.
@@ -71,9 +71,9 @@ impl Reconciler {
     ///
     /// # Errors
     /// It did not answer. The message says why.
-    pub async fn look_at(&self, addr: &str) -> Result<Outsider, String> {
+    pub async fn observe(&self, addr: &str) -> Result<Observation, String> {
         let seen = self.running.context.servers.observe(addr).await;
-        seen.map(Outsider::from).map_err(|error| error.to_string())
+        seen.map_err(|error| error.to_string())
     }
 
     /// The number of databases on a server; `None` if it does not say.
@@ -85,7 +85,7 @@ impl Reconciler {
     ///
     /// # Errors
     /// It did not answer. The message says why.
-    pub async fn examine(&self, addr: &str) -> Result<Result<Outsider, Unfit>, String> {
+    pub async fn examine(&self, addr: &str) -> Result<Result<Observation, Unfit>, String> {
         spares::examine(&self.running.context, addr).await
     }
 
@@ -162,7 +162,13 @@ impl Reconciler {
     /// server that did not answer keeps its previous facts, with `error` set.
     #[must_use]
     pub fn facts(&self) -> Arc<BTreeMap<String, ServerFacts>> {
-        self.running.context.facts()
+        Arc::clone(&self.running.context.facts.lock())
+    }
+
+    /// The same for rules.
+    #[must_use]
+    pub fn polled(&self) -> Arc<BTreeMap<String, Polled>> {
+        self.running.context.polled()
     }
 
     /// The progress of slot moves, by the counters of this leader. `moves` is empty here, because

@@ -7,14 +7,15 @@ use codis_state::identity;
 
 use crate::Context;
 use crate::failover::decide::roles::foreign;
+use crate::failover::inquiry;
 use crate::leader::member::Member;
 use crate::poll;
 use crate::redis::config_file;
 use crate::redis::servers::RedisServers;
 use crate::server::identity::same_run;
-use crate::server::problems::remarks;
+use crate::server::problems::remarks_on;
 use crate::server::versions;
-use crate::server::{Marks, Masters, Observation, Servers};
+use crate::server::{Marks, Masters, Observation, ServerError, Servers};
 
 /// The default number of databases of a server.
 const DATABASES: u32 = 16;
@@ -71,8 +72,7 @@ pub(crate) async fn new_server<M: Member>(
         return Ok(Fit::default());
     };
     let unreachable = |error| format!("{error}: correct the address or start the server first");
-    let of_commands = context.servers.check_commands(addr).await.map_err(unreachable)??;
-    let seen = context.servers.observe(addr).await.map_err(unreachable)?;
+    let (seen, of_commands) = examine(&context.servers, addr).await.map_err(unreachable)??;
     refuse_unfit(addr, gid, &seen)?;
     refuse_known(context, addr, &seen).await?;
     let databases = context.servers.databases(addr).await.map_err(|error| error.to_string())?;
@@ -80,14 +80,35 @@ pub(crate) async fn new_server<M: Member>(
         None => first(addr, gid, &seen, databases, epoch)?,
         Some(master) => further(context, addr, &seen, databases, &master).await?,
     };
-    let notes = notes.into_iter().chain(remarks(addr, gid, &seen.facts)).chain(of_commands);
+    let notes = notes.into_iter().chain(remarks_on(addr, gid, &seen.findings)).chain(of_commands);
     let notes = notes.chain(rewrite(&context.servers, addr, &seen).await).collect();
-    Ok(Fit { notes, run_id: seen.info("run_id").to_owned() })
+    Ok(Fit { notes, run_id: seen.stored_run_id().to_owned() })
+}
+
+/// Reads a server that is to join, after its repairs. Also returns the guarantees that it loses for
+/// lack of commands. The inner error is about a server that answers.
+pub(super) async fn examine(
+    servers: &RedisServers,
+    addr: &str,
+) -> Result<Result<(Observation, Vec<Problem>), Unfit>, ServerError> {
+    let checked = match servers.check_commands(addr).await {
+        // A repair may let the leader log in.
+        Err(error) => {
+            inquiry::repaired(servers, addr, Err(error)).await?;
+            servers.check_commands(addr).await?
+        }
+        Ok(checked) => checked,
+    };
+    let notes = match checked {
+        Ok(notes) => notes,
+        Err(why) => return Ok(Err(why.into())),
+    };
+    Ok(Ok((inquiry::repaired(servers, addr, servers.observe(addr).await).await?, notes)))
 }
 
 /// What is going to happen to the file of a replica, see [`config_file`].
 async fn rewrite(servers: &RedisServers, server: &str, seen: &Observation) -> Option<Problem> {
-    let file = Some(seen.info("config_file")).filter(|it| !it.is_empty() && !seen.is_master())?;
+    let file = seen.info.process.config_file.as_ref().filter(|_| !seen.is_master())?;
     let hazard =
         servers.call(server, "ACL USERS", async |mut it| config_file::hazard(&mut it).await);
     Some(match hazard.await.ok()? {
@@ -108,7 +129,7 @@ fn place(state: &pb::State, gid: u32, addr: &str) -> Option<NewGroup> {
 
 pub(crate) fn refuse_unfit(addr: &str, gid: u32, seen: &Observation) -> Result<(), Unfit> {
     versions::refuse_unsupported(addr, seen)?;
-    if seen.info("loading") == "1" || seen.marks.is_none() {
+    if seen.is_loading() || seen.marks.is_none() {
         return Err(format!("{addr} is still loading its data: add it when it has finished").into());
     }
     seen.without_client(addr, gid).map_or(Ok(()), |problem| Err(problem.into()))
@@ -122,8 +143,8 @@ pub(crate) async fn refuse_known<M: Member, S: Masters>(
     seen: &Observation,
 ) -> Result<(), String> {
     poll::now(context).await.map_err(|lost| lost.to_string())?;
-    same_run(context, addr, seen.info("run_id")).await.map_err(|doubt| doubt.to_string())?;
-    let (address, run_id) = (addr.to_owned(), seen.info("run_id").to_owned());
+    same_run(context, addr, seen.stored_run_id()).await.map_err(|doubt| doubt.to_string())?;
+    let (address, run_id) = (addr.to_owned(), seen.stored_run_id().to_owned());
     let known = move |state: &pb::State| identity::refuse_known(state, &address, &run_id);
     let known = context.member.read_linearizable(known).await.map_err(|lost| lost.to_string())?;
     known.map_err(|refusal| refusal.message)
@@ -137,7 +158,7 @@ fn first(
     epoch: u64,
 ) -> Result<Vec<Problem>, Unfit> {
     if !seen.is_master() {
-        let of = &seen.facts.master_addr;
+        let of = seen.master().unwrap_or_default();
         return Err(format!(
             "{addr} is a replica of {of}, and the first server of a group must be a master: add \
              {of} first, or make {addr} a master with REPLICAOF NO ONE"
@@ -162,13 +183,12 @@ async fn further<M: Member, S: Servers>(
 ) -> Result<Vec<Problem>, String> {
     // The master may be down, which may be the reason why a server is added.
     let of = context.servers.observe(master).await.ok();
-    let unreadable =
-        |of: &Observation| versions::unreadable((addr, &seen.facts), (master, &of.facts));
+    let unreadable = |of: &Observation| versions::unreadable((addr, seen), (master, of));
     if let Some(why) = of.as_ref().and_then(unreadable) {
         return Err(format!("{why}. Upgrade it first"));
     }
     refuse_fewer_databases(context, addr, databases, master).await?;
-    let is_newer = of.as_ref().is_some_and(|of| !versions::can_follow(&of.facts, &seen.facts));
+    let is_newer = of.as_ref().is_some_and(|of| !versions::can_follow(of, seen));
     let newer = is_newer.then(|| problem!(ServerNewer { server: addr, master }));
     Ok(role_notes(addr, seen, (master, of.as_ref()))?.into_iter().chain(newer).collect())
 }
@@ -188,7 +208,7 @@ fn role_notes(
     if linked {
         return Ok(Vec::new());
     }
-    let follows = &seen.facts.master_addr;
+    let follows = seen.master().unwrap_or_default();
     if follows != master {
         return Err(format!(
             "{addr} is a replica of {follows}, not of {master}, the group's master: make it a \

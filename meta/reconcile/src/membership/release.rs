@@ -9,7 +9,7 @@ use std::time::Duration;
 use codis_conventions::reserved::{KEPT_KEYS, RESERVED_KEYS};
 use codis_conventions::text::count;
 use codis_problems::{Notes as _, problem};
-use codis_proto::admin::v1::{self as api, ReleasedServer, ServerFacts};
+use codis_proto::admin::v1::{self as api, ReleasedServer};
 use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -25,8 +25,8 @@ use crate::redis::settings::{
     LOGIN_USER, REPLACED, SUBSCRIBERS, forget_login, is_our_user, set, setting,
 };
 use crate::redis::{CallError, CallResult, Client, request};
-use crate::server::ServerError;
-use crate::server::info;
+use crate::server::{Masters, Observation, master_address};
+use codis_conventions::info::Replication;
 use codis_raft::node::Node;
 
 /// How long a replica may take to reconnect with its new login, and how often that is checked.
@@ -47,20 +47,11 @@ return deleted";
 /// A server that is being released.
 struct ReleasingServer {
     report: ReleasedServer,
-    /// `None` if it does not answer.
-    facts: Option<ServerFacts>,
+    answers: bool,
+    /// Its INFO, if it answers.
+    seen: Observation,
     /// Its configuration file may have lines of a leader, or lack its master.
     rewrites: bool,
-}
-
-impl ReleasingServer {
-    fn info(&self, name: &str) -> &str {
-        self.facts.as_ref().and_then(|facts| facts.info.get(name)).map_or("", String::as_str)
-    }
-
-    fn is_master(&self) -> bool {
-        self.info("role") == "master"
-    }
 }
 
 /// See [`Reconciler::release`](crate::Reconciler::release).
@@ -84,13 +75,15 @@ pub(crate) async fn release(
 
 /// Reads a server without changing it. The report has the reason not to release it, if any.
 async fn examine(context: &Context<Node, RedisServers>, addr: String) -> ReleasingServer {
-    let facts = facts_of(&context.servers, &addr).await;
-    let error = match &facts {
+    // A connection from before a restart would fail.
+    context.servers.forget(&addr);
+    let answer = context.servers.info(&addr).await;
+    let error = match &answer {
         Err(error) => error.to_string(),
-        Ok(facts) if facts.role != "master" && !facts.master_link_up => format!(
+        Ok(seen) if !seen.is_master() && !seen.is_linked() => format!(
             "{addr} has no link to its master {}. Once released, it copies whatever that server \
              has, even less data than its own",
-            facts.master_addr
+            seen.master().unwrap_or_default()
         ),
         Ok(_) => match take_over::left(context, &addr).await {
             Err(why) => why,
@@ -102,17 +95,10 @@ async fn examine(context: &Context<Node, RedisServers>, addr: String) -> Releasi
             ),
         },
     };
-    let facts = facts.ok();
-    let master_addr = facts.as_ref().map(|facts| facts.master_addr.clone()).unwrap_or_default();
+    let (answers, seen) = (answer.is_ok(), answer.unwrap_or_default());
+    let master_addr = seen.master().unwrap_or_default();
     let report = ReleasedServer { addr, master_addr, error, ..ReleasedServer::default() };
-    ReleasingServer { report, facts, rewrites: false }
-}
-
-async fn facts_of(servers: &RedisServers, address: &str) -> Result<ServerFacts, ServerError> {
-    // A connection from before a restart would fail.
-    servers.forget(address);
-    let info = servers.call(address, "INFO", async |mut it| it.call(&["INFO"]).await).await?;
-    Ok(info::parse(&info.into_text()))
+    ReleasingServer { report, answers, seen, rewrites: false }
 }
 
 /// Refuses servers that are in a group, under any address.
@@ -120,7 +106,8 @@ async fn refuse_grouped(
     context: &Context<Node, RedisServers>,
     all: &[ReleasingServer],
 ) -> Result<(), String> {
-    let name = |one: &ReleasingServer| (one.report.addr.clone(), one.info("run_id").to_owned());
+    let name =
+        |one: &ReleasingServer| (one.report.addr.clone(), one.seen.stored_run_id().to_owned());
     let names: Vec<(String, String)> = all.iter().map(name).collect();
     let grouped = Member::read_linearizable(&context.member, move |state: &pb::State| {
         names.into_iter().find_map(|(address, run)| {
@@ -141,7 +128,7 @@ async fn refuse_grouped(
 
 async fn undo(servers: &RedisServers, all: &mut [ReleasingServer], force: bool) {
     let mut logins_are_back = true;
-    for server in all.iter_mut().filter(|server| server.facts.is_some()) {
+    for server in all.iter_mut().filter(|server| server.answers) {
         let address = server.report.addr.clone();
         let reset =
             async |mut connection: Kept| reset_login(&mut connection, servers, server).await;
@@ -151,7 +138,7 @@ async fn undo(servers: &RedisServers, all: &mut [ReleasingServer], force: bool) 
     }
     for server in all.iter_mut().filter(|server| server.report.error.is_empty()) {
         let address = server.report.addr.clone();
-        if server.is_master() && !logins_are_back && !force {
+        if server.seen.is_master() && !logins_are_back && !force {
             server.report.error = format!("{address} was left alone, because a replica needs it");
             continue;
         }
@@ -161,15 +148,16 @@ async fn undo(servers: &RedisServers, all: &mut [ReleasingServer], force: bool) 
             Err(error) => server.report.error = error.to_string(),
         }
     }
-    let is_cleaned = |one: &&ReleasingServer| one.is_master() && one.report.error.is_empty();
-    let cleaned: Vec<String> =
-        all.iter().filter(is_cleaned).map(|one| one.info("master_replid").to_owned()).collect();
-    let replicas = all.iter_mut().filter(|one| one.report.error.is_empty() && !one.is_master());
+    let is_cleaned = |one: &&ReleasingServer| one.seen.is_master() && one.report.error.is_empty();
+    let cleaned: Vec<Option<String>> =
+        all.iter().filter(is_cleaned).map(|one| one.seen.info.replication.id.clone()).collect();
+    let replicas =
+        all.iter_mut().filter(|one| one.report.error.is_empty() && !one.seen.is_master());
     join_all(replicas.map(|replica| check_link(servers, replica, &cleaned))).await;
-    let replicas = all.iter().filter(|one| one.facts.is_some() && !one.is_master()).count();
+    let replicas = all.iter().filter(|one| one.answers && !one.seen.is_master()).count();
     for server in all {
         servers.forget(&server.report.addr);
-        let has_others = server.info("connected_slaves").parse().is_ok_and(|n: usize| n > replicas);
+        let has_others = server.seen.info.replication.followers > Some(replicas as u64);
         if has_others {
             server.report.note(problem!(ReleasedHasOtherReplicas { server: server.report.addr }));
         }
@@ -256,7 +244,7 @@ async fn rewrite(
     servers: &RedisServers,
     server: &mut ReleasingServer,
 ) -> CallResult<()> {
-    let file = server.info("config_file").to_owned();
+    let file = server.seen.info.process.config_file.clone().unwrap_or_default();
     if let Some(reason) = hazard(connection).await? {
         server.report.note(problem!(FileNotRewritten { server: server.report.addr, file, reason }));
         return Ok(());
@@ -277,8 +265,12 @@ async fn rewrite(
 
 /// Waits until a replica follows. If the replication id of its master is among the `cleaned`, the
 /// deletion of the reserved keys must arrive, which only the new login can bring.
-async fn check_link(servers: &RedisServers, replica: &mut ReleasingServer, cleaned: &[String]) {
-    let is_cleaned = cleaned.iter().any(|id| id == replica.info("master_replid"));
+async fn check_link(
+    servers: &RedisServers,
+    replica: &mut ReleasingServer,
+    cleaned: &[Option<String>],
+) {
+    let is_cleaned = cleaned.contains(&replica.seen.info.replication.id);
     let report = &mut replica.report;
     let questions =
         [request(&["INFO", "replication"]), request(&[&["EXISTS"][..], &KEPT_KEYS].concat())];
@@ -286,12 +278,13 @@ async fn check_link(servers: &RedisServers, replica: &mut ReleasingServer, clean
     while Instant::now() < until {
         let ask = servers.call(&report.addr, "INFO", async |mut it| it.calls(&questions).await);
         if let Ok(Ok([info, keys])) = ask.await.map(<[_; 2]>::try_from) {
-            let (facts, has_keys) = (info::parse(&info.into_text()), keys.integer() != Some(0));
-            if facts.sync_in_progress {
-                let (server, master) = (&report.addr, facts.master_addr);
+            let (info, has_keys) =
+                (Replication::parse(&info.into_text()), keys.integer() != Some(0));
+            if info.is_syncing == Some(true) {
+                let (server, master) = (&report.addr, master_address(&info).unwrap_or_default());
                 return report.note(problem!(ReleasedIsCopying { server, master }));
             }
-            if facts.master_link_up && !(has_keys && is_cleaned) {
+            if info.is_linked() && !(has_keys && is_cleaned) {
                 if has_keys {
                     report.note(problem!(ReleasedKeepsKeys { server: report.addr }));
                 }

@@ -1,38 +1,18 @@
 //! Servers that are in no group: spares, and servers that join or leave.
 
 use codis_conventions::shell::word;
-use codis_proto::admin::v1::{self as api, ServerFacts};
+use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::Node;
 
 use crate::Context;
+use crate::failover::inquiry;
 use crate::leader::member::Member;
 use crate::membership::join::{self, Unfit};
 use crate::membership::release;
 use crate::membership::take_over;
 use crate::redis::servers::RedisServers;
 use crate::server::{Guard, Marks, Observation, Servers};
-
-/// What such a server reports.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Outsider {
-    /// Its INFO. `keys` counts only those of clients.
-    pub facts: ServerFacts,
-    /// The group that its data belongs to; 0 if it is unknown.
-    pub group: u32,
-    /// How recent its data is; 0 if it has no tick.
-    pub tick: u64,
-    /// It is loading its data, so its keys are unknown.
-    pub is_loading: bool,
-}
-
-impl From<Observation> for Outsider {
-    fn from(seen: Observation) -> Self {
-        let (keys, is_loading) = (seen.keys_of_clients(), seen.marks.is_none());
-        let Observation { facts, group, tick, .. } = seen;
-        Self { facts: ServerFacts { keys, ..facts }, group, tick, is_loading }
-    }
-}
 
 /// What is done to a server in the pool. Each begins by removing what its last group has left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,15 +29,13 @@ pub enum Reset {
 pub(crate) async fn examine(
     context: &Context<Node, RedisServers>,
     address: &str,
-) -> Result<Result<Outsider, Unfit>, String> {
-    let commands = context.servers.check_commands(address).await.map_err(|it| it.to_string())?;
-    let seen = context.servers.observe(address).await.map_err(|error| error.to_string())?;
-    if let Err(unfit) = commands.map_err(Unfit::from).and(join::refuse_unfit(address, 0, &seen)) {
-        return Ok(Err(unfit));
-    }
+) -> Result<Result<Observation, Unfit>, String> {
+    let examined = join::examine(&context.servers, address).await.map_err(|it| it.to_string())?;
+    let fit = examined.and_then(|(seen, _)| join::refuse_unfit(address, 0, &seen).map(|()| seen));
+    let Ok(seen) = fit else { return Ok(fit) };
     let (_, left) = take_over::left(context, address).await?;
     Ok(match left.marks.is_empty() && left.strangers.is_empty() {
-        true => Ok(seen.into()),
+        true => Ok(seen),
         false => Err(Unfit::from(format!(
             "{address} has marks or proxies of another metadata group: `codis-admin group \
              take-over --addr {typed}` shows them, and clears the marks",
@@ -73,7 +51,8 @@ pub(crate) async fn reset(
     how: Reset,
 ) -> Result<(), String> {
     let servers = &context.servers;
-    let seen = servers.observe(address).await.map_err(|error| error.to_string())?;
+    let seen = inquiry::repaired(servers, address, servers.observe(address).await).await;
+    let seen = seen.map_err(|error| error.to_string())?;
     // The address may lead to a server of a group.
     join::refuse_known(context, address, &seen).await?;
     let (own, run) = (address.to_owned(), run_id.to_owned());
@@ -88,7 +67,7 @@ pub(crate) async fn reset(
         (how != Reset::Empty || spare.expendable_run == run).then_some((marks, has_stale_proxy))
     });
     let allowed = allowed.await.map_err(|lost| lost.to_string())?;
-    let Some((marks, has_stale_proxy)) = allowed.filter(|_| seen.info("run_id") == run_id) else {
+    let Some((marks, has_stale_proxy)) = allowed.filter(|_| seen.is_run(run_id)) else {
         return Err(format!("{address} was restarted, or has left the pool"));
     };
     // A server that has become a master of a group since holds a higher order.

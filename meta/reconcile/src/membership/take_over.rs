@@ -11,6 +11,7 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 
 use crate::Context;
+use crate::failover::inquiry;
 use crate::leader::member::Member;
 use crate::redis::servers::RedisServers;
 use crate::server::{Marks, Servers};
@@ -52,7 +53,9 @@ pub(crate) async fn take_over(
     address: &str,
     confirm: bool,
 ) -> Result<api::TakenOver, String> {
-    let seen = context.servers.observe(address).await.map_err(|error| error.to_string())?;
+    let servers = &context.servers;
+    let seen = inquiry::repaired(servers, address, servers.observe(address).await).await;
+    let seen = seen.map_err(|error| error.to_string())?;
     let (marks, left) = left(context, address).await?;
     let done = confirm && !left.marks.is_empty();
     if done {
@@ -61,7 +64,7 @@ pub(crate) async fn take_over(
         tracing::warn!("took {address} over from another metadata group: {:?}", left.marks);
     }
     let keys = seen.keys_of_clients();
-    Ok(api::TakenOver { keys, master_addr: seen.facts.master_addr, done, ..left })
+    Ok(api::TakenOver { keys, master_addr: seen.master().unwrap_or_default(), done, ..left })
 }
 
 /// The marks of this group, and the marks and proxies of others on a server. Changes nothing.

@@ -11,12 +11,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use codis_conventions::info::Replication;
 use codis_problems::{Problem, Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::identity;
 use parking_lot::Mutex;
 
-use super::link::{CALL_MAX, Link, field};
+use super::link::{CALL_MAX, Link};
 use super::names::shown;
 use super::plan::{self, Durability, GroupMaster, Plan};
 use super::saves::Disk;
@@ -135,26 +136,25 @@ pub(super) async fn receipt<C: Connection>(
     link: &mut Link<C>,
     group: u32,
 ) -> Result<pb::Receipt, Trouble> {
-    let info = link.info(&["replication"]).await?;
+    let info = link.info(&["replication"]).await?.replication;
     Ok(pb::Receipt {
         group,
         run_id: link.run_id.clone(),
-        replication_id: field(&info, "master_replid").to_owned(),
-        offset: field(&info, "master_repl_offset").parse().unwrap_or(0),
+        replication_id: info.id.unwrap_or_default(),
+        offset: info.offset.ok_or_else(|| link.unlike_redis("INFO"))?,
     })
 }
 
 /// Whether the data of a master with this run id and INFO includes the moment of a receipt. A
 /// promoted replica reports where it left its former history. So does a master that has loaded a
 /// snapshot, since Redis 7.0.
-fn includes(receipt: &pb::Receipt, run_id: &str, info: &str) -> bool {
-    let left_at = field(info, "second_repl_offset").parse::<u64>();
+fn includes(receipt: &pb::Receipt, run_id: &str, info: &Replication) -> bool {
+    let is_id = |id: &Option<String>| id.as_ref() == Some(&receipt.replication_id);
     // The same process may have been a replica meanwhile. A new backlog also changes the id, but
     // leaves no former history.
-    let is_unbroken = field(info, "master_replid") == receipt.replication_id || left_at.is_err();
+    let is_unbroken = is_id(&info.id) || info.former_end.is_none();
     receipt.run_id == run_id && is_unbroken
-        || (field(info, "master_replid2") == receipt.replication_id
-            && left_at.is_ok_and(|offset| offset > receipt.offset))
+        || is_id(&info.former_id) && info.former_end > Some(receipt.offset)
 }
 
 fn place(state: &pb::State, group: u32) -> Option<GroupMaster> {
@@ -286,8 +286,11 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             earlier => {
                 let was_saved = earlier.is_some_and(|it| it.was_saved && it.subject.3 == subject.3);
                 let info = new.info(&["replication", "persistence"]).await?;
-                let may_be_stale = !was_saved && field(&info, "aof_enabled") != "1";
-                let missing = match owner.receipts.iter().all(|it| includes(it, &new.run_id, &info))
+                let may_be_stale = !was_saved && info.persistence.has_aof != Some(true);
+                let missing = match owner
+                    .receipts
+                    .iter()
+                    .all(|it| includes(it, &new.run_id, &info.replication))
                 {
                     true => None,
                     false => {
@@ -359,13 +362,15 @@ mod tests {
     fn another_process_includes_a_handover_only_if_it_left_that_history_later() {
         let receipt =
             pb::Receipt { group: 2, run_id: "run".into(), replication_id: "a".into(), offset: 70 };
-        let info = |id, offset| format!("master_replid2:{id}\r\nsecond_repl_offset:{offset}\r\n");
-        assert!(includes(&receipt, "run", ""));
+        let info = |id, offset| {
+            Replication::parse(&format!("master_replid2:{id}\r\nsecond_repl_offset:{offset}\r\n"))
+        };
+        assert!(includes(&receipt, "run", &Replication::default()));
         assert!(!includes(&receipt, "run", &info("b", 900)), "it has copied another server since");
         assert!(includes(&receipt, "other", &info("a", 71)));
         for (id, offset) in [("a", 70), ("a", -1), ("b", 71)] {
             assert!(!includes(&receipt, "other", &info(id, offset)), "{id} {offset}");
         }
-        assert!(!includes(&receipt, "other", ""));
+        assert!(!includes(&receipt, "other", &Replication::default()));
     }
 }

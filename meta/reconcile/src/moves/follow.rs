@@ -12,12 +12,13 @@
 
 use std::time::Duration;
 
+use codis_conventions::info::Replication;
 use codis_conventions::reserved::WAIT_KEY;
 use codis_problems::{Reason, reason};
 use codis_replication::link::ACKNOWLEDGEMENT;
 use codis_replication::{Command, CommandStream};
 
-use super::link::{CALL_MAX, Link, field};
+use super::link::{CALL_MAX, Link};
 use super::touched::{Touched, touched};
 use super::trouble::{Trouble, unfit};
 use super::{Member, Mover, Servers};
@@ -62,41 +63,22 @@ pub(super) struct Follower<C> {
     told: Duration,
 }
 
-/// The current position of a server's replication.
-struct Present {
-    id: String,
-    offset: u64,
-    has_backlog: bool,
-    is_master: bool,
+async fn replication<C: Connection>(link: &mut Link<C>) -> Result<Replication, Trouble> {
+    Ok(link.info(&["replication"]).await?.replication)
 }
 
-impl Present {
-    async fn of<C: Connection>(link: &mut Link<C>) -> Result<Present, Trouble> {
-        let info = link.info(&["replication"]).await?;
-        Ok(Self::read(link, &info))
-    }
+/// The id and the offset of a server's replication stream. Redis before 4.0 uses the run id.
+fn position<C: Connection>(link: &Link<C>, info: Replication) -> Result<(String, u64), Trouble> {
+    let offset = info.offset.ok_or_else(|| link.unlike_redis("INFO"))?;
+    Ok((info.id.unwrap_or_else(|| link.run_id.clone()), offset))
+}
 
-    /// The same, followed by a write to database 0. A partial resynchronization does not report the
-    /// current database, so the write makes it known.
-    async fn before_a_write<C: Connection>(link: &mut Link<C>) -> Result<Present, Trouble> {
-        let ask = vec![request(&["EVAL", INFO_AND_WRITE, "1", WAIT_KEY])];
-        let info = link.all_well_in(0, ask, CALL_MAX).await?.pop();
-        Ok(Self::read(link, &info.map(Value::into_text).unwrap_or_default()))
-    }
-
-    fn read<C: Connection>(link: &Link<C>, info: &str) -> Present {
-        // Redis before 4.0 uses the run id.
-        let id = match field(info, "master_replid") {
-            "" => link.run_id.clone(),
-            id => id.to_owned(),
-        };
-        Present {
-            id,
-            offset: field(info, "master_repl_offset").parse().unwrap_or(0),
-            has_backlog: field(info, "repl_backlog_active") == "1",
-            is_master: field(info, "role") == "master",
-        }
-    }
+/// The same, followed by a write to database 0. A partial resynchronization does not report the
+/// current database, so the write makes it known.
+async fn before_a_write<C: Connection>(link: &mut Link<C>) -> Result<(String, u64), Trouble> {
+    let ask = vec![request(&["EVAL", INFO_AND_WRITE, "1", WAIT_KEY])];
+    let info = link.all_well_in(0, ask, CALL_MAX).await?.pop();
+    position(link, Replication::parse(&info.map(Value::into_text).unwrap_or_default()))
 }
 
 /// The request for a server's replication offset, and the parser of its answer.
@@ -105,20 +87,21 @@ pub(super) fn offset_question() -> Request {
 }
 
 pub(super) fn offset_in(answer: &Value) -> Option<u64> {
-    field(answer.text()?, "master_repl_offset").parse().ok()
+    Replication::parse(answer.text()?).offset
 }
 
 /// The id of a server's replication stream.
 pub(super) async fn replication_id<C: Connection>(link: &mut Link<C>) -> Result<String, Trouble> {
-    Ok(Present::of(link).await?.id)
+    let info = replication(link).await?;
+    Ok(position(link, info)?.0)
 }
 
 /// The replication offset up to which a master has written. Fails if the server is no longer a
 /// master.
 pub(super) async fn written<C: Connection>(link: &mut Link<C>) -> Result<u64, Trouble> {
-    let present = Present::of(link).await?;
-    match present.is_master {
-        true => Ok(present.offset),
+    let info = replication(link).await?;
+    match info.is_master() {
+        true => Ok(position(link, info)?.1),
         false => Err(unfit!(link, NoLongerMaster {})),
     }
 }
@@ -132,10 +115,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let mut answer = String::new();
         for _ in 0..ATTEMPTS {
             self.have_backlog(link).await?;
-            let present = Present::before_a_write(link).await?;
+            let (id, offset) = before_a_write(link).await?;
             let mut connection = self.replica(link).await?;
-            let from = (present.offset + 1).to_string();
-            let ask = vec![request(&["PSYNC", &present.id, &from])];
+            let from = (offset + 1).to_string();
+            let ask = vec![request(&["PSYNC", &id, &from])];
             let answers = connection.ask(ask, CALL_MAX).await;
             answer = match answers.map_err(|error| link.away(error.0))?.pop() {
                 Some(Value::Bytes(words)) => String::from_utf8_lossy(&words).into_owned(),
@@ -143,7 +126,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 _ => String::new(),
             };
             if answer.starts_with("CONTINUE") {
-                let stream = CommandStream::new(present.offset);
+                let stream = CommandStream::new(offset);
                 return Ok(Follower {
                     connection,
                     address: link.address().to_owned(),
@@ -161,7 +144,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
 
     /// Makes the server keep a backlog.
     async fn have_backlog(&self, link: &mut Link<N::Connection>) -> Result<(), Trouble> {
-        if Present::of(link).await?.has_backlog {
+        if replication(link).await?.has_backlog == Some(true) {
             return Ok(());
         }
         // Disconnects when this function returns.
@@ -169,7 +152,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let ask = b"*3\r\n$5\r\nPSYNC\r\n$1\r\n?\r\n$2\r\n-1\r\n";
         asker.push(ask, CALL_MAX).await.map_err(|error| link.away(error.0))?;
         for _ in 0..BACKLOG_LOOKS {
-            if Present::of(link).await?.has_backlog {
+            if replication(link).await?.has_backlog == Some(true) {
                 return Ok(());
             }
             self.net.sleep(BACKLOG_PAUSE).await;

@@ -8,7 +8,7 @@
 //! Commands sent on a lost connection may still run later. So the server must kill that connection
 //! before another one replaces it.
 
-use codis_conventions::info::client_field;
+use codis_conventions::info::{Info, client_field};
 use codis_conventions::shell::word;
 use codis_problems::{Reason, reason};
 use std::collections::BTreeMap;
@@ -79,8 +79,7 @@ pub(super) struct Link<C> {
     id: i64,
     /// The run id of the server.
     pub(super) run_id: String,
-    /// See [`release`].
-    pub(super) release: String,
+    pub(super) release: Release,
     pub(super) abilities: Abilities,
     database: u32,
     /// The longest time that an answer may take.
@@ -164,7 +163,7 @@ async fn connect<N: Net>(
         host,
         id: 0,
         run_id: String::new(),
-        release: String::new(),
+        release: None,
         abilities: Abilities::default(),
         database: 0,
         patience: Duration::MAX,
@@ -208,17 +207,14 @@ impl<C: Connection> Link<C> {
         let [.., id, info] = answers.as_slice() else {
             return Err(self.away(reason!(RepliesMissing {})));
         };
-        let info = info.text().unwrap_or_default();
-        self.id = id.integer().unwrap_or(0);
-        self.run_id = field(info, "run_id").to_owned();
-        self.release = release(info);
-        if field(info, "role") != "master" && name != REPLICA_VISITOR {
-            let master = format!("{}:{}", field(info, "master_host"), field(info, "master_port"));
-            return Err(unfit!(self, NotMaster { master }));
+        let info = Info::parse(info.text().unwrap_or_default());
+        (self.id, self.release) = (id.integer().unwrap_or(0), release(&info));
+        let Info { process, replication, .. } = info;
+        if !replication.is_master() && name != REPLICA_VISITOR {
+            let master = replication.master().map(|(host, port)| format!("{host}:{port}"));
+            return Err(unfit!(self, NotMaster { master: master.unwrap_or_default() }));
         }
-        if self.run_id.is_empty() {
-            return Err(unfit!(self, UnlikeRedis { command: "INFO" }));
-        }
+        self.run_id = process.run_id.ok_or_else(|| self.unlike_redis("INFO"))?;
         Ok(())
     }
 
@@ -247,7 +243,7 @@ impl<C: Connection> Link<C> {
         let list = self.all_well(ask).await?.pop().map(Value::into_text).unwrap_or_default();
         let mut lines = list.lines().filter(|line| client_field(line, "name") == Some(own));
         let id = lines.next().and_then(|line| client_field(line, "id")?.parse().ok());
-        self.id = id.ok_or_else(|| unfit!(self, UnlikeRedis { command: "CLIENT LIST" }))?;
+        self.id = id.ok_or_else(|| self.unlike_redis("CLIENT LIST"))?;
         Ok(())
     }
 
@@ -272,7 +268,7 @@ impl<C: Connection> Link<C> {
         match held {
             Some(held) if u64::try_from(held).is_ok_and(|held| held == term) => Ok(()),
             Some(held) => Err(unfit!(self, OtherTerm { held, term, quoted: word(&self.address) })),
-            None => Err(unfit!(self, UnlikeRedis { command: "EVAL" })),
+            None => Err(self.unlike_redis("EVAL")),
         }
     }
 
@@ -427,12 +423,12 @@ impl<C: Connection> Link<C> {
         Ok(answer.map(Value::into_text).unwrap_or_default())
     }
 
-    /// Sections of INFO, as one text. Servers before Redis 7.0 take one section per request.
-    pub(super) async fn info(&mut self, sections: &[&str]) -> Result<String, Trouble> {
+    /// Sections of INFO. Servers before Redis 7.0 take one section per request.
+    pub(super) async fn info(&mut self, sections: &[&str]) -> Result<Info, Trouble> {
         let ask = sections.iter().map(|section| request(&["INFO", section])).collect();
         let answers = self.all_well(ask).await?;
         let texts = answers.into_iter().filter_map(Value::into_bytes);
-        Ok(String::from_utf8_lossy(&texts.collect::<Vec<_>>().concat()).into_owned())
+        Ok(Info::parse(&String::from_utf8_lossy(&texts.collect::<Vec<_>>().concat())))
     }
 
     /// Like [`Link::ask_well`], for one database.
@@ -501,6 +497,11 @@ impl<C: Connection> Link<C> {
         Trouble::Away { address: self.address.clone(), why }
     }
 
+    /// Reports a reply that the command never has.
+    pub(super) fn unlike_redis(&self, command: &str) -> Trouble {
+        unfit!(self, UnlikeRedis { command })
+    }
+
     pub(super) fn refused(&self, what: &str, why: &str) -> Trouble {
         Trouble::Refused {
             address: self.address.clone(),
@@ -515,14 +516,11 @@ fn name_of(request: &Request) -> String {
     request.first().map(|name| String::from_utf8_lossy(name).into_owned()).unwrap_or_default()
 }
 
-/// A field of INFO; empty if it is missing.
-pub(super) fn field<'a>(info: &'a str, name: &str) -> &'a str {
-    codis_conventions::info::field(info, name).unwrap_or_default()
-}
+/// A server's vendor and version, if it reports them.
+pub(super) type Release = Option<(&'static str, String)>;
 
-/// The release version in INFO; equal for servers of the same release.
-pub(super) fn release(info: &str) -> String {
-    versions::version_fields().map(|name| field(info, name)).join(" ")
+pub(super) fn release(info: &Info) -> Release {
+    versions::reported(info).map(|(vendor, version)| (vendor.name, version.to_owned()))
 }
 
 /// The connection id in a line of CLIENT LIST, if the connection belongs to a leader before `term`.

@@ -1,7 +1,6 @@
 //! What a server reports about its memory, and how much of it copies may fill.
 
-use super::link::field;
-use super::walk::expiring_keys;
+use codis_conventions::info::Info;
 
 /// Copies leave one part in so many of a server's memory to its own clients.
 const SPARED: u64 = 20;
@@ -56,15 +55,13 @@ pub struct Memory {
 
 impl Memory {
     /// Reads the sections `memory` and `keyspace` of INFO.
-    pub(super) fn read(info: &str) -> Self {
-        let number = |name| field(info, name).parse::<u64>().ok();
-        let max_bytes = number("maxmemory").filter(|bytes| *bytes > 0);
-        let buffers = number("mem_not_counted_for_evict").unwrap_or(0);
-        let (keys, order) = field(info, "maxmemory_policy").split_once('-').unwrap_or_default();
+    pub(super) fn read(Info { memory, keyspace, .. }: &Info) -> Self {
+        let policy = memory.policy.as_ref().and_then(|policy| policy.split_once('-'));
+        let (max_bytes, (keys, order)) = (memory.limit_bytes(), policy.unwrap_or_default());
         Self {
             max_bytes,
-            machine_bytes: number("total_system_memory").filter(|bytes| *bytes > 0),
-            used_bytes: number("used_memory").map(|used| used.saturating_sub(buffers)),
+            machine_bytes: memory.machine_bytes.filter(|bytes| *bytes > 0),
+            used_bytes: memory.counted_bytes(),
             evicts: match keys {
                 _ if max_bytes.is_none() => Evicts::Nothing,
                 "" => Evicts::Nothing,
@@ -76,7 +73,7 @@ impl Memory {
                 "lfu" => Ranks::ByFrequency,
                 _ => Ranks::ByIdleTime,
             },
-            has_expiring: expiring_keys(info) > OWN_EXPIRING_MAX,
+            has_expiring: keyspace.values().map(|it| it.expiring).sum::<u64>() > OWN_EXPIRING_MAX,
         }
     }
 
@@ -102,7 +99,9 @@ mod tests {
 
     #[test]
     fn room_is_what_the_limit_leaves_and_unknown_without_figures() {
-        let room = |more: &str| Memory::read(&format!("used_memory:300\r\n{more}")).room_bytes();
+        let room = |more: &str| {
+            Memory::read(&Info::parse(&format!("used_memory:300\r\n{more}"))).room_bytes()
+        };
         assert_eq!(room("maxmemory:1000\r\nmaxmemory_policy:noeviction"), Some(450));
         assert_eq!(room("maxmemory:1000\r\nmem_not_counted_for_evict:100"), Some(550));
         assert_eq!(room("maxmemory:1000\r\nmaxmemory_policy:allkeys-lru"), Some(700));
@@ -111,7 +110,7 @@ mod tests {
         assert_eq!(room("maxmemory:100000000"), Some(95_000_000 - 300));
         assert_eq!(room("maxmemory:100"), Some(0));
         assert_eq!(room("maxmemory:0"), None);
-        assert_eq!(Memory::read("maxmemory:1000").room_bytes(), None);
+        assert_eq!(Memory::read(&Info::parse("maxmemory:1000")).room_bytes(), None);
     }
 
     #[test]
@@ -120,7 +119,7 @@ mod tests {
             let info = format!(
                 "maxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\ndb0:keys=900,expires={expires}\r\n"
             );
-            Memory::read(&info).can_evict()
+            Memory::read(&Info::parse(&info)).can_evict()
         };
         assert!(can(9, "allkeys-random", 0) && can(9, "volatile-lru", 800));
         assert!(

@@ -197,7 +197,8 @@ mod tests {
         state.slots[usize::from(slot)].swept_at.push(1);
         let group = state.groups.get_mut(&1).expect("it is there");
         let info = client.run("INFO server").text();
-        group.servers[0].run_id = super::super::link::field(&info, "run_id").to_owned();
+        group.servers[0].run_id =
+            codis_conventions::info::Info::parse(&info).process.run_id.expect("it has one");
         group.sweeps.push(pb::Sweep { number: 7, slots: vec![slot.into()], ..Default::default() });
         let parts = Parts::new(&state);
         let mover = parts.mover();

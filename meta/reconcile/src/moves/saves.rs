@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use codis_conventions::info::Persistence;
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
-use super::link::{self, CALL_MAX, Link, field};
+use super::link::{self, CALL_MAX, Link};
 use super::plan;
 use super::trouble::{Trouble, unfit};
 use super::{Member, Mover, Servers};
@@ -50,8 +51,8 @@ pub(super) enum Disk {
     Saved,
 }
 
-async fn persistence<C: Connection>(link: &mut Link<C>) -> Result<String, Trouble> {
-    link.info(&["persistence"]).await
+async fn persistence<C: Connection>(link: &mut Link<C>) -> Result<Persistence, Trouble> {
+    Ok(link.info(&["persistence"]).await?.persistence)
 }
 
 /// A setting of a server; `None` if it does not tell.
@@ -63,7 +64,7 @@ async fn setting<C: Connection>(link: &mut Link<C>, name: &str) -> Result<Option
 
 /// Whether a server may keep its data on disk. One that does not tell its settings may.
 async fn persists<C: Connection>(link: &mut Link<C>) -> Result<bool, Trouble> {
-    Ok(field(&persistence(link).await?, "aof_enabled") == "1"
+    Ok(persistence(link).await?.has_aof == Some(true)
         || setting(link, "save").await?.is_none_or(|points| !points.is_empty()))
 }
 
@@ -103,12 +104,12 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let running = self.saves.with(&link.run_id, |save| save.running);
         let waited = self.net.now().saturating_sub(since);
         let info = persistence(link).await?;
-        if field(&info, "aof_enabled") == "1" {
+        if info.has_aof == Some(true) {
             // Such a server does not load snapshots.
             return appended(link, &info, waited).await;
         }
-        let is_busy = field(&info, "rdb_bgsave_in_progress") != "0";
-        let has_failed = field(&info, "rdb_last_bgsave_status") != "ok";
+        let is_busy = info.is_saving != Some(false);
+        let has_failed = info.is_last_save_ok != Some(true);
         let has_ended = running.is_some() && !is_busy;
         let done = self.saves.with(&link.run_id, |save| {
             if has_ended {
@@ -140,20 +141,20 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
 /// How far the writes that a server had made `waited` ago are in its append-only file.
 async fn appended<C: Connection>(
     link: &mut Link<C>,
-    info: &str,
+    info: &Persistence,
     waited: Duration,
 ) -> Result<Disk, Trouble> {
-    if field(info, "aof_last_write_status") != "ok" {
+    if info.is_last_append_ok != Some(true) {
         return Err(unfit!(link, CannotSave { reason: reason!(AofFails {}) }));
     }
-    let is_zero = |name| field(info, name) == "0";
     // The first rewrite creates the file, and any may suspend syncs.
-    let is_quiet = ["aof_rewrite_in_progress", "aof_rewrite_scheduled", "aof_pending_bio_fsync"];
+    let is_quiet = [info.is_rewriting, info.is_rewrite_due] == [Some(false); 2]
+        && info.pending_fsyncs == Some(0);
     let needs = match setting(link, "appendfsync").await?.as_deref() {
         Some("always") => Duration::ZERO,
         Some("everysec") => SYNC_MAX,
         _ => WRITEBACK_MAX,
     };
-    let is_synced = waited >= needs && is_quiet.into_iter().all(is_zero);
+    let is_synced = waited >= needs && is_quiet;
     Ok(if is_synced { Disk::Saved } else { Disk::Appended })
 }

@@ -1,6 +1,5 @@
 //! Waits until copies are stored as safely as required before the slots are handed over.
 
-use codis_conventions::info::{part, replicas};
 use codis_conventions::shell::word;
 use std::time::Duration;
 
@@ -13,8 +12,7 @@ use super::plan::{self, Durability, GroupMaster, Rules};
 use super::trouble::{Trouble, unfit};
 use super::{Member, Mover, Servers};
 use crate::redis::{Connection, Net, Request, Value, request};
-use crate::server::Observation;
-use crate::server::info::parse;
+use crate::server::is_incomplete;
 
 /// The timeout of one WAIT on the target, and the limit for all of them.
 const WAIT_MS: &str = "100";
@@ -91,16 +89,15 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             self.member.read_stale(move |state| plan::replica_records(state, group)).await?;
         let has_all = async |server: &pb::Server| {
             let mut link = visit_replica(self.net, &server.address, self.password).await?;
-            let seen = Observation {
-                facts: parse(&link.info(&["replication", "stats"]).await?),
-                ..Observation::default()
-            };
+            let info = link.info(&["replication", "stats"]).await?;
+            let replication = &info.replication;
             // Before Redis 4.0 there is no replication id.
-            let is_same = ["", seen.info("master_replid")].contains(&&*receipt.replication_id);
-            match seen.is_incomplete(server) {
+            let is_same = [replication.id.as_deref().unwrap_or_default(), ""]
+                .contains(&&*receipt.replication_id);
+            match is_incomplete(&info, server) {
                 true => Err(unfit!(link, ReplicaSkipped {})),
-                false if is_same && seen.facts.replication_offset >= receipt.offset => Ok(true),
-                false if seen.facts.master_link_up => Ok(false),
+                false if is_same && replication.data_offset() >= Some(receipt.offset) => Ok(true),
+                false if replication.is_linked() => Ok(false),
                 false => Err(unfit!(link, ReplicaUnlinked {})),
             }
         };
@@ -180,19 +177,17 @@ fn count(answer: Option<Value>) -> i64 {
 
 /// How many replicas of a server have its data, and follow it.
 pub(super) async fn online_replicas<C: Connection>(link: &mut Link<C>) -> Result<usize, Trouble> {
-    Ok(followers(&link.info(&["replication"]).await?))
-}
-
-fn followers(info: &str) -> usize {
-    replicas(info).filter(|replica| part(replica, "state") == Some("online")).count()
+    Ok(link.info(&["replication"]).await?.replication.online_replicas().count())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use codis_conventions::info::Replication;
 
     #[test]
     fn a_replica_that_is_still_syncing_is_not_online() {
+        let followers = |info: &str| Replication::parse(info).online_replicas().count();
         let info = |state: &str| {
             format!(
                 "role:master\r\nconnected_slaves:1\r\nslave0:ip=10.0.0.3,port=1,state={state},offset=0,lag=0\r\n"

@@ -3,7 +3,7 @@
 use super::link::{CALL_MAX, Link};
 use super::trouble::Trouble;
 use crate::redis::{Connection, Request, Value, request};
-use codis_conventions::info::{keyspace, part};
+use codis_conventions::info::Info;
 use codis_conventions::reserved::is_reserved;
 
 /// How many buckets one SCAN visits. It takes about 0.25 ms, during which the server cannot serve
@@ -142,21 +142,8 @@ impl Walk {
 }
 
 /// The databases that have keys, by ascending number, with their key counts.
-pub(super) fn databases(info: &str) -> Vec<(u32, u64)> {
-    counts(info, "keys")
-}
-
-/// The number of keys with a time to live in all databases.
-pub(super) fn expiring_keys(info: &str) -> u64 {
-    counts(info, "expires").into_iter().map(|(_, keys)| keys).sum()
-}
-
-fn counts(info: &str, name: &str) -> Vec<(u32, u64)> {
-    let one =
-        |(number, counts)| Some((u32::try_from(number).ok()?, part(counts, name)?.parse().ok()?));
-    let mut found: Vec<(u32, u64)> = keyspace(info).filter_map(one).collect();
-    found.sort_unstable();
-    found
+fn databases(info: &Info) -> Vec<(u32, u64)> {
+    info.keyspace.iter().map(|(number, database)| (*number, database.keys)).collect()
 }
 
 #[cfg(test)]
@@ -166,7 +153,7 @@ mod tests {
     #[test]
     fn the_databases_that_have_keys_are_walked() {
         let info = "# Keyspace\r\ndb11:keys=1,expires=0\r\ndb0:keys=2,expires=0\r\n";
-        assert_eq!(databases(info), [(0, 2), (11, 1)]);
-        assert!(databases("# Keyspace\r\n").is_empty());
+        assert_eq!(databases(&Info::parse(info)), [(0, 2), (11, 1)]);
+        assert!(databases(&Info::parse("# Keyspace\r\n")).is_empty());
     }
 }

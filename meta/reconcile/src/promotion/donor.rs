@@ -14,6 +14,7 @@ use super::view::View;
 use super::{Attempt, still_prepared};
 use crate::Context;
 use crate::failover::gate::{self, Admission, Ground, Objection};
+use crate::failover::inquiry;
 use crate::failover::{act, observe};
 use crate::leader::member::{AttemptError, Member};
 use crate::server::{Guard, Masters};
@@ -37,15 +38,16 @@ pub(super) async fn connect<M: Member, S: Masters>(
     if of_target.is_linked_to(&seen) && seen.is_master() {
         return Ok(());
     }
-    let link = gate::replication_address(donor, &seen.facts);
+    let link = gate::replication_address(donor, &seen);
     let waits = reason!(NoLinkToDonor { server: view.target, donor });
-    if seen.is_admitted && link.as_ref() == Ok(&of_target.facts.master_addr) {
+    if seen.is_admitted && link.as_ref().is_ok_and(|link| of_target.master().as_ref() == Some(link))
+    {
         return Err(waits.into());
     }
     let expendable = match seen.is_master() && seen.is_admitted {
         true => {
             let rule = |facts: &_| gate::expendable(group, target, donor, Ground::CatchUp, facts);
-            match observe::until(context, &mut observe::begin(context), rule).await? {
+            match inquiry::until(context, &mut observe::begin(context), rule).await? {
                 Ok(expendable) => Some(expendable),
                 Err(Objection::Wait(why) | Objection::Refuse(why)) => return Err(why.into()),
             }

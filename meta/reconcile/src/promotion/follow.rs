@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::view::View;
 use crate::Context;
 use crate::failover::gate::{self, Ground, Objection};
+use crate::failover::inquiry;
 use crate::failover::{act, observe};
 use crate::leader::member::{Lost, Member};
 use crate::server::{Guard, Masters, ServerError};
@@ -87,7 +88,7 @@ async fn try_one<M: Member, S: Masters>(
     let (address, mut facts) = (&server.address, observe::begin(context));
     let ground = Ground::Promotion(&view.promotion);
     let rule = |facts: &_| gate::expendable(&view.servers, server, &view.target, ground, facts);
-    let expendable = match observe::until(context, &mut facts, rule).await? {
+    let expendable = match inquiry::until(context, &mut facts, rule).await? {
         Ok(expendable) => expendable,
         // A server that runs a long script does not answer either.
         Err(Objection::Refuse(why)) if matches!(facts.server(address), Ok(Err(_))) => {
@@ -117,7 +118,7 @@ async fn try_one<M: Member, S: Masters>(
     let Ok(Ok(target)) = facts.server(&view.target) else { return Ok(Ok(())) };
     for _ in 0..LOOKS_MAX {
         let now = context.servers.observe(address).await;
-        if now.is_ok_and(|now| now.is_linked_to(target) || now.facts.sync_in_progress) {
+        if now.is_ok_and(|now| now.is_linked_to(target) || now.is_copying()) {
             break;
         }
         sleep(LOOK_EVERY).await;

@@ -211,12 +211,12 @@ async fn look_at_both<M: Member, S: Servers>(
     let (previous, target) = attempt.in_time(both).await?;
     let (address, master) = (&view.target, view.source());
     if !previous.is_master() {
-        let of = &previous.facts.master_addr;
+        let of = previous.master().unwrap_or_default();
         return Err(reason!(NotMaster { server: master, master: of }));
     }
     // A replica that is not protected may have copied it. The loss must not pass unnoticed. After
     // a restart of both with their data, the promotion goes on.
-    let has_run_on = |it: &pb::Server| !it.restarted && it.run_id == target.info("run_id");
+    let has_run_on = |it: &pb::Server| !it.restarted && target.is_run(&it.run_id);
     let may_have_lost = view.servers.replica(address).is_some_and(has_run_on)
         || Recency::of(&previous) == Recency::Empty;
     let is_unchecked = !previous.is_admitted && view.servers.has_restarted(&previous);
@@ -231,7 +231,7 @@ async fn look_at_both<M: Member, S: Servers>(
         return Err(reason!(LinkDown {
             server: address,
             master,
-            follows: target.facts.master_addr
+            follows: target.master().unwrap_or_default()
         }));
     }
     view.refuse_incomplete(&target)?;
@@ -343,7 +343,8 @@ async fn catch_up<M: Member, S: Servers>(
         return Ok(());
     }
     raise_order(context, attempt, view.source(), Marks { fence: 0, order: view.epoch }).await?;
-    let behind = previous.facts.replication_offset.saturating_sub(target.facts.replication_offset);
+    let offsets = previous.info.replication.offset.zip(target.info.replication.data_offset());
+    let behind = offsets.map_or(0, |(ahead, reached)| ahead.saturating_sub(reached));
     Err(reason!(Behind { server: view.target, master: view.source(), bytes: behind }))
 }
 
@@ -389,7 +390,7 @@ async fn name_target<M: Member, S: Masters>(
     if advance(context, &view, pb::PromoteStep::Finished, view.state_epoch, tick).await? {
         let View { group, target, previous, .. } = view;
         context.problems.set(About::Unprotected(target.clone()), None);
-        let keys = context.facts().get(&previous).map_or(0, |facts| facts.keys);
+        let keys = context.polled().get(&previous).map_or(0, |it| it.last.keys_of_clients());
         if is_unchecked && keys > 0 && admission.seen().keys_of_clients() == 0 {
             let loss = problem!(PromotedEmpty { server: target, group, previous, keys });
             context.problems.announce(group, loss);
@@ -459,7 +460,7 @@ async fn raise_tick<M, S: Masters>(context: &Context<M, S>, view: &View) {
         // The data of a restarted master is compared first, see `reconcile`.
         let seen = context.servers.observe(&view.target).await.ok();
         if let Some(seen) = seen.filter(|seen| seen.is_master() && seen.is_admitted) {
-            let raise = (seen.info("run_id"), first_tick(&seen).max(seen.tick + 1));
+            let raise = (seen.stored_run_id(), first_tick(&seen).max(seen.tick + 1));
             context.servers.check_health(&view.target, Some(raise)).await;
         }
     };

@@ -7,8 +7,8 @@ use pb::promotion::Phase;
 
 use crate::failover::group::Group;
 use crate::fence::barriers;
-use crate::server::Observation;
 use crate::server::recency::Recency;
+use crate::server::{Observation, is_incomplete};
 
 /// A promotion as recorded in the state, with everything needed to drive it.
 #[derive(Debug, Clone)]
@@ -84,7 +84,7 @@ impl View {
     pub(super) fn refuse_incomplete(&self, target: &Observation) -> Result<(), Reason> {
         let record = self.servers.replica(&self.target);
         if self.is_failover && self.donor.is_none()
-            || !record.is_some_and(|it| target.is_incomplete(it))
+            || !record.is_some_and(|it| is_incomplete(&target.info, it))
         {
             return Ok(());
         }

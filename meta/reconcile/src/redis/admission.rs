@@ -20,7 +20,7 @@
 //!
 //! Cluster version 1 has none of this: every master counts as let in.
 
-use codis_conventions::info::field;
+use codis_conventions::info::{Info, Process, Replication};
 use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, TICK_KEY};
 use codis_conventions::server_errors::Condition;
 use codis_problems::{Reason, reason};
@@ -41,20 +41,19 @@ use crate::redis::settings::{
     transact_even_if_full, transact_when_full,
 };
 use crate::redis::{CallError, CallResult, Client, Value, request};
-use crate::server::info;
-use crate::server::{HealthCheck, Masters, Observation, Offset, SHUTS_DOWN, ServerError};
+use crate::server::{HealthCheck, Masters, Observation, Offset, Repair, ServerError};
 
 /// The password of a replica that must not reconnect to its master.
 const CUT_OFF: &str = "cut off by codis: a replica of its group is to be the master";
 
 /// The port of its master for such a replica, if its login cannot be changed. Nothing can listen
 /// there.
-const NO_PORT: &str = "0";
+const NO_PORT: u16 = 0;
 
 /// The commands that the user may run: all that a replica sends to its master.
 const RIGHTS: [&str; 4] = ["+psync", "+sync", "+replconf", "+ping"];
 
-/// The time limit for a check of a master's pulse.
+/// The time limit for a health check of a master.
 const HEALTH_CHECK_MAX: Duration = Duration::from_millis(500);
 
 /// A replica's setting `masteruser`. `None` if it has no such setting, or does not say.
@@ -62,29 +61,14 @@ async fn master_user(connection: &mut Client) -> CallResult<Option<String>> {
     setting(connection, "masteruser").await
 }
 
-/// What the section `server` of INFO says about a process.
-pub(crate) struct Process {
-    run_id: String,
-    /// See [`Observation::shuts_down`].
-    pub(crate) shuts_down: bool,
-}
-
-impl Process {
-    fn of(info: &str) -> Process {
-        let run_id = field(info, "run_id").unwrap_or_default().to_owned();
-        Process { run_id, shuts_down: field(info, SHUTS_DOWN).is_some() }
-    }
-}
-
 pub(crate) async fn process_of(connection: &mut Client) -> CallResult<Process> {
-    Ok(Process::of(&connection.call(&["INFO", "server"]).await?.into_text()))
+    Ok(Info::parse(&connection.call(&["INFO", "server"]).await?.into_text()).process)
 }
 
-/// The position in a master's INFO. Without a backlog, its offset stands still.
-fn offset_in(info: &str) -> Option<Offset> {
-    field(info, "repl_backlog_active").filter(|is_active| *is_active == "1")?;
-    let replication_id = field(info, "master_replid")?.to_owned();
-    Some(Offset { replication_id, bytes: field(info, "master_repl_offset")?.parse().ok()? })
+/// The position of a master. Without a backlog, its offset stands still.
+fn offset_in(info: &Replication) -> Option<Offset> {
+    let position = info.position().filter(|_| info.has_backlog == Some(true))?;
+    Some(Offset { replication_id: position.id.to_owned(), bytes: position.offset })
 }
 
 /// Makes a replica follow its master as [`USER`], with this password.
@@ -95,7 +79,7 @@ async fn follow_as_user(connection: &mut Client, password: &str) -> CallResult<(
 
 /// Ends a replica's link to its master, and makes it connect again, to `other_port` if there is
 /// one. This also ends an attempt to connect, and a copy in progress, which CLIENT KILL does not.
-async fn reconnect(connection: &mut Client, other_port: Option<&str>) -> CallResult<()> {
+async fn reconnect(connection: &mut Client, other_port: Option<u16>) -> CallResult<()> {
     match try_reconnect(connection, other_port, false).await {
         Err(CallError::Refused(why)) if Condition::OutOfMemory.is_in(&why) => {
             try_reconnect(connection, other_port, true).await
@@ -106,24 +90,23 @@ async fn reconnect(connection: &mut Client, other_port: Option<&str>) -> CallRes
 
 async fn try_reconnect(
     connection: &mut Client,
-    other_port: Option<&str>,
+    other_port: Option<u16>,
     is_full: bool,
 ) -> CallResult<()> {
     let word = replicaof(connection).await?;
     // The order changes when the server becomes the master. Then it must not follow again.
     let questions = [request(&["WATCH", ORDER_KEY]), request(&["INFO", "replication"])];
     let info = connection.calls(&questions).await?.pop().ok_or_else(CallError::odd)?;
-    let info = info::parse(&info.into_text()).info;
-    let change = match (info.get("master_host"), info.get("master_port")) {
+    let change = match Replication::parse(&info.into_text()).master() {
         // REPLICAOF does nothing if it names the master that the server has already. Nothing
         // connects to the other one, because both commands run in one step.
-        (Some(host), Some(port)) => {
+        Some((host, port)) => {
             vec![
                 request(&[word, "127.0.0.1", "1"]),
-                request(&[word, host.as_str(), other_port.unwrap_or(port)]),
+                request(&[word, host, &other_port.unwrap_or(port).to_string()]),
             ]
         }
-        _ => return connection.call(&["UNWATCH"]).await.map(drop),
+        None => return connection.call(&["UNWATCH"]).await.map(drop),
     };
     let ran = match is_full {
         true => transact_when_full(connection, change).await?,
@@ -231,15 +214,15 @@ impl RedisServers {
         let questions = ["server", "replication"].map(|section| request(&["INFO", section]));
         let about: String =
             connection.calls(&questions).await?.into_iter().map(Value::into_text).collect();
-        let Process { run_id, shuts_down } = Process::of(&about);
-        if shuts_down {
+        let Info { process, replication, .. } = Info::parse(&about);
+        if process.shutdown_in_ms.is_some() {
             return Ok(HealthCheck::ShutsDown);
         }
         // A writable replica would accept the tick.
-        if field(&about, "role") != Some("master") {
+        if !replication.is_master() {
             return Ok(HealthCheck::Answers { run_id: String::new(), tick: None, offset: None });
         }
-        let offset = offset_in(&about);
+        let (run_id, offset) = (process.run_id.unwrap_or_default(), offset_in(&replication));
         // A connection belongs to one run, so the commands after this reach no other run.
         let Some((_, tick)) = raise.filter(|(run, _)| *run == run_id && !self.is_v1()) else {
             return Ok(HealthCheck::Answers { run_id, tick: None, offset });
@@ -290,26 +273,28 @@ impl Masters for RedisServers {
             }
             first
         };
-        let pulse = match timeout(HEALTH_CHECK_MAX, twice).await {
-            Ok(Ok(pulse)) => return pulse,
+        let check = match timeout(HEALTH_CHECK_MAX, twice).await {
+            Ok(Ok(check)) => return check,
             Ok(Err(CallError::Lost(error))) if error.kind() == ErrorKind::ConnectionRefused => {
-                HealthCheck::Refused(error.to_string())
+                HealthCheck::Refused
             }
-            Ok(Err(CallError::Lost(error))) => HealthCheck::Silent(error.to_string()),
+            Ok(Err(CallError::Lost(_))) | Err(_) => HealthCheck::Silent,
             // An error is an answer too: the password may differ, or maxclients may be reached.
             Ok(Err(CallError::Refused(_))) => {
                 HealthCheck::Answers { run_id: String::new(), tick: None, offset: None }
             }
-            Err(_) => HealthCheck::Silent(format!("no answer within {HEALTH_CHECK_MAX:?}")),
         };
         self.forget(address);
-        pulse
+        check
+    }
+
+    async fn repair(&self, address: &str, repair: Repair) -> Result<bool, ServerError> {
+        self.try_repair(address, repair).await
     }
 
     async fn info(&self, address: &str) -> Result<Observation, ServerError> {
         self.call(address, "INFO", async |mut connection| {
-            let facts = info::parse(&connection.call(&["INFO"]).await?.into_text());
-            Ok(Observation { facts, ..Observation::default() })
+            Ok(Observation::of_info(&connection.call(&["INFO"]).await?.into_text()))
         })
         .await
     }
@@ -369,7 +354,7 @@ impl Masters for RedisServers {
     ) -> Result<(), ServerError> {
         let what = "EVAL";
         let done = self.call(address, what, async |mut connection| {
-            if process_of(&mut connection).await?.run_id != run_id {
+            if process_of(&mut connection).await?.run_id.as_deref() != Some(run_id) {
                 return Ok(false);
             }
             if self.is_v1() {
@@ -426,15 +411,16 @@ impl Masters for RedisServers {
             let user = master_user(&mut connection).await?;
             let password = setting(&mut connection, "masterauth").await?;
             // A link that was made with the former password may be up.
-            let facts = info::parse(&connection.call(&["INFO", "replication"]).await?.into_text());
+            let info =
+                Replication::parse(&connection.call(&["INFO", "replication"]).await?.into_text());
             let is_cut_off = match user.as_deref() {
                 // Another password is CUT_OFF, or that of a former `product_auth`.
                 Some("" | USER) => {
                     user.as_deref() == Some(USER)
                         && password.is_some_and(|password| !password.starts_with(&own))
-                        && !facts.master_link_up
+                        && !info.is_linked()
                 }
-                _ => facts.info.get("master_port").is_none_or(|port| port == NO_PORT),
+                _ => info.master_port.is_none_or(|port| port == NO_PORT),
             };
             Ok(Some(is_cut_off))
         })

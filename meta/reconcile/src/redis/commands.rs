@@ -14,6 +14,7 @@ use codis_problems::Problem;
 use tokio::time::Instant;
 
 use crate::moves::older_mover;
+use crate::redis::admission::process_of;
 use crate::redis::config_file;
 use crate::redis::copies::Copies;
 use crate::redis::marks::{self, COPIED, StoredMarks, TAKE_OVER, raise_marks, write_marks};
@@ -109,14 +110,13 @@ impl RedisServers {
     ) -> Result<(), ServerError> {
         let mut connection = in_time(address, "AUTH", self.connect(address)).await?;
         // A restart would end this connection, so the run stays the same.
-        let about = in_time(address, "INFO", connection.call(&["INFO", "server"])).await?;
-        let is_run = codis_conventions::info::field(&about.into_text(), "run_id") == Some(run_id);
+        let process = in_time(address, "INFO", process_of(&mut connection)).await?;
         let refused = |why: &str| ServerError::Refused {
             address: address.into(),
             what: "FLUSHALL",
             why: why.into(),
         };
-        if !is_run {
+        if process.run_id.as_deref() != Some(run_id) {
             return Err(refused("it was restarted"));
         }
         let mut attempt = async |is_full: bool| {

@@ -15,11 +15,13 @@
 //! leader's login, without a leader having told it so in this run. What leaders know is kept in
 //! [`Copies`], so that it outlives them and ends with the run.
 
+use std::collections::BTreeMap;
+
 use super::copies::Copies;
 use super::password::Logins;
 use super::settings::{self, LOGIN_USER, setting};
 use super::{CallError, CallResult, Client, Request, Value, request};
-use codis_conventions::info::{field, part};
+use codis_conventions::info::Info;
 use codis_problems::{Reason, reason};
 
 /// The file names no master. The number is how often it had been rewritten when that was found:
@@ -69,27 +71,28 @@ impl Known {
 }
 
 /// How often the server has run each command.
-async fn command_stats(connection: &mut Client) -> CallResult<String> {
-    Ok(connection.call(&["INFO", "commandstats"]).await?.into_text())
+async fn calls(connection: &mut Client) -> CallResult<BTreeMap<String, u64>> {
+    Ok(Info::parse(&connection.call(&["INFO", "commandstats"]).await?.into_text()).stats.calls)
 }
 
 /// How often CONFIG REWRITE has run. `None` before Redis 7.0, which does not count subcommands.
-fn rewrites(stats: &str) -> Option<u64> {
-    let calls =
-        field(stats, "cmdstat_config|rewrite").and_then(|it| part(it, "calls")?.parse().ok());
-    stats.contains("cmdstat_acl|users:").then_some(calls.unwrap_or(0))
+fn rewrites(calls: &BTreeMap<String, u64>) -> Option<u64> {
+    calls.contains_key("acl|users").then(|| calls.get("config|rewrite").copied().unwrap_or(0))
 }
 
-/// Records [`STARTED_AS_REPLICA`] on a server that is found following for the first time in its
-/// run.
+/// Whether a server is found following for the first time in its run.
+pub(crate) fn is_start_unknown(copies: &Copies) -> bool {
+    !copies.is_master && copies.are_kept() && copies.get(STARTED_AS_REPLICA).is_none()
+}
+
+/// Records [`STARTED_AS_REPLICA`] on such a server.
 pub(crate) async fn note_start(connection: &mut Client, copies: &mut Copies) -> CallResult<()> {
-    if copies.is_master || !copies.are_kept() || copies.get(STARTED_AS_REPLICA).is_some() {
+    if !is_start_unknown(copies) {
         return Ok(());
     }
-    let stats = command_stats(connection).await?;
-    let has_run = |command| field(&stats, command).is_some_and(|it| part(it, "calls") != Some("0"));
-    let was_told =
-        ["cmdstat_replicaof", "cmdstat_slaveof", "cmdstat_failover"].into_iter().any(has_run);
+    let calls = calls(connection).await?;
+    let has_run = |command| calls.get(command).is_some_and(|count| *count > 0);
+    let was_told = ["replicaof", "slaveof", "failover"].into_iter().any(has_run);
     let mark = copies.set(STARTED_AS_REPLICA, Some((!was_told).into()));
     copies.write(connection, mark).await
 }
@@ -124,13 +127,13 @@ pub(crate) async fn prepare(connection: &mut Client, copies: &mut Copies) -> Cal
         Some(LOGIN_USER) => Login::Leaders,
         Some(_) => Login::Own,
     };
-    let stats = command_stats(connection).await?;
-    let rewrites = rewrites(&stats).unwrap_or(0);
+    let calls = calls(connection).await?;
+    let rewrites = rewrites(&calls).unwrap_or(0);
     let known = Known {
         is_due: copies.get(DUE).is_some(),
         was_plain: copies.get(NO_MASTER) == Some(rewrites),
         follows: !copies.is_master,
-        has_failed_over: stats.contains("cmdstat_failover:"),
+        has_failed_over: calls.contains_key("failover"),
         login,
     };
     let is_due = known.may_name_master();
@@ -157,7 +160,7 @@ pub(crate) async fn rewrite(
     if let Some(why) = hazard(connection).await? {
         return Ok(Some(why));
     }
-    let rewrites = rewrites(&command_stats(connection).await?).map_or(0, |before| before + 1);
+    let rewrites = rewrites(&calls(connection).await?).map_or(0, |before| before + 1);
     let (remove, restore) = copies.set_aside();
     let (undo, redo) = settings::set_aside(connection, &copies).await?;
     // A restarted master must not have the user that replicas follow as.

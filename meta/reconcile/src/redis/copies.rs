@@ -1,7 +1,7 @@
 //! Reads and writes the copies of marks on a server, see [`codis_conventions::copies`].
 
 use codis_conventions::copies::{FenceCopy, MarkCopy};
-use codis_conventions::info;
+use codis_conventions::info::Info;
 use codis_conventions::reserved::PREFIX;
 
 use super::{CallError, CallResult, Client, Request, Value, request};
@@ -31,13 +31,13 @@ impl Copies {
 
     /// From the reply to [`Copies::question`], and a server's INFO. `secret` is `None` if marks
     /// have no seal.
-    pub(crate) fn of(users: Value, info: &str, secret: Option<&str>) -> Self {
-        let field = |name: &str| info::field(info, name).unwrap_or_default();
+    pub(crate) fn of(users: Value, info: &Info, secret: Option<&str>) -> Self {
+        let Info { process, replication, .. } = info;
         Self {
-            is_master: field("role") == "master",
-            has_file: !field("config_file").is_empty(),
-            uptime_s: field("uptime_in_seconds").parse().unwrap_or(0),
-            ..Self::of_run(users, field("run_id"), secret)
+            is_master: replication.is_master(),
+            has_file: process.config_file.is_some(),
+            uptime_s: process.uptime_s.unwrap_or(0),
+            ..Self::of_run(users, process.run_id.as_deref().unwrap_or_default(), secret)
         }
     }
 
@@ -72,7 +72,7 @@ impl Copies {
         let mut replies: Vec<Value> = replies.map(codis_client::good).collect::<CallResult<_>>()?;
         let info: Vec<String> = replies.drain(..2).map(Value::into_text).collect();
         let more = replies.try_into().map_err(|_| CallError::odd())?;
-        Ok((Self::of(users, &info.join("\n"), secret), more))
+        Ok((Self::of(users, &Info::parse(&info.join("\n")), secret), more))
     }
 
     /// Whether the server can keep copies.

@@ -133,9 +133,9 @@ impl StoredMarks {
         (!fence.run.is_empty() && fence.run == self.copies.run).then_some(fence.group)
     }
 
-    /// Makes the copies agree with the keys. So they appear after an upgrade, a restart and ACL
-    /// LOAD, and on replicas.
-    pub(crate) async fn copy_keys(&mut self, connection: &mut Client) -> CallResult<()> {
+    /// The requests that make the copies agree with the keys. So they appear after an upgrade, a
+    /// restart and ACL LOAD, and on replicas.
+    pub(crate) fn copy_requests(&self) -> Vec<Request> {
         let mut requests = Vec::new();
         for (name, number) in COPIED.into_iter().zip(self.numbers()) {
             requests.extend(self.copies.set(name, (number > 0).then_some(number)));
@@ -143,7 +143,7 @@ impl StoredMarks {
         let admitted = self.admitted().filter(|_| self.copies.is_master);
         requests.extend(self.copies.set(ADMITTED, admitted.map(u64::from)));
         requests.extend(self.copies.remove_void());
-        self.copies.write(connection, requests).await
+        requests
     }
 
     /// Writes the keys again that an admitted master has lost.

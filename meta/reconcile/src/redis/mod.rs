@@ -18,6 +18,7 @@ pub(super) mod needed;
 mod net;
 mod observe;
 pub(super) mod password;
+mod repair;
 pub(super) mod servers;
 pub(super) mod settings;
 mod sockets;

@@ -87,24 +87,25 @@ impl Logins {
         self.overridden().is_some()
     }
 
-    /// Puts `requirepass` in force on a server that needs no password, if that is safe. Returns
-    /// whether it did.
+    /// The hash of `requirepass`, if the server needs no password and can safely be given that one.
     ///
     /// It is safe if the product has that `password`. It is also safe on a replica whose file a
     /// leader has rewritten, because no write depends on new connections to it. Another password of
     /// the default user is never replaced: it may be the newer one, set with ACL SETUSER.
+    pub(crate) fn unused(&self, password: &str, is_master: bool) -> Option<String> {
+        let hash = self.overridden().filter(|_| self.is_open && !self.has_acl_file)?;
+        (hash == hashed(password) || !is_master && self.has_leaders_login).then_some(hash)
+    }
+
+    /// Puts such a password in force. Returns whether it did.
     pub(crate) async fn enforce(
         &self,
         connection: &mut Client,
         (password, secret): (&str, Option<&str>),
         address: &str,
     ) -> CallResult<bool> {
-        let hash = self.overridden().filter(|_| self.is_open && !self.has_acl_file);
-        let Some(hash) = hash else { return Ok(false) };
-        let copies = Copies::read(connection, secret).await?;
-        if hash != hashed(password) && (copies.is_master || !self.has_leaders_login) {
-            return Ok(false);
-        }
+        let is_master = Copies::read(connection, secret).await?.is_master;
+        let Some(hash) = self.unused(password, is_master) else { return Ok(false) };
         // A connection that has never logged in is logged out by the new password.
         let required = self.requirepass.as_deref().unwrap_or_default();
         let close = request(&["ACL", "SETUSER", "default", "resetpass", &format!("#{hash}")]);

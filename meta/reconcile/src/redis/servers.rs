@@ -18,7 +18,6 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
 use tokio::time::timeout;
 
 use super::dial::ServerDialer;
-use super::password::Logins;
 use super::{CallError, CallResult, Client};
 use crate::server::ServerError;
 use codis_raft::node::Standing;
@@ -83,19 +82,9 @@ impl RedisServers {
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, reason!(ConnectTimeout {}));
         let stream = timeout(CALL_MAX, self.dialer.dial(address)).await.map_err(late)??;
         let mut client = Client::new(stream);
-        if self.password.is_empty() {
-            return Ok(client);
+        if !self.password.is_empty() {
+            client.call(&["AUTH", &self.password]).await?;
         }
-        match client.call(&["AUTH", &self.password]).await {
-            Err(CallError::Refused(why)) if why.contains("without any password") => {
-                let logins = Logins::of(client.ask(&Logins::questions()).await?)?;
-                if !logins.enforce(&mut client, (&self.password, self.seal()), address).await? {
-                    return Err(CallError::Refused(why));
-                }
-                client.call(&["AUTH", &self.password]).await?
-            }
-            answer => answer?,
-        };
         Ok(client)
     }
 

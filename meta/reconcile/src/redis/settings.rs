@@ -5,7 +5,7 @@ use codis_conventions::server_errors::Condition;
 
 use super::copies::Copies;
 use super::{CallError, CallResult, Client, Request, Value, request};
-use crate::server::problems::{REPLIES_MAX, SUBSCRIBERS_DEFAULT, SUBSCRIBERS_MAX};
+use crate::server::settings::{REPLIES_MAX, SUBSCRIBERS_DEFAULT, SUBSCRIBERS_MAX};
 
 /// The user that replicas follow as, see [`crate::redis::admission`].
 pub(crate) const LOGIN_USER: &str = "codis-replica";
@@ -69,22 +69,22 @@ pub(crate) const SYNC_FILES: Replaced = Replaced {
 pub(crate) const REPLACED: [Replaced; 4] = [SUBSCRIBERS, STALE_DATA, READ_ONLY, SYNC_FILES];
 
 impl Replaced {
-    /// Sets the wanted value, unless the server refuses.
+    /// Sets the wanted value. Returns whether the server has accepted it.
     pub(crate) async fn apply(
         &self,
         connection: &mut Client,
         secret: Option<&str>,
         address: &str,
-    ) -> CallResult<()> {
+    ) -> CallResult<bool> {
         let Self { name, wanted, reason, .. } = self;
         let mut copies = Copies::read(connection, secret).await?;
         match connection.calls(&[set(name, wanted)]).await {
             Ok(_) => tracing::info!("`{name}` was set to `{wanted}` on {address}: {reason}"),
-            Err(CallError::Refused(_)) => return Ok(()),
+            Err(CallError::Refused(_)) => return Ok(false),
             Err(lost) => return Err(lost),
         }
         let mark = copies.set(self.mark, Some(1));
-        copies.write(connection, mark).await
+        copies.write(connection, mark).await.map(|()| true)
     }
 
     /// Gives the server its own value back, if the leader has replaced it.

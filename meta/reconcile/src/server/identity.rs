@@ -65,7 +65,7 @@ pub(crate) async fn same_run<M: Member, S: Servers>(
 ) -> Result<(), Doubt> {
     let now = context.servers.observe(address).await;
     let now = now.map_err(|error| Doubt::Passing(Reason::from(&error)))?;
-    if now.info("run_id") == run_id {
+    if now.stored_run_id() == run_id {
         return Ok(());
     }
     Err(Doubt::Passing(reason!(RestartedMeanwhile { server: address })))

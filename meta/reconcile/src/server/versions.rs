@@ -11,11 +11,10 @@
 //! `proxy/commands/classes.rs` lists. The table of their releases and RDB versions is
 //! in `common/replication/src/rdb/kind.rs`.
 
+use codis_conventions::info::Info;
 use codis_replication::rdb::{Release, SHARED_VERSION_MAX, VALKEY_VERSION_MIN, Vendor};
-use std::collections::BTreeMap;
 
 use codis_problems::{Problem, Reason, problem, reason};
-use codis_proto::admin::v1::ServerFacts;
 
 use crate::server::Observation;
 
@@ -28,52 +27,44 @@ const VERSION_CODIS_MIN: (u32, u32) = (3, 2);
 /// From this release on, Valkey writes the shared version for older replicas and for Redis.
 const VALKEY_ADAPTS: Release = (9, 1);
 
-/// The name under which the format of a server's DUMP is kept among its facts.
-pub(crate) const FORMAT: &str = "dump_rdb_version";
-
 /// The release in a version such as `7.2.4`.
 pub(crate) fn release(version: &str) -> Option<Release> {
     let mut numbers = version.split('.').map(|number| number.parse().ok());
     Some((numbers.next()??, numbers.next().flatten().unwrap_or(0)))
 }
 
-/// The fields of INFO in which servers report versions.
-pub(crate) fn version_fields() -> [&'static str; Vendor::ALL.len()] {
-    Vendor::ALL.map(|kind| kind.release_field)
-}
-
-/// A server's own version, from the fields of its INFO; empty if it reports none.
-pub(crate) fn version(info: &BTreeMap<String, String>) -> &str {
-    version_fields().into_iter().find_map(|name| info.get(name)).map_or("", String::as_str)
+/// A server's vendor, and its version there.
+pub(crate) fn reported(info: &Info) -> Option<(&'static Vendor, &str)> {
+    let version = |vendor: &Vendor| info.process.versions.get(vendor.release_field);
+    Vendor::ALL.into_iter().find_map(|vendor| Some((vendor, version(vendor)?.as_str())))
 }
 
 /// Refuses a server that cannot be in any group, because of its kind, mode or release.
 pub(crate) fn refuse_unsupported(addr: &str, seen: &Observation) -> Result<(), String> {
-    // Valkey has its own name for the field.
-    let mode = seen.info("redis_mode").max(seen.info("server_mode"));
-    if mode == "sentinel" {
+    let process = &seen.info.process;
+    if process.mode.as_deref() == Some("sentinel") {
         return Err(format!("{addr} is a sentinel, not a server: give the address of a server"));
     }
-    if mode == "cluster" || seen.info("cluster_enabled") == "1" {
+    if process.mode.as_deref() == Some("cluster") || process.is_cluster == Some(true) {
         return Err(format!(
             "{addr} runs in cluster mode, and would redirect clients: start it with \
              `cluster-enabled no`"
         ));
     }
-    if !seen.info("codis_version").is_empty() {
+    if process.codis_version.is_some() {
         return Err(format!("{addr} is a proxy of Codis: give the address of a Redis server"));
     }
     refuse_old(addr, seen)
 }
 
 fn refuse_old(addr: &str, seen: &Observation) -> Result<(), String> {
-    if !seen.info("pika_version").is_empty() {
+    if seen.info.process.pika_version.is_some() {
         return Err(format!(
             "{addr} is a Pika, which runs no scripts: it can neither be fenced nor move keys \
              safely. Copy its data to a Redis server"
         ));
     }
-    let version = &seen.facts.version;
+    let version = seen.version().unwrap_or_default();
     let least = if seen.codis { VERSION_CODIS_MIN } else { VERSION_MIN };
     if release(version).is_some_and(|release| release >= least) {
         return Ok(());
@@ -87,7 +78,7 @@ fn refuse_old(addr: &str, seen: &Observation) -> Result<(), String> {
 
 /// A warning about a server that is older than all others.
 pub(crate) fn note_of_age(server: &str, seen: &Observation) -> Option<Problem> {
-    let version = &seen.facts.version;
+    let version = seen.version().unwrap_or_default();
     let old = release(version).is_none_or(|release| release < VERSION_MIN);
     old.then(|| problem!(ServerOld { server, version }))
 }
@@ -97,23 +88,21 @@ pub(crate) fn note_of_age(server: &str, seen: &Observation) -> Option<Problem> {
 struct Program {
     kind: &'static Vendor,
     release: Release,
-    /// The RDB version of the values that DUMP returns; 0 if it is unknown.
-    dumps: u16,
+    /// The RDB version of the values that DUMP returns.
+    dumps: Option<u16>,
 }
 
 impl Program {
     /// `None` if the server does not report it.
-    fn of(facts: &ServerFacts) -> Option<Program> {
-        let dumps = facts.info.get(FORMAT).and_then(|format| format.parse().ok()).unwrap_or(0);
-        Vendor::ALL.into_iter().find_map(|kind| {
-            Some(Program { kind, release: release(facts.info.get(kind.release_field)?)?, dumps })
-        })
+    fn of(seen: &Observation) -> Option<Program> {
+        let (kind, version) = reported(&seen.info)?;
+        Some(Program { kind, release: release(version)?, dumps: seen.dump_format })
     }
 
     /// The RDB version that it writes, which is also the newest one that it reads.
     fn format(self) -> u16 {
         let known = self.kind.versions.iter().rev().find(|(first, _)| *first <= self.release);
-        known.map_or(0, |(_, format)| *format).max(self.dumps)
+        known.map_or(0, |(_, format)| *format).max(self.dumps.unwrap_or(0))
     }
 
     fn writes_for(self, replica: Program) -> u16 {
@@ -133,20 +122,20 @@ impl Program {
 
 /// Whether a server can read the snapshots of another one. True if a version is not reported.
 #[must_use]
-pub fn can_follow(replica: &ServerFacts, master: &ServerFacts) -> bool {
+pub fn can_follow(replica: &Observation, master: &Observation) -> bool {
     can_read(replica, master, Program::writes_for)
 }
 
 /// Whether keys can move from `source` to `target`. True if a version is not reported.
 #[must_use]
-pub fn can_restore(target: &ServerFacts, source: &ServerFacts) -> bool {
+pub fn can_restore(target: &Observation, source: &Observation) -> bool {
     can_read(target, source, |source, _| source.format())
 }
 
 /// `format` is the version that the writer uses for the reader.
 fn can_read(
-    reader: &ServerFacts,
-    writer: &ServerFacts,
+    reader: &Observation,
+    writer: &Observation,
     format: fn(Program, Program) -> u16,
 ) -> bool {
     let Some((reader, writer)) = Program::of(reader).zip(Program::of(writer)) else {
@@ -159,8 +148,8 @@ fn can_read(
 /// Why the server at `address` cannot replicate from its master. `None` if it can, or does not
 /// report its version.
 pub(crate) fn unreadable(
-    (address, replica): (&str, &ServerFacts),
-    (master_address, master): (&str, &ServerFacts),
+    (address, replica): (&str, &Observation),
+    (master_address, master): (&str, &Observation),
 ) -> Option<Reason> {
     if can_follow(replica, master) {
         return None;
@@ -173,12 +162,13 @@ pub(crate) fn unreadable(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::info::parse;
 
-    fn facts(version: &str) -> ServerFacts {
+    fn facts(version: &str) -> Observation {
         match version.strip_prefix('v') {
-            Some(own) => parse(&format!("redis_version:7.2.4\r\nvalkey_version:{own}\r\n")),
-            None => parse(&format!("redis_version:{version}\r\n")),
+            Some(own) => {
+                Observation::of_info(&format!("redis_version:7.2.4\r\nvalkey_version:{own}\r\n"))
+            }
+            None => Observation::of_info(&format!("redis_version:{version}\r\n")),
         }
     }
 
@@ -229,10 +219,10 @@ mod tests {
         let newer = |dumps: u16| {
             let value = [&b"\0\x017"[..], &dumps.to_le_bytes(), &[0; 8]].concat();
             let format = codis_replication::payload::version(&value).expect("it is long enough");
-            parse(&format!("redis_version:99.0.0\r\n{FORMAT}:{format}\r\n"))
+            Observation { dump_format: Some(format), ..facts("99.0.0") }
         };
         let why =
-            |replica: ServerFacts, master| unreadable(("a:1", &replica), ("b:2", &newer(master)));
+            |replica: Observation, master| unreadable(("a:1", &replica), ("b:2", &newer(master)));
         assert_eq!(why(facts("8.6.0"), 13), None);
         assert!(why(facts("8.6.0"), 14).is_some());
         assert_eq!(why(newer(14), 14), None);
@@ -261,7 +251,7 @@ mod tests {
             ("", true, Some("upgrade it")),
             ("pika_version:3.5.5\r\nredis_version:7.0.0", true, Some("Pika")),
         ] {
-            let seen = Observation { facts: parse(info), codis, ..Observation::default() };
+            let seen = Observation { codis, ..Observation::of_info(info) };
             let refusal = refuse_old("10.0.0.1:6379", &seen).err();
             assert_eq!(refusal.is_some(), words.is_some(), "{info:?} {codis}: {refusal:?}");
             assert!(
@@ -269,13 +259,9 @@ mod tests {
                 "{info}"
             );
         }
-        let old = Observation {
-            facts: parse("redis_version:3.2.11"),
-            codis: true,
-            ..Observation::default()
-        };
+        let old = Observation { codis: true, ..Observation::of_info("redis_version:3.2.11") };
         assert!(note_of_age("a:1", &old).is_some_and(|note| note.text.contains("3.2.11")));
-        let new = Observation { facts: parse("redis_version:7.0.0"), ..Observation::default() };
+        let new = Observation::of_info("redis_version:7.0.0");
         assert_eq!(note_of_age("a:1", &new), None);
     }
 
@@ -283,10 +269,7 @@ mod tests {
     fn the_mode_is_read_under_the_names_of_redis_and_of_valkey() {
         for field in ["redis_mode", "server_mode"] {
             for (mode, words) in [("sentinel", "is a sentinel"), ("cluster", "in cluster mode")] {
-                let seen = Observation {
-                    facts: parse(&format!("{field}:{mode}")),
-                    ..Observation::default()
-                };
+                let seen = Observation::of_info(&format!("{field}:{mode}"));
                 assert!(
                     refuse_unsupported("a:1", &seen).expect_err(mode).contains(words),
                     "{field}"

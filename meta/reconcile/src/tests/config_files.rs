@@ -124,26 +124,26 @@ async fn a_password_that_is_added_to_a_rewritten_file_of_a_replica_is_put_in_for
 async fn an_open_master_is_closed_only_with_the_password_of_the_product() {
     let master = with_file("user default on nopass ~* &* +@all\nrequirepass secret");
     let address = master.address();
-    let seen = RedisServers::new(String::new()).observe(&address).await.expect("it is open");
-    let [remark] = &remarks(&address, 1, &seen.facts)[..] else { panic!("not one remark") };
+    let seen = RedisServers::new(String::new()).poll(&address).await.expect("it is open");
+    let [remark] = &remarks(&address, 1, &seen.facts())[..] else { panic!("not one remark") };
     assert!(remark.severity() == Severity::Risk && remark.text.contains("ignores its requirepass"));
     assert!(!format!("{seen:?}").contains("secret"));
-    assert!(RedisServers::new("other".to_owned()).observe(&address).await.is_err());
+    assert!(RedisServers::new("other".to_owned()).poll(&address).await.is_err());
     assert!(!requires_password(&master));
-    RedisServers::new("secret".to_owned()).observe(&address).await.expect("it takes the password");
+    RedisServers::new("secret".to_owned()).poll(&address).await.expect("it takes the password");
     assert!(requires_password(&master));
 }
 
 #[tokio::test]
 async fn a_former_password_that_overrides_requirepass_is_a_problem() {
     let server = with_file("user default on >former ~* &* +@all\nrequirepass secret");
-    let seen = RedisServers::new("former".to_owned()).observe(&server.address()).await;
+    let seen = RedisServers::new("former".to_owned()).poll(&server.address()).await;
     assert!(
-        remarks("", 1, &seen.expect("it answers").facts)
+        remarks("", 1, &seen.expect("it answers").facts())
             .iter()
             .any(|remark| remark.severity() == Severity::Risk)
     );
-    let refused = RedisServers::new("secret".to_owned()).observe(&server.address()).await;
+    let refused = RedisServers::new("secret".to_owned()).poll(&server.address()).await;
     assert!(refused.is_err_and(|error| error.to_string().contains("`user default`")));
 }
 
@@ -155,8 +155,8 @@ async fn a_new_master_loses_replicaof_even_if_the_leader_changes_in_between() {
     let first = RedisServers::new(String::new());
     first.follow(&address, None, crate::Guard::AtMost(1)).await.expect("it may");
     let second = RedisServers::new(String::new());
-    let seen = second.observe(&address).await.expect("it answers");
-    second.admit(&address, (seen.info("run_id"), 1), 1).await.expect("it is in that run");
+    let seen = second.poll(&address).await.expect("it answers");
+    second.admit(&address, (seen.stored_run_id(), 1), 1).await.expect("it is in that run");
     assert!(!replica.config().contains("replicaof"));
     assert_eq!(replica.client().run("SET a b"), Value::ok());
 }

@@ -14,12 +14,12 @@ use crate::server::{Guard, HealthCheck, Marks, Masters, Observation, ServerError
 const MARKS: Marks = Marks { fence: 10, order: 7 };
 
 async fn look(server: &Redis) -> Observation {
-    RedisServers::new(String::new()).observe(&server.address()).await.expect("it answers")
+    RedisServers::new(String::new()).poll(&server.address()).await.expect("it answers")
 }
 
 /// Admits a server for group 3, with [`MARKS`] and the mark of moves 5. Returns its run id.
 async fn admit(servers: &RedisServers, server: &Redis) -> String {
-    let (address, run) = (server.address(), look(server).await.info("run_id").to_owned());
+    let (address, run) = (server.address(), look(server).await.stored_run_id().to_owned());
     servers.admit(&address, (&run, 3), 1).await.expect("it is in that run");
     assert_eq!(servers.raise(&address, MARKS).await, Ok(MARKS));
     servers.keep_movers_off(&address, 5).await.expect("it answers");
@@ -141,7 +141,7 @@ async fn a_server_without_acl_works_with_its_keys_and_the_lack_is_noted() {
         admit(&RedisServers::new(String::new()), &server).await;
         let seen = look(&server).await;
         assert_eq!((seen.marks, seen.is_admitted), (Some(MARKS), true));
-        let [remark] = &remarks("a:1", 1, &seen.facts)[..] else { panic!("not one remark") };
+        let [remark] = &remarks("a:1", 1, &seen.facts())[..] else { panic!("not one remark") };
         assert!(
             remark.severity() == Severity::Note && remark.text.contains("does not allow ACL"),
             "{remark:?}"
@@ -155,7 +155,7 @@ async fn a_leader_with_another_password_keeps_the_marks_and_shuts_the_former_one
     run_all(&server, &["ACL SETUSER default >old >new"]);
     let [old, new] = ["old", "new"].map(|password| RedisServers::new(password.to_owned()));
     let address = server.address();
-    let run = old.observe(&address).await.expect("it answers").info("run_id").to_owned();
+    let run = old.poll(&address).await.expect("it answers").stored_run_id().to_owned();
     old.admit(&address, (&run, 3), 1).await.expect("it is in that run");
     assert_eq!(old.raise(&address, MARKS).await, Ok(MARKS));
     old.check_health(&address, Some((&run, 9))).await;
@@ -164,7 +164,7 @@ async fn a_leader_with_another_password_keeps_the_marks_and_shuts_the_former_one
     let mut hashes = || client.run("ACL GETUSER codis-replica").items()[3].items().to_vec();
     let before = hashes();
 
-    let seen = new.observe(&address).await.expect("it answers");
+    let seen = new.poll(&address).await.expect("it answers");
     assert_eq!((seen.marks, seen.is_admitted, seen.group), (Some(MARKS), true, 3));
     assert!(first_tick(&seen) > 9, "older data must not get the higher tick");
     let after = hashes();

@@ -112,13 +112,13 @@ async fn a_demoted_master_takes_no_writes_even_if_replicas_are_writable() {
     let (server, servers) =
         (redis_with("--replica-read-only no"), RedisServers::new(String::new()));
     let address = server.address();
-    let seen = servers.observe(&address).await.expect("it answers");
-    servers.admit(&address, (seen.info("run_id"), 1), 1).await.expect("it is in that run");
-    servers.observe(&address).await.expect("it answers");
+    let seen = servers.poll(&address).await.expect("it answers");
+    servers.admit(&address, (seen.stored_run_id(), 1), 1).await.expect("it is in that run");
+    servers.poll(&address).await.expect("it answers");
     run_all(&server, &["REPLICAOF 127.0.0.1 0"]);
     assert!(server.client().run("SET a b").error().is_some_and(|why| why.starts_with("READONLY")));
     run_all(&server, &["CONFIG SET replica-read-only no"]);
-    let pulse = servers.check_health(&address, Some((seen.info("run_id"), 9))).await;
+    let pulse = servers.check_health(&address, Some((seen.stored_run_id(), 9))).await;
     assert_eq!(pulse, HealthCheck::Answers { run_id: String::new(), tick: None, offset: None });
     assert!(servers.raise(&address, Marks { fence: 9, order: 9 }).await.is_err());
 }

@@ -381,7 +381,8 @@ async fn a_server_that_is_synced_for_the_first_time_does_not_replace_the_master_
     let keys = write(&master, &replica);
     // It has served another metadata group for longer than this one exists.
     let old = RedisServers::new(String::new());
-    let run_id = old.observe(&other.address()).await.expect("it answers").info("run_id").to_owned();
+    let run_id =
+        old.observe(&other.address()).await.expect("it answers").stored_run_id().to_owned();
     let raised = old.check_health(&other.address(), Some((&run_id, 1_000_000))).await;
     assert!(matches!(raised, HealthCheck::Answers { tick: Some(_), .. }), "{raised:?}");
     assert_eq!(number_at(&other, TICK_KEY), 1_000_000);
@@ -431,7 +432,8 @@ async fn a_replica_made_by_a_promotion_does_not_replace_the_master_with_its_old_
     let keys = write(&master, &replica);
     // It has served another metadata group for longer than this one exists, and is empty.
     let old = RedisServers::new(String::new());
-    let run_id = old.observe(&other.address()).await.expect("it answers").info("run_id").to_owned();
+    let run_id =
+        old.observe(&other.address()).await.expect("it answers").stored_run_id().to_owned();
     let raised = old.check_health(&other.address(), Some((&run_id, 1_000_000))).await;
     assert!(matches!(raised, HealthCheck::Answers { tick: Some(_), .. }), "{raised:?}");
     let add = pb::ServerAdd { group: 1, address: other.address(), ..Default::default() };
@@ -518,7 +520,7 @@ async fn a_master_that_is_out_of_memory_becomes_a_replica_and_keeps_its_limit() 
     assert_eq!(full.client().run("CONFIG SET maxmemory 1000"), Value::ok());
     assert!(full.client().run("SET a b").error().is_some_and(|why| why.starts_with("OOM")));
     let (servers, master) = (RedisServers::new(String::new()), other.address());
-    let run_id = servers.observe(&master).await.expect("it answers").info("run_id").to_owned();
+    let run_id = servers.observe(&master).await.expect("it answers").stored_run_id().to_owned();
     servers.admit(&master, (&run_id, 1), 1).await.expect("it is let in");
     let guard = crate::Guard::AtMost(1);
     servers.follow(&full.address(), Some(&master), guard).await.expect("it follows");

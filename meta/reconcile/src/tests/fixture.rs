@@ -16,8 +16,10 @@ use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
+use crate::failover::inquiry;
 use crate::redis::servers::RedisServers;
 use crate::server::{Marks, Servers};
+use crate::server::{Observation, ServerError};
 use crate::{Reconciler, ServerDialer, start};
 use codis_raft::Config;
 use codis_raft::disk::{DiskStore, Founding, Identity};
@@ -319,4 +321,11 @@ pub(super) fn missing(server: &Redis, keys: &[String]) -> Vec<String> {
     let mut client = server.client();
     let mut lacks = |key: &str| client.call(&["EXISTS", key]).integer() == 0;
     keys.iter().filter(|key| lacks(key)).cloned().collect()
+}
+
+impl RedisServers {
+    /// Observes a server and repairs it, as a poll does.
+    pub(super) async fn poll(&self, address: &str) -> Result<Observation, ServerError> {
+        inquiry::repaired(self, address, self.observe(address).await).await
+    }
 }

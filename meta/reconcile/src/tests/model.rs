@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::model_history::Write;
 use super::model_server::{Kept, ModelServer};
 use crate::server::{
-    Guard, HealthCheck, Marks, Masters, Observation, Processes, ServerError, Servers,
+    Guard, HealthCheck, Marks, Masters, Observation, Processes, Repair, ServerError, Servers,
 };
 
 /// The processes of copied proxies have numbers above this.
@@ -397,10 +397,8 @@ impl Servers for ModelServers {
             let mut seen = server.seen();
             if broken == Broken::Comparison {
                 (seen.tick, seen.acks) = (1, 0);
-                seen.facts.info.insert("aof_enabled".to_owned(), "1".to_owned());
-                seen.facts
-                    .info
-                    .retain(|name, _| !["master_replid2", "second_repl_offset"].contains(&&**name));
+                seen.info.persistence.has_aof = Some(true);
+                (seen.info.replication.former_id, seen.info.replication.former_end) = (None, None);
             }
             if broken == Broken::Ticks {
                 seen.acks = 0;
@@ -532,7 +530,7 @@ impl Servers for ModelServers {
 impl Masters for ModelServers {
     async fn check_health(&self, address: &str, raise: Option<(&str, u64)>) -> HealthCheck {
         if !self.accepts(address).await {
-            return HealthCheck::Refused("a model".into());
+            return HealthCheck::Refused;
         }
         let raise = raise.map(|(run, tick)| (run.to_owned(), tick));
         let pulse = self.send(address, move |server, _| {
@@ -550,13 +548,17 @@ impl Masters for ModelServers {
         });
         match timeout(Duration::from_millis(500), pulse).await {
             Ok(Ok(pulse)) => pulse,
-            _ => HealthCheck::Silent("a model".into()),
+            _ => HealthCheck::Silent,
         }
+    }
+
+    async fn repair(&self, _: &str, repair: Repair) -> Result<bool, ServerError> {
+        unreachable!("the model has no settings, so nothing calls for {repair:?}")
     }
 
     async fn info(&self, address: &str) -> Result<Observation, ServerError> {
         self.send(address, |server, _| {
-            Ok(Observation { facts: server.seen().facts, ..Observation::default() })
+            Ok(Observation { info: server.seen().info, ..Observation::default() })
         })
         .await
     }

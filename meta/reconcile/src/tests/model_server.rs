@@ -1,10 +1,11 @@
 //! A model of a server. Its data is the history of its writes, and a replica's data is a prefix of
 //! its master's.
 
-use codis_proto::admin::v1::ServerFacts;
+use codis_conventions::info::{Database, Info, Memory, Persistence, Process, Replication, Role};
 use tokio::time::Instant;
 
 use super::model_history::{History, Reserved};
+use crate::redis::commands::host_and_port;
 use crate::server::{Observation, Offset};
 
 const YEAR_2027_MS: u64 = 1_798_761_600_000;
@@ -127,47 +128,51 @@ impl ModelServer {
     }
 
     pub(super) fn seen(&self) -> Observation {
-        let role = if self.follows.is_some() { "slave" } else { "master" };
-        let (left, end) = self.left.map_or((0, -1), |(id, len)| (id, len as i64 + 1));
-        let info = [
-            ("master_replid", self.replication_id.to_string()),
-            ("master_replid2", left.to_string()),
-            ("second_repl_offset", end.to_string()),
-            ("run_id", self.run.to_string()),
-            ("aof_enabled", u8::from(self.keeps_all).to_string()),
-            ("redis_version", if self.is_newer { "8.8.0" } else { "7.0.0" }.to_owned()),
-            ("maxmemory_policy", if self.evicts { "allkeys-lfu" } else { "noeviction" }.to_owned()),
-            ("rdb_last_load_keys_loaded", self.loaded.to_string()),
-            ("repl_backlog_first_byte_offset", "1".to_owned()),
-            (
-                "uptime_in_seconds",
-                self.started.map_or(9999, |at| at.elapsed().as_secs()).to_string(),
-            ),
-        ];
-        let shutdown = self.shuts_down.then(|| ("shutdown_in_milliseconds", "9000".to_owned()));
-        let info = info.into_iter().chain(shutdown);
-        let info = info.map(|(name, value)| (name.to_owned(), value)).collect();
         let Reserved { marks, tick, acks, keys, .. } = self.history.reserved();
         let reserved_keys = u64::from(marks.fence > 0) + u64::from(marks.order > 0);
-        let facts = ServerFacts {
-            unix_ms: YEAR_2027_MS + self.began.map_or(0, |at| at.elapsed().as_millis() as u64),
-            used_memory_bytes: 1,
-            max_memory_bytes: self.evicts.into(),
-            keys: keys + reserved_keys,
-            role: role.to_owned(),
-            master_addr: self.follows.clone().unwrap_or_default(),
-            master_link_up: self.linked,
-            replication_offset: self.history.len() as u64,
-            info,
-            ..ServerFacts::default()
+        let master = self.follows.as_deref().and_then(host_and_port);
+        let version = if self.is_newer { "8.8.0" } else { "7.0.0" };
+        let info = Info {
+            process: Process {
+                run_id: Some(self.run.to_string()),
+                versions: [("redis_version".into(), version.into())].into(),
+                uptime_s: Some(self.started.map_or(9999, |at| at.elapsed().as_secs())),
+                shutdown_in_ms: self.shuts_down.then_some(9000),
+                ..Process::default()
+            },
+            replication: Replication {
+                role: Some(if self.follows.is_some() { Role::Replica } else { Role::Master }),
+                id: Some(self.replication_id.to_string()),
+                offset: Some(self.history.len() as u64),
+                former_id: self.left.map(|(id, _)| id.to_string()),
+                former_end: self.left.map(|(_, len)| len as u64 + 1),
+                backlog_first_byte: Some(1),
+                master_host: master.map(|(host, _)| host.to_owned()),
+                master_port: master.map(|(_, port)| port),
+                is_link_up: Some(self.linked),
+                ..Replication::default()
+            },
+            persistence: Persistence {
+                has_aof: Some(self.keeps_all),
+                keys_loaded: Some(self.loaded),
+                ..Persistence::default()
+            },
+            memory: Memory {
+                used_bytes: Some(1),
+                max_bytes: Some(self.evicts.into()),
+                policy: Some(if self.evicts { "allkeys-lfu" } else { "noeviction" }.into()),
+                ..Memory::default()
+            },
+            keyspace: [(0, Database { keys: keys + reserved_keys, expiring: 0 })].into(),
+            ..Info::default()
         };
-        let (marks, is_admitted) = (Some(marks), self.is_admitted());
         Observation {
-            facts,
-            marks,
+            unix_ms: YEAR_2027_MS + self.began.map_or(0, |at| at.elapsed().as_millis() as u64),
+            info,
+            marks: Some(marks),
             tick,
             acks,
-            is_admitted,
+            is_admitted: self.is_admitted(),
             reserved_keys,
             ..Observation::default()
         }

@@ -21,7 +21,7 @@ async fn marks_never_decrease() {
     assert_eq!(raise(9, 100).await, Marks { fence: 10, order: 100 });
     assert_eq!(number_at(&server, FENCE_KEY), 10);
     assert_eq!(number_at(&server, ORDER_KEY), 100);
-    let seen = servers.observe(&address).await.expect("it answers");
+    let seen = servers.poll(&address).await.expect("it answers");
     assert_eq!(seen.marks, Some(Marks { fence: 10, order: 100 }));
     assert_eq!(seen.keys_of_clients(), 0);
 }
@@ -35,10 +35,10 @@ async fn reserved_keys_of_an_earlier_cluster_version_are_not_keys_of_clients() {
         client.call(&["SET", key, "7"]);
     }
     let servers = RedisServers::new(String::new());
-    let seen = servers.observe(&server.address()).await.expect("it answers");
+    let seen = servers.poll(&server.address()).await.expect("it answers");
     assert_eq!((seen.marks, seen.keys_of_clients()), (Some(Marks::default()), 0));
     client.run("SET __codis_of_a_client 1");
-    assert_eq!(servers.observe(&server.address()).await.expect("it answers").keys_of_clients(), 1);
+    assert_eq!(servers.poll(&server.address()).await.expect("it answers").keys_of_clients(), 1);
 }
 
 #[tokio::test]
@@ -62,7 +62,7 @@ async fn a_mark_written_by_a_client_script_is_ignored() {
         format!("COPY list {FENCE_KEY} REPLACE"),
     ] {
         assert!(client.run(&forged).error().is_none(), "{forged}");
-        let seen = servers.observe(&address).await.expect("it answers");
+        let seen = servers.poll(&address).await.expect("it answers");
         assert_eq!(seen.marks, Some(Marks { fence: 10, order: 1 }), "{forged}");
         assert_eq!(raise(10).await, 10, "{forged}");
         assert_eq!(client.call(&["GET", FENCE_KEY]).text(), sealed);
@@ -93,7 +93,7 @@ async fn a_server_follows_only_as_its_order_allows() {
     let early = follow().await;
     assert!(matches!(early, Err(ServerError::Silent { .. })), "nobody was let in: {early:?}");
     let run_id =
-        servers.observe(&master.address()).await.expect("it answers").info("run_id").to_owned();
+        servers.poll(&master.address()).await.expect("it answers").stored_run_id().to_owned();
     servers.admit(&master.address(), (&run_id, 1), 1).await.expect("it is in that run");
     follow().await.expect("it may");
     codis_testbed::eventually("it follows", || is_linked(&server, &master));
@@ -108,7 +108,7 @@ async fn servers_are_reached_by_unix_sockets() {
     let args = vec!["--unixsocket".to_owned(), path.clone()];
     let _server = Redis::start_with(RedisOptions { args, ..RedisOptions::default() });
     let servers = RedisServers::new(String::new());
-    let seen = servers.observe(&path).await.expect("it answers");
+    let seen = servers.poll(&path).await.expect("it answers");
     assert!(seen.is_master());
 }
 
@@ -122,9 +122,10 @@ async fn the_default_limit_for_subscribers_is_removed_and_another_one_stays() {
         ("pubsub 67108864 0 0", "pubsub 67108864 0 0"),
     ] {
         assert!(server.client().call(&["CONFIG", "SET", name, set]).error().is_none());
-        servers.observe(&server.address()).await.expect("it answers");
-        let seen = servers.observe(&server.address()).await.expect("it answers");
-        assert!(seen.info(name).ends_with(stays), "{}", seen.info(name));
+        servers.poll(&server.address()).await.expect("it answers");
+        let seen = servers.poll(&server.address()).await.expect("it answers");
+        let shown = &seen.facts().info[name];
+        assert!(shown.ends_with(stays), "{shown}");
     }
 }
 
@@ -132,12 +133,12 @@ async fn the_default_limit_for_subscribers_is_removed_and_another_one_stays() {
 async fn a_broken_cached_connection_is_reopened() {
     let mut server = redis();
     let servers = RedisServers::new(String::new());
-    servers.observe(&server.address()).await.expect("it answers");
+    servers.poll(&server.address()).await.expect("it answers");
     server.kill();
-    let silent = servers.observe(&server.address()).await;
+    let silent = servers.poll(&server.address()).await;
     assert!(matches!(silent, Err(ServerError::Silent { .. })), "{silent:?}");
     server.restart();
-    servers.observe(&server.address()).await.expect("it answers again");
+    servers.poll(&server.address()).await.expect("it answers again");
 }
 
 #[tokio::test]
@@ -152,7 +153,7 @@ async fn a_server_that_accepts_no_more_clients_is_named_with_the_reason() {
         pong.is_ok_and(|pong| pong.error().is_none())
     });
     let servers = RedisServers::new(String::new());
-    let error = servers.observe(&server.address()).await.expect_err("it is full").to_string();
+    let error = servers.poll(&server.address()).await.expect_err("it is full").to_string();
     assert!(error.contains("max number of clients reached: raise its maxclients"), "{error}");
 }
 
@@ -161,9 +162,27 @@ async fn a_master_that_is_taken_over_keeps_its_tick() {
     let server = redis();
     let servers = RedisServers::new(String::new());
     let address = server.address();
-    let run_id = servers.observe(&address).await.expect("it answers").info("run_id").to_owned();
+    let run_id = servers.poll(&address).await.expect("it answers").stored_run_id().to_owned();
     servers.check_health(&address, Some((&run_id, 1000))).await;
     let marks = Marks { fence: 1, order: 1 };
     servers.take_over(&address, false, marks).await.expect("it answers");
     assert_eq!(number_at(&server, TICK_KEY), 1000);
+}
+
+#[tokio::test]
+async fn the_observer_changes_nothing_on_a_server_that_needs_repairs() {
+    let server = Redis::start();
+    let (servers, address) = (RedisServers::new(String::new()), server.address());
+    for line in ["CONFIG SET slave-serve-stale-data no", "REPLICAOF 127.0.0.1 1"] {
+        assert!(server.client().run(line).error().is_none());
+    }
+    let setup = || {
+        let lines = ["CONFIG GET slave-serve-stale-data", "CONFIG GET client-output*", "ACL USERS"];
+        server.client().pipeline(&lines)
+    };
+    let before = setup();
+    assert_eq!(servers.observe(&address).await.expect("it answers").marks, None);
+    assert_eq!(setup(), before);
+    assert!(servers.poll(&address).await.expect("it answers").marks.is_some());
+    assert!(setup().iter().zip(before).all(|(after, before)| *after != before));
 }

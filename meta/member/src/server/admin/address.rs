@@ -2,7 +2,7 @@
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::Outsider;
+use codis_reconcile::Observation;
 use codis_state::server_address;
 use pb::command::Change;
 use tonic::{Request, Status};
@@ -11,7 +11,6 @@ use super::change;
 use super::groups::not_fit;
 use crate::server::refused;
 use crate::server::serving::Serving;
-use crate::server::shape::world::info;
 
 pub(super) async fn set(
     serving: &Serving,
@@ -30,19 +29,19 @@ pub(super) async fn set(
     let group = group.await?.unwrap_or_default();
     let position = group.servers.iter().position(|server| server.address == address);
     if let Some(position) = position {
-        let old = serving.servers.look_at(&address).await.ok();
+        let old = serving.servers.observe(&address).await.ok();
         check_identity((&group, position), old.as_ref(), &seen).map_err(refuse)?;
     }
     let followers = group.servers.iter().skip(1).filter(|it| position == Some(0) && it.in_step);
-    let run_id = info(&seen.facts, "run_id").to_owned();
+    let run_id = seen.stored_run_id().to_owned();
     let set =
         pb::ServerSetAddress { address: address.clone(), new_address: new_address.clone(), run_id };
     let changed = change::with(serving, &metadata, call, Change::ServerSetAddress(set)).await?;
     for replica in followers {
         // A link through the old address would last until it breaks. The reconciler points a
         // replica that is cut off at its master, and reports one that is not.
-        let is_stale = |it: Outsider| it.facts.master_link_up && it.facts.master_addr == address;
-        if serving.servers.look_at(&replica.address).await.is_ok_and(is_stale) {
+        let is_stale = |it: Observation| it.is_linked() && it.master().as_ref() == Some(&address);
+        if serving.servers.observe(&replica.address).await.is_ok_and(is_stale) {
             let _ = serving.servers.cut_off(group.id, &replica.address).await;
         }
     }
@@ -52,10 +51,10 @@ pub(super) async fn set(
 /// Checks that `new` is the group's server at this position. `old` answers at its old address.
 fn check_identity(
     (group, position): (&pb::Group, usize),
-    old: Option<&Outsider>,
-    new: &Outsider,
+    old: Option<&Observation>,
+    new: &Observation,
 ) -> Result<(), String> {
-    let run = |seen: &Outsider| info(&seen.facts, "run_id").to_owned();
+    let run = |seen: &Observation| seen.stored_run_id().to_owned();
     if run(new) == group.servers[position].run_id || old.map(run) == Some(run(new)) {
         return Ok(());
     }
@@ -68,12 +67,12 @@ fn check_identity(
     }
     // After a restart, the group's marks in its data identify it. A replica loses nothing if it is
     // empty.
-    match new.group == id || (position > 0 && new.facts.keys == 0) {
+    match new.group == id || (position > 0 && new.keys_of_clients() == 0) {
         true => Ok(()),
         false => Err(format!(
             "the server there has {} keys, and no data of group {id}. Start it with its data files, \
              or use `group add`",
-            new.facts.keys
+            new.keys_of_clients()
         )),
     }
 }

@@ -4,7 +4,7 @@ use api::plan_shape_request::Mode;
 use codis_problems::{Notes as _, Problem, attach, phrase, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::Outsider;
+use codis_reconcile::Observation;
 use codis_state::{State, goal, identity, server_address};
 use futures_util::{StreamExt as _, stream};
 use pb::command::Change;
@@ -16,7 +16,7 @@ use crate::server::refused;
 use crate::server::serving::Serving;
 use crate::server::shape::plan::{self, Planned};
 use crate::server::shape::wanted::{self, Wanted};
-use crate::server::shape::world::{Condition, Looks, info};
+use crate::server::shape::world::{Condition, Looks};
 
 /// How many servers are examined at a time.
 const EXAMINED_MAX: usize = 64;
@@ -63,7 +63,7 @@ pub(super) fn unfinished(data: &pb::State, mut waits: Vec<Problem>) -> Option<Pr
 }
 
 /// Checks a server that is in no group. The error is an obstacle to using it.
-async fn examine(serving: &Serving, server: &str) -> Result<Outsider, Box<Problem>> {
+async fn examine(serving: &Serving, server: &str) -> Result<Observation, Box<Problem>> {
     match serving.servers.examine(server).await {
         Ok(Ok(seen)) => Ok(seen),
         Ok(Err(unfit)) => Err(problem!(NewServerUnfit { server, reason: unfit.why }).into()),
@@ -118,7 +118,7 @@ async fn plan_once(
 ) -> Result<api::ShapePlan, Status> {
     serving.servers.ask_all().await.map_err(|lost| Status::unavailable(lost.to_string()))?;
     let (data, facts) =
-        (serving.node.read(|state| state.data().clone()).await?, serving.servers.facts());
+        (serving.node.read(|state| state.data().clone()).await?, serving.servers.polled());
     let wanted = Wanted::of(&data, &request).map_err(Status::invalid_argument)?;
     let is_grouped = |address: &str| {
         data.groups.values().any(|group| group.servers.iter().any(|it| it.address == address))
@@ -186,7 +186,7 @@ pub(super) async fn add_spare(
         return Err(refuse(obstacle));
     }
     serving.servers.ask_all().await.map_err(|lost| Status::unavailable(lost.to_string()))?;
-    let (own, run_id) = (address.clone(), info(&seen.facts, "run_id").to_owned());
+    let (own, run_id) = (address.clone(), seen.stored_run_id().to_owned());
     let run = run_id.clone();
     let known = serving.node.read(move |state| identity::refuse_known(state.data(), &own, &run));
     known.await?.map_err(refused::by_rule)?;

@@ -16,7 +16,7 @@ use pb::command::Change;
 use tokio::time::{Instant, sleep};
 use tonic::Request;
 
-use super::world::{Condition, Looks, Step, SyncBudget, World, info};
+use super::world::{Condition, Looks, Step, SyncBudget, World};
 use super::{Findings, heal, steps};
 use crate::server::serving::{Services, Serving};
 
@@ -95,7 +95,7 @@ async fn pass(
     data: &pb::State,
     memory: &mut Memory,
 ) -> Duration {
-    let (looks, facts) = (look(serving, data).await, serving.servers.facts());
+    let (looks, facts) = (look(serving, data).await, serving.servers.polled());
     let now = Instant::now();
     memory
         .silent
@@ -159,7 +159,7 @@ async fn look(serving: &Serving, data: &pb::State) -> Looks {
     let unsynced = servers.filter(|server| steps::is_unsynced(server)).map(|it| &it.address);
     let addresses: Vec<String> = data.spares.keys().chain(unsynced).cloned().collect();
     let asked = stream::iter(addresses).map(|address| async move {
-        serving.servers.look_at(&address).await.ok().map(|seen| (address, seen))
+        serving.servers.observe(&address).await.ok().map(|seen| (address, seen))
     });
     asked.buffer_unordered(LOOKS_MAX).filter_map(std::future::ready).collect().await
 }
@@ -235,12 +235,12 @@ async fn join(serving: &Serving, join: pb::SpareUse) -> Result<(), String> {
     let (address, group) = (join.address.clone(), join.group);
     let checked = serving.servers.check_new_server(group, &address).await;
     checked.map_err(|unfit| format!("{address} cannot join group {group}: {}", unfit.why))?;
-    let seen = serving.servers.look_at(&address).await?;
+    let seen = serving.servers.observe(&address).await?;
     let is_empty = Condition::of(&seen) == Condition::Ready;
-    if info(&seen.facts, "run_id") != join.run_id || (join.syncs && !is_empty) {
+    if seen.stored_run_id() != join.run_id || (join.syncs && !is_empty) {
         return Err(format!("{address} has changed while it was checked"));
     }
-    let is_master = !join.syncs && seen.facts.role == "master";
+    let is_master = !join.syncs && seen.is_master();
     record(serving, Change::SpareUse(join)).await?;
     if is_master {
         // The assignment of slots and the poll both try again.

@@ -9,15 +9,14 @@ use std::collections::BTreeSet;
 
 use codis_conventions::text::bytes;
 use codis_problems::problem;
-use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::{Outsider, Reset, can_follow};
+use codis_reconcile::{Observation, Reset, can_follow};
 use codis_state::settings::{self, Setting};
 use codis_state::spares::{is_replaced, members};
 use pb::command::Change;
 use pb::server_retire::Fate;
 
-use super::world::{Condition, Next, Step, SyncBudget, World, host, info, memory_limit};
+use super::world::{Condition, Next, Step, SyncBudget, World, host, memory_limit};
 
 /// Nothing is replaced while at least this many servers are down, if they are also more than one in
 /// [`DOWN_SHARE`]. Then the cause is more likely a network or a zone than the servers.
@@ -30,7 +29,7 @@ pub(super) fn next(world: &World<'_>, overdue: &BTreeSet<String>, syncs: &mut Sy
     let mut next = Next::default();
     for (address, spare) in &world.data.spares {
         match world.looks.get(address) {
-            Some(seen) if seen.is_loading => {}
+            Some(seen) if seen.marks.is_none() => {}
             Some(seen) => tend(world, (address, spare), seen, &mut next),
             None if spare.leaves && overdue.contains(address) => forget(address, &mut next),
             None if spare.leaves || spare.former.is_some() => {}
@@ -50,10 +49,10 @@ fn forget(address: &str, next: &mut Next) {
 fn tend(
     world: &World<'_>,
     (address, spare): (&String, &pb::Spare),
-    seen: &Outsider,
+    seen: &Observation,
     next: &mut Next,
 ) {
-    let (condition, run_id) = (Condition::of(seen), info(&seen.facts, "run_id").to_owned());
+    let (condition, run_id) = (Condition::of(seen), seen.stored_run_id().to_owned());
     let reset = |how| Step::Reset { address: address.clone(), run_id: run_id.clone(), how };
     let obstacle = condition.obstacle(address);
     if let Some(former) = &spare.former {
@@ -63,7 +62,7 @@ fn tend(
             return next.change(Change::SpareReturn(back));
         }
         // Proxies with an old topology may still take it for a master.
-        next.steps.extend((seen.facts.role == "master").then(|| Step::Fence(address.clone())));
+        next.steps.extend((seen.is_master()).then(|| Step::Fence(address.clone())));
         let (address, datacenter) = (address.clone(), spare.datacenter.clone());
         next.change(Change::SpareAdd(pb::SpareAdd { address, datacenter, ..Default::default() }));
     } else if spare.leaves && (spare.detaches || obstacle.is_none()) {
@@ -128,14 +127,14 @@ fn replace(world: &World<'_>, syncs: &mut SyncBudget, next: &mut Next) {
     for (group, master, dead) in due {
         let rated = pool.iter().enumerate().filter_map(|(place, (address, spare))| {
             let seen = world.ready(address).filter(|_| !world.shunned.contains(*address))?;
-            Some((rate((address, spare), &seen.facts, (group, master), dead)?, place, seen))
+            Some((rate((address, spare), seen, (group, master), dead)?, place, seen))
         });
         match rated.min_by_key(|(rating, place, _)| (*rating, *place)) {
             Some((_, place, seen)) if syncs.take(world, group.id) => {
                 next.steps.push(Step::Join(pb::SpareUse {
                     address: pool.remove(place).0.clone(),
                     group: group.id,
-                    run_id: info(&seen.facts, "run_id").to_owned(),
+                    run_id: seen.stored_run_id().to_owned(),
                     syncs: true,
                     replaces: dead.address.clone(),
                 }));
@@ -150,9 +149,10 @@ fn replace(world: &World<'_>, syncs: &mut SyncBudget, next: &mut Next) {
 }
 
 /// A replica may become the master, so it needs as much memory as that may use.
-fn memory_needed(master: &ServerFacts) -> u64 {
-    match master.max_memory_bytes {
-        0 => master.used_memory_bytes + master.used_memory_bytes / 10,
+fn memory_needed(master: &Observation) -> u64 {
+    let memory = &master.info.memory;
+    match memory.limit_bytes() {
+        None => memory.used_bytes.map_or(0, |used| used + used / 10),
         _ => memory_limit(master),
     }
 }
@@ -161,8 +161,8 @@ fn memory_needed(master: &ServerFacts) -> u64 {
 /// zone only if the dead replica did.
 fn rate(
     (address, spare): (&str, &pb::Spare),
-    facts: &ServerFacts,
-    (group, master): (&pb::Group, &ServerFacts),
+    facts: &Observation,
+    (group, master): (&pb::Group, &Observation),
     dead: &pb::Server,
 ) -> Option<(usize, usize, bool, u64)> {
     let on_host = |address: &str, other: &pb::Server| host(address) == host(&other.address);

@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use codis_proto::admin::v1::ServerFacts;
-use codis_reconcile::can_follow;
+use codis_reconcile::{Observation, can_follow};
 
 use super::world::{host, memory_limit};
 
@@ -22,7 +21,7 @@ pub(super) struct Candidate<'a> {
     pub(super) address: &'a str,
     pub(super) zone: &'a str,
     /// `None` for a server of a group that has never answered this leader.
-    pub(super) facts: Option<&'a ServerFacts>,
+    pub(super) facts: Option<&'a Observation>,
 }
 
 /// The servers of one group.
@@ -41,8 +40,9 @@ pub(super) struct Seats<'a> {
 /// Whether `replica` can copy the data of `master`.
 fn fits(replica: &Candidate<'_>, master: &Candidate<'_>) -> bool {
     replica.facts.zip(master.facts).is_none_or(|(replica, master)| {
-        let needed = master.used_memory_bytes.min(memory_limit(master));
-        can_follow(replica, master) && (memory_limit(replica) >= needed || master.keys == 0)
+        let needed = master.info.memory.used_bytes.unwrap_or(0).min(memory_limit(master));
+        can_follow(replica, master)
+            && (memory_limit(replica) >= needed || master.keys_of_clients() == 0)
     })
 }
 
@@ -148,7 +148,8 @@ fn improve<'a>(groups: &mut [Seats<'a>], at: usize, pool: &mut [Candidate<'a>]) 
 
 /// Whether exchanging two servers can change nothing.
 fn are_alike(one: &Candidate<'_>, other: &Candidate<'_>) -> bool {
-    let kind =
-        |it: &Candidate<'_>| it.facts.map(|facts| (facts.version.clone(), facts.max_memory_bytes));
+    let kind = |it: &Candidate<'_>| {
+        it.facts.map(|facts| (facts.version().map(str::to_owned), facts.info.memory.max_bytes))
+    };
     one.zone == other.zone && host(one.address) == host(other.address) && kind(one) == kind(other)
 }

@@ -12,7 +12,7 @@ use codis_state::spares::members;
 use pb::command::Change;
 use pb::server_retire::Fate;
 
-use super::world::{Condition, Next, Step, SyncBudget, World, follows, info};
+use super::world::{Condition, Next, Step, SyncBudget, World, follows};
 use crate::server::admin::plan::{assignments, reshape};
 
 /// How long the master of a drained group must be down until nobody waits for it.
@@ -128,7 +128,7 @@ fn take(
             Some(false)
         }
         Some(None) => return next.problems.push(problem!(AwaitsMaster { group: id })),
-        Some(Some(master)) if follows(&seen.facts, master) => Some(false),
+        Some(Some(master)) if follows(seen, master) => Some(false),
         Some(Some(_)) if is_ready && syncs.take(world, id) => Some(true),
         _ => None,
     };
@@ -138,7 +138,7 @@ fn take(
             .problems
             .push(obstacle.unwrap_or_else(|| problem!(AwaitsServer { server: address })));
     };
-    let (address, run_id) = (address.clone(), info(&seen.facts, "run_id").to_owned());
+    let (address, run_id) = (address.clone(), seen.stored_run_id().to_owned());
     next.steps.push(Step::Join(pb::SpareUse {
         address,
         group: id,
@@ -164,12 +164,14 @@ fn await_replica(
     next: &mut Next,
 ) {
     // It was empty when it joined, so keys that are marked as this group's came from its master.
-    let has_nothing_else = |seen: &&codis_reconcile::Outsider| {
-        !seen.is_loading && (seen.facts.keys == 0 || seen.group == group.id)
+    let has_nothing_else = |seen: &&codis_reconcile::Observation| {
+        seen.marks.is_some() && (seen.keys_of_clients() == 0 || seen.group == group.id)
     };
     let master = world.master(group).filter(|_| is_unsynced(server));
     let seen = world.looks.get(&server.address).filter(has_nothing_else);
-    if master.zip(seen).is_some_and(|(master, seen)| seen.facts.keys <= 2 * master.keys)
+    if master
+        .zip(seen)
+        .is_some_and(|(master, seen)| seen.keys_of_clients() <= 2 * master.keys_of_clients())
         && syncs.take(world, group.id)
     {
         next.change(Change::GroupSyncBegin(pb::GroupSyncBegin { address: server.address.clone() }));
@@ -207,7 +209,8 @@ fn leave(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next)
     }
     for (server, leave) in group.servers.iter().filter_map(|server| Some((server, order(server)?)))
     {
-        let is_empty = world.answer(&server.address).is_some_and(|facts| facts.keys == 0);
+        let is_empty =
+            world.answer(&server.address).is_some_and(|facts| facts.keys_of_clients() == 0);
         let fate = match leave.to_pool {
             false => Fate::Freed,
             true if leave.wipe || (is_empty && world.is_in_step(group, server)) => Fate::Emptied,

@@ -1,9 +1,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use codis_problems::{Problem, problem};
-use codis_proto::admin::v1::{self as api, ServerFacts, plan_shape_request::Mode};
+use codis_problems::{Problem, Reason, problem};
+use codis_proto::admin::v1::{self as api, plan_shape_request::Mode};
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::Outsider;
+use codis_reconcile::{Marks, Observation, Polled, ServerError};
 use codis_state::VERSION;
 
 use super::heal;
@@ -52,14 +52,15 @@ fn no_layout_has_fewer_servers_of_a_group_on_one_host_or_in_one_zone() {
 /// Groups whose masters `mN:1` are in the east, and whose replicas `rN:1` are in the west.
 struct Product {
     data: pb::State,
-    facts: BTreeMap<String, ServerFacts>,
+    facts: BTreeMap<String, Polled>,
     looks: Looks,
 }
 
-fn facts(version: &str, max_memory_bytes: u64) -> ServerFacts {
-    let info = [("redis_version".to_owned(), version.to_owned())].into();
-    let (role, version) = ("master".to_owned(), version.to_owned());
-    ServerFacts { role, version, max_memory_bytes, info, ..ServerFacts::default() }
+fn facts(version: &str, max_memory_bytes: u64) -> Observation {
+    let info = format!("role:master\nredis_version:{version}\nmaxmemory:{max_memory_bytes}");
+    let mut seen = Observation::of_info(&info);
+    (seen.unix_ms, seen.marks) = (0, Some(Marks::default()));
+    seen
 }
 
 impl Product {
@@ -73,12 +74,15 @@ impl Product {
                 datacenter: zone.to_owned(),
                 ..pb::Server::default()
             });
-            let mut replica = facts("7.0.15", 100);
+            let mut replica = Polled::from(facts("7.0.15", 100));
             if id <= dead {
-                replica.error = "refused".to_owned();
+                replica.error = Some(ServerError::Silent {
+                    address: String::new(),
+                    why: Reason::quote("refused"),
+                });
                 replica.problem = Some(problem!(SpareSilent { server: servers[1].address }));
             }
-            product.facts.insert(servers[0].address.clone(), facts("7.0.15", 100));
+            product.facts.insert(servers[0].address.clone(), facts("7.0.15", 100).into());
             product.facts.insert(servers[1].address.clone(), replica);
             product.data.slots.push(pb::Slot { group: id, ..pb::Slot::default() });
             let group = pb::Group { id, servers: servers.into(), ..pb::Group::default() };
@@ -87,10 +91,10 @@ impl Product {
         product
     }
 
-    fn spare(&mut self, address: &str, zone: &str, facts: ServerFacts) {
+    fn spare(&mut self, address: &str, zone: &str, facts: Observation) {
         let spare = pb::Spare { datacenter: zone.to_owned(), ..pb::Spare::default() };
         self.data.spares.insert(address.to_owned(), spare);
-        self.looks.insert(address.to_owned(), Outsider { facts, ..Outsider::default() });
+        self.looks.insert(address.to_owned(), facts);
     }
 
     /// The plan of a command with these servers, for a product whose first group has all slots.
@@ -152,7 +156,9 @@ fn few_replicas_are_replaced_at_a_time_and_none_if_many_are_down() {
 #[test]
 fn a_spare_that_has_got_keys_is_neither_used_nor_emptied() {
     let mut product = Product::new(1, 1);
-    product.spare("s:1", "west", ServerFacts { keys: 1, ..facts("7.0.15", 100) });
+    let mut spare = facts("7.0.15", 100);
+    spare.info.keyspace.entry(0).or_default().keys = 1;
+    product.spare("s:1", "west", spare);
     let (used, problems) = product.healed(10 * MINUTE_MS);
     assert_eq!((used, problems), (vec![], vec!["ServerHasKeys".into(), "NoSpareFits".into()]));
 }
@@ -192,9 +198,10 @@ fn a_plan_names_dead_servers_foreign_marks_and_functions_that_are_lost() {
     let mut product = Product::new(1, 1);
     for address in ["a:1", "b:1"] {
         let mut facts = facts("7.0.15", 100);
-        facts.info.insert("number_of_libraries".into(), "1".into());
+        facts.info.memory.libraries = Some(1);
         let group = u32::from(address == "a:1");
-        product.looks.insert(address.into(), Outsider { facts, group, ..Outsider::default() });
+        facts.group = group;
+        product.looks.insert(address.into(), facts);
     }
     let plan = product.planned(Mode::Scale, &["a:1", "b:1"]).expect("a plan");
     assert_eq!(codes(&plan.obstacles), ["ServerMarked"]);

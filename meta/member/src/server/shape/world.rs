@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use codis_problems::{Phrase, Problem, phrase, problem};
-use codis_proto::admin::v1::{self as api, ServerFacts};
+use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::{Outsider, Reset, is_serving};
+use codis_reconcile::{Observation, Polled, Reset};
 use codis_service::address::host_port;
 use pb::command::Change;
 
@@ -16,14 +16,14 @@ const SYNCS_MAX: usize = 3;
 const EMPTY_SYNCS_MAX: usize = 32;
 
 /// The answers of servers, by address. A server that does not answer is missing.
-pub(in crate::server) type Looks = BTreeMap<String, Outsider>;
+pub(in crate::server) type Looks = BTreeMap<String, Observation>;
 
 /// The product at the start of a pass.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct World<'a> {
     pub(super) data: &'a pb::State,
     /// The last poll of the servers in groups.
-    pub(super) facts: &'a BTreeMap<String, ServerFacts>,
+    pub(super) facts: &'a BTreeMap<String, Polled>,
     /// The servers of the pool, and those whose first sync has failed.
     pub(super) looks: &'a Looks,
     /// Spares that a group has refused lately.
@@ -71,8 +71,8 @@ impl Next {
 }
 
 /// What a server of the pool is good for.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(in crate::server) enum Condition<'a> {
+#[derive(Debug, Clone, PartialEq)]
+pub(in crate::server) enum Condition {
     /// It is an empty master without traces of a group.
     Ready,
     /// It is empty, but its last group has left marks.
@@ -80,14 +80,14 @@ pub(in crate::server) enum Condition<'a> {
     /// It is loading its data.
     Loading,
     Filled(u64),
-    Follows(&'a str),
+    Follows(String),
 }
 
-impl<'a> Condition<'a> {
-    pub(in crate::server) fn of(seen: &'a Outsider) -> Self {
-        match seen.facts.keys {
-            _ if seen.is_loading => Self::Loading,
-            _ if seen.facts.role != "master" => Self::Follows(&seen.facts.master_addr),
+impl Condition {
+    pub(in crate::server) fn of(seen: &Observation) -> Self {
+        match seen.keys_of_clients() {
+            _ if seen.marks.is_none() => Self::Loading,
+            _ if !seen.is_master() => Self::Follows(seen.master().unwrap_or_default()),
             0 if seen.group == 0 && seen.tick == 0 => Self::Ready,
             0 => Self::Marked,
             keys => Self::Filled(keys),
@@ -95,7 +95,7 @@ impl<'a> Condition<'a> {
     }
 
     /// Why the server cannot be used unless an operator gives its data up.
-    pub(in crate::server) fn obstacle(self, server: &str) -> Option<Problem> {
+    pub(in crate::server) fn obstacle(&self, server: &str) -> Option<Problem> {
         match self {
             Self::Filled(keys) => Some(problem!(ServerHasKeys { server, keys })),
             Self::Follows(master) => Some(problem!(ServerFollowsAnother { server, master })),
@@ -104,30 +104,22 @@ impl<'a> Condition<'a> {
     }
 
     /// The same for a server that is not in the pool yet. Its marks may be another product's.
-    pub(in crate::server) fn obstacle_to_adding(self, server: &str) -> Option<Problem> {
+    pub(in crate::server) fn obstacle_to_adding(&self, server: &str) -> Option<Problem> {
         self.obstacle(server)
-            .or_else(|| (self == Self::Marked).then(|| problem!(ServerMarked { server })))
+            .or_else(|| (*self == Self::Marked).then(|| problem!(ServerMarked { server })))
     }
 }
 
-/// A field of INFO; empty if it is missing.
-pub(in crate::server) fn info<'a>(facts: &'a ServerFacts, name: &str) -> &'a str {
-    facts.info.get(name).map_or("", String::as_str)
-}
-
 /// Whether a replica has a link to this master, under any address.
-pub(super) fn follows(replica: &ServerFacts, master: &ServerFacts) -> bool {
-    let id = info(master, "master_replid");
-    replica.master_link_up
-        && master.role == "master"
-        && info(replica, "master_replid") == id
-        && !id.is_empty()
+pub(super) fn follows(replica: &Observation, master: &Observation) -> bool {
+    replica.is_linked() && master.is_master() && replica.shares_stream_with(master)
 }
 
 /// The memory that a server may use: its `maxmemory`, or else that of its machine; 0 if unknown.
-pub(super) fn memory_limit(facts: &ServerFacts) -> u64 {
-    let machine = info(facts, "total_system_memory").parse().unwrap_or(0);
-    [facts.max_memory_bytes, machine].into_iter().filter(|bytes| *bytes > 0).min().unwrap_or(0)
+pub(super) fn memory_limit(seen: &Observation) -> u64 {
+    let memory = &seen.info.memory;
+    let known = [memory.max_bytes, memory.machine_bytes].into_iter().flatten();
+    known.filter(|bytes| *bytes > 0).min().unwrap_or(0)
 }
 
 /// The machine of a server, as far as its address shows it.
@@ -140,21 +132,22 @@ pub(super) fn host(address: &str) -> &str {
 
 impl<'a> World<'a> {
     /// The last poll of a server, if it answered.
-    pub(super) fn answer(&self, address: &str) -> Option<&'a ServerFacts> {
-        self.facts.get(address).filter(|facts| facts.error.is_empty())
+    pub(super) fn answer(&self, address: &str) -> Option<&'a Observation> {
+        self.facts.get(address)?.answer()
     }
 
     /// For how many milliseconds this leader has had no answer from a server of a group.
     pub(super) fn down_ms(&self, address: &str) -> Option<u64> {
-        let facts = self.facts.get(address).filter(|facts| !facts.error.is_empty())?;
-        let since = facts.problem.as_ref()?.since_unix_ms.max(facts.unix_ms);
+        let polled = self.facts.get(address).filter(|polled| polled.error.is_some())?;
+        let since = polled.problem.as_ref()?.since_unix_ms.max(polled.last.unix_ms);
         Some(self.unix_ms.saturating_sub(since))
     }
 
     /// The group's master, if it serves and is not being changed.
-    pub(super) fn master(&self, group: &pb::Group) -> Option<&'a ServerFacts> {
-        let facts = self.answer(&group.servers.first()?.address)?;
-        (group.promotion.is_none() && facts.role == "master" && is_serving(facts)).then_some(facts)
+    pub(super) fn master(&self, group: &pb::Group) -> Option<&'a Observation> {
+        let polled =
+            self.facts.get(&group.servers.first()?.address).filter(|it| it.is_serving())?;
+        (group.promotion.is_none() && polled.last.is_master()).then_some(&polled.last)
     }
 
     /// Whether a replica follows its group's master closely.
@@ -163,8 +156,7 @@ impl<'a> World<'a> {
         let both = self.answer(&replica.address).zip(self.master(group));
         is_settled
             && both.is_some_and(|(replica, master)| {
-                replica.master_link_up
-                    && info(replica, "master_replid") == info(master, "master_replid")
+                replica.is_linked() && replica.info.replication.id == master.info.replication.id
             })
     }
 
@@ -173,7 +165,7 @@ impl<'a> World<'a> {
     }
 
     /// The answer of a spare that can be used now.
-    pub(super) fn ready(&self, address: &str) -> Option<&'a Outsider> {
+    pub(super) fn ready(&self, address: &str) -> Option<&'a Observation> {
         let (spare, seen) = self.data.spares.get(address).zip(self.looks.get(address))?;
         let is_idle = !spare.leaves && spare.former.is_none() && spare.expendable_run.is_empty();
         (is_idle && Condition::of(seen) == Condition::Ready).then_some(seen)
@@ -204,8 +196,8 @@ impl<'a> World<'a> {
             datacenter: spare.datacenter.clone(),
             ready: reserved.is_none() && self.ready(address).is_some(),
             state: Some(state),
-            version: seen.map(|seen| seen.facts.version.clone()).unwrap_or_default(),
-            memory_bytes: seen.map_or(0, |seen| memory_limit(&seen.facts)),
+            version: seen.and_then(Observation::version).unwrap_or_default().to_owned(),
+            memory_bytes: seen.map_or(0, memory_limit),
         }
     }
 }

@@ -7,8 +7,8 @@ use super::flaw::Flaw;
 use super::lineage::{Age, Last, compare};
 use crate::failover::group::Group;
 use crate::failover::observe::{Answer, Decided, Facts};
-use crate::server::Observation;
 use crate::server::recency::Recency;
+use crate::server::{Observation, is_incomplete};
 
 /// The default priority of a replica, as in Redis.
 const PRIORITY: u64 = 100;
@@ -115,9 +115,8 @@ pub(crate) struct Candidate {
 /// The replicas of a group, as candidates.
 pub(crate) fn candidates(group: &Group, facts: &Facts) -> Decided<Vec<Candidate>> {
     let master = facts.last_polled(&group.master.address);
-    let history = master.and_then(|master| master.info.get("master_replid"));
     let both = group.replicas.iter().zip(facts.replicas(group)?);
-    Ok(both.map(|(server, answer)| Candidate::new(group, history, server, answer)).collect())
+    Ok(both.map(|(server, answer)| Candidate::new(group, master, server, answer)).collect())
 }
 
 impl Data {
@@ -133,8 +132,13 @@ impl Data {
 }
 
 impl Candidate {
-    /// `history` is the replication id that the master last reported.
-    fn new(group: &Group, history: Option<&String>, server: &pb::Server, answer: &Answer) -> Self {
+    /// `master` is what the master last reported.
+    fn new(
+        group: &Group,
+        master: Option<&Observation>,
+        server: &pb::Server,
+        answer: &Answer,
+    ) -> Self {
         // A new server has the data of its former group until it is synced.
         let seen = answer.as_ref().ok().filter(|seen| !seen.is_of_another(group.id));
         // A sync removes the tick of a new server first.
@@ -172,10 +176,10 @@ impl Candidate {
             },
         };
         let is_new_run =
-            |seen: &Observation| !server.run_id.is_empty() && seen.info("run_id") != server.run_id;
+            |seen: &Observation| !server.run_id.is_empty() && !seen.is_run(&server.run_id);
         let follows = |seen: &Observation| {
             let has_copied =
-                has_marks(seen) || history.is_some_and(|id| seen.info("master_replid") == id);
+                has_marks(seen) || master.is_some_and(|it| seen.shares_stream_with(it));
             seen.is_told_to_follow(&group.master.address) && (server.has_followed || has_copied)
         };
         let restarted = server.restarted || seen.is_some_and(is_new_run);
@@ -188,7 +192,7 @@ impl Candidate {
             syncing,
             run: if restarted { Run::Restarted } else { Run::Same },
             link: if seen.is_some_and(follows) { Link::Master } else { Link::Other },
-            is_incomplete: seen.is_some_and(|seen| seen.is_incomplete(server)),
+            is_incomplete: seen.is_some_and(|seen| is_incomplete(&seen.info, server)),
         }
     }
 
@@ -213,7 +217,7 @@ impl Candidate {
     /// The same, if it can become a master.
     pub(crate) fn promotable(&self) -> Result<&Observation, Flaw> {
         let seen = self.whole()?;
-        match seen.info("aof_enabled") == "1" && seen.info("aof_last_write_status") == "err" {
+        match seen.has_failing_aof() {
             true => Err(Flaw::AofFails),
             false if priority(seen) == 0 => Err(Flaw::PriorityZero),
             false => Ok(seen),
@@ -322,5 +326,5 @@ impl Candidate {
 
 /// A server's `replica-priority`. The lowest one is preferred, except for 0.
 pub(crate) fn priority(seen: &Observation) -> u64 {
-    seen.info("slave_priority").parse().unwrap_or(PRIORITY)
+    seen.info.replication.priority.unwrap_or(PRIORITY)
 }

@@ -12,7 +12,6 @@
 use std::cmp::{Ordering, Reverse};
 use std::time::Duration;
 
-use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_state::version::V3;
 
@@ -48,7 +47,7 @@ pub(crate) struct Election<'a> {
     /// How far the master's data had come.
     pub(crate) last: &'a Last,
     /// What each server of the group last reported, also if it is down now.
-    pub(crate) releases: &'a [&'a ServerFacts],
+    pub(crate) releases: &'a [&'a Observation],
 }
 
 impl<'a> Election<'a> {
@@ -86,8 +85,8 @@ impl<'a> Election<'a> {
     pub(crate) fn choose_early(&self) -> Option<Successor> {
         let mut answers = self.candidates.iter().filter_map(Candidate::seen);
         let (_, best) = self.best(self.eligible().into_iter())?;
-        let is_clear = answers.all(|seen| !seen.facts.master_link_up)
-            && self.last.age_of(best) == Age::Current;
+        let is_clear =
+            answers.all(|seen| !seen.is_linked()) && self.last.age_of(best) == Age::Current;
         self.choose().ok().filter(|it| is_clear && it.loss.is_none())
     }
 
@@ -187,7 +186,7 @@ impl<'a> Election<'a> {
 
     /// Whether it has no flaw, and how many servers of the group can read its snapshots.
     fn fitness(&self, (one, seen): Entry<'_>) -> (bool, usize) {
-        let followers = self.releases.iter().filter(|replica| can_follow(replica, &seen.facts));
+        let followers = self.releases.iter().filter(|replica| can_follow(replica, seen));
         (one.sound().is_ok(), followers.count())
     }
 

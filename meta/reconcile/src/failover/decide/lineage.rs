@@ -8,12 +8,11 @@
 use std::cmp::Ordering;
 use std::time::Duration;
 
-use codis_proto::admin::v1::ServerFacts;
+use codis_conventions::info::{Info, Position};
 use codis_proto::meta::v1 as pb;
 use codis_service::lag::Offsets;
 use tokio::time::Instant;
 
-use crate::server::info::may_persist;
 use crate::server::recency::Recency;
 use crate::server::{Observation, Offset};
 
@@ -57,9 +56,8 @@ impl Last {
     }
 
     /// Records the position that the master has reported.
-    pub(crate) fn reach(&mut self, master: &ServerFacts) {
-        let id = master.info.get("master_replid");
-        self.place = id.map(|id| (id.clone(), master.replication_offset));
+    pub(crate) fn reach(&mut self, master: &Observation) {
+        self.place = present(master).map(|place| (place.id.to_owned(), place.offset));
     }
 
     /// Records the position of a health check.
@@ -81,7 +79,7 @@ impl Last {
             let mut places = [present(seen), before(seen)].into_iter().flatten();
             let place = places.find(|place| !self.offsets.is_of_another(place.id))?;
             let (oldest, newest) = self.offsets.oldest().zip(self.offsets.reached(u64::MAX))?;
-            match self.offsets.reached(u64::try_from(place.offset).ok()?) {
+            match self.offsets.reached(place.offset) {
                 Some(reached) => Some(newest - reached),
                 // It lacks all of them, so this is only a lower bound.
                 None => by_ticks.max(Some(newest - oldest).filter(|it| it.as_secs() > 0)),
@@ -102,7 +100,7 @@ impl Last {
         if seen.has_lost_tick() {
             let has_reached = |place: Position<'_>| {
                 let last = self.place.as_ref().filter(|(id, _)| id == place.id);
-                last.is_some_and(|(_, offset)| place.offset >= i128::from(*offset))
+                last.is_some_and(|(_, offset)| place.offset >= *offset)
             };
             let is_current = [present(seen), before(seen)].into_iter().flatten().any(has_reached);
             return if is_current { Age::Current } else { Age::Undated };
@@ -118,27 +116,14 @@ impl Last {
     }
 }
 
-/// A position in a history.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Position<'a> {
-    id: &'a str,
-    offset: i128,
-}
-
 /// The position of a server in its current history.
 fn present(seen: &Observation) -> Option<Position<'_>> {
-    let id = seen.info("master_replid");
-    let offset = i128::from(seen.facts.replication_offset);
-    (!id.is_empty()).then_some(Position { id, offset })
+    seen.info.replication.position()
 }
 
 /// Where it left its previous history.
 fn before(seen: &Observation) -> Option<Position<'_>> {
-    let id = seen.info("master_replid2");
-    // The offset of the first byte of that history that it does not have.
-    let end: i128 = seen.info("second_repl_offset").parse().ok()?;
-    let known = end > 0 && id.bytes().any(|byte| byte != b'0');
-    known.then_some(Position { id, offset: end - 1 })
+    seen.info.replication.former_position()
 }
 
 /// How many bytes of their common history `one` has beyond `other`. Negative if it lacks some,
@@ -152,7 +137,9 @@ pub(crate) fn lead(one: &Observation, other: &Observation) -> Option<i128> {
         (before(one), before(other)),
     ];
     pairs.into_iter().find_map(|pair| match pair {
-        (Some(one), Some(other)) if one.id == other.id => Some(one.offset - other.offset),
+        (Some(one), Some(other)) if one.id == other.id => {
+            Some(i128::from(one.offset) - i128::from(other.offset))
+        }
         _ => None,
     })
 }
@@ -191,8 +178,8 @@ pub(crate) fn compare(one: &Observation, other: &Observation) -> Option<Ordering
 /// again at 1.
 pub(crate) fn is_close_call(one: &Observation, other: &Observation) -> bool {
     let is_filling = |seen: &Observation| {
-        let ServerFacts { used_memory_bytes: used, max_memory_bytes: max, .. } = seen.facts;
-        may_evict(seen) && (1..=used.saturating_mul(2)).contains(&max)
+        let both = seen.info.memory.used_bytes.zip(seen.info.memory.limit_bytes());
+        may_evict(seen) && both.is_some_and(|(used, max)| max <= used.saturating_mul(2))
     };
     one.tick > 0 && one.tick == other.tick && (is_filling(one) || is_filling(other))
 }
@@ -221,38 +208,36 @@ fn compare_undated(one: &Observation, other: &Observation, common: Ordering) -> 
 
 /// Whether `replica` can get the rest of `master`'s data from its backlog, without a snapshot.
 pub(crate) fn can_resume(replica: &Observation, master: &Observation) -> bool {
-    let first = master.info("repl_backlog_first_byte_offset").parse::<i128>().unwrap_or(0);
     let Some(at) = present(replica).filter(|_| !replica.is_master() && !replica.is_copying())
     else {
         return false;
     };
     let has_passed = |place: Position<'_>| place.id == at.id && place.offset >= at.offset;
-    (1..=at.offset + 1).contains(&first)
+    master.info.replication.backlog_start().is_some_and(|start| start <= at.offset)
         && [present(master), before(master)].into_iter().flatten().any(has_passed)
 }
 
 /// Whether a restarted replica has only the file of an earlier sync, in a group without
 /// persistence. Redis loads that file, although it has keys that clients have deleted long ago.
 pub(crate) fn has_sync_file(record: &pb::Server, seen: &Observation, master: &Observation) -> bool {
-    let Some(unsaved) = record.unsaved.as_ref().filter(|it| it.run_id != seen.info("run_id"))
-    else {
+    let Some(unsaved) = record.unsaved.as_ref().filter(|it| !seen.is_run(&it.run_id)) else {
         return false;
     };
     let loaded =
         if seen.is_master() { before(seen).filter(|_| !seen.is_admitted) } else { present(seen) };
-    loaded.is_some_and(|it| it.id == unsaved.replication_id && it.offset <= unsaved.offset.into())
-        && !may_persist(&seen.facts)
-        && !may_persist(&master.facts)
+    loaded.is_some_and(|it| it.id == unsaved.replication_id && it.offset <= unsaved.offset)
+        && !seen.may_persist()
+        && !master.may_persist()
 }
 
 /// Whether a server can evict keys that have no time to live, such as the tick.
 fn may_evict(seen: &Observation) -> bool {
-    seen.info("maxmemory_policy").starts_with("allkeys")
+    seen.info.memory.policy.as_ref().is_some_and(|policy| policy.starts_with("allkeys"))
 }
 
 /// Whether a server has loaded no keys at its start. Redis reports that from 7.0 on.
 pub(crate) fn has_started_empty(seen: &Observation) -> bool {
-    seen.info("rdb_last_load_keys_loaded") == "0" && seen.info("aof_enabled") == "0"
+    seen.info.persistence.keys_loaded == Some(0) && seen.info.persistence.has_aof == Some(false)
 }
 
 /// Whether a restarted server can lack its tick without having loaded a snapshot from elsewhere. It
@@ -266,23 +251,21 @@ pub(crate) fn explains_lost_tick(seen: &Observation) -> bool {
 /// 1970 are above all earlier ones.
 pub(crate) fn first_tick(master: &Observation) -> u64 {
     let had_one = master.has_foreign_tick || master.has_lost_tick() && may_evict(master);
-    if had_one { master.facts.unix_ms / 1000 } else { 1 }
+    if had_one { master.unix_ms / 1000 } else { 1 }
 }
 
 /// The lowest tick that the newest snapshot of a master can have, if it has `tick` now. 0 if it has
 /// saved none in this run, does not say so (before Redis 7.0), or would load an append-only file.
-pub(crate) fn saved_tick(master: &ServerFacts, tick: u64) -> u64 {
+pub(crate) fn saved_tick(master: &Observation, tick: u64) -> u64 {
     // The poll may be two seconds old, and its times are rounded.
     const SLACK_S: u64 = 4;
-    let number = |name: &str| master.info.get(name).and_then(|value| value.parse::<u64>().ok());
+    let Info { process, persistence: disk, .. } = &master.info;
     let age_s = || {
-        number("rdb_saves").filter(|saves| *saves > 0 && number("aof_enabled") == Some(0))?;
-        let since =
-            (number("server_time_usec")? / 1_000_000).checked_sub(number("rdb_last_save_time")?)?;
-        Some(since + number("rdb_last_bgsave_time_sec").unwrap_or(0) + SLACK_S)
+        disk.saves.filter(|saves| *saves > 0 && disk.has_aof == Some(false))?;
+        let since = (process.unix_us? / 1_000_000).checked_sub(disk.last_save_unix_s?)?;
+        Some(since + disk.last_save_took_s.unwrap_or(0) + SLACK_S)
     };
-    let has_saved = master.info.get("rdb_last_bgsave_status").is_some_and(|status| status == "ok")
-        && number("rdb_bgsave_in_progress") == Some(0);
+    let has_saved = disk.is_last_save_ok == Some(true) && disk.is_saving == Some(false);
     age_s().filter(|_| has_saved).map_or(0, |age_s| tick.saturating_sub(age_s))
 }
 
@@ -300,7 +283,6 @@ pub(crate) fn is_spare(one: &Observation, other: &Observation) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::info::parse;
 
     fn seen(role: &str, id: &str, offset: u64, id2: &str, end2: i64) -> Observation {
         let field = if role == "slave" { "slave_repl_offset" } else { "master_repl_offset" };
@@ -308,7 +290,7 @@ mod tests {
             "role:{role}\r\nmaster_replid:{id}\r\n{field}:{offset}\r\nmaster_replid2:{id2}\r\n\
              second_repl_offset:{end2}\r\n"
         );
-        Observation { facts: parse(&info), ..Observation::default() }
+        Observation::of_info(&info)
     }
 
     #[test]
@@ -321,7 +303,7 @@ mod tests {
             (seen("master", "b", 500, "c", 501), false),
             (seen("master", "b", 500, "0000", -1), false),
         ] {
-            assert_eq!(is_spare(&server, &master), spare, "{:?}", server.facts.info);
+            assert_eq!(is_spare(&server, &master), spare, "{:?}", server.info);
         }
     }
 
@@ -336,7 +318,7 @@ mod tests {
             (seen("master", "b", 0, "0000", -1), None),
             (seen("master", "b", 700, "a", 501), Some(0)),
         ] {
-            assert_eq!(lead(&replica, &master), lead_of_replica, "{:?}", master.facts.info);
+            assert_eq!(lead(&replica, &master), lead_of_replica, "{:?}", master.info);
             assert_eq!(lead(&master, &replica), lead_of_replica.map(|lead| -lead));
         }
     }

@@ -9,7 +9,6 @@ use super::candidate::Candidate;
 use super::choice::Election;
 use crate::failover::group::Group;
 use crate::server::Observation;
-use crate::server::info::may_persist;
 use crate::server::recency::Recency;
 
 /// A failover that loses more writes says so, whatever `failover_max_lag` is.
@@ -40,7 +39,7 @@ fn lag_at_least(election: &Election<'_>, data: &Observation) -> Option<Duration>
     let others = election.candidates.iter().filter(|one| one.has_kept_up());
     let known = stored.chain(others.filter_map(Candidate::seen).map(Recency::of));
     let ticks = known.filter_map(|known| known.ticks_after(Recency::of(data))).max();
-    let unlinked_s = data.info("master_link_down_since_seconds").parse().ok();
+    let unlinked_s = data.info.replication.link_down_s;
     let seconds = ticks.max(unlinked_s.filter(|_| data.is_copying()))?;
     Some(Duration::from_secs(seconds)).filter(|lag| *lag > UNNAMED_MAX)
 }
@@ -55,6 +54,6 @@ pub(crate) fn exceeds_limit(group: &Group, loss: &pb::Loss) -> bool {
 /// Whether the writes that a failover would lose may still return: from the master's disk, or with
 /// a replica that does not answer.
 pub(super) fn may_return(inputs: Inputs<'_>, candidates: &[Candidate]) -> bool {
-    inputs.facts.last_polled(&inputs.group.master.address).is_none_or(may_persist)
+    inputs.facts.last_polled(&inputs.group.master.address).is_none_or(Observation::may_persist)
         || candidates.iter().any(Candidate::is_awaited)
 }

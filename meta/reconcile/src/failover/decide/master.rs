@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use codis_conventions::shell::word;
 use codis_problems::{Problem, Reason, Severity, problem, reason};
-use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_state::version::V4;
 
@@ -21,8 +20,7 @@ use crate::failover::memory::{Master, Note, elapsed};
 use crate::failover::observe::{Decided, Health, Votes};
 use crate::leader::problems::About;
 use crate::server::Observation;
-use crate::server::info::may_persist;
-use crate::server::problems::Finding;
+use crate::server::findings::Finding;
 use crate::server::recency::Recency;
 
 /// How long a master must be silent before a change of master that someone else made is accepted,
@@ -99,9 +97,9 @@ fn answers(inputs: Inputs<'_>) -> Decided<Action> {
 fn elect<T>(inputs: Inputs<'_>, candidates: &[Candidate], rule: impl Fn(Election<'_>) -> T) -> T {
     let Inputs { group, memory, facts } = inputs;
     let servers = group.replicas.iter().chain([&group.master]);
-    let releases: Vec<&ServerFacts> = servers
+    let releases: Vec<&Observation> = servers
         .filter_map(|server| match facts.server(&server.address) {
-            Ok(Ok(seen)) => Some(&seen.facts),
+            Ok(Ok(seen)) => Some(seen),
             _ => facts.last_polled(&server.address),
         })
         .collect();
@@ -316,7 +314,7 @@ pub(crate) fn describe_restart(
     known: &Master,
     seen: &Observation,
 ) -> Option<Problem> {
-    let is_other_run = !["", seen.info("run_id")].contains(&&*known.run_id);
+    let is_other_run = !known.run_id.is_empty() && !seen.is_run(&known.run_id);
     // A new leader has only the state.
     let is_new = known.run_id.is_empty() && !seen.is_admitted;
     if !(is_other_run || is_new && group.has_restarted(seen)) {
@@ -327,7 +325,7 @@ pub(crate) fn describe_restart(
         _ if Recency::of(seen) == Recency::Empty => {
             // After a restart of everything, an empty cache is no surprise.
             let severity =
-                if is_new && !may_persist(&seen.facts) { Severity::Note } else { Severity::Risk };
+                if is_new && !seen.may_persist() { Severity::Note } else { Severity::Risk };
             Problem { severity: severity.into(), ..problem!(RestartLostAll { server, group }) }
         }
         Age::Current => problem!(RestartLostLastSecond { server, group }),
@@ -346,7 +344,7 @@ fn leads_elsewhere(inputs: Inputs<'_>, master: &Observation) -> Decided<Option<R
         return Ok(None);
     }
     Ok(match inputs.facts.identity(&inputs.group.master.address, master)? {
-        Ok(Some(record)) if !record.restarted && record.run_id == master.info("run_id") => None,
+        Ok(Some(record)) if !record.restarted && master.is_run(&record.run_id) => None,
         Ok(_) => Some(reason!(LeadsElsewhere { group: master.group })),
         Err(doubt) => Some(doubt.into()),
     })
@@ -357,12 +355,13 @@ fn leads_elsewhere(inputs: Inputs<'_>, master: &Observation) -> Decided<Option<R
 fn demoted(inputs: Inputs<'_>, master: &Observation) -> Decided<Vec<Action>> {
     let mut others = candidates(inputs.group, inputs.facts)?;
     // It has its own data until a snapshot has arrived, so there is still something to save.
-    let is_misled = Finding::StartedAsReplica.holds(&master.facts)
-        && master.info("run_id") != inputs.memory.master.run_id
-        && !(master.is_admitted || master.facts.master_link_up || master.marks.is_none())
+    let is_new_run = !master.is_run(&inputs.memory.master.run_id);
+    let is_misled = master.has(Finding::StartedAsReplica)
+        && is_new_run
+        && !(master.is_admitted || master.is_linked() || master.marks.is_none())
         && !inputs.group.has_sentinels;
     if is_misled && elect(inputs, &others, |it| it.promoted_outside().is_none()) {
-        let (address, of) = (&inputs.group.master.address, &master.facts.master_addr);
+        let (address, of) = (&inputs.group.master.address, master.master().unwrap_or_default());
         let log = format!("the master {address} was started as a replica of {of}: detaching it");
         return Ok(vec![Action::Log(log), Action::Detach]);
     }
@@ -370,8 +369,8 @@ fn demoted(inputs: Inputs<'_>, master: &Observation) -> Decided<Vec<Action>> {
         |one: &Candidate| one.seen().is_some_and(|it| it.is_master() && master.is_linked_to(it));
     let Some(place) = others.iter().position(leads) else {
         // Its configuration says whom it followed before. The poll reports it.
-        let of = &master.facts.master_addr;
-        return match master.facts.master_link_up || master.is_copying() {
+        let of = master.master().unwrap_or_default();
+        return match master.is_linked() || master.is_copying() {
             true => Ok(Vec::new()),
             false => {
                 let loads = master.marks.is_none();

@@ -11,6 +11,7 @@
 //! | [`flaw`] | nothing: it has the reasons why a candidate does not |
 //! | [`lineage`] | which of two servers has more data |
 //! | [`loss`] | what a failover would lose, and whether it waits for a server with more |
+//! | [`repairs`] | which settings and users of a server are to be corrected |
 //! | [`replicas`] | what to do about the other servers while the master is healthy |
 //! | [`roles`] | what is wrong with a polled server, and which marks a master lacks |
 //! | [`sync`] | the next step of a sync |
@@ -22,6 +23,7 @@ mod judge;
 pub(crate) mod lineage;
 pub(crate) mod loss;
 pub(crate) mod master;
+pub(crate) mod repairs;
 mod replicas;
 pub(crate) mod roles;
 pub(crate) mod sync;

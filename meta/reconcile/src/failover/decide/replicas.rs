@@ -10,7 +10,6 @@ use std::time::Duration;
 use codis_conventions::server_errors::Condition;
 use codis_conventions::shell::word;
 use codis_problems::{Reason, problem, reason};
-use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_state::limits::REASON_BYTES_MAX;
 
@@ -21,7 +20,7 @@ use crate::failover::memory::{Note, is_within};
 use crate::failover::observe::Decided;
 use crate::leader::problems::About;
 use crate::redis::commands::host_and_port;
-use crate::server::problems::Finding;
+use crate::server::findings::Finding;
 use crate::server::{Observation, ServerError};
 
 /// How long to leave a server alone after its sync has failed.
@@ -39,7 +38,9 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     let Inputs { group, memory, facts } = inputs;
     let mut actions = Vec::new();
     let is_disconnected = |server: &pb::Server| {
-        facts.polled(&server.address).is_some_and(|it| it.role == "slave" && !it.master_link_up)
+        facts
+            .polled(&server.address)
+            .is_some_and(|it| it.info.replication.is_replica() && !it.is_linked())
     };
     let retries = !is_within(memory.master.readmitted, RETRY_EVERY, facts.now);
     if retries && group.replicas.iter().any(is_disconnected) {
@@ -61,7 +62,7 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     for server in group.replicas.iter().filter(|server| server.sync.is_none()) {
         let remembered = memory.server(&server.address);
         let polled = facts.polled(&server.address);
-        let uptime = polled.and_then(|it| it.info.get("uptime_in_seconds")?.parse::<u64>().ok());
+        let uptime = polled.and_then(|it| it.info.process.uptime_s);
         // Someone has probably repaired a server that was restarted after the failure.
         let is_repaired = uptime.is_some_and(|seconds| {
             !is_within(remembered.synced, Duration::from_secs(seconds) + RETRY_EVERY, facts.now)
@@ -72,11 +73,13 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
         let may_be_promoted = group.has_sentinels
             && !server.restarted
             && is_within(remembered.promoted, ANNOUNCED_WITHIN, facts.now);
-        let is_linked = polled.is_some_and(|polled| polled.master_link_up);
+        let is_linked = polled.is_some_and(|polled| polled.is_linked());
         actions.extend(match (&server.deposed, polled) {
             _ if backs_off => Vec::new(),
             (Some(deposed), _)
-                if deposed.kept && !is_linked && polled.is_none_or(|it| it.keys > 0) =>
+                if deposed.kept
+                    && !is_linked
+                    && polled.is_none_or(|it| it.keys_of_clients() > 0) =>
             {
                 Vec::new()
             }
@@ -87,10 +90,10 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
             (Some(deposed), _) => take_back(inputs, server, deposed)?,
             (None, None) => Vec::new(),
             (None, Some(_)) if may_be_promoted => Vec::new(),
-            (None, Some(polled)) if polled.role == "master" => sync(inputs, server, "no master")?,
+            (None, Some(polled)) if polled.is_master() => sync(inputs, server, "no master")?,
             // Its configuration names a former master.
             (None, Some(polled))
-                if group.is_chained(polled) && Finding::StartedAsReplica.holds(polled) =>
+                if group.is_chained(polled) && polled.has(Finding::StartedAsReplica) =>
             {
                 sync(inputs, server, "another replica")?
             }
@@ -104,14 +107,13 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
 
 /// Whether a replica has received nothing of its snapshot since its master started. A power cut
 /// closes no connection, so it would wait for its `repl-timeout`.
-fn awaits_former_run(inputs: Inputs<'_>, replica: &ServerFacts, master: &Observation) -> bool {
-    let seconds = |of: &ServerFacts, name: &str| of.info.get(name)?.parse::<u64>().ok();
-    let silent = seconds(replica, "master_sync_last_io_seconds_ago");
+fn awaits_former_run(inputs: Inputs<'_>, replica: &Observation, master: &Observation) -> bool {
+    let silent = replica.info.replication.sync_idle_s;
     // A master sends a line per second even while it prepares the snapshot. The poll is older than
     // the master's answer.
-    let both = silent.filter(|silent| *silent > 2).zip(seconds(&master.facts, "uptime_in_seconds"));
+    let both = silent.filter(|silent| *silent > 2).zip(master.info.process.uptime_s);
     both.is_some_and(|(silent, uptime)| silent + 2 >= uptime)
-        && replica.master_addr.eq_ignore_ascii_case(&inputs.group.master.address)
+        && replica.master().is_some_and(|it| it.eq_ignore_ascii_case(&inputs.group.master.address))
 }
 
 /// Syncs a server that follows `whom`, if it has no data of its own.
@@ -121,7 +123,7 @@ fn sync(inputs: Inputs<'_>, server: &pb::Server, whom: &str) -> Decided<Vec<Acti
     let Ok(master) = facts.server(&group.master.address)? else { return Ok(Vec::new()) };
     // The poll may be older than a sync that has just ended.
     let superseded = gate::superseded(group, server, seen, master);
-    let follows = seen.is_linked_to(master) && !group.is_chained(&seen.facts);
+    let follows = seen.is_linked_to(master) && !group.is_chained(seen);
     let (address, id) = (&server.address, group.id);
     let about = About::Unsynced(address.clone());
     let Some(superseded) = superseded.filter(|_| !follows) else {
@@ -141,7 +143,7 @@ fn sync(inputs: Inputs<'_>, server: &pb::Server, whom: &str) -> Decided<Vec<Acti
 fn reconnect(
     inputs: Inputs<'_>,
     server: &pb::Server,
-    polled: &ServerFacts,
+    polled: &Observation,
 ) -> Decided<Vec<Action>> {
     if inputs.group.is_chained(polled) {
         return sync(inputs, server, "another replica");
@@ -226,10 +228,10 @@ fn save_command(address: &str, seen: &Observation) -> Reason {
 }
 
 /// Makes a replica follow as the user that a restarted master lacks.
-fn protect(inputs: Inputs<'_>, server: &pb::Server, polled: &ServerFacts) -> Vec<Action> {
+fn protect(inputs: Inputs<'_>, server: &pb::Server, polled: &Observation) -> Vec<Action> {
     let Inputs { group, memory, facts } = inputs;
     let Some(master) = facts.last_polled(&group.master.address) else { return Vec::new() };
-    let run_id = polled.info.get("run_id").cloned().unwrap_or_default();
+    let run_id = polled.stored_run_id().to_owned();
     let is_done = memory.server(&server.address).protected.is_some_and(|(run, failed)| {
         run == run_id && (failed.is_none() || is_within(failed, RETRY_EVERY, facts.now))
     });
@@ -237,7 +239,7 @@ fn protect(inputs: Inputs<'_>, server: &pb::Server, polled: &ServerFacts) -> Vec
         return Vec::new();
     }
     let link = gate::replication_address(&group.master.address, master).unwrap_or_default();
-    let follows = &polled.master_addr;
+    let follows = polled.master().unwrap_or_default();
     let link = match follows.eq_ignore_ascii_case(&link) {
         true => Ok(link),
         false => Err(reason!(FollowsAlias { follows, master: link })),

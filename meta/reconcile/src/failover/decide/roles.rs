@@ -47,7 +47,7 @@ pub(crate) fn decide(group: &Group, server: &pb::Server, facts: &Facts) -> Decid
     if seen.is_admitted && (marks.fence < group.fence || order > 0) {
         return Ok(vec![Action::Renew(Marks { fence: group.fence, order })]);
     }
-    let limits = || problems::limits_replies(address, id, &seen.facts);
+    let limits = || problems::limits_replies(address, id, seen);
     Ok(vec![report(seen.without_client(address, id).or_else(limits))])
 }
 
@@ -67,7 +67,7 @@ fn of_master(group: &Group, seen: &Observation) -> Option<Problem> {
     if seen.is_of_another(group) && restarted {
         return Some(problem!(MasterOfAnotherGroup { server, group, other_group: seen.group }));
     }
-    let follows = &seen.facts.master_addr;
+    let follows = seen.master().unwrap_or_default();
     (!seen.is_master()).then(|| problem!(MasterDemoted { server, group, follows }))
 }
 

@@ -32,18 +32,18 @@ pub(crate) fn decide(
         && let Ok(of) = facts.server(master)?
         && of.is_master()
     {
-        let link = gate::replication_address(master, &of.facts);
+        let link = gate::replication_address(master, of);
         if server.incomplete && !told && !seen.is_master() {
             let allowed = gate::expendable(group, server, master, Ground::Sync, facts)?;
             return Ok(allowed.map(|_| SyncStep::Detach));
         }
-        if seen.is_linked_to(of) && !group.is_chained(&seen.facts) {
+        if seen.is_linked_to(of) && !group.is_chained(seen) {
             return Ok(Ok(SyncStep::Done));
         }
         if told
             && of.is_admitted
             && !seen.is_master()
-            && link.as_ref() == Ok(&seen.facts.master_addr)
+            && link.is_ok_and(|link| seen.master() == Some(link))
         {
             return Ok(Ok(SyncStep::Copying));
         }

@@ -14,12 +14,10 @@ use super::master::describe_restart;
 use crate::failover::gate::{Restart, restart};
 use crate::failover::group::Group;
 use crate::failover::memory::Memory;
-use crate::server::info::parse;
 use crate::server::{Marks, Observation};
 
 pub(crate) fn seen(tick: u64, info: &str) -> Observation {
-    let facts = parse(&info.replace(' ', "\r\n"));
-    Observation { facts, tick, marks: Some(Marks::default()), ..Observation::default() }
+    Observation { tick, marks: Some(Marks::default()), ..Observation::with_fields(info) }
 }
 
 fn with(seen: &Observation, address: &str) -> Candidate {
@@ -63,7 +61,7 @@ fn elect<T>(
     let master = pb::Server { datacenter: "here".into(), restarted: true, ..Default::default() };
     let after = Duration::from_secs(2);
     let group = Group { master, acks, after, version: VERSION, ..Group::default() };
-    let releases: Vec<_> = candidates.iter().filter_map(|one| Some(&one.seen()?.facts)).collect();
+    let releases: Vec<_> = candidates.iter().filter_map(Candidate::seen).collect();
     rule(Election { group: &group, candidates, last: &Last::at(last), releases: &releases })
 }
 

@@ -86,7 +86,7 @@ impl Case {
         let (memory, master) = (&self.memory(group, failed), self.servers[0]);
         let is_cache = master.writes == Writes::None && !self.is_leader_new;
         let poll =
-            is_cache.then(|| (ADDRESSES[0].to_owned(), seen(0, "aof_enabled:0 save:\"\"").facts));
+            is_cache.then(|| (ADDRESSES[0].to_owned(), seen(0, "aof_enabled:0 save:\"\"").into()));
         let now = failed + Duration::from_secs(if self.has_waited { 3600 } else { 3 });
         let mut facts = Facts::new(Arc::new(poll.into_iter().collect()), now, 0);
         facts.add_cut(group, [].into());

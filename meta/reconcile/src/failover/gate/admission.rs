@@ -40,8 +40,7 @@ impl Admission {
 
     /// The process was admitted before, and has only lost its marks or its user for replicas.
     pub(crate) fn of_same_run(master: &Master, seen: &Observation) -> Option<Admission> {
-        let is_same = !master.run_id.is_empty() && master.run_id == seen.info("run_id");
-        is_same.then(|| Admission::new(&master.address, seen))
+        seen.is_run(&master.run_id).then(|| Admission::new(&master.address, seen))
     }
 
     /// A server of a promotion still has the `data` for which it was chosen in the run `run_id`. A
@@ -51,7 +50,7 @@ impl Admission {
         seen: &Observation,
         (run_id, data): (&str, Recency),
     ) -> Result<Admission, Reason> {
-        let is_same_run = seen.info("run_id") == run_id;
+        let is_same_run = seen.is_run(run_id);
         // Without a tick, then or now, only the run vouches for the data.
         match Recency::of(seen).compare(data).map_or(is_same_run, Ordering::is_ge) {
             true => Ok(Admission::new(address, seen)),
@@ -214,8 +213,8 @@ fn proof(
         one.has_kept_up() && one.eligible(last).is_ok_and(shows)
     };
     let has_data = matches!(Data::of(winner), Data::Whole(_));
-    let was_restarted = group.master.restarted || group.master.run_id != master.info("run_id");
-    let is_durable = has_data && winner.info("aof_enabled") == "1" || !was_restarted;
+    let was_restarted = group.master.restarted || !master.is_run(&group.master.run_id);
+    let is_durable = has_data && winner.has_aof() || !was_restarted;
     match last.age_of(winner) {
         _ if candidates.iter().any(is_witness) => Proof::Current,
         Age::Current if has_chosen => Proof::Current,
@@ -290,7 +289,7 @@ fn has_more(
     if replica.is_linked_to(master) {
         return Some(false);
     }
-    let is_unrelated = lead(replica, master).is_none() && master.info("aof_enabled") != "1";
+    let is_unrelated = lead(replica, master).is_none() && !master.has_aof();
     // No master is that far ahead of a replica that is in step, so its snapshot is from elsewhere.
     let is_foreign = one.has_kept_up() && master.tick > replica.tick + 2 * BEHIND_MAX;
     // Without `write_acks`, nothing is promised about the last second.

@@ -129,11 +129,10 @@ impl Extra {
 mod tests {
     use super::*;
     use crate::server::Marks;
-    use crate::server::info::parse;
 
     fn seen(tick: u64, info: &str) -> Observation {
-        let facts = parse(&format!("role:master {info}").replace(' ', "\r\n"));
-        Observation { tick, facts, marks: Some(Marks::default()), ..Observation::default() }
+        let seen = Observation::with_fields(&format!("role:master {info}"));
+        Observation { tick, marks: Some(Marks::default()), ..seen }
     }
 
     #[test]
@@ -166,7 +165,7 @@ mod tests {
         ] {
             let found =
                 extra(&old, &successor, &deposed, Snapshot { saved_tick: 20, moved_keys: 0 });
-            assert_eq!(found, expected, "{:?}", old.facts.info);
+            assert_eq!(found, expected, "{:?}", old.info);
             assert_eq!(found.is_some_and(|found| found.is_kept(false)), is_kept, "{found:?}");
             assert!(found.is_none_or(|found| found.is_kept(true)));
         }

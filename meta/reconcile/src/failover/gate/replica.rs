@@ -2,7 +2,6 @@
 
 use codis_conventions::shell::word;
 use codis_problems::{Reason, reason};
-use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 
 use super::diverged::{Extra, Snapshot, extra, unreplicated};
@@ -178,11 +177,11 @@ fn may_lose_data(
     ground: Ground<'_>,
 ) -> Result<(), Objection> {
     let (address, keys) = (&server.address, seen.keys_of_clients());
-    if seen.info("loading") == "1" {
+    if seen.is_loading() {
         return Err(Objection::Wait(reason!(Loading { server: address })));
     }
     let was_own = server.has_followed || server.deposed.is_some();
-    let is_other_run = server.restarted || server.run_id != seen.info("run_id");
+    let is_other_run = server.restarted || !seen.is_run(&server.run_id);
     if seen.is_of_another(group.id) && was_own && is_other_run {
         return Err(Objection::Refuse(reason!(OfAnotherGroup {
             server: address,
@@ -217,10 +216,11 @@ fn can_replace(
     ground: Ground<'_>,
 ) -> Result<String, Objection> {
     if !of.is_master() {
-        let why = reason!(MasterFollows { server: master, master: of.facts.master_addr });
+        let why =
+            reason!(MasterFollows { server: master, master: of.master().unwrap_or_default() });
         return Err(Objection::Refuse(why));
     }
-    let unreadable = versions::unreadable((address, &seen.facts), (master, &of.facts));
+    let unreadable = versions::unreadable((address, seen), (master, of));
     let resumes = matches!(ground, Ground::CatchUp) && can_resume(seen, of);
     if let Some(reason) = unreadable.filter(|_| !resumes) {
         return Err(Objection::Refuse(reason!(UpgradeFirst { reason, quoted: word(address) })));
@@ -228,18 +228,18 @@ fn can_replace(
     if !of.is_admitted {
         return Err(Objection::Wait(reason!(MasterBeingCompared { server: master })));
     }
-    replication_address(master, &of.facts).map_err(Objection::Refuse)
+    replication_address(master, of).map_err(Objection::Refuse)
 }
 
 /// The address by which a replica reaches `master`, or why there is none.
 ///
 /// Unix sockets are only for clients. A deployment that uses them has everything on one machine, so
 /// replicas reach the master by its port there.
-pub(crate) fn replication_address(address: &str, master: &ServerFacts) -> Result<String, Reason> {
+pub(crate) fn replication_address(address: &str, master: &Observation) -> Result<String, Reason> {
     if !address.starts_with('/') {
         return Ok(address.to_owned());
     }
-    match master.info.get("tcp_port").filter(|port| *port != "0") {
+    match master.info.process.port.filter(|port| *port != 0) {
         Some(port) => Ok(format!("127.0.0.1:{port}")),
         None => Err(reason!(OnlySocket { server: address })),
     }

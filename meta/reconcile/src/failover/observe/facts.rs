@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use codis_problems::Reason;
-use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use tokio::time::Instant;
 
 use super::Votes;
 use crate::failover::group::Group;
 use crate::server::identity::Doubt;
-use crate::server::{Observation, ServerError};
+use crate::server::{Observation, Polled, ServerError};
 
 /// A fact that a rule needs, and that has not been observed in this pass.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +60,7 @@ pub(crate) struct Facts {
     /// The same by the wall clock, only for messages.
     pub(crate) unix_ms: u64,
     /// The last poll of all servers, which may be a few seconds old.
-    pub(super) poll: Arc<BTreeMap<String, ServerFacts>>,
+    pub(super) poll: Arc<BTreeMap<String, Polled>>,
     pub(super) servers: BTreeMap<String, Answer>,
     pub(super) info: Option<Answer>,
     pub(super) votes: Option<Votes>,
@@ -76,11 +75,7 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    pub(crate) fn new(
-        poll: Arc<BTreeMap<String, ServerFacts>>,
-        now: Instant,
-        unix_ms: u64,
-    ) -> Self {
+    pub(crate) fn new(poll: Arc<BTreeMap<String, Polled>>, now: Instant, unix_ms: u64) -> Self {
         Facts {
             now,
             unix_ms,
@@ -103,6 +98,11 @@ impl Facts {
         self.servers.insert(address.to_owned(), answer);
     }
 
+    /// The answers of servers so far, by address.
+    pub(crate) fn answers_mut(&mut self) -> impl Iterator<Item = (&String, &mut Answer)> {
+        self.servers.iter_mut()
+    }
+
     /// Records that the replicas of a group were cut off. Their data may have grown until then.
     pub(crate) fn add_cut(&mut self, group: &Group, uncut: BTreeMap<String, Reason>) {
         self.servers.retain(|address, _| group.replica(address).is_none());
@@ -110,13 +110,13 @@ impl Facts {
     }
 
     /// What a server reported in the last poll; `None` if it did not answer.
-    pub(crate) fn polled(&self, address: &str) -> Option<&ServerFacts> {
-        self.last_polled(address).filter(|facts| facts.error.is_empty())
+    pub(crate) fn polled(&self, address: &str) -> Option<&Observation> {
+        self.poll.get(address)?.answer()
     }
 
     /// What a server reported when it last answered a poll.
-    pub(crate) fn last_polled(&self, address: &str) -> Option<&ServerFacts> {
-        self.poll.get(address)
+    pub(crate) fn last_polled(&self, address: &str) -> Option<&Observation> {
+        self.poll.get(address).map(|polled| &polled.last)
     }
 
     pub(crate) fn server(&self, address: &str) -> Decided<&Answer> {
@@ -152,7 +152,7 @@ impl Facts {
     ) -> Decided<&Result<Option<pb::Server>, Doubt>> {
         self.identities.get(address).ok_or_else(|| Question::Identity {
             address: address.to_owned(),
-            run_id: seen.info("run_id").to_owned(),
+            run_id: seen.stored_run_id().to_owned(),
         })
     }
 

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use codis_proto::admin::v1::ServerFacts;
+use codis_conventions::info::Role;
 use codis_service::lag::Offsets;
 use tokio::time::Instant;
+
+use crate::server::{Lag, Polled};
 
 /// The highest lag that is measured. A longer lag is reported as this one.
 const LAG_MAX: Duration = Duration::from_secs(60);
@@ -24,7 +26,7 @@ impl Lags {
         &mut self,
         at: Instant,
         places: &[(u32, String, bool)],
-        facts: &mut BTreeMap<String, ServerFacts>,
+        polls: &mut BTreeMap<String, Polled>,
     ) {
         let now = at - *self.began.get_or_insert(at);
         let masters = || places.iter().filter(|(_, _, is_master)| *is_master);
@@ -32,57 +34,58 @@ impl Lags {
             masters().map(|(group, address, _)| (*group, address.as_str())).collect();
         let addresses: BTreeSet<&str> = named.values().copied().collect();
         self.masters.retain(|known, _| addresses.contains(known.as_str()));
-        let id = |facts: &ServerFacts| facts.info.get("master_replid").cloned().unwrap_or_default();
         for (_, address, _) in masters() {
-            if let Some(facts) = facts.get(address).filter(|facts| is_well(facts, "master")) {
-                let offsets = self.masters.entry(address.clone()).or_default();
-                offsets.note(now, &id(facts), facts.replication_offset, LAG_MAX);
+            let polled = polls.get(address);
+            if let Some((id, offset)) = polled.and_then(|it| position(it, Role::Master)) {
+                self.masters.entry(address.clone()).or_default().note(now, id, offset, LAG_MAX);
             }
         }
         for (group, address, _) in places.iter().filter(|(_, _, is_master)| !is_master) {
             let Some(&master) = named.get(group) else { continue };
-            let leads = facts.get(master).map_or(0, |facts| facts.replication_offset);
-            let Some(offsets) = self.masters.get(master) else { continue };
-            let Some(facts) = facts.get_mut(address).filter(|facts| is_well(facts, "slave")) else {
-                continue;
-            };
-            if !offsets.is_of_another(&id(facts)) {
-                let reached = offsets.reached(facts.replication_offset).or(offsets.oldest());
+            let leads = polls.get(master).and_then(|it| it.last.info.replication.data_offset());
+            let Some((offsets, leads)) = self.masters.get(master).zip(leads) else { continue };
+            let Some(polled) = polls.get_mut(address) else { continue };
+            if let Some((id, offset)) = position(polled, Role::Replica)
+                && !offsets.is_of_another(id)
+            {
+                let reached = offsets.reached(offset).or(offsets.oldest());
                 let lag = now.saturating_sub(reached.unwrap_or(now));
-                facts.lag_ms = u64::try_from(lag.as_millis()).unwrap_or(u64::MAX);
-                facts.lag_bytes = leads.saturating_sub(facts.replication_offset);
+                let ms = u64::try_from(lag.as_millis()).unwrap_or(u64::MAX);
+                polled.lag = Some(Lag { ms, bytes: leads.saturating_sub(offset) });
             }
         }
     }
 }
 
-/// Whether a server has answered this round, in that role.
-fn is_well(facts: &ServerFacts, role: &str) -> bool {
-    facts.error.is_empty() && facts.role == role
+/// The replication id and the offset of a server that has answered this round, in that role. The id
+/// is empty before Redis 4.0.
+fn position(polled: &Polled, role: Role) -> Option<(&str, u64)> {
+    let info = Some(&polled.answer()?.info.replication).filter(|it| it.role == Some(role))?;
+    Some((info.id.as_deref().unwrap_or_default(), info.data_offset()?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::{Observation, ServerError};
+    use codis_problems::Reason;
 
-    fn at(role: &str, offset: u64, error: &str) -> ServerFacts {
-        ServerFacts {
-            role: role.into(),
-            replication_offset: offset,
-            error: error.into(),
-            info: [("master_replid".to_owned(), "a".to_owned())].into(),
-            ..ServerFacts::default()
-        }
+    fn at(role: &str, offset: u64, error: &str) -> Polled {
+        let fields = format!("role:{role} master_replid:a master_repl_offset:{offset}");
+        let silent = ServerError::Silent { address: "b:1".into(), why: Reason::quote(error) };
+        let error = (!error.is_empty()).then_some(silent);
+        Polled { error, ..Observation::with_fields(&fields).into() }
     }
 
     #[test]
     fn the_lag_of_a_replica_is_the_time_since_its_master_was_where_the_replica_is_now() {
         let places = [(1, "a:1".to_owned(), true), (1, "b:1".to_owned(), false)];
         let (mut lags, began) = (Lags::default(), Instant::now());
-        let mut lag = |second: u64, master: ServerFacts, replica: ServerFacts| {
+        let mut lag = |second: u64, master: Polled, replica: Polled| {
             let mut facts = [("a:1".to_owned(), master), ("b:1".to_owned(), replica)].into();
             lags.measure(began + Duration::from_secs(second), &places, &mut facts);
-            (facts["b:1"].lag_ms, facts["b:1"].lag_bytes)
+            let facts = facts["b:1"].facts();
+            (facts.lag_ms, facts.lag_bytes)
         };
         for second in 0..20 {
             let offset = second * 100;

@@ -1,4 +1,4 @@
-//! The observer: gathers facts about servers. It decides nothing.
+//! The observer: gathers facts about servers. It decides nothing, and writes only the tick.
 //!
 //! [`poll`] asks every server in rounds, and [`check_health`] checks a master more often. Every other
 //! fact is gathered only when a rule asks for it, so a healthy group costs nothing more.
@@ -54,7 +54,7 @@ pub(crate) enum Health {
 
 /// The facts at the start of a pass.
 pub(crate) fn begin<M: Member, S: Masters>(context: &Context<M, S>) -> Facts {
-    Facts::new(context.facts(), Instant::now(), unix_ms())
+    Facts::new(context.polled(), Instant::now(), unix_ms())
 }
 
 /// Checks a master, and raises its tick if that is due.
@@ -72,7 +72,7 @@ pub(crate) async fn check_health<M, S: Masters>(
         true => timeout_at(deadline, check).await.ok(),
         false => Some(check.await),
     };
-    let is_refused = matches!(check, Some(HealthCheck::Refused(_)));
+    let is_refused = matches!(check, Some(HealthCheck::Refused));
     master.refuses = is_refused.then(|| master.refuses.unwrap_or_else(Instant::now));
     let (run_id, tick, offset) = match check {
         Some(HealthCheck::Answers { run_id, tick, offset }) => {
@@ -82,8 +82,8 @@ pub(crate) async fn check_health<M, S: Masters>(
             master.answered = Instant::now();
             return Health::ShutsDown;
         }
-        Some(HealthCheck::Refused(_)) => return Health::Refused,
-        Some(HealthCheck::Silent(_)) | None => return Health::Silent,
+        Some(HealthCheck::Refused) => return Health::Refused,
+        Some(HealthCheck::Silent) | None => return Health::Silent,
     };
     master.answered = Instant::now();
     if let Some(offset) = offset.filter(|_| run_id == master.run_id) {
@@ -99,22 +99,8 @@ pub(crate) async fn check_health<M, S: Masters>(
     Health::Ticked
 }
 
-/// Runs a rule until it has all the facts that it asks for.
-pub(crate) async fn until<M: Member, S: Masters, T>(
-    context: &Context<M, S>,
-    facts: &mut Facts,
-    rule: impl Fn(&Facts) -> Decided<T>,
-) -> Result<T, Lost> {
-    loop {
-        match rule(facts) {
-            Ok(decision) => return Ok(decision),
-            Err(question) => answer(context, question, facts).await?,
-        }
-        facts.now = Instant::now();
-    }
-}
-
-async fn answer<M: Member, S: Masters>(
+/// Adds the fact that a rule has asked for.
+pub(super) async fn answer<M: Member, S: Masters>(
     context: &Context<M, S>,
     question: Question,
     facts: &mut Facts,

@@ -2,6 +2,7 @@
 //!
 //! A server that starts from a snapshot older than a move has these copies again.
 
+use codis_conventions::info::Database;
 use codis_conventions::reserved::is_reserved;
 use codis_proto::meta::v1 as pb;
 use codis_state::placement::Placement;
@@ -10,7 +11,6 @@ use codis_state::slots::has_leftovers_at;
 use crate::Context;
 use crate::leader::member::{Lost, Member};
 use crate::server::Masters;
-use crate::server::info;
 
 /// The size of the sample of all databases together. The standard error is then at most 1.1 % of
 /// the keys.
@@ -36,8 +36,10 @@ pub(super) async fn estimate<M: Member, S: Masters>(
         return Ok(0);
     };
     let mut moved = 0;
-    for (database, keys) in info::databases(&seen.facts.info).filter(|(_, keys)| *keys > 0) {
-        let count = (SAMPLE_KEYS * keys).div_ceil(seen.facts.keys);
+    for (&database, &Database { keys, .. }) in
+        seen.info.keyspace.iter().filter(|(_, it)| it.keys > 0)
+    {
+        let count = (SAMPLE_KEYS * keys).div_ceil(seen.info.keys());
         let sample = context.servers.random_keys(address, database, count as usize).await;
         let has_moved = |key: &Vec<u8>| {
             !is_reserved(key) && has_left[usize::from(placement.place(database, key))]

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use codis_problems::{Code, predicate, reason, role};
-use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::unix_ms;
 use futures_util::StreamExt;
@@ -22,11 +21,12 @@ use crate::Context;
 use crate::failover::act::{self, Outcome};
 use crate::failover::decide::roles;
 use crate::failover::group::Group;
+use crate::failover::inquiry;
 use crate::leader::member::{Lost, Member};
 use crate::leader::problems::About;
-use crate::server::Masters;
+use crate::server::findings::Finding;
 use crate::server::problems;
-use crate::server::problems::Finding;
+use crate::server::{Masters, Polled};
 
 /// How often every server is polled. A round never begins before the previous one has ended.
 const EVERY: Duration = Duration::from_secs(1);
@@ -133,68 +133,51 @@ async fn round<M: Member, S: Masters>(
     }
     context.problems.retain_servers(|address| known.contains_key(address));
     let answers = stream::iter(calls).buffer_unordered(SERVERS_AT_A_TIME);
-    let (mut facts, steps): (BTreeMap<String, ServerFacts>, Vec<ServerProgress>) =
-        answers.unzip().await;
-    rounds.lags.measure(began, &places, &mut facts);
-    let before = context.facts();
-    let is_unknown = |address: &String| facts.get(address).is_none_or(|it| !it.error.is_empty());
+    let (mut polls, steps): (BTreeMap<String, Polled>, Vec<ServerProgress>) = answers.unzip().await;
+    rounds.lags.measure(began, &places, &mut polls);
+    let before = context.polled();
+    let is_unknown = |address: &String| polls.get(address).and_then(Polled::answer).is_none();
     let headless = groups.iter().filter(|group| is_unknown(&group.master.address));
     let headless: BTreeSet<u32> = headless.map(|group| group.id).collect();
     for (group, address, is_master) in places {
-        let Some(facts) = facts.get_mut(&address) else { continue };
-        let problem = problems::trouble(role(is_master), &address, group, facts);
+        let Some(polled) = polls.get_mut(&address) else { continue };
+        let problem = problems::condition(role(is_master), &address, group, polled);
         // Without the master's offset, a lag only shows for how long it has been unknown.
         let problem =
             problem.filter(|it| !(Code::ReplicaLags.is_of(it) && headless.contains(&group)));
-        facts.trouble = problem.as_ref().map(predicate).unwrap_or_default();
+        polled.trouble = problem.as_ref().map(predicate).unwrap_or_default();
         // A master is admitted within a moment, unless something holds it up.
         let is_held_up = is_master && context.problems.has(&About::Master(group));
-        if is_held_up && problem.is_none() && Finding::NotAdmitted.holds(facts) {
-            facts.trouble = reason!(ServesNobody {}).to_string();
+        if is_held_up && problem.is_none() && polled.last.has(Finding::NotAdmitted) {
+            polled.trouble = reason!(ServesNobody {}).to_string();
         }
-        let problem = problem.filter(|_| facts.error.is_empty());
-        facts.problem = facts.problem.take().or_else(|| problem.clone());
-        if let Some(problem) = &mut facts.problem {
+        let problem = problem.filter(|_| polled.error.is_none());
+        polled.problem = polled.problem.take().or_else(|| problem.clone());
+        if let Some(problem) = &mut polled.problem {
             let known = before.get(&address).and_then(|before| before.problem.as_ref());
             problem.since_unix_ms = known.map_or_else(unix_ms, |known| known.since_unix_ms);
         }
         context.problems.set(About::Condition(address), problem);
     }
-    let run_ids = new_runs(&known, &facts);
-    let in_step = rounds.steps.changes(&steps);
     let run = |address: &String| {
-        // A server that does not answer keeps its previous facts.
-        let facts = facts.get(address).filter(|facts| facts.error.is_empty())?;
-        Some((address.clone(), facts.info.get("run_id")?.clone()))
+        Some((address.clone(), polls.get(address)?.answer()?.info.process.run_id.clone()?))
     };
+    let is_new = |(address, run): &(String, String)| known.get(address) != Some(run);
+    let run_ids = polls.keys().filter_map(run).filter(is_new).collect();
+    let in_step = rounds.steps.changes(&steps);
     let in_step_runs = in_step.keys().filter_map(run).collect();
-    let is_well = |it: &ServerFacts| it.problem.is_none() && it.error.is_empty();
-    if facts.values().all(is_well) && steps.iter().all(ServerProgress::is_settled) {
-        rounds.calm = facts.len();
+    let is_well = |it: &Polled| it.problem.is_none() && it.error.is_none();
+    if polls.values().all(is_well) && steps.iter().all(ServerProgress::is_settled) {
+        rounds.calm = polls.len();
     }
-    let change = pb::ServersSeen {
-        run_ids,
-        in_step,
-        in_step_runs,
-        ..contents::news(&groups, &facts, &steps)
-    };
-    context.publish(facts);
+    let news = contents::news(&groups, &polls, &steps);
+    let change = pb::ServersSeen { run_ids, in_step, in_step_runs, ..news };
+    context.publish(polls);
     if change != pb::ServersSeen::default() {
         // Refused only if a run id is malformed.
         let _ = context.member.step(Change::ServersSeen(change), 0).await?;
     }
     Ok(())
-}
-
-/// The servers whose run id differs from the `known` one.
-fn new_runs(
-    known: &BTreeMap<String, String>,
-    answers: &BTreeMap<String, ServerFacts>,
-) -> BTreeMap<String, String> {
-    let answered = answers.iter().filter(|(_, facts)| facts.error.is_empty());
-    let runs = answered.filter_map(|(address, facts)| Some((address, facts.info.get("run_id")?)));
-    let new = runs.filter(|(address, run)| !run.is_empty() && known.get(*address) != Some(*run));
-    new.map(|(address, run)| (address.clone(), run.clone())).collect()
 }
 
 /// Polls one server, and does what its answer calls for.
@@ -203,16 +186,16 @@ async fn poll<M: Member, S: Masters>(
     group: &Group,
     server: &pb::Server,
     is_patient: bool,
-) -> ((String, ServerFacts), ServerProgress) {
+) -> ((String, Polled), ServerProgress) {
     let (address, mut facts) = (&server.address, super::begin(context));
-    let before = facts.last_polled(address);
     let is_replaced = |it: &pb::Promotion| it.failover.is_some() && it.previous == *address;
-    let is_gone = before.is_some_and(|before| !before.error.is_empty())
+    let is_gone = facts.poll.get(address).is_some_and(|before| before.error.is_some())
         || group.promotion.as_ref().is_some_and(is_replaced);
     let answer = match is_gone && !is_patient {
         true => observe_within(context, address, GONE_MAX).await,
         false => context.servers.observe(address).await,
     };
+    let answer = inquiry::repaired(&context.servers, address, answer).await;
     let step = step(group, server, &answer);
     facts.add(address, answer);
     // The only other fact that this rule asks for is the epoch.
@@ -224,16 +207,12 @@ async fn poll<M: Member, S: Masters>(
     let actions = actions.unwrap_or_default();
     let _ = act::run(context, group, actions, &mut Outcome::default()).await;
     let polled = match facts.servers.remove(address) {
-        Some(Ok(seen)) => ServerFacts { keys: seen.keys_of_clients(), ..seen.facts },
+        Some(Ok(seen)) => seen.into(),
         Some(Err(error)) => {
             let role = role(*address == group.master.address);
             let problem = Some(problems::failure(role, address, group.id, &error));
-            let mut last = facts.last_polled(address).cloned().unwrap_or_default();
-            // What it has stored is still of interest, but it has no rates and no clients.
-            last.info.retain(|name, _| {
-                !name.starts_with("instantaneous_") && name != "connected_clients"
-            });
-            ServerFacts { error: error.to_string(), problem, ..last }
+            let before = facts.poll.get(address).cloned().unwrap_or_default();
+            Polled { error: Some(error), problem, ..before }
         }
         None => unreachable!("its answer was added above"),
     };
@@ -259,10 +238,10 @@ fn step(group: &Group, server: &pb::Server, answer: &Answer) -> ServerProgress {
     // A replica that loads its data, or lacks its tick, shows as little as a silent one.
     let is_unknown = is_filled && !is_master && (seen.marks.is_none() || seen.has_lost_tick());
     step.tick = (!is_unknown).then_some(if is_filled { seen.tick } else { 0 });
-    step.restarted |= !server.run_id.is_empty() && seen.info("run_id") != server.run_id;
+    step.restarted |= !server.run_id.is_empty() && !seen.is_run(&server.run_id);
     step.links = match is_master {
-        true => seen.replicas_online(),
-        false => usize::from(seen.facts.master_link_up),
+        true => seen.info.replication.online_replicas().count(),
+        false => usize::from(seen.is_linked()),
     };
     step
 }

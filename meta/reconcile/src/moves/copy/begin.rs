@@ -5,11 +5,12 @@
 //! possible, else the master, if that is small. Only the master knows how its keys are used, so no
 //! replica makes the snapshot of a server that evicts by that.
 
+use codis_conventions::info::Info;
 use codis_replication::{Link as Replication, LinkEvent, Login, Start, Temporary};
 
 use super::super::destinations::Destinations;
 use super::super::follow;
-use super::super::link::{CALL_MAX, Link, field, release};
+use super::super::link::{CALL_MAX, Link, Release, release};
 use super::super::memory::Ranks;
 use super::super::plan::{Plan, Rules, Snapshots};
 use super::super::trouble::unfit;
@@ -35,7 +36,7 @@ const SETTINGS: [(&str, &str); 2] = [("repl-diskless-sync-delay", "0"), ("rdbcom
 
 /// What a server must have in common with the source to make the snapshot.
 struct Needs {
-    release: String,
+    release: Release,
     /// The id of the replication stream, and the offset that the snapshot must include.
     id: String,
     offset: u64,
@@ -43,8 +44,8 @@ struct Needs {
 
 impl Needs {
     /// Why a replica with this INFO cannot make the snapshot, however long it is waited for.
-    fn missing(&self, info: &str) -> Option<&'static str> {
-        if field(info, "master_replid") != self.id || field(info, "master_link_status") != "up" {
+    fn missing(&self, info: &Info) -> Option<&'static str> {
+        if info.replication.id.as_ref() != Some(&self.id) || !info.replication.is_linked() {
             return Some("it does not follow the source");
         }
         // Targets may be unable to read the format of its values.
@@ -135,18 +136,19 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         loop {
             let answers =
                 connection.ask(vec![request(&["INFO"])], CALL_MAX).await.map_err(words)?;
-            let info = answers.first().and_then(Value::text).unwrap_or_default();
-            let number = |name| field(info, name).parse().unwrap_or(0);
+            let info = Info::parse(answers.first().and_then(Value::text).unwrap_or_default());
             if address == plan.source.address {
-                if plan.rules.snapshots == Snapshots::Auto && number("used_memory") > MEMORY_MAX {
+                if plan.rules.snapshots == Snapshots::Auto
+                    && info.memory.used_bytes > Some(MEMORY_MAX)
+                {
                     return Err("it is a master that uses more than 512 MB".to_owned());
                 }
                 break;
             }
-            if let Some(missing) = needs.missing(info) {
+            if let Some(missing) = needs.missing(&info) {
                 return Err(missing.to_owned());
             }
-            if number("master_repl_offset") >= needs.offset {
+            if info.replication.offset >= Some(needs.offset) {
                 break;
             }
             if self.net.now() >= until {
@@ -198,7 +200,9 @@ mod tests {
     #[test]
     fn a_replica_of_another_release_makes_no_snapshot() {
         let info = |version: &str, id: &str| {
-            format!("redis_version:{version}\r\nmaster_link_status:up\r\nmaster_replid:{id}\r\n")
+            Info::parse(&format!(
+                "redis_version:{version}\r\nmaster_link_status:up\r\nmaster_replid:{id}\r\n"
+            ))
         };
         let needs = Needs { release: release(&info("7.0.15", "a")), id: "a".into(), offset: 7 };
         assert_eq!(needs.missing(&info("7.0.15", "a")), None);

@@ -4,7 +4,7 @@
 //! key. And the copy's mark may be evicted or deleted like any key, so its loss restarts the copy
 //! only if the server's counters do not rule out a flush.
 
-use codis_conventions::info::part;
+use codis_conventions::info::Info;
 use codis_problems::reason;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +13,9 @@ use codis_proto::meta::v1 as pb;
 
 use super::super::evidence::receipt;
 use super::super::keys::Named;
-use super::super::link::{CALL_MAX, Link, field};
+use super::super::link::{CALL_MAX, Link};
 use super::super::memory::{Evicts, Memory};
 use super::super::trouble::Trouble;
-use super::super::walk::databases;
 use super::super::{Member, Servers};
 use super::Copying;
 use crate::redis::{Connection, Net, Request, Value, request};
@@ -29,7 +28,7 @@ const LAST_EVERY: Duration = Duration::from_millis(10);
 const LAST_ASKS_MAX: usize = 50;
 
 /// Commands that take keys out of a database all at once.
-const FLUSHES: [&str; 3] = ["cmdstat_flushdb", "cmdstat_flushall", "cmdstat_swapdb"];
+const FLUSHES: [&str; 3] = ["flushdb", "flushall", "swapdb"];
 
 /// What a server reports about its keys. Unlike keys, these counters cannot be evicted.
 #[derive(Debug, Default, Clone)]
@@ -50,15 +49,15 @@ impl Counters {
         Ok(Self::read(&link.info(&["memory", "keyspace", "stats", "commandstats"]).await?))
     }
 
-    fn read(info: &str) -> Self {
-        let calls = |name| part(field(info, name), "calls")?.parse::<u64>().ok();
-        let number = |name| field(info, name).parse().unwrap_or(0);
+    fn read(info: &Info) -> Self {
+        let Info { stats, keyspace, .. } = info;
+        let flushes = FLUSHES.into_iter().filter_map(|command| stats.calls.get(command));
         Self {
-            evicted: number("evicted_keys"),
-            expired: number("expired_keys"),
-            flushes: info.contains("cmdstat_").then(|| FLUSHES.into_iter().filter_map(calls).sum()),
-            commands: number("total_commands_processed"),
-            keys: databases(info).into_iter().collect(),
+            evicted: stats.evicted_keys.unwrap_or(0),
+            expired: stats.expired_keys.unwrap_or(0),
+            flushes: (!stats.calls.is_empty()).then(|| flushes.sum()),
+            commands: stats.commands.unwrap_or(0),
+            keys: keyspace.iter().map(|(number, database)| (*number, database.keys)).collect(),
             memory: Memory::read(info),
         }
     }
@@ -218,10 +217,10 @@ mod tests {
     #[test]
     fn a_missing_mark_is_harmless_only_if_nothing_was_flushed_and_the_keys_add_up() {
         let read = |commands, evicted, keys, more: &str| {
-            Counters::read(&format!(
+            Counters::read(&Info::parse(&format!(
                 "total_commands_processed:{commands}\r\nevicted_keys:{evicted}\r\n\
                  cmdstat_flushdb:calls=2,usec=9\r\ndb3:keys={keys},expires=0\r\n{more}"
-            ))
+            )))
         };
         let is_harmless = |now: Counters| now.rule_out_flush(&read(100, 5, 0, ""), (3, 50));
         assert!(is_harmless(read(200, 5, 50, "")));

@@ -12,7 +12,7 @@
 use codis_conventions::info::client_field;
 use std::time::Duration;
 
-use super::super::link::{CALL_MAX, Link, field};
+use super::super::link::{CALL_MAX, Link};
 use super::super::names::shown;
 use super::super::settle;
 use super::super::trouble::{Trouble, unfit};
@@ -78,8 +78,8 @@ impl<'a, M: Member, S: Servers, N: Net> Way<'a, M, S, N> {
 
     /// Fails if the target may evict keys, which may be why an operator has paused the moves.
     pub(super) async fn refuse_evicting_target(&mut self) -> Result<(), Trouble> {
-        let info = self.target.info(&["memory"]).await?;
-        if field(&info, "maxmemory") == "0" || field(&info, "maxmemory_policy") == "noeviction" {
+        let memory = self.target.info(&["memory"]).await?.memory;
+        if memory.max_bytes == Some(0) || memory.policy.as_deref() == Some("noeviction") {
             return Ok(());
         }
         Err(unfit!(self.target, MayEvict {}))

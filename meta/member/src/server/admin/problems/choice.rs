@@ -4,6 +4,7 @@
 use codis_conventions::shell::word;
 use codis_problems::{Code, Problem, problem, role};
 use codis_proto::admin::v1 as api;
+use codis_reconcile::info_of;
 
 use super::server_of;
 
@@ -48,7 +49,7 @@ fn position(group: u32, it: &api::Server, is_master: bool) -> Problem {
         return problem!(UnknownPosition { role, server });
     };
     let keys = facts.keys;
-    let is_empty = keys == 0 && facts.info.get("loading").is_none_or(|loading| loading == "0");
+    let is_empty = keys == 0 && info_of(facts).persistence.is_loading != Some(true);
     // A restart resets the offset, unless a snapshot has it.
     match (facts.replication_offset, is_master) {
         (offset, _) if !facts.error.is_empty() => {

@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::plan_shape_request::Mode;
 use codis_conventions::text::count;
 use codis_problems::{Notes as _, Phrase, Problem, english, phrase, problem};
-use codis_proto::admin::v1::{self as api, ServerFacts};
+use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::can_restore;
+use codis_reconcile::{Polled, can_restore};
 use codis_state::spares::members;
 use codis_state::{goal, placement, ranges, settings};
 
 use super::layout::{Candidate, Seats};
 use super::wanted::Wanted;
-use super::world::{Condition, Looks, info};
+use super::world::{Condition, Looks};
 use crate::server::admin::plan::reshape;
 use crate::server::admin::settings::protections_lost;
 
@@ -30,7 +30,7 @@ pub(in crate::server) struct Planned {
 struct Planner<'a> {
     data: &'a pb::State,
     wanted: &'a Wanted,
-    facts: &'a BTreeMap<String, ServerFacts>,
+    facts: &'a BTreeMap<String, Polled>,
     /// The wanted servers that are in no group.
     looks: &'a Looks,
     /// The wanted servers, by address.
@@ -48,7 +48,7 @@ struct Planner<'a> {
 pub(in crate::server) fn plan(
     data: &pb::State,
     (wanted, declared): (&Wanted, &api::Declaration),
-    facts: &BTreeMap<String, ServerFacts>,
+    facts: &BTreeMap<String, Polled>,
     looks: &Looks,
 ) -> Result<Planned, String> {
     let grouped = data.groups.values().flat_map(|group| {
@@ -110,14 +110,13 @@ impl<'a> Planner<'a> {
         let grouped = self.grouped.get(address).map(|(_, server)| server.datacenter.as_str());
         let known = grouped.or_else(|| Some(&self.data.spares.get(address)?.datacenter));
         let declared = self.listed.get(address).and_then(|it| it.datacenter.as_deref());
-        let facts = self.looks.get(address).map(|seen| &seen.facts).or(self.facts.get(address));
+        let facts = self.looks.get(address).or(self.facts.get(address).map(|polled| &polled.last));
         Candidate { address, zone: declared.or(known).unwrap_or_default(), facts }
     }
 
     fn refuse_twins(&self) -> Result<(), String> {
         let grouped = self.grouped.iter().map(|(address, (_, it))| (*address, it.run_id.as_str()));
-        let others =
-            self.looks.iter().map(|(address, it)| (address.as_str(), info(&it.facts, "run_id")));
+        let others = self.looks.iter().map(|(address, it)| (address.as_str(), it.stored_run_id()));
         let mut runs: BTreeMap<&str, &str> = grouped.map(|(address, run)| (run, address)).collect();
         for (address, run) in others.filter(|(_, run)| !run.is_empty()) {
             if let Some(known) = runs.insert(run, address) {
@@ -145,7 +144,7 @@ impl<'a> Planner<'a> {
                 self.step(phrase!(StepZone { server: address, zone }));
             }
             let Some(seen) = self.looks.get(address) else { continue };
-            let run_id = info(&seen.facts, "run_id");
+            let run_id = seen.stored_run_id();
             let obstacle = match data.spares.contains_key(address) {
                 _ if self.kept.contains(address) => None,
                 true => Condition::of(seen).obstacle(address),
@@ -154,7 +153,7 @@ impl<'a> Planner<'a> {
             let is_agreed = spare.is_some_and(|spare| spare.expendable_run == run_id);
             let wipes = obstacle.is_some() && wanted.wipe.contains(address);
             if wipes {
-                self.step(phrase!(StepWipe { server: address, keys: seen.facts.keys }));
+                self.step(phrase!(StepWipe { server: address, keys: seen.keys_of_clients() }));
             } else if !is_agreed && (spare.is_none() || joining.contains(address)) {
                 self.plan.obstacles.extend(obstacle);
             }
@@ -184,14 +183,14 @@ impl<'a> Planner<'a> {
                     true => phrase!(StepCreateGroup { group, server }),
                     false => phrase!(StepAddReplica { server, group }),
                 });
-                let libraries = facts.map_or("", |facts| info(facts, "number_of_libraries"));
-                if !matches!(libraries, "" | "0") && !is_master && !self.kept.contains(server) {
+                let libraries = facts.and_then(|seen| seen.info.memory.libraries);
+                if libraries > Some(0) && !is_master && !self.kept.contains(server) {
                     self.plan.note(problem!(ServerLosesFunctions { server }));
                 }
                 if *server == self.goal.keeper {
                     self.step(phrase!(StepKeepKeys {
                         server,
-                        keys: facts.map_or(0, |it| it.keys)
+                        keys: facts.map_or(0, |it| it.keys_of_clients())
                     }));
                 }
             }
@@ -316,7 +315,8 @@ impl<'a> Planner<'a> {
             Some((address, self.candidate(address).facts?))
         };
         let ((source, newer), (target, older)) = (master(from)?, master(to)?);
-        let (version, older_version) = (&newer.version, &older.version);
+        let (version, older_version) =
+            (newer.version().unwrap_or_default(), older.version().unwrap_or_default());
         (!can_restore(older, newer))
             .then(|| problem!(TargetTooOld { source, version, target, older: older_version }))
     }
@@ -349,7 +349,7 @@ impl<'a> Planner<'a> {
     fn order_to_leave(&mut self, server: &str, group: u32, (is_listed, group_stays): (bool, bool)) {
         let to_pool = is_listed && self.wanted.mode != Mode::Scale;
         let wipe = to_pool && self.wanted.wipe.contains(server);
-        let keys = self.facts.get(server).map_or(0, |facts| facts.keys);
+        let keys = self.facts.get(server).map_or(0, |polled| polled.last.keys_of_clients());
         self.step(match to_pool {
             true => phrase!(StepToPool { server, group }),
             false => phrase!(StepFree { server, group }),
@@ -373,7 +373,7 @@ impl<'a> Planner<'a> {
             self.step(phrase!(StepContinue {}));
         }
         for (server, (group, _)) in &self.grouped {
-            let is_silent = self.facts.get(*server).is_some_and(|facts| !facts.error.is_empty());
+            let is_silent = self.facts.get(*server).is_some_and(|polled| polled.error.is_some());
             if is_silent && self.listed.contains_key(server) {
                 self.plan.note(problem!(PlanHasSilentServer { server, group }));
             }

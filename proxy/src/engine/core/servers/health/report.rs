@@ -1,6 +1,6 @@
 //! Parses the reply to INFO replication.
 
-use codis_conventions::info;
+use codis_conventions::info::{ListedReplica, Replication};
 
 /// After this many seconds without a message, a replica counts as hanging. Replicas send one each
 /// second.
@@ -25,22 +25,16 @@ pub(super) struct Listed {
 }
 
 impl Listed {
-    /// Parses what INFO replication says about a replica; `None` unless it is online.
-    fn read(about: &str) -> Option<Self> {
-        let field = |name: &str| info::part(about, name);
-        if field("state") != Some("online") {
-            return None;
+    fn of(replica: &ListedReplica) -> Self {
+        Self {
+            host: replica.host.as_str().into(),
+            port: replica.port.to_string().into(),
+            is_prompt: replica.lag_s.is_none_or(|lag| lag <= PROMPT_S),
         }
-        let lag = field("lag").and_then(|lag| lag.parse::<u64>().ok());
-        Some(Self {
-            host: field("ip").unwrap_or_default().into(),
-            port: field("port").unwrap_or_default().into(),
-            is_prompt: lag.is_none_or(|lag| lag <= PROMPT_S),
-        })
     }
 }
 
-/// The relevant fields. Redis has used these names since 3.2, and Valkey uses them too.
+/// The relevant fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) is_master: bool,
@@ -68,19 +62,18 @@ impl Report {
         if let Some(refusal) = text.strip_prefix('-') {
             return Err(format!("it refuses INFO replication: {}", refusal.trim_end()));
         }
-        let field = |name: &str| info::field(&text, name);
-        let is_master = match field("role") {
-            Some("master") => true,
-            Some(_) => false,
-            None => return Err("its INFO replication names no role".into()),
-        };
-        let offset = if is_master { "master_repl_offset" } else { "slave_repl_offset" };
+        let info = Replication::parse(&text);
+        if info.role.is_none() {
+            return Err("its INFO replication names no role".into());
+        }
+        let offset = if info.is_master() { info.offset } else { info.replica_offset };
         Ok(Self {
-            is_master,
-            replication_id: field("master_replid").unwrap_or_default().into(),
-            offset: field(offset).and_then(|offset| offset.parse().ok()).unwrap_or(0),
-            link_up: field("master_link_status") == Some("up"),
-            listed: info::replicas(&text).filter_map(Listed::read).collect(),
+            is_master: info.is_master(),
+            replication_id: info.id.as_deref().unwrap_or_default().into(),
+            // A replica without an offset counts as one that lags.
+            offset: offset.unwrap_or(0),
+            link_up: info.is_linked(),
+            listed: info.online_replicas().map(Listed::of).collect(),
         })
     }
 }

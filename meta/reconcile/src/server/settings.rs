@@ -1,0 +1,69 @@
+//! The settings of a server that matter to the leader.
+
+use codis_conventions::info::Info;
+use codis_conventions::section;
+
+/// The settings with which a server closes connections that owe it a lot of memory.
+pub(crate) const REPLIES_MAX: &str = "client-output-buffer-limit";
+pub(crate) const CLIENTS_MAX: &str = "maxmemory-clients";
+
+/// The limit for subscribers that every server has by default. The leader removes it by itself, so
+/// it is not reported.
+pub(crate) const SUBSCRIBERS_DEFAULT: &str = "pubsub 33554432 8388608 60";
+
+/// The limit that replaces it: twice the largest message (`proto-max-bulk-len`).
+pub(crate) const SUBSCRIBERS_MAX: &str = "pubsub 1073741824 0 0";
+
+/// How operators see an empty value.
+const EMPTY: &str = "\"\"";
+
+section! {
+    /// A setting is `None` if there was no reason to ask for it, or if CONFIG is renamed.
+    Settings {
+        save_points: String = "save",
+        stops_on_failed_save: bool = "stop-writes-on-bgsave-error",
+        deletes_sync_files: bool = "rdb-del-sync-files",
+        /// Otherwise a master writes the snapshot for a sync to its disk.
+        syncs_diskless: bool = "repl-diskless-sync",
+        is_read_only_as_replica: bool = "slave-read-only",
+        min_replicas: u64 = "min-replicas-to-write",
+        replies_max: String = "client-output-buffer-limit",
+        clients_max: String = "maxmemory-clients";
+        /// The names and values, only for operators.
+        shown: Vec<(String, String)>,
+    }
+}
+
+impl Settings {
+    /// The settings to ask a server for, by its INFO.
+    pub(crate) fn wanted(Info { replication, persistence, .. }: &Info) -> Vec<&'static str> {
+        let lacks_aof = persistence.has_aof == Some(false);
+        let all = [
+            ("save", true),
+            ("stop-writes-on-bgsave-error", persistence.is_last_save_ok == Some(false)),
+            ("rdb-del-sync-files", lacks_aof),
+            ("repl-diskless-sync", lacks_aof),
+            ("slave-read-only", replication.is_master()),
+            ("min-replicas-to-write", replication.good_replicas.is_some()),
+            (REPLIES_MAX, true),
+            (CLIENTS_MAX, true),
+        ];
+        all.into_iter().filter_map(|(name, is_wanted)| is_wanted.then_some(name)).collect()
+    }
+
+    /// Records a reply to CONFIG GET.
+    pub(crate) fn add(&mut self, name: &str, value: &str) {
+        let value = if value.is_empty() { EMPTY } else { value };
+        self.take(name, value);
+        self.shown.push((name.to_owned(), value.to_owned()));
+    }
+
+    /// Whether it saves snapshots by itself.
+    pub(crate) fn saves(&self) -> Option<bool> {
+        self.save_points.as_ref().map(|points| points != EMPTY)
+    }
+
+    pub(crate) fn has_default_subscriber_limit(&self) -> bool {
+        self.replies_max.as_ref().is_some_and(|limits| limits.contains(SUBSCRIBERS_DEFAULT))
+    }
+}
