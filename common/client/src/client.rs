@@ -3,7 +3,7 @@
 use std::io;
 
 use crate::resp;
-use crate::socket::{Farewell, Socket, Stream};
+use crate::socket::{Farewell, Socket};
 use crate::value::{Request, Value, request};
 
 /// Why a call has failed.
@@ -44,9 +44,9 @@ pub struct Client {
 }
 
 impl Client {
-    /// Uses a connection on which nothing has been sent.
-    pub fn new(stream: Box<dyn Stream>) -> Self {
-        Self { socket: Socket::new(stream), is_awaited: false }
+    /// Uses a connection that has logged in.
+    pub fn new(socket: Socket) -> Self {
+        Self { socket, is_awaited: false }
     }
 
     /// Whether it can be used: nobody has stopped waiting for a reply.
@@ -59,12 +59,13 @@ impl Client {
         let mut bytes = Vec::new();
         requests.iter().for_each(|request| resp::encode(request, &mut bytes));
         self.is_awaited = true;
-        let replies = self.socket.ask(&bytes, requests.len()).await.map_err(|error| match error
-            .downcast::<Farewell>(
-        ) {
-            Ok(Farewell(why)) => CallError::Refused(why),
-            Err(error) => CallError::Lost(error),
-        })?;
+        let replies =
+            self.socket.round_trip(&bytes, requests.len()).await.map_err(|error| match error
+                .downcast::<Farewell>(
+            ) {
+                Ok(Farewell(why)) => CallError::Refused(why),
+                Err(error) => CallError::Lost(error),
+            })?;
         self.is_awaited = false;
         Ok(replies)
     }
@@ -82,7 +83,7 @@ impl Client {
 
     /// Waits for the next message of a subscription.
     pub async fn message(&mut self) -> CallResult<Value> {
-        let message = self.socket.ask(&[], 1).await?.pop();
+        let message = self.socket.round_trip(&[], 1).await?.pop();
         message.ok_or_else(CallError::odd)
     }
 

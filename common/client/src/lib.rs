@@ -1,14 +1,23 @@
 //! A client of Redis servers, on tokio.
 //!
-//! [`dial`] connects. A [`Socket`] sends encoded requests and reads replies, and a [`Client`] makes
-//! calls and transactions on it. A server is not trusted: [`resp::Reader`] limits the depth and
-//! the size of each reply.
+//! [`connect`] connects and logs in, through a [`Dialer`] or another [`Net`]. A [`Socket`] sends
+//! encoded requests and reads replies. A [`Client`] makes calls and transactions on it, and a
+//! [`Follower`] reads a server's snapshot and replication stream. A server is not trusted:
+//! [`resp::Reader`] limits the depth and the size of each reply.
 
 mod client;
+mod dial;
+mod follower;
+mod login;
+mod net;
 pub mod resp;
 mod socket;
 mod value;
 
 pub use client::{CallError, CallResult, Client, good};
-pub use socket::{Socket, Stream, dial};
+pub use dial::{Dialer, TlsSettings};
+pub use follower::{FollowError, Follower, Timeouts};
+pub use login::{ConnectError, Login, connect};
+pub use net::{Connection, Net};
+pub use socket::Socket;
 pub use value::{Request, Value, request};

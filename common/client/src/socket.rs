@@ -1,15 +1,12 @@
 //! A connection to a server.
 
-use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use codis_service::tls::{Dialing, explain};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UnixStream};
-use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
+use tokio::time::{Instant, timeout};
 
+use crate::net::Connection;
 use crate::resp::Reader;
 use crate::value::Value;
 
@@ -23,29 +20,9 @@ const IDLE_BYTES_MAX: usize = 16 << 20;
 const WRITE_BYTES: usize = 1 << 20;
 
 /// A connection over any transport.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for T {}
-
-/// Connects to `host:port`, with TLS if there are certificates, or to the unix socket at a path.
-///
-/// # Errors
-/// The connection or the handshake has failed.
-pub async fn dial(address: &str, tls: Option<&Dialing>) -> io::Result<Box<dyn Stream>> {
-    if address.starts_with('/') {
-        return Ok(Box::new(UnixStream::connect(address).await?));
-    }
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    let Some(dialing) = tls else { return Ok(Box::new(stream)) };
-    let name = dialing.name_of(address).map_err(io::Error::other)?;
-    let connector = TlsConnector::from(Arc::clone(&dialing.config));
-    let explained = |error: io::Error| match explain(&error) {
-        Some(why) => io::Error::new(error.kind(), format!("TLS: {why}")),
-        None => error,
-    };
-    Ok(Box::new(connector.connect(name, stream).await.map_err(explained)?))
-}
 
 /// The last words of a server that has closed the connection: an error reply.
 #[derive(Debug, thiserror::Error)]
@@ -60,6 +37,7 @@ pub struct Socket {
     at: usize,
     reader: Reader,
     silence_max: Option<Duration>,
+    opened: Instant,
 }
 
 impl fmt::Debug for Socket {
@@ -70,9 +48,9 @@ impl fmt::Debug for Socket {
 
 impl Socket {
     /// A socket that waits for as long as its caller does.
-    #[must_use]
-    pub fn new(stream: Box<dyn Stream>) -> Self {
-        Self { stream, input: Vec::new(), at: 0, reader: Reader::default(), silence_max: None }
+    pub(crate) fn new(stream: Box<dyn Stream>) -> Self {
+        let (reader, opened) = (Reader::default(), Instant::now());
+        Self { stream, input: Vec::new(), at: 0, reader, silence_max: None, opened }
     }
 
     /// Makes a call fail if the server sends or accepts nothing for this long.
@@ -90,7 +68,7 @@ impl Socket {
     ///
     /// # Errors
     /// The connection is lost. If the server has said why, the error has its words.
-    pub async fn ask(&mut self, requests: &[u8], count: usize) -> io::Result<Vec<Value>> {
+    pub async fn round_trip(&mut self, requests: &[u8], count: usize) -> io::Result<Vec<Value>> {
         let sent = self.send(requests).await;
         let mut replies = Vec::with_capacity(count);
         while replies.len() < count {
@@ -134,19 +112,6 @@ impl Socket {
         }
     }
 
-    /// Waits for bytes that are not replies. Cancelling this loses nothing.
-    ///
-    /// # Errors
-    /// The connection is lost.
-    pub async fn receive(&mut self) -> io::Result<Vec<u8>> {
-        self.input.drain(..self.at);
-        self.at = 0;
-        if self.input.is_empty() {
-            self.read().await?;
-        }
-        Ok(std::mem::take(&mut self.input))
-    }
-
     async fn read(&mut self) -> io::Result<()> {
         self.input.reserve(READ_BYTES);
         match within(self.silence_max, self.stream.read_buf(&mut self.input)).await? {
@@ -156,11 +121,41 @@ impl Socket {
     }
 }
 
-async fn within<T>(
+impl Connection for Socket {
+    fn now(&self) -> Duration {
+        self.opened.elapsed()
+    }
+
+    async fn exchange(
+        &mut self,
+        requests: &[u8],
+        count: usize,
+        limit: Duration,
+    ) -> io::Result<Vec<Value>> {
+        within(Some(limit), self.round_trip(requests, count)).await
+    }
+
+    async fn push(&mut self, bytes: &[u8], limit: Duration) -> io::Result<()> {
+        within(Some(limit), self.send(bytes)).await
+    }
+
+    /// Cancelling this loses nothing.
+    async fn receive(&mut self, limit: Duration) -> io::Result<Vec<u8>> {
+        self.input.drain(..self.at);
+        self.at = 0;
+        if self.input.is_empty() {
+            let Ok(read) = timeout(limit, self.read()).await else { return Ok(Vec::new()) };
+            read?;
+        }
+        Ok(std::mem::take(&mut self.input))
+    }
+}
+
+pub(crate) async fn within<T>(
     limit: Option<Duration>,
     work: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
     let Some(limit) = limit else { return work.await };
-    let silent = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer for {limit:?}"));
+    let silent = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}"));
     timeout(limit, work).await.map_err(silent)?
 }

@@ -21,7 +21,7 @@ pub mod stream;
 pub mod value;
 pub mod writes;
 
-pub use link::{Link, LinkError, LinkEvent, Login, Start, Temporary};
+pub use link::{Link, LinkError, LinkEvent, Start, Temporary};
 pub use rdb::{Event, Key, Kind, RdbError, RdbReader, RdbWriter};
 pub use stream::{Command, CommandStream, StreamError};
 pub use writes::Writes;

@@ -55,15 +55,6 @@ pub struct Temporary {
     pub usual: String,
 }
 
-/// The credentials for a server.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Login {
-    /// The user name; `None` for `default`.
-    pub user: Option<String>,
-    /// The password; `None` if the server has none.
-    pub password: Option<String>,
-}
-
 /// Why a link has failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
@@ -109,7 +100,6 @@ pub enum LinkEvent<'a> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    Auth,
     Capabilities,
     /// The request to send no commands.
     Alone,
@@ -135,7 +125,6 @@ enum End {
 #[derive(Debug, Clone)]
 pub struct Link {
     state: State,
-    login: Login,
     start: Start,
     /// Received data that no reader has processed yet.
     input: Vec<u8>,
@@ -150,35 +139,38 @@ pub struct Link {
 }
 
 impl Link {
-    /// Creates a link for a new connection.
+    /// Creates a link for a connection that has logged in.
     #[must_use]
-    pub fn new(login: Login, start: Start) -> Self {
-        let mut link = Self {
+    pub fn new(start: Start) -> Self {
+        Self {
             state: State::Capabilities,
-            login,
             start,
             input: Vec::new(),
-            output: Vec::new(),
+            // Snapshots with an end mark, and a new replication id after +CONTINUE. Valkey chooses
+            // the format of the snapshot by the version; others complain about it, after the rest.
+            // One request at a time: a master refuses PSYNC while an earlier answer is pending.
+            output: request(&[
+                "REPLCONF",
+                "capa",
+                "eof",
+                "capa",
+                "psync2",
+                "version",
+                FORMAT_VERSION,
+            ]),
             id: String::new(),
             offset: 0,
             end: End::Length(0),
             snapshot: RdbReader::new(),
             skipped: 0,
             commands: CommandStream::new(0),
-        };
-        // One request at a time: a master refuses PSYNC while an earlier answer is pending.
-        match (&link.login.user, &link.login.password) {
-            (Some(user), Some(password)) => {
-                link.output = request(&["AUTH", user, password]);
-                link.state = State::Auth;
-            }
-            (None, Some(password)) => {
-                link.output = request(&["AUTH", password]);
-                link.state = State::Auth;
-            }
-            _ => link.ask_capabilities(),
         }
-        link
+    }
+
+    /// See [`CommandStream::with_argument_bytes_max`]. The commands must have begun.
+    pub fn skip_arguments_above(&mut self, bytes: u64) {
+        let commands = std::mem::replace(&mut self.commands, CommandStream::new(0));
+        self.commands = commands.with_argument_bytes_max(bytes);
     }
 
     /// Takes the data that must be sent now. It may be empty.
@@ -273,11 +265,7 @@ impl Link {
                         return Ok(None);
                     }
                 }
-                State::Auth
-                | State::Capabilities
-                | State::Alone
-                | State::Psync
-                | State::Announcement => {
+                State::Capabilities | State::Alone | State::Psync | State::Announcement => {
                     let Some(line) = self.line()? else {
                         return Ok(None);
                     };
@@ -319,7 +307,6 @@ impl Link {
 
     fn answer(&mut self, line: &str) -> Result<Answered, LinkError> {
         match self.state {
-            State::Auth if line.starts_with('+') => self.ask_capabilities(),
             // Servers before 4.0 refuse REPLCONF capa, and work without it.
             State::Capabilities if !line.starts_with("-NO") => match self.start {
                 Start::SnapshotAlone { .. } => {
@@ -331,21 +318,9 @@ impl Link {
             State::Alone => self.ask_psync(),
             State::Psync => return self.begin(line),
             State::Announcement => self.announced(line)?,
-            _ => {
-                // A server repeats the arguments of an unknown command, which may be a password.
-                let answer = line.split(", with args beginning with").next().unwrap_or(line);
-                return Err(self.refused(answer.into()));
-            }
+            _ => return Err(self.refused(line.into())),
         }
         Ok(Answered::Next)
-    }
-
-    fn ask_capabilities(&mut self) {
-        self.state = State::Capabilities;
-        // Snapshots with an end mark, and a new replication id after +CONTINUE. Valkey chooses the
-        // format of the snapshot by the version; others complain about it, after the rest.
-        self.output =
-            request(&["REPLCONF", "capa", "eof", "capa", "psync2", "version", FORMAT_VERSION]);
     }
 
     fn ask_psync(&mut self) {
@@ -444,7 +419,6 @@ impl Link {
     #[cold]
     fn refused(&self, answer: String) -> LinkError {
         let command = match self.state {
-            State::Auth => "AUTH",
             State::Capabilities => "REPLCONF",
             _ => "PSYNC",
         };
@@ -540,13 +514,11 @@ mod tests {
         for (header, mark) in [(&marked, ID), (&sized, "")] {
             let rest = [header.as_bytes(), RDB, mark.as_bytes(), PING].concat();
             for piece in [1, 50, 100_000] {
-                let login = Login { user: None, password: Some("secret".into()) };
-                let link = Link::new(login, Start::Snapshot { settings: Vec::new() });
-                let (sent, events) = run(link, &["+OK\r\n", "+OK\r\n", &resync], &rest, piece);
+                let link = Link::new(Start::Snapshot { settings: Vec::new() });
+                let (sent, events) = run(link, &["+OK\r\n", &resync], &rest, piece);
                 assert_eq!(
                     sent,
                     [
-                        "*2 $4 AUTH $6 secret ",
                         "*7 $8 REPLCONF $4 capa $3 eof $4 capa $6 psync2 $7 version $5 9.2.0 ",
                         "*3 $5 PSYNC $1 ? $2 -1 "
                     ]
@@ -569,7 +541,7 @@ mod tests {
         ] {
             let name = "repl-diskless-sync-delay";
             let settings = vec![Temporary { name, during: "0", usual: usual.into() }];
-            let link = Link::new(Login::default(), Start::SnapshotAlone { settings });
+            let link = Link::new(Start::SnapshotAlone { settings });
             // Servers before Redis 6.2 always send the commands, too.
             let answers = ["+OK\r\n", "-ERR Unrecognized REPLCONF option\r\n"];
             let resync = format!("+FULLRESYNC {ID} 1000\r\n$EOF:{ID}\r\n");
@@ -585,7 +557,7 @@ mod tests {
         let start = || Start::Behind { id: "old".into(), offset: 99 };
         // Redis 2.8 does not support capabilities, and returns no id.
         for (answer, id) in [("+CONTINUE new\r\n", "new"), ("+CONTINUE\r\n", "old")] {
-            let link = Link::new(Login::default(), start());
+            let link = Link::new(start());
             let (sent, events) = run(link, &["-ERR Unrecognized option\r\n", answer], PING, 3);
             assert_eq!(sent[1], "*3 $5 PSYNC $3 old $3 100 ");
             assert_eq!(events, [format!("continue {id}"), "PING 113".into()]);
@@ -594,28 +566,16 @@ mod tests {
 
     #[test]
     fn a_masters_refusal_is_reported_with_its_error() {
-        let link = |password: Option<&str>| {
-            Link::new(
-                Login { user: None, password: password.map(Into::into) },
-                Start::Snapshot { settings: Vec::new() },
-            )
-        };
-        for (password, answers, words) in [
-            (Some("x"), &["-WRONGPASS no\r\n"][..], "the server refuses AUTH: -WRONGPASS no"),
+        let link = || Link::new(Start::Snapshot { settings: Vec::new() });
+        for (answers, words) in [
+            (&["-NOAUTH needed\r\n"][..], "the server refuses REPLCONF: -NOAUTH needed"),
             (
-                Some("x"),
-                &["-ERR unknown command 'AUTH', with args beginning with: 'x'\r\n"],
-                "the server refuses AUTH: -ERR unknown command 'AUTH'",
-            ),
-            (None, &["-NOAUTH needed\r\n"], "the server refuses REPLCONF: -NOAUTH needed"),
-            (
-                None,
                 &["+OK\r\n", "-ERR unknown command\r\n"],
                 "the server refuses PSYNC: -ERR unknown command",
             ),
-            (None, &["+OK\r\n", "+CONTINUE\r\n"], "the server refuses PSYNC: +CONTINUE"),
+            (&["+OK\r\n", "+CONTINUE\r\n"], "the server refuses PSYNC: +CONTINUE"),
         ] {
-            assert_eq!(run(link(password), answers, b"", 1).1, [words]);
+            assert_eq!(run(link(), answers, b"", 1).1, [words]);
         }
     }
 
@@ -625,7 +585,7 @@ mod tests {
         let (marked, sized) = (format!("$EOF:{ID}\r\n"), format!("${}\r\n", RDB.len() + 1));
         for header in [&marked, &sized] {
             let rest = [header.as_bytes(), RDB, PING].concat();
-            let link = Link::new(Login::default(), Start::Snapshot { settings: Vec::new() });
+            let link = Link::new(Start::Snapshot { settings: Vec::new() });
             let (_, events) = run(link, &["+OK\r\n", &resync], &rest, 100);
             assert!(events[2].contains("does not end at the announced position"), "{events:?}");
         }

@@ -8,23 +8,44 @@ use crate::lane::{PATIENCE, PAUSE};
 use crate::server::Server;
 use crate::source::Source;
 use crate::spool::Spool;
-use crate::wire::dial;
-use codis_client::Stream;
-use codis_replication::link::{ACKNOWLEDGEMENT, Link, LinkError, LinkEvent, Start};
+use crate::wire::log_in;
+use codis_client::{FollowError, Follower, Socket, Timeouts};
+use codis_replication::link::{Link, LinkError, Start};
 use parking_lot::Mutex;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, WriteHalf, split};
 use tokio::sync::watch::Receiver;
-use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Instant, interval, sleep, timeout};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
 
-/// The size of a read buffer.
-const READ_BYTES: usize = 256 << 10;
-/// A master sends something at least every ten seconds (`repl-ping-replica-period`), even while it
-/// makes a snapshot.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// Why a link brings no more data.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FeedError {
+    #[error(transparent)]
+    Follow(FollowError),
+    #[error("{0}. An import needs a server that accepts replicas; some hosted servers do not")]
+    NoReplicas(LinkError),
+    #[error("a replica has replaced it")]
+    Replaced,
+    #[error("cannot read the buffered data: {0}")]
+    Spool(io::Error),
+    /// A source closes the connection if nobody reads its data.
+    #[error("{ended}, after its data could not wait in {refused}")]
+    AfterFullDisk { ended: Box<Self>, refused: String },
+}
+
+impl From<FollowError> for FeedError {
+    fn from(error: FollowError) -> Self {
+        match error {
+            FollowError::Link(refusal @ LinkError::Refused { command: "PSYNC", .. }) => {
+                Self::NoReplicas(refusal)
+            }
+            error => Self::Follow(error),
+        }
+    }
+}
 
 /// A link that a separate task reads.
 #[derive(Debug)]
@@ -57,8 +78,10 @@ impl Feed {
         source: &Arc<Source>,
         start: Start,
         folder: &Path,
-    ) -> Result<(Self, bool), String> {
-        let (stream, link, is_snapshot) = connect(&source.server(), start.clone()).await?;
+    ) -> Result<(Self, bool), FeedError> {
+        let socket = log_in(&source.server()).await.map_err(FollowError::Lost)?;
+        let follower = Follower::start(socket, start.clone(), Timeouts::default()).await?;
+        let (link, is_snapshot) = (follower.link.clone(), follower.gets_snapshot());
         // A snapshot that nobody has asked for is of another history.
         if !is_snapshot || matches!(start, Start::Snapshot { .. }) {
             source.set_history(link.id());
@@ -68,7 +91,7 @@ impl Feed {
         let ahead = is_snapshot.then(|| link.clone());
         let (of, into) = (source.clone(), spool.clone());
         let reader = Reader { source: of, spool: into, place: place.clone(), read: 0, ahead };
-        let task = tokio::spawn(reader.run(stream));
+        let task = tokio::spawn(reader.run(follower));
         Ok((Self { link, taken: 0, spool, place, task }, is_snapshot))
     }
 
@@ -76,7 +99,7 @@ impl Feed {
     ///
     /// # Errors
     /// The reason why no more data will come.
-    pub(crate) async fn more(&mut self) -> Result<(), String> {
+    pub(crate) async fn more(&mut self) -> Result<(), FeedError> {
         let bytes = self.spool.pop().await?;
         self.taken += bytes.len() as u64;
         self.link.receive(&bytes);
@@ -100,47 +123,6 @@ impl Feed {
     }
 }
 
-/// Connects, up to the answer to PSYNC. Returns whether a snapshot follows.
-async fn connect(server: &Server, start: Start) -> Result<(Box<dyn Stream>, Link, bool), String> {
-    let mut stream = dial(server).await.map_err(|error| error.to_string())?;
-    let mut link = Link::new(server.login.clone(), start);
-    // Read single bytes: anything after the answer belongs to the stream, and must be left for its
-    // reader.
-    let mut byte = [0];
-    loop {
-        if let Some(event) = link.next().map_err(|error| refusal(&error))? {
-            let is_snapshot = matches!(event, LinkEvent::Resync { .. });
-            return Ok((stream, link, is_snapshot));
-        }
-        // An answer may lead to the next request.
-        stream.write_all(&link.take_output()).await.map_err(|error| error.to_string())?;
-        stream.flush().await.map_err(|error| error.to_string())?;
-        let len = read(timeout(SILENCE_MAX, stream.read(&mut byte)).await)?;
-        link.receive(&byte[..len]);
-    }
-}
-
-fn refusal(error: &LinkError) -> String {
-    match error {
-        LinkError::Refused { command: "PSYNC", .. } => {
-            format!(
-                "{error}. An import needs a server that accepts replicas; some hosted servers do \
-                 not"
-            )
-        }
-        _ => error.to_string(),
-    }
-}
-
-fn read<E>(result: Result<std::io::Result<usize>, E>) -> Result<usize, String> {
-    match result {
-        Ok(Ok(0)) => Err("it closed the connection".into()),
-        Ok(Ok(len)) => Ok(len),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("it sent nothing for {} s", SILENCE_MAX.as_secs())),
-    }
-}
-
 /// Reads a link into the spool.
 struct Reader {
     source: Arc<Source>,
@@ -153,37 +135,37 @@ struct Reader {
 }
 
 impl Reader {
-    async fn run(mut self, mut stream: Box<dyn Stream>) {
+    async fn run(mut self, mut follower: Follower<Socket>) {
         let mut changes = self.source.changes();
         loop {
-            let why = self.fill(stream, &mut changes).await;
+            let why = self.fill(follower, &mut changes).await;
             let why = self.spool.explained(why);
             match self.resume(&mut changes).await {
-                Some(resumed) => stream = resumed,
+                Some(resumed) => follower = resumed,
                 None => return self.spool.close(why),
             }
         }
     }
 
     /// Reads until the link is lost, and returns the reason.
-    async fn fill(&mut self, stream: Box<dyn Stream>, changes: &mut Receiver<Server>) -> String {
-        let (mut reader, writer) = split(stream);
-        let mut acknowledging = JoinSet::new();
-        acknowledging.spawn(acknowledge(writer));
-        let mut buffer = vec![0; READ_BYTES];
+    async fn fill(
+        &mut self,
+        mut follower: Follower<Socket>,
+        changes: &mut Receiver<Server>,
+    ) -> FeedError {
         loop {
-            let received = tokio::select! {
-                received = timeout(SILENCE_MAX, reader.read(&mut buffer)) => read(received),
-                _ = changes.changed() => Err("a replica has replaced it".to_owned()),
+            let mut bytes = tokio::select! {
+                received = follower.receive(Duration::MAX) => match received {
+                    Ok(bytes) => bytes,
+                    Err(error) => return error.into(),
+                },
+                _ = changes.changed() => return FeedError::Replaced,
             };
-            match received {
-                Ok(len) => {
-                    self.read += len as u64;
-                    self.look_ahead(&buffer[..len]);
-                    self.spool.push(buffer[..len].to_vec()).await;
-                }
-                Err(why) => return why,
-            }
+            self.read += bytes.len() as u64;
+            self.look_ahead(&bytes);
+            // The spool's limit counts only the length.
+            bytes.shrink_to_fit();
+            follower.alive_during(self.spool.push(bytes)).await;
         }
     }
 
@@ -210,18 +192,21 @@ impl Reader {
 
     /// Continues after the last byte received, at the source or its successor. `None` if neither
     /// can do that, or if the offset is not known yet.
-    async fn resume(&mut self, changes: &mut Receiver<Server>) -> Option<Box<dyn Stream>> {
+    async fn resume(&mut self, changes: &mut Receiver<Server>) -> Option<Follower<Socket>> {
         let offset = (*self.place.lock())?.wrapping_add(self.read);
         let give_up = Instant::now() + PATIENCE;
         while Instant::now() < give_up {
             let server = changes.borrow_and_update().clone();
-            let start = Start::Behind { id: self.source.history(), offset };
-            let is_refused = match connect(&server, start).await {
-                Ok((stream, link, false)) => {
-                    self.source.set_history(link.id());
-                    return Some(stream);
+            let resumed = async {
+                let position = (self.source.history(), offset);
+                Follower::resume(log_in(&server).await?, position, Timeouts::default()).await
+            };
+            let is_refused = match resumed.await {
+                Ok(follower) => {
+                    self.source.set_history(follower.link.id());
+                    return Some(follower);
                 }
-                other => other.is_ok(),
+                Err(error) => matches!(error, FollowError::CannotResume),
             };
             if !self.source.fail_over(&server.address).await {
                 (!is_refused).then_some(())?;
@@ -232,20 +217,10 @@ impl Reader {
     }
 }
 
-async fn acknowledge(mut writer: WriteHalf<Box<dyn Stream>>) {
-    let mut second = interval(Duration::from_secs(1));
-    loop {
-        second.tick().await;
-        // The reader will notice that the link is lost.
-        if writer.write_all(ACKNOWLEDGEMENT).await.is_err() || writer.flush().await.is_err() {
-            return;
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use codis_replication::LinkEvent;
     use codis_testbed::{Redis, Relay};
 
     #[tokio::test]

@@ -149,7 +149,7 @@ impl Origin {
         } else {
             wire::REPLY_BYTES_MAX
         });
-        let replies = socket.ask(&requests.bytes, requests.count).await?;
+        let replies = socket.round_trip(&requests.bytes, requests.count).await?;
         self.socket = Some((socket, server.address.clone()));
         Ok(replies)
     }

@@ -50,7 +50,7 @@ pub(crate) async fn check(server: &Server, side: Side, needs_all_keys: bool) -> 
         let words = line.split(' ').map(|word| if word == "KEY" { &key } else { word });
         probes.add_request(&words.collect::<Vec<_>>());
     }
-    let replies = wire::connect(server).await?.ask(&probes.bytes, probes.count).await?;
+    let replies = wire::connect(server).await?.round_trip(&probes.bytes, probes.count).await?;
     let is_refused = |error: &String| {
         let is_of_key = error.contains("permissions to access");
         error.starts_with("NOPERM") && (needs_all_keys || !is_of_key)

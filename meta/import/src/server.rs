@@ -1,6 +1,6 @@
 //! The address of a server, and the credentials for it.
 
-use codis_replication::Login;
+use codis_client::Login;
 use codis_service::address::Url;
 use codis_service::tls::Dialing;
 

@@ -4,6 +4,7 @@
 //! A master buffers little for a replica that reads slowly (`client-output-buffer-limit`), and then
 //! closes the link. So the link is always read, however slow the target is.
 
+use crate::feed::FeedError;
 use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 use std::collections::VecDeque;
@@ -40,7 +41,7 @@ struct State {
     refused: Option<String>,
     /// The writer has to wait for that reason.
     is_full: bool,
-    closed: Option<String>,
+    closed: Option<FeedError>,
 }
 
 impl Spool {
@@ -89,23 +90,22 @@ impl Spool {
         }
     }
 
-    /// The reason why the link has ended, with what may have led to it: a source closes the
-    /// connection if nobody reads its data.
-    pub(crate) fn explained(&self, why: String) -> String {
+    /// The reason why the link has ended, with what may have led to it.
+    pub(crate) fn explained(&self, why: FeedError) -> FeedError {
         match self.state.lock().refused.take() {
-            Some(refused) => format!("{why}, after its data could not wait in {refused}"),
+            Some(refused) => FeedError::AfterFullDisk { ended: Box::new(why), refused },
             None => why,
         }
     }
 
     /// Ends the queue. `why` is the reason why no more data will come.
-    pub(crate) fn close(&self, why: String) {
+    pub(crate) fn close(&self, why: FeedError) {
         self.state.lock().closed = Some(why);
         self.data.notify_one();
     }
 
-    /// Returns the next data, or at the end the reason why it ended.
-    pub(crate) async fn pop(&self) -> Result<Vec<u8>, String> {
+    /// Returns the next data, or at the end the reason why it ended. That is the last call.
+    pub(crate) async fn pop(&self) -> Result<Vec<u8>, FeedError> {
         loop {
             let taken = self.state.lock().take();
             match taken {
@@ -114,7 +114,7 @@ impl Spool {
                     return Ok(bytes);
                 }
                 Ok(None) => {}
-                Err(error) => return Err(format!("cannot read the buffered data: {error}")),
+                Err(error) => return Err(FeedError::Spool(error)),
             }
             if let Some(why) = self.state.lock().closed_and_empty() {
                 return Err(why);
@@ -172,9 +172,9 @@ impl State {
         Ok(Some(bytes))
     }
 
-    fn closed_and_empty(&self) -> Option<String> {
+    fn closed_and_empty(&mut self) -> Option<FeedError> {
         let is_empty = self.memory.is_empty() && self.read_at == self.write_at;
-        self.closed.clone().filter(|_| is_empty)
+        self.closed.take_if(|_| is_empty)
     }
 }
 
@@ -201,12 +201,15 @@ mod tests {
                 got = got.wrapping_add(1);
             }
         }
-        spool.close("the end".into());
-        while let Ok(bytes) = spool.pop().await {
-            got = got.wrapping_add((bytes.len() / 10) as u8);
-        }
+        spool.close(FeedError::Replaced);
+        let end = loop {
+            match spool.pop().await {
+                Ok(bytes) => got = got.wrapping_add((bytes.len() / 10) as u8),
+                Err(end) => break end,
+            }
+        };
         assert_eq!(got, put);
-        assert_eq!(spool.pop().await, Err("the end".into()));
+        assert!(matches!(end, FeedError::Replaced), "{end}");
     }
 
     #[tokio::test]
@@ -219,12 +222,16 @@ mod tests {
         });
         tokio::task::yield_now().await;
         assert!(spool.waiting().1.expect("a reason").starts_with("/proc: "));
-        assert_eq!(spool.pop().await, Ok(vec![1; 10]));
-        assert_eq!(spool.pop().await, Ok(vec![2; 10]));
+        assert_eq!(spool.pop().await.ok(), Some(vec![1; 10]));
+        assert_eq!(spool.pop().await.ok(), Some(vec![2; 10]));
         writer.await.expect("it ended");
         assert_eq!(spool.waiting(), (0, None));
-        let why = spool.explained("closed".into());
-        assert!(why.starts_with("closed, after its data could not wait in /proc: "), "{why}");
-        assert_eq!(spool.explained("closed".into()), "closed", "that was another link");
+        let why = spool.explained(FeedError::Replaced).to_string();
+        assert!(
+            why.starts_with("a replica has replaced it, after its data could not wait in /proc: "),
+            "{why}"
+        );
+        let later = spool.explained(FeedError::Replaced);
+        assert!(matches!(later, FeedError::Replaced), "that was another link");
     }
 }

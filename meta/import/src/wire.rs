@@ -1,14 +1,13 @@
 //! Connects to a Redis server or a proxy, and logs in.
 
 use crate::server::Server;
-use codis_client::{Socket, Stream, Value, resp};
+use codis_client::{CallError, ConnectError, Dialer, Socket, Value, resp};
 use std::io::{self, ErrorKind};
 use std::time::Duration;
-use tokio::time::timeout;
 
 /// How long a server may be silent.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// The time limit for connecting.
+/// The time limit for connecting, and for logging in.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// The memory for a reply, unless it has values of keys.
 pub(crate) const REPLY_BYTES_MAX: u64 = 64 << 20;
@@ -45,10 +44,10 @@ impl Pipeline {
     }
 }
 
-/// Connects to a server, without sending it anything.
-pub(crate) async fn dial(server: &Server) -> io::Result<Box<dyn Stream>> {
-    let tls = server.dialing.as_ref().filter(|_| server.is_encrypted);
-    let why = match (server.is_encrypted, tls) {
+/// Connects to a server, and logs in.
+pub(crate) async fn log_in(server: &Server) -> io::Result<Socket> {
+    let tls = server.dialing.clone().filter(|_| server.is_encrypted);
+    let late = match (server.is_encrypted, &tls) {
         (false, _) => "it accepts no connection",
         (true, None) => return Err(io::Error::other("there are no certificates for TLS")),
         (true, Some(_)) => {
@@ -56,19 +55,19 @@ pub(crate) async fn dial(server: &Server) -> io::Result<Box<dyn Stream>> {
              not use TLS, write redis://"
         }
     };
-    let dialed = timeout(CONNECT_MAX, codis_client::dial(&server.address, tls)).await;
-    dialed.map_err(|_| io::Error::new(ErrorKind::TimedOut, why))?
+    let dialer = Dialer::new(tls);
+    let connected = codis_client::connect(&dialer, &server.address, &server.login, CONNECT_MAX);
+    connected.await.map_err(|error| match error {
+        ConnectError::Timeout => io::Error::new(ErrorKind::TimedOut, late),
+        ConnectError::Lost(error) => error,
+        ConnectError::Refused(why) => io::Error::other(CallError::Refused(why)),
+    })
 }
 
-/// Makes an authenticated connection.
+/// The same, for requests.
 pub(crate) async fn connect(server: &Server) -> io::Result<Socket> {
-    let mut socket = Socket::new(dial(server).await?).with_silence_max(SILENCE_MAX);
+    let mut socket = log_in(server).await?.with_silence_max(SILENCE_MAX);
     socket.limit_replies(REPLY_BYTES_MAX);
-    if let Some(password) = &server.login.password {
-        let user = server.login.user.as_deref().map(str::as_bytes);
-        let auth = [Some(&b"AUTH"[..]), user, Some(password.as_bytes())];
-        good(call(&mut socket, &auth.into_iter().flatten().collect::<Vec<_>>()).await?)?;
-    }
     Ok(socket)
 }
 

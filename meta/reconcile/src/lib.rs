@@ -41,6 +41,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use codis_client::Dialer;
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -48,14 +49,12 @@ use tokio::time::Instant;
 use failover::observe::{Reports, poll};
 use leader::problems::ProblemList;
 use moves::{Board, Exclusion};
-use redis::Sockets;
 
 pub use leader::handle::{Reconciler, start};
 pub use leader::member::{Lost, Member};
 pub use membership::join::{Fit, Unfit};
 pub use membership::spares::Reset;
 pub use moves::{KeySample, SlotWeight};
-pub use redis::{ServerDialer, TlsSettings};
 pub use sentinels::{SentinelSeen, masters_named_by};
 pub use server::findings::FINDINGS;
 pub use server::problems::{is_serving, remarks};
@@ -82,14 +81,14 @@ struct Context<M, S> {
     reports: Reports,
     /// When this member last stepped down because it alone could not reach a master.
     stepped_down: Mutex<Option<Instant>>,
-    sockets: Sockets,
+    dialer: Dialer,
     /// Keeps promotions and moves of a group apart.
     exclusion: Exclusion,
     board: Board,
 }
 
 impl<M: Member, S: Servers> Context<M, S> {
-    fn new(member: M, servers: S, sockets: Sockets) -> Self {
+    fn new(member: M, servers: S, dialer: Dialer) -> Self {
         Self {
             member,
             servers,
@@ -100,7 +99,7 @@ impl<M: Member, S: Servers> Context<M, S> {
             sentinels: Mutex::default(),
             reports: Reports::default(),
             stepped_down: Mutex::default(),
-            sockets,
+            dialer,
             exclusion: Exclusion::default(),
             board: Board::default(),
         }

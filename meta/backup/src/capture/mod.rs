@@ -16,7 +16,7 @@ mod track;
 
 use crate::format::Owner;
 use crate::{Kind, Layout, Result, Store};
-use codis_client::Stream;
+use codis_client::Dialer;
 use codis_proto::admin::v1::BackupWork;
 use codis_proto::link::v1::order::What;
 use codis_proto::meta::v1 as pb;
@@ -25,7 +25,6 @@ use parking_lot::Mutex;
 pub use retention::{Shortening, shortened_retention};
 use run::Run;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -52,8 +51,8 @@ pub trait Product: Send + Sync + 'static {
         what: What,
         limit: Duration,
     ) -> BoxFuture<'a, Result<()>>;
-    /// Connects to a server.
-    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>>;
+    /// Makes connections to servers.
+    fn dialer(&self) -> &Dialer;
     /// The password of the servers; empty if they have none.
     fn password(&self) -> &str;
     /// Stores a result in the replicated state.
@@ -143,7 +142,7 @@ impl Keeper {
     ///
     /// # Errors
     /// Threads cannot be started.
-    pub fn start(product: Arc<dyn Product>, view: View) -> io::Result<Self> {
+    pub fn start(product: Arc<dyn Product>, view: View) -> std::io::Result<Self> {
         let lower_priority = || {
             let thread = Some(rustix::thread::gettid());
             // It fails if the priority is lower already.

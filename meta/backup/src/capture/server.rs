@@ -1,24 +1,19 @@
-//! Connections to the product's servers: one for questions, and one as a replica.
+//! Connections to the product's servers.
 
 use super::{Product, View};
 use crate::{BackupError, Result};
-use codis_client::{Client, Request, Socket, Value, good, request};
+use codis_client::{Client, Login, Request, Socket, Value, good, request};
 use codis_conventions::copies::FenceCopy;
 use codis_conventions::fence::{Fence, secret_of};
 use codis_conventions::info::{Info, Position, Replication};
 use codis_conventions::reserved::FENCE_KEY;
 use codis_conventions::text::without_arguments;
-use codis_replication::{Link, Login, Start};
 use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long a server may take to connect or to answer.
 const CALL_MAX: Duration = Duration::from_secs(5);
-
-/// How long a server may be silent on a replication link. It sends something every few seconds,
-/// also while it prepares a snapshot.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// A connection for questions.
 pub(super) struct ServerConnection {
@@ -35,14 +30,18 @@ async fn in_time<T, E: Display>(
     ended.map_err(|error| failed(&error.to_string()))
 }
 
+pub(super) async fn log_in(product: &dyn Product, address: &str) -> Result<Socket> {
+    let login = Login::with_password(product.password());
+    let connected = codis_client::connect(product.dialer(), address, &login, CALL_MAX).await;
+    connected.map_err(|error| BackupError::server(address, error))
+}
+
 impl ServerConnection {
     pub(super) async fn connect(product: &dyn Product, address: &str) -> Result<Self> {
-        let client = Client::new(in_time(address, product.dial(address)).await?);
-        let mut server = Self { address: address.to_owned(), client };
-        if !product.password().is_empty() {
-            server.call(&["AUTH", product.password()]).await?;
-        }
-        Ok(server)
+        Ok(Self {
+            address: address.to_owned(),
+            client: Client::new(log_in(product, address).await?),
+        })
     }
 
     /// Connects to a group's master. A process that has restarted may have lost the data, so it
@@ -97,39 +96,5 @@ impl ServerConnection {
             return Err(self.failed("it is not a master"));
         }
         Ok((id.to_owned(), offset, info))
-    }
-}
-
-/// A connection as a replica.
-pub(super) struct Replica {
-    pub(super) address: String,
-    pub(super) socket: Socket,
-    pub(super) link: Link,
-}
-
-impl Replica {
-    pub(super) async fn connect(
-        product: &dyn Product,
-        address: &str,
-        start: Start,
-    ) -> Result<Self> {
-        let socket = Socket::new(in_time(address, product.dial(address)).await?);
-        let password = Some(product.password().to_owned()).filter(|it| !it.is_empty());
-        Ok(Self {
-            address: address.to_owned(),
-            socket: socket.with_silence_max(SILENCE_MAX),
-            link: Link::new(Login { user: None, password }, start),
-        })
-    }
-
-    /// Sends what the link has to send, and gives it the next bytes.
-    pub(super) async fn exchange(&mut self) -> Result<()> {
-        let failed = |error| BackupError::server(&self.address, error);
-        let output = self.link.take_output();
-        if !output.is_empty() {
-            self.socket.send(&output).await.map_err(failed)?;
-        }
-        self.link.receive(&self.socket.receive().await.map_err(failed)?);
-        Ok(())
     }
 }

@@ -2,11 +2,11 @@
 
 use super::Product;
 use super::run::Run;
-use super::server::{Replica, ServerConnection};
+use super::server::{ServerConnection, log_in};
 use crate::format::{Snapshot, compressor};
 use crate::layout::KeyRole;
 use crate::{BackupError, Layout, Result, moment, names};
-use codis_client::request;
+use codis_client::{Follower, Socket, Timeouts, request};
 use codis_conventions::reserved::is_reserved;
 use codis_replication::{Event, LinkEvent, Start, Temporary};
 use std::io::Write as _;
@@ -25,7 +25,8 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// A snapshot that a server has begun.
 pub(super) struct Begun {
-    replica: Replica,
+    address: String,
+    replica: Follower<Socket>,
     /// The replication id, and the offset that it includes.
     pub(super) id: String,
     pub(super) offset: u64,
@@ -41,16 +42,11 @@ impl Begun {
             .zip(usual)
             .filter_map(|((name, during), usual)| Some(Temporary { name, during, usual: usual? }));
         let start = Start::SnapshotAlone { settings: settings.collect() };
-        let mut replica = Replica::connect(product, &server.address, start).await?;
-        loop {
-            replica.exchange().await?;
-            if let Some(LinkEvent::Resync { id, offset }) =
-                replica.link.next().map_err(|error| server.failed(error))?
-            {
-                let id = id.to_owned();
-                return Ok(Self { replica, id, offset });
-            }
-        }
+        let socket = log_in(product, &server.address).await?;
+        let started = Follower::start(socket, start, Timeouts::default()).await;
+        let replica = started.map_err(|error| server.failed(error))?;
+        let (id, offset) = (replica.link.id().to_owned(), replica.link.offset());
+        Ok(Self { address: server.address.clone(), replica, id, offset })
     }
 
     /// Begins one that includes an offset of a history: at a replica if one can, or at the master.
@@ -61,7 +57,7 @@ impl Begun {
     ) -> Result<Self> {
         let checked = |begun: Self| match begun.id == id && begun.offset >= offset {
             true => Ok(begun),
-            false => Err(BackupError::server(&begun.replica.address, "its snapshot is too old")),
+            false => Err(BackupError::server(&begun.address, "its snapshot is too old")),
         };
         for address in replicas {
             let begun = async {
@@ -79,8 +75,7 @@ impl Begun {
 
     /// Stores it. With a layout, the copies of moves are left out by that.
     pub(super) async fn store(self, run: &Run, group: u32, by: Option<Layout>) -> Result<Snapshot> {
-        let Self { mut replica, offset, .. } = self;
-        let address = replica.address.clone();
+        let Self { address, mut replica, offset, .. } = self;
         tracing::info!("{address} makes a snapshot of group {group} for a backup");
         let file = names::snapshot(group, moment::now());
         let mut upload = run.store.begin(&run.series.file(&file)).await?;
@@ -129,7 +124,10 @@ impl Begun {
             }
             // The writes of other groups must be read meanwhile.
             tokio::task::yield_now().await;
-            replica.exchange().await?;
+            replica
+                .fill(Duration::MAX)
+                .await
+                .map_err(|error| BackupError::server(&address, error))?;
         }
     }
 }

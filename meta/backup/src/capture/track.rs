@@ -4,21 +4,18 @@
 //! one, possibly from an earlier offset. If it cannot, the track begins again with a snapshot.
 
 use super::run::Run;
-use super::server::{Replica, ServerConnection};
+use super::server::{ServerConnection, log_in};
 use super::snapshot::Begun;
 use crate::format::{Flush, Track};
 use crate::{BackupError, Kind, Result, moment};
+use codis_client::{FollowError, Follower, Socket, Timeouts};
 use codis_conventions::info::Replication;
 use codis_conventions::reserved::{WAIT_KEY, is_reserved};
-use codis_replication::link::ACKNOWLEDGEMENT;
-use codis_replication::{Command, LinkEvent, Start, Writes};
+use codis_replication::{Command, LinkEvent, Writes};
 use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until};
-
-/// How often the master is told that this replica is alive.
-const ALIVE_EVERY: Duration = Duration::from_secs(1);
+use tokio::time::sleep;
 
 /// The pause after a failure. It doubles with each snapshot that has failed, as those load servers.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -159,31 +156,28 @@ impl TrackKeeper<'_> {
         master: &ServerConnection,
         id: String,
         offset: u64,
-    ) -> Result<(Follower<'a>, String)>
+    ) -> Result<(TrackWriter<'a>, String)>
     where
         Self: 'a,
     {
-        let (run, group, start) = (self.run, self.group, Start::Behind { id, offset });
-        let mut replica = Replica::connect(&*run.shared.product, &master.address, start).await?;
-        loop {
-            replica.exchange().await?;
-            match replica.link.next().map_err(|error| master.failed(error))? {
-                Some(LinkEvent::Continue { id }) => {
-                    let id = id.to_owned();
-                    return Ok((Follower { run, group, replica, offset, database: None }, id));
-                }
-                Some(_) => return Err(master.failed("its repl-backlog-size is too small")),
-                None => {}
-            }
-        }
+        let (run, group, address) = (self.run, self.group, master.address.clone());
+        let socket = log_in(&*run.shared.product, &address).await?;
+        let resumed = Follower::resume(socket, (id, offset), Timeouts::default()).await;
+        let replica = resumed.map_err(|error| match error {
+            FollowError::CannotResume => master.failed("its repl-backlog-size is too small"),
+            error => master.failed(error),
+        })?;
+        let id = replica.link.id().to_owned();
+        Ok((TrackWriter { run, group, address, replica, offset, database: None }, id))
     }
 }
 
 /// Passes a master's writes to the log.
-struct Follower<'a> {
+struct TrackWriter<'a> {
     run: &'a Run,
     group: u32,
-    replica: Replica,
+    address: String,
+    replica: Follower<Socket>,
     offset: u64,
     /// `None` before the first SELECT.
     database: Option<u64>,
@@ -210,28 +204,20 @@ fn is_flushall(command: &Command<'_>) -> bool {
     command.is("FLUSHALL") || command.args().eq(["SET", WAIT_KEY, "FLUSHALL"].map(str::as_bytes))
 }
 
-impl Follower<'_> {
+impl TrackWriter<'_> {
     async fn pump(mut self) -> Result<Infallible> {
-        let mut alive_at = Instant::now();
         loop {
-            self.pass_on()?;
             self.run.wait_for_room().await?;
-            if alive_at <= Instant::now() {
-                alive_at = Instant::now() + ALIVE_EVERY;
-                let sent = self.replica.socket.send(ACKNOWLEDGEMENT).await;
-                sent.map_err(|error| BackupError::server(&self.replica.address, error))?;
-            }
-            tokio::select! {
-                received = self.replica.exchange() => received?,
-                () = sleep_until(alive_at) => {}
-            }
+            let filled = self.replica.fill(Duration::MAX).await;
+            filled.map_err(|error| BackupError::server(&self.address, error))?;
+            self.pass_on()?;
         }
     }
 
     /// Commands that are no data become empty lines, so that the offsets stay the master's.
     fn pass_on(&mut self) -> Result<()> {
         let (mut bytes, mut flushes) = (Vec::new(), Vec::new());
-        let failed = |why: &dyn std::fmt::Display| BackupError::server(&self.replica.address, why);
+        let failed = |why: &dyn std::fmt::Display| BackupError::server(&self.address, why);
         while let Some(event) = self.replica.link.next().map_err(|error| failed(&error))? {
             let LinkEvent::Command(command) = event else { continue };
             if !command.is_whole() {

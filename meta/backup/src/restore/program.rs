@@ -1,7 +1,7 @@
 //! The server program that replays writes, and its temporary process.
 
 use crate::{BackupError, Result};
-use codis_client::{CallError, Client, dial};
+use codis_client::{CallError, Client, Dialer, Net as _};
 use codis_conventions::info::Info;
 use codis_conventions::server_errors::Condition;
 use std::fs::{self, File};
@@ -109,7 +109,7 @@ impl<'a> Program<'a> {
                 return Err(self.failed(&format!("has ended: {}", last_words())));
             }
             let saved = async {
-                let mut client = Client::new(dial(&socket, None).await?);
+                let mut client = Client::new(Dialer::default().dial(&socket, Duration::MAX).await?);
                 client.call(&["SAVE"]).await?;
                 client.call(&["INFO", "stats"]).await
             };

@@ -7,7 +7,7 @@ use super::{Plan, run_plan};
 use crate::config::{HttpCompat, MetaConfig};
 use crate::coordinator::{Coordinator, Kind};
 use crate::server::Tls;
-use codis_reconcile::{ServerDialer, TlsSettings};
+use codis_client::{Dialer, TlsSettings};
 
 /// Runs a member until `shutdown`. `ready` is called with the address of the port once everything
 /// is served.
@@ -99,9 +99,9 @@ fn tls(config: &MetaConfig) -> Result<Option<Tls>, String> {
         .map_err(|error| error.to_string())
 }
 
-fn server_dialer(config: &MetaConfig) -> Result<ServerDialer, String> {
+fn server_dialer(config: &MetaConfig) -> Result<Dialer, String> {
     if !config.backend_tls {
-        return Ok(ServerDialer::default());
+        return Ok(Dialer::default());
     }
     let settings = TlsSettings {
         ca: config.backend_tls_ca.clone(),
@@ -110,5 +110,5 @@ fn server_dialer(config: &MetaConfig) -> Result<ServerDialer, String> {
         check_name: config.backend_tls_check_name,
         name: config.backend_tls_name.clone(),
     };
-    ServerDialer::with_tls(settings).map_err(|error| error.to_string())
+    Dialer::with_tls(settings).map_err(|error| error.to_string())
 }

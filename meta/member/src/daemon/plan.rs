@@ -9,9 +9,9 @@ use codis_service::config::Secret;
 use crate::config::HttpCompat;
 use crate::coordinator::Coordinator;
 use crate::server::Tls;
+use codis_client::Dialer;
 use codis_raft::node::NodeConfig;
 use codis_raft::{Config, Identity};
-use codis_reconcile::ServerDialer;
 
 /// How long a proposal or a read may take before its outcome counts as unknown.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ pub struct Plan {
     /// The certificate of the port, if it uses TLS.
     pub tls: Option<Tls>,
     /// How connections to the Redis servers are made.
-    pub servers: ServerDialer,
+    pub servers: Dialer,
     /// The address for DNS queries and the domain, if this member answers any.
     pub dns: Option<(String, String)>,
 }

@@ -1,18 +1,16 @@
 //! Runs [`codis_backup`] while this member is the leader and the state asks for backups.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use codis_backup::BackupError;
 use codis_backup::capture::{Keeper, Product, View};
-use codis_client::Stream;
+use codis_client::Dialer;
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::order::What;
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::{Node, unix_ms};
-use codis_reconcile::ServerDialer;
 use codis_state::State;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -35,7 +33,7 @@ const GRACE_MS_MIN: u64 = 60_000;
 #[derive(Clone, Default)]
 pub struct ServerAccess {
     /// Makes connections.
-    pub dialer: ServerDialer,
+    pub dialer: Dialer,
     /// Their password; empty if they have none.
     pub password: String,
 }
@@ -152,8 +150,8 @@ impl Product for Leader {
         })
     }
 
-    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
-        Box::pin(self.access.dialer.dial(address))
+    fn dialer(&self) -> &Dialer {
+        &self.access.dialer
     }
 
     fn password(&self) -> &str {

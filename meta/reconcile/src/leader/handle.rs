@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use codis_client::{Dialer, Net};
 use codis_problems::{Problem, Reason};
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
@@ -18,7 +19,6 @@ use crate::membership::spares::{self, Reset};
 use crate::membership::{release, take_over};
 use crate::moves::{self, KeySample, SlotWeight};
 use crate::redis::servers::RedisServers;
-use crate::redis::{Net, ServerDialer, Sockets};
 use crate::sentinels::{self, SentinelSeen};
 use crate::server::{Observation, Polled, Servers, identity};
 use crate::server_settings::ServerSettings;
@@ -47,12 +47,12 @@ impl Drop for ReconcilerTask {
 /// `product_auth` is the password of the Redis servers, empty if they have none. `dialer` makes the
 /// connections to them. Must be called within a tokio runtime.
 #[must_use]
-pub fn start(node: Node, product_auth: String, dialer: ServerDialer) -> Reconciler {
+pub fn start(node: Node, product_auth: String, dialer: Dialer) -> Reconciler {
     let servers = || {
         RedisServers::new(product_auth.clone()).through(dialer.clone()).of_member(node.standing())
     };
     let (servers, settings) = (servers(), Arc::new(ServerSettings::new(servers())));
-    let context = Arc::new(Context::new(node, servers, Sockets::new(dialer)));
+    let context = Arc::new(Context::new(node, servers, dialer));
     let work = super::run(Arc::clone(&context), Arc::clone(&settings), product_auth.clone());
     let task = tokio::spawn(work);
     Reconciler { running: Arc::new(ReconcilerTask { context, settings, product_auth, task }) }
@@ -176,7 +176,7 @@ impl Reconciler {
     #[must_use]
     pub fn moves(&self) -> api::Moves {
         let context = &self.running.context;
-        context.board.show(context.sockets.now())
+        context.board.show(context.dialer.now())
     }
 
     /// What this leader knows about the old copies of moved keys.
@@ -200,7 +200,7 @@ impl Reconciler {
         let placement = context.member.read_stale(|state| state.data().placement.clone()).await;
         let placement = placement.map_err(|lost| lost.to_string())?.unwrap_or_default();
         let placement = Placement::of(&placement.rules)?;
-        moves::weigh(&context.sockets, &placement, (addr, product_auth), keys_max).await
+        moves::weigh(&context.dialer, &placement, (addr, product_auth), keys_max).await
     }
 
     /// Asks a master about its memory.
@@ -209,7 +209,7 @@ impl Reconciler {
     /// It did not answer. The message says why.
     pub async fn memory(&self, addr: &str) -> Result<moves::Memory, String> {
         let ReconcilerTask { context, product_auth, .. } = &*self.running;
-        moves::memory(&context.sockets, addr, product_auth).await
+        moves::memory(&context.dialer, addr, product_auth).await
     }
 
     /// Returns some keys of each database of a master.
@@ -218,7 +218,7 @@ impl Reconciler {
     /// They could not be read. The message says why.
     pub async fn sample(&self, addr: &str) -> Result<Vec<KeySample>, String> {
         let ReconcilerTask { context, product_auth, .. } = &*self.running;
-        moves::sample(&context.sockets, addr, product_auth).await
+        moves::sample(&context.dialer, addr, product_auth).await
     }
 
     /// What each sentinel watches, and its problems, by address.

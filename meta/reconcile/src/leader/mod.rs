@@ -44,7 +44,7 @@ pub(crate) async fn run(
             Err(_) => return,
         };
         let over = standing.wait_for(|standing| !standing.leads || standing.term != term);
-        let Context { member, servers, sockets, exclusion, board, .. } = &*context;
+        let Context { member, servers, dialer, exclusion, board, .. } = &*context;
         let work = async {
             // A linearizable read: the leader must not act by an outdated cluster version.
             let Ok(era) = member.read_linearizable(Era::of).await else {
@@ -53,7 +53,7 @@ pub(crate) async fn run(
             let is_upgraded = last.replace(era).is_some_and(|last| last.version == V2);
             // Terms on the servers include the terms before a backup was restored.
             let term = era.terms_before + term;
-            let mover = Mover::new((member, servers, sockets), exclusion, board, &password, term);
+            let mover = Mover::new((member, servers, dialer), exclusion, board, &password, term);
             let all = async {
                 if era.version == V1 {
                     // This version has no failovers, and its moves are only completed.

@@ -3,7 +3,7 @@
 //! The server itself is asked, once per run. Its version says little: Codis's own servers and cloud
 //! services have commands that others of the same version lack, and commands can be renamed.
 
-use crate::redis::{Request, Value, request};
+use codis_client::{Request, Value, request};
 
 /// Commands that moves need.
 const NEEDED: [&str; 5] = ["EVAL", "SCAN", "DUMP", "RESTORE", "CLIENT"];

@@ -40,7 +40,7 @@ use super::destinations::Destinations;
 use super::exclusion::{Inside, Moment};
 use super::files::File;
 use super::filling::Filled;
-use super::follow::Follower;
+use super::follow::KeyFollower;
 use super::foreign_counts::ForeignCounts;
 use super::keys::{Keys, Measured, Named};
 use super::link::{CALL_MAX, Link};
@@ -52,7 +52,7 @@ use super::usage::Usage;
 use super::walk::{Page, SCAN_COUNT, Walk};
 use super::weigh::{size_requests, sizes};
 use super::{Member, Mover, Servers};
-use crate::redis::{Net, Request, Value, request};
+use codis_client::{FollowError, Net, Request, Value, request};
 use eviction::Counters;
 use lane::Lane;
 use notifications::Expiries;
@@ -77,7 +77,7 @@ pub(super) struct Copying<'p, 'm, M, S, N: Net> {
     pub(super) rules: Rules,
     moment: &'p Moment,
     pub(super) source: Link<N::Connection>,
-    follower: Follower<N::Connection>,
+    follower: KeyFollower<N::Connection>,
     /// The groups that have received keys.
     lanes: BTreeMap<u32, Lane<'p, N::Connection>>,
     /// The longest time that a server may take to answer.
@@ -498,10 +498,10 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
 
     /// Adds keys from the snapshot to the next writes. Returns their number, and the size of their
     /// values. If it has failed, the keys are scanned instead.
-    async fn take_part(&mut self, part: Result<Part, String>) -> Result<(u64, u64), Trouble> {
+    async fn take_part(&mut self, part: Result<Part, FollowError>) -> Result<(u64, u64), Trouble> {
         let mut part = match part {
             Ok(part) => part,
-            Err(why) => return self.scan_instead(&why).await.map(|()| (0, 0)),
+            Err(why) => return self.scan_instead(&why.to_string()).await.map(|()| (0, 0)),
         };
         // A target may have been given up while these keys arrived.
         part.batches.retain(|(group, _), _| self.destinations.lead_to(*group));
@@ -565,7 +565,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
                 }
             }
         };
-        self.follower.read(self.mover.net.now(), patience, tell).await?;
+        self.follower.read(patience, tell).await?;
         if self.lost_track {
             return Err(Trouble::Untracked(self.plan.source.address.clone()));
         }

@@ -25,7 +25,7 @@ use super::trouble::Trouble;
 use super::verdicts::{CopyVerdict, Safety};
 use super::walk::{Page, Walk};
 use super::{Member, Mover, Servers};
-use crate::redis::{Connection, Net, Request, Value};
+use codis_client::{Connection, Net, Request, Value};
 
 /// Permission to delete a group's old copies. Only this module creates it.
 #[derive(Debug)]

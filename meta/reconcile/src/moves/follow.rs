@@ -6,27 +6,19 @@
 //! connection requests a full synchronization, which creates the backlog, and disconnects at once.
 //! Since Redis 7.0 the snapshot starts some seconds later (`repl-diskless-sync-delay`), when nobody
 //! is waiting for it any more.
-//!
-//! The server treats this connection as a replica. WAIT never counts it, because it acknowledges
-//! nothing. But it counts for `min-replicas-to-write`, as it reports that it is alive.
 
 use std::time::Duration;
 
 use codis_conventions::info::Replication;
 use codis_conventions::reserved::WAIT_KEY;
 use codis_problems::{Reason, reason};
-use codis_replication::link::ACKNOWLEDGEMENT;
-use codis_replication::{Command, CommandStream};
+use codis_replication::{Command, LinkError, LinkEvent};
 
-use super::link::{CALL_MAX, Link};
+use super::link::{CALL_MAX, Link, log_in};
 use super::touched::{Touched, touched};
 use super::trouble::{Trouble, unfit};
 use super::{Member, Mover, Servers};
-use crate::redis::{Connection, Net, Request, Value, request};
-
-/// How often the connection tells the server that it is alive. The server drops replicas that are
-/// silent for `repl-timeout`, which assumes that they report every second.
-const ALIVE_EVERY: Duration = Duration::from_secs(1);
+use codis_client::{Connection, FollowError, Follower, Net, Request, Timeouts, Value, request};
 
 /// How often to check whether the server has created its backlog, and the pause in between.
 const BACKLOG_LOOKS: usize = 100;
@@ -54,13 +46,10 @@ const READ_MAX: usize = 64 << 20;
 const ARGUMENT_BYTES_MAX: u64 = 1 << 20;
 
 /// See the module documentation.
-pub(super) struct Follower<C> {
-    connection: C,
+pub(super) struct KeyFollower<C> {
+    follower: Follower<C>,
     address: String,
-    stream: CommandStream,
     database: u32,
-    /// When the server was last told that the connection is alive.
-    told: Duration,
 }
 
 async fn replication<C: Connection>(link: &mut Link<C>) -> Result<Replication, Trouble> {
@@ -111,35 +100,27 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     pub(super) async fn follow(
         &self,
         link: &mut Link<N::Connection>,
-    ) -> Result<Follower<N::Connection>, Trouble> {
-        let mut answer = String::new();
+    ) -> Result<KeyFollower<N::Connection>, Trouble> {
+        // The link's own calls notice a server that is gone.
+        let timeouts = Timeouts { start: 2 * CALL_MAX, silence: Duration::MAX };
+        let address = link.address().to_owned();
         for _ in 0..ATTEMPTS {
             self.have_backlog(link).await?;
-            let (id, offset) = before_a_write(link).await?;
-            let mut connection = self.replica(link).await?;
-            let from = (offset + 1).to_string();
-            let ask = vec![request(&["PSYNC", &id, &from])];
-            let answers = connection.ask(ask, CALL_MAX).await;
-            answer = match answers.map_err(|error| link.away(error.0))?.pop() {
-                Some(Value::Bytes(words)) => String::from_utf8_lossy(&words).into_owned(),
-                Some(Value::Error(why)) => return Err(link.refused("PSYNC", &why)),
-                _ => String::new(),
-            };
-            if answer.starts_with("CONTINUE") {
-                let stream = CommandStream::new(offset);
-                return Ok(Follower {
-                    connection,
-                    address: link.address().to_owned(),
-                    stream: stream.with_argument_bytes_max(ARGUMENT_BYTES_MAX),
-                    database: 0,
-                    told: self.net.now(),
-                });
+            let position = before_a_write(link).await?;
+            let connection = log_in(self.net, &address, self.password).await?;
+            match Follower::resume(connection, position, timeouts).await {
+                Ok(mut follower) => {
+                    follower.link.skip_arguments_above(ARGUMENT_BYTES_MAX);
+                    return Ok(KeyFollower { follower, address, database: 0 });
+                }
+                Err(FollowError::CannotResume) => {}
+                Err(FollowError::Link(LinkError::Refused { command, answer })) => {
+                    return Err(link.refused(command, answer.trim_start_matches('-')));
+                }
+                Err(error) => return Err(link.away(reason_of(error))),
             }
         }
-        Err(link.refused(
-            "PSYNC",
-            &format!("{answer:?}, but a partial resynchronization was requested"),
-        ))
+        Err(link.refused("PSYNC", &FollowError::CannotResume.to_string()))
     }
 
     /// Makes the server keep a backlog.
@@ -148,9 +129,15 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             return Ok(());
         }
         // Disconnects when this function returns.
-        let mut asker = self.replica(link).await?;
+        let mut asker = log_in(self.net, link.address(), self.password).await?;
+        // Without this capability, the server would write the snapshot to its disk at once.
+        let away = |error| link.away(Reason::from(&error));
+        let capable = asker.ask(vec![request(&["REPLCONF", "capa", "eof"])], CALL_MAX).await;
+        if let Some(Value::Error(why)) = capable.map_err(away)?.pop() {
+            return Err(link.refused("REPLCONF", &why));
+        }
         let ask = b"*3\r\n$5\r\nPSYNC\r\n$1\r\n?\r\n$2\r\n-1\r\n";
-        asker.push(ask, CALL_MAX).await.map_err(|error| link.away(error.0))?;
+        asker.push(ask, CALL_MAX).await.map_err(away)?;
         for _ in 0..BACKLOG_LOOKS {
             if replication(link).await?.has_backlog == Some(true) {
                 return Ok(());
@@ -159,70 +146,50 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         }
         Err(unfit!(link, NoBacklog {}))
     }
-
-    /// Opens a connection and sends what a replica sends before PSYNC.
-    async fn replica(&self, link: &Link<N::Connection>) -> Result<N::Connection, Trouble> {
-        let connection = self.net.connect(link.address()).await;
-        let mut connection = connection.map_err(|error| link.away(error.0))?;
-        let mut hello = Vec::new();
-        if !self.password.is_empty() {
-            hello.push(request(&["AUTH", self.password]));
-        }
-        hello.push(request(&["REPLCONF", "capa", "eof", "capa", "psync2"]));
-        let answers = connection.ask(hello, CALL_MAX).await;
-        for answer in answers.map_err(|error| link.away(error.0))? {
-            if let Value::Error(why) = answer {
-                return Err(link.refused("REPLCONF", &why));
-            }
-        }
-        Ok(connection)
-    }
 }
 
-impl<C: Connection> Follower<C> {
+impl<C: Connection> KeyFollower<C> {
     /// The offset up to which the server's writes have been read.
     pub(super) fn offset(&self) -> u64 {
-        self.stream.offset()
+        self.follower.link.offset()
     }
 
     /// The offset up to which the server's writes have arrived. The last one may be incomplete.
     pub(super) fn received(&self) -> u64 {
-        self.stream.received()
+        self.follower.link.received().expect("it has resumed, so it gets no snapshot")
     }
 
-    /// Reads the available writes, or waits for some for at most `patience`, and reports the keys
+    /// Reads the available writes, or waits for some for at most `timeout`, and reports the keys
     /// that they concern.
     pub(super) async fn read(
         &mut self,
-        now: Duration,
-        patience: Duration,
+        mut timeout: Duration,
         mut tell: impl FnMut(&Command<'_>, Touched<'_>),
     ) -> Result<(), Trouble> {
-        if now.saturating_sub(self.told) >= ALIVE_EVERY {
-            self.told = now;
-            let told = self.connection.push(ACKNOWLEDGEMENT, CALL_MAX).await;
-            told.map_err(|error| away(&self.address, error.0))?;
-        }
-        let (mut patience, mut read) = (patience, 0);
+        let away = |error: FollowError| Trouble::Away {
+            address: self.address.clone(),
+            why: reason!(InStream { reason: reason_of(error) }),
+        };
+        let mut read = 0;
         loop {
-            let bytes = self.connection.receive(patience).await;
-            let bytes = bytes.map_err(|error| away(&self.address, error.0))?;
-            self.stream.feed(&bytes);
-            while let Some(command) =
-                self.stream.next().map_err(|error| away(&self.address, Reason::quote(error)))?
-            {
-                touched(&command, &mut self.database, |what| tell(&command, what));
+            let count = self.follower.fill(timeout).await.map_err(away)?;
+            while let Some(event) = self.follower.link.next().map_err(|it| away(it.into()))? {
+                if let LinkEvent::Command(command) = event {
+                    touched(&command, &mut self.database, |what| tell(&command, what));
+                }
             }
-            read += bytes.len();
-            if bytes.len() < MORE_FROM || read >= READ_MAX {
+            read += count;
+            if count < MORE_FROM || read >= READ_MAX {
                 return Ok(());
             }
-            patience = Duration::ZERO;
+            timeout = Duration::ZERO;
         }
     }
 }
 
-fn away(address: &str, reason: Reason) -> Trouble {
-    let why = reason!(InStream { reason });
-    Trouble::Away { address: address.to_owned(), why }
+fn reason_of(error: FollowError) -> Reason {
+    match error {
+        FollowError::Lost(error) => Reason::from(&error),
+        error => Reason::quote(error),
+    }
 }

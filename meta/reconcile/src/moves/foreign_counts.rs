@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use codis_conventions::reserved::{COPY_KEY, MARK_KEY};
 
-use crate::redis::{Request, Value, request};
+use codis_client::{Request, Value, request};
 
 /// The field for keys that moves have left behind. Copies are counted under the number of their
 /// source group.

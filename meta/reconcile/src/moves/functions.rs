@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::link::{CALL_MAX, Link};
 use super::trouble::Trouble;
-use crate::redis::{Connection, Request, Value, request};
+use codis_client::{Connection, Request, Value, request};
 
 /// A function library of a server.
 #[derive(Debug, PartialEq, Eq)]

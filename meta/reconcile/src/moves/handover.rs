@@ -24,7 +24,7 @@ use super::plan::{Phase, Plan};
 use super::trouble::Trouble;
 use super::{Member, Mover, Servers};
 use crate::fence::barriers::{self, Barrier, Fencing};
-use crate::redis::Net;
+use codis_client::Net;
 
 /// The barrier of these slots, if all of them are still at it.
 fn barrier_of(

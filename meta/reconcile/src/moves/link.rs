@@ -24,8 +24,8 @@ use super::abilities::Abilities;
 use super::trouble::{Trouble, unfit};
 use crate::redis::copies::Copies;
 use crate::redis::marks::raise_marks;
-use crate::redis::{Connection, Net, Request, Value, request, resp};
 use crate::server::versions;
+use codis_client::{ConnectError, Connection, Login, Net, Request, Value, request, resp};
 
 /// How long a server may take for commands that need little work.
 pub(super) const CALL_MAX: Duration = Duration::from_secs(1);
@@ -115,9 +115,9 @@ pub(super) async fn open<N: Net>(
     password: &str,
     term: u64,
 ) -> Result<Link<N::Connection>, Trouble> {
-    let mut link = connect(net, hosts.get(address), address).await?;
+    let mut link = connect(net, hosts.get(address), (address, password)).await?;
     let name = format!("{NAME}{term}");
-    link.introduce(password, &name).await?;
+    link.introduce(&name).await?;
     if link.id == 0 {
         let number = hosts.numbered.fetch_add(1, Ordering::Relaxed);
         link.find_by_name(&format!("{name}:{number}")).await?;
@@ -133,8 +133,8 @@ pub(super) async fn visit<N: Net>(
     address: &str,
     password: &str,
 ) -> Result<Link<N::Connection>, Trouble> {
-    let mut link = connect(net, Arc::default(), address).await?;
-    link.introduce(password, VISITOR).await?;
+    let mut link = connect(net, Arc::default(), (address, password)).await?;
+    link.introduce(VISITOR).await?;
     link.abilities = link.abilities().await?;
     Ok(link)
 }
@@ -145,18 +145,33 @@ pub(super) async fn visit_replica<N: Net>(
     address: &str,
     password: &str,
 ) -> Result<Link<N::Connection>, Trouble> {
-    let mut link = connect(net, Arc::default(), address).await?;
-    link.introduce(password, REPLICA_VISITOR).await?;
+    let mut link = connect(net, Arc::default(), (address, password)).await?;
+    link.introduce(REPLICA_VISITOR).await?;
     Ok(link)
+}
+
+/// Connects to a server, and logs in.
+pub(super) async fn log_in<N: Net>(
+    net: &N,
+    address: &str,
+    password: &str,
+) -> Result<N::Connection, Trouble> {
+    let login = Login::with_password(password);
+    let connected = codis_client::connect(net, address, &login, CALL_MAX).await;
+    let address = address.to_owned();
+    connected.map_err(|error| match error {
+        ConnectError::Timeout => Trouble::Away { address, why: reason!(ConnectTimeout {}) },
+        ConnectError::Lost(error) => Trouble::Away { address, why: Reason::from(&error) },
+        ConnectError::Refused(why) => Trouble::Refused { address, what: "AUTH".to_owned(), why },
+    })
 }
 
 async fn connect<N: Net>(
     net: &N,
     host: Arc<Host>,
-    address: &str,
+    (address, password): (&str, &str),
 ) -> Result<Link<N::Connection>, Trouble> {
-    let away = |why: Reason| Trouble::Away { address: address.to_owned(), why };
-    let connection = net.connect(address).await.map_err(|error| away(error.0))?;
+    let connection = log_in(net, address, password).await?;
     Ok(Link {
         connection,
         address: address.to_owned(),
@@ -183,14 +198,9 @@ impl<C: Connection> Link<C> {
     }
 
     /// Names the connection and checks which server it has reached.
-    async fn introduce(&mut self, password: &str, name: &str) -> Result<(), Trouble> {
-        let mut requests = Vec::new();
-        if !password.is_empty() {
-            requests.push(request(&["AUTH", password]));
-        }
-        requests.push(request(&["CLIENT", "SETNAME", name]));
-        requests.push(request(&["CLIENT", "ID"]));
-        requests.push(request(&["INFO"]));
+    async fn introduce(&mut self, name: &str) -> Result<(), Trouble> {
+        let words: [&[&str]; 3] = [&["CLIENT", "SETNAME", name], &["CLIENT", "ID"], &["INFO"]];
+        let requests = words.map(request);
         let names: Vec<String> = requests.iter().map(name_of).collect();
         let requests = requests.into_iter().map(|request| (0, request)).collect();
         let answers = self.ask(requests, CALL_MAX).await?;
@@ -408,7 +418,7 @@ impl<C: Connection> Link<C> {
                 Ok(answers)
             }
             Ok(_) => Err(self.lost(reason!(RepliesMissing {}))),
-            Err(error) => Err(self.lost(error.0)),
+            Err(error) => Err(self.lost(Reason::from(&error))),
         }
     }
 
@@ -466,22 +476,24 @@ impl<C: Connection> Link<C> {
         length: u64,
     ) -> Result<(), Trouble> {
         self.select(database).await?;
-        let begun = self.connection.begin(head, length).await;
-        begun.map_err(|error| self.lost(error.0))
+        let mut bytes = Vec::new();
+        resp::encode_head(&head, length, &mut bytes);
+        self.push(&bytes, CALL_MAX).await
     }
 
     /// Sends a piece of the argument.
     pub(super) async fn push(&mut self, bytes: &[u8], patience: Duration) -> Result<(), Trouble> {
         let pushed = self.connection.push(bytes, patience.min(self.patience)).await;
-        pushed.map_err(|error| self.lost(error.0))
+        pushed.map_err(|error| self.lost(Reason::from(&error)))
     }
 
     /// Reads the reply to the request.
     pub(super) async fn finish(&mut self, what: &str, patience: Duration) -> Result<(), Trouble> {
-        match self.connection.finish(patience.min(self.patience)).await {
-            Ok(Value::Error(why)) => Err(self.refused(what, &why)),
+        let replies = self.connection.exchange(b"\r\n", 1, patience.min(self.patience)).await;
+        match replies.map(|mut replies| replies.pop()) {
+            Ok(Some(Value::Error(why))) => Err(self.refused(what, &why)),
             Ok(_) => Ok(()),
-            Err(error) => Err(self.lost(error.0)),
+            Err(error) => Err(self.lost(Reason::from(&error))),
         }
     }
 
@@ -536,9 +548,9 @@ mod tests {
     use codis_testbed::Redis;
 
     use super::*;
-    use crate::Sockets;
     use crate::redis::servers::RedisServers;
     use crate::server::Masters;
+    use codis_client::Dialer;
 
     #[test]
     fn movers_of_older_terms_are_found_in_the_list() {
@@ -560,7 +572,7 @@ mod tests {
     #[tokio::test]
     async fn a_restarted_master_is_used_only_once_it_was_let_in() {
         let mut redis = Redis::start();
-        let (sockets, servers) = (Sockets::default(), RedisServers::new(String::new()));
+        let (sockets, servers) = (Dialer::default(), RedisServers::new(String::new()));
         let address = redis.address();
         let visit = async || visit(&sockets, &address, "").await.expect("it answers");
         let mut link = visit().await;

@@ -9,7 +9,7 @@
 //!
 //! **Tests simulate exactly this code.** [`Net`] provides the servers, the network and the clock,
 //! [`Member`] the metadata group, and [`Servers`] the fences. There are no other tasks, timers or
-//! sockets. [`Sockets`] is the real implementation.
+//! sockets. [`Dialer`] is the real implementation.
 //!
 //! **Only the end of the term interrupts work.** Within a term, no request to a server is
 //! abandoned. Either it is answered, or its connection is lost. A lost connection is killed on the
@@ -55,6 +55,7 @@ mod verdicts;
 mod walk;
 mod weigh;
 
+use codis_client::Net;
 use codis_service::backoff::Backoff;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -81,7 +82,6 @@ use returned::Checks;
 use saves::Saves;
 use trouble::Trouble;
 
-pub use crate::redis::{Connection, Net, NetError, Request, Socket, Sockets, Value, request};
 pub use board::Board;
 pub use exclusion::Exclusion;
 #[cfg(test)]

@@ -29,7 +29,7 @@ use super::trouble::Trouble;
 use super::{Member, Mover, Servers};
 use crate::fence::barriers::Barrier;
 use crate::leader::member::Lost;
-use crate::redis::Net;
+use codis_client::Net;
 
 /// How long to wait for a change of the state before checking anyway.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

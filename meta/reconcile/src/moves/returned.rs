@@ -19,7 +19,7 @@ use super::trouble::Trouble;
 use super::walk::{Page, Walk};
 use super::{Member, Mover, SWEEP_BACKOFF, Servers};
 use crate::leader::member::Lost;
-use crate::redis::{Connection, Net, request};
+use codis_client::{Connection, Net, request};
 
 /// Sets the number to ARGV[2] if it is at least ARGV[1], and returns it. A lower number stays,
 /// because it shows that an earlier sweep was undone. After the DEL, a server that is out of memory

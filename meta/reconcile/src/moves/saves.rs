@@ -13,7 +13,7 @@ use super::link::{self, CALL_MAX, Link};
 use super::plan;
 use super::trouble::{Trouble, unfit};
 use super::{Member, Mover, Servers};
-use crate::redis::{Connection, Net, Value, request};
+use codis_client::{Connection, Net, Value, request};
 
 /// How long BGSAVE may take to fork: about 20 ms per GB.
 const FORK_MAX: Duration = Duration::from_secs(10);

@@ -11,8 +11,8 @@ use super::link::{CALL_MAX, Link, visit_replica};
 use super::plan::{self, Durability, GroupMaster, Rules};
 use super::trouble::{Trouble, unfit};
 use super::{Member, Mover, Servers};
-use crate::redis::{Connection, Net, Request, Value, request};
 use crate::server::is_incomplete;
+use codis_client::{Connection, Net, Request, Value, request};
 
 /// The timeout of one WAIT on the target, and the limit for all of them.
 const WAIT_MS: &str = "100";

@@ -21,8 +21,8 @@ use super::plan::{GroupMaster, Plan, Rules, SlotMove, are_in_force};
 use super::trouble::{Trouble, unfit};
 use super::walk::{Page, SCAN_COUNT, Walk};
 use super::{Member, Mover, Servers};
-use crate::redis::{Net, Request, Value, request};
 use crate::server::Marks;
+use codis_client::{Net, Request, Value, request};
 
 /// How many keys a message names.
 const NAMED_MAX: usize = 3;

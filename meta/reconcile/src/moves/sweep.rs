@@ -28,7 +28,7 @@ use super::trouble::Trouble;
 use super::walk::{Page, Walk};
 use super::{Member, Mover, Servers};
 use crate::leader::member::Lost;
-use crate::redis::{Connection, Net, Request, Value};
+use codis_client::{Connection, Net, Request, Value};
 
 /// How often a sweep checks that the owners of the keys are still running.
 const RECHECK_EVERY: Duration = Duration::from_millis(250);

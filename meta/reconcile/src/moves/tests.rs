@@ -14,9 +14,10 @@ use super::copy::Copying;
 use super::destinations::Destinations;
 use super::plan::{Placing, Plan};
 use super::trouble::Trouble;
-use super::{Board, Exclusion, Member, Mover, Net, Sockets};
+use super::{Board, Exclusion, Member, Mover, Net};
 use crate::leader::member::Lost;
 use crate::redis::servers::RedisServers;
+use codis_client::Dialer;
 
 /// A leader that accepts every step, but has always the same state.
 #[derive(Clone)]
@@ -54,7 +55,7 @@ impl Member for Still {
 pub(super) struct Parts {
     member: Still,
     servers: RedisServers,
-    sockets: Sockets,
+    dialer: Dialer,
     exclusion: Exclusion,
     board: Board,
 }
@@ -64,14 +65,14 @@ impl Parts {
         Self {
             member: Still(Arc::new(state.clone())),
             servers: RedisServers::new(String::new()),
-            sockets: Sockets::default(),
+            dialer: Dialer::default(),
             exclusion: Exclusion::default(),
             board: Board::default(),
         }
     }
 
-    pub(super) fn mover(&self) -> Mover<'_, Still, RedisServers, Sockets> {
-        let sides = (&self.member, &self.servers, &self.sockets);
+    pub(super) fn mover(&self) -> Mover<'_, Still, RedisServers, Dialer> {
+        let sides = (&self.member, &self.servers, &self.dialer);
         Mover::new(sides, &self.exclusion, &self.board, "", 1)
     }
 }
@@ -106,7 +107,7 @@ fn with_large_key(from: &Redis, to: &Redis) -> pb::State {
 /// Copies a large hash that expires in 100 s, and then runs `rest` before the handover.
 async fn with_large_copy(
     (from, to): (&Redis, &Redis),
-    rest: impl AsyncFnOnce(&mut Copying<'_, '_, Still, RedisServers, Sockets>),
+    rest: impl AsyncFnOnce(&mut Copying<'_, '_, Still, RedisServers, Dialer>),
 ) {
     let fill = "for i = 1, 5000 do redis.call('HSET', 'large', 'field ' .. i, i) end";
     assert!(from.client().call(&["EVAL", fill, "0"]).error().is_none());
@@ -329,6 +330,6 @@ async fn a_long_string_delays_no_other_request() {
     assert_eq!(to.client().run("EXISTS large"), Value::Integer(0));
     copying.hurry(Duration::MAX);
     copying.catch_up().await.expect("it is copied");
-    copying.finish(parts.sockets.now()).await.expect("nothing is written");
+    copying.finish(parts.dialer.now()).await.expect("nothing is written");
     assert_eq!(to.client().run("STRLEN large"), Value::Integer(2_000_001));
 }

@@ -3,7 +3,7 @@
 use codis_replication::Key;
 
 use super::memory::Ranks;
-use crate::redis::{Request, Value, request};
+use codis_client::{Request, Value, request};
 
 /// Restores a key over itself, because only RESTORE can set its usage. The value stays the same, so
 /// replicas need not receive it. A server that is out of memory refuses, and changes nothing.

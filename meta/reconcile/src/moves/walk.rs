@@ -2,7 +2,7 @@
 
 use super::link::{CALL_MAX, Link};
 use super::trouble::Trouble;
-use crate::redis::{Connection, Request, Value, request};
+use codis_client::{Connection, Request, Value, request};
 use codis_conventions::info::Info;
 use codis_conventions::reserved::is_reserved;
 

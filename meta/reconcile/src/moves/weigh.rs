@@ -10,7 +10,7 @@ use super::link::{self, Link};
 use super::memory::Memory;
 use super::trouble::Trouble;
 use super::walk::{Page, Walk};
-use crate::redis::{Connection, Net, Request, Value, request};
+use codis_client::{Connection, Net, Request, Value, request};
 
 /// A script that returns the size of each key in bytes, or nil if the key does not exist. It
 /// replaces MEMORY USAGE on servers without that command.

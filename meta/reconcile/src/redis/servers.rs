@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use codis_client::{ConnectError, Dialer, Login};
 use codis_conventions::fence::secret_of;
 use codis_conventions::server_errors::Condition;
 use codis_problems::{Reason, reason};
@@ -17,7 +18,6 @@ use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
 use tokio::time::timeout;
 
-use super::dial::ServerDialer;
 use super::{CallError, CallResult, Client};
 use crate::server::ServerError;
 use codis_raft::node::Standing;
@@ -35,7 +35,7 @@ pub(crate) struct RedisServers {
     pub(crate) secret: String,
     /// Has the cluster version. Without it, that is the newest one.
     standing: Option<watch::Receiver<Standing>>,
-    dialer: ServerDialer,
+    dialer: Dialer,
     connections: Mutex<HashMap<String, Arc<AsyncMutex<Client>>>>,
 }
 
@@ -68,7 +68,7 @@ impl RedisServers {
     }
 
     /// The same servers, with connections made by `dialer`.
-    pub(crate) fn through(self, dialer: ServerDialer) -> Self {
+    pub(crate) fn through(self, dialer: Dialer) -> Self {
         Self { dialer, ..self }
     }
 
@@ -79,13 +79,11 @@ impl RedisServers {
 
     /// Makes a connection that is not kept.
     pub(crate) async fn connect(&self, address: &str) -> CallResult<Client> {
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, reason!(ConnectTimeout {}));
-        let stream = timeout(CALL_MAX, self.dialer.dial(address)).await.map_err(late)??;
-        let mut client = Client::new(stream);
-        if !self.password.is_empty() {
-            client.call(&["AUTH", &self.password]).await?;
+        let login = Login::with_password(&self.password);
+        match codis_client::connect(&self.dialer, address, &login, CALL_MAX).await {
+            Err(ConnectError::Timeout) => Err(io::Error::other(reason!(ConnectTimeout {})).into()),
+            connected => Ok(Client::new(connected?)),
         }
-        Ok(client)
     }
 
     /// Returns the kept connection to a server, or makes a new one.

@@ -20,7 +20,8 @@ use crate::failover::inquiry;
 use crate::redis::servers::RedisServers;
 use crate::server::{Marks, Servers};
 use crate::server::{Observation, ServerError};
-use crate::{Reconciler, ServerDialer, start};
+use crate::{Reconciler, start};
+use codis_client::Dialer;
 use codis_raft::Config;
 use codis_raft::disk::{DiskStore, Founding, Identity};
 use codis_raft::node::{Node, NodeConfig, Stopper};
@@ -83,7 +84,7 @@ impl Meta {
     }
 
     pub(super) fn drive(&self, password: &str) -> Reconciler {
-        start(self.node.clone(), password.to_owned(), ServerDialer::default())
+        start(self.node.clone(), password.to_owned(), Dialer::default())
     }
 
     /// Makes a change that must be accepted. Returns the epoch.

@@ -14,8 +14,9 @@ use super::model::{Broken, ModelServers, Shared, World};
 use super::model_member::ModelMember;
 use super::model_server::Kept;
 use super::simulation::{PROXIES, at_rest, found, start_world};
+use crate::Context;
 use crate::leader;
-use crate::{Context, Sockets};
+use codis_client::Dialer;
 
 pub(super) const SERVERS: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
 
@@ -117,7 +118,7 @@ pub(super) fn change_leader(world: &Shared, leaders: &mut Vec<JoinHandle<()>>) {
     };
     let member = ModelMember { world: Arc::clone(world), id };
     let servers = ModelServers { world: Arc::clone(world), leader: id };
-    let context = Arc::new(Context::new(member, servers, Sockets::default()));
+    let context = Arc::new(Context::new(member, servers, Dialer::default()));
     let (world, told) = (Arc::clone(world), Arc::clone(&context));
     leaders.push(tokio::spawn(async move {
         tokio::join!(leader::lead(&context, id), tell(&world, &told));

@@ -6,7 +6,8 @@ use codis_testbed::{CodisServer, Redis, Value, sized};
 use super::contents::{Contents, contents, difference};
 use super::fixture::{Meta, redis, until};
 use super::moves_fixture::{at_rest, queue};
-use crate::moves::{Sockets, weigh};
+use crate::moves::weigh;
+use codis_client::Dialer;
 
 const SECRET: &str = "secret";
 
@@ -125,7 +126,7 @@ async fn a_codis_server_gets_no_keys_from_a_newer_server_and_the_reason_is_repor
 async fn a_server_that_does_not_measure_keys_is_weighed_by_their_first_elements() {
     let server = CodisServer::start();
     let before = make(&server, 50);
-    let net = Sockets::default();
+    let net = Dialer::default();
     let weights = weigh(&net, &Placement::default(), (&server.address(), ""), u64::MAX)
         .await
         .expect("it is weighed");

@@ -15,8 +15,9 @@ use tokio::time::{Instant, sleep};
 use super::model::{Broken, ModelServers, Shared, World};
 use super::model_member::ModelMember;
 use super::model_writers::{run_copies, run_mover, run_proxy};
+use crate::Context;
 use crate::leader;
-use crate::{Context, Sockets};
+use codis_client::Dialer;
 
 const SERVERS: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
 /// The proxies and their process numbers.
@@ -77,7 +78,7 @@ fn change_leader(world: &Shared, leaders: &mut Vec<JoinHandle<()>>) {
     };
     let member = ModelMember { world: Arc::clone(world), id };
     let servers = ModelServers { world: Arc::clone(world), leader: id };
-    let context = Arc::new(Context::new(member.clone(), servers, Sockets::default()));
+    let context = Arc::new(Context::new(member.clone(), servers, Dialer::default()));
     leaders.push(tokio::spawn(async move {
         tokio::join!(leader::lead(&context, id), run_mover(member, &context.exclusion));
     }));

@@ -11,12 +11,13 @@ use crate::group::REFUSED_LATE;
 use crate::plan::PASSWORD;
 use crate::server::{Near, Wire};
 use crate::world::{Event, World};
-use codis_problems::Reason;
-use codis_reconcile::moves::{Board, Exclusion, Mover, NetError, Value};
+use codis_client::Value;
+use codis_reconcile::moves::{Board, Exclusion, Mover};
 use codis_simulation::reply::Reply;
 use queue::{Answer, Order};
 use seat::Seat;
 use std::collections::BTreeMap;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -164,7 +165,7 @@ impl World {
                 line.lost |= std::mem::take(&mut line.to_replica)
                     && !String::from_utf8_lossy(&bytes).contains("codis-replica-visitor");
                 if line.lost || line.waiting.is_some() {
-                    let error = NetError(Reason::quote("the connection is lost"));
+                    let error = io::Error::other("the connection is lost");
                     return self.reply_to(id, Answer::Replies(Err(error)));
                 }
                 let wire = line.wire;
@@ -185,7 +186,7 @@ impl World {
                     return self.reply_to(id, Answer::Bytes(Ok(bytes)));
                 }
                 if line.lost {
-                    let error = NetError(Reason::quote("the connection is lost"));
+                    let error = io::Error::other("the connection is lost");
                     return self.reply_to(id, Answer::Bytes(Err(error)));
                 }
                 line.listening = Some(id);
@@ -286,7 +287,7 @@ impl World {
     pub(crate) fn line_lost(&mut self, call: u64) {
         let Some(line) = self.lines.get_mut(&call) else { return };
         line.lost = true;
-        let error = || NetError(Reason::quote("the connection is lost"));
+        let error = || io::Error::other("the connection is lost");
         let (connecting, waiting) = (line.connecting.take(), line.waiting.take());
         let listening = line.listening.take();
         if let Some(id) = connecting {
@@ -309,7 +310,7 @@ impl World {
         if line.waiting.is_some_and(|(waiting, _)| waiting == id) {
             line.waiting = None;
             line.lost = true;
-            self.reply_to(id, Answer::Replies(Err(NetError(Reason::quote("no answer in time")))));
+            self.reply_to(id, Answer::Replies(Err(io::Error::other("no answer in time"))));
         }
     }
 }

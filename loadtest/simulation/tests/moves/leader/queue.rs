@@ -1,12 +1,13 @@
 //! The requests of leaders to the outside world. Each future of a leader adds an order, and the
 //! simulation answers it later.
 
+use codis_client::Value;
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::moves::{NetError, Value};
 use parking_lot::Mutex;
 use pb::command::Change;
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -50,9 +51,9 @@ pub(crate) enum Order {
 /// The result of an order.
 #[derive(Debug)]
 pub(crate) enum Answer {
-    Connected(Result<u64, NetError>),
-    Replies(Result<Vec<Value>, NetError>),
-    Bytes(Result<Vec<u8>, NetError>),
+    Connected(io::Result<u64>),
+    Replies(io::Result<Vec<Value>>),
+    Bytes(io::Result<Vec<u8>>),
     Done,
     Outcome(pb::Outcome),
     /// The leader has lost its leadership.

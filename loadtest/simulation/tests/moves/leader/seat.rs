@@ -4,14 +4,14 @@ use super::queue::{Answer, Order, SharedQueue, Waiting, order};
 use crate::faults::fence_value;
 use crate::group::SharedGroup;
 use crate::plan::Bug;
+use codis_client::{Connection, Net, Request, Value, request};
 use codis_conventions::reserved::FENCE_KEY;
 use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::moves::{Connection, Net, NetError, Request, Value, request};
 use codis_reconcile::{Guard, Lost, Marks, Member, Observation, Processes, ServerError, Servers};
-use codis_simulation::reply::encode;
 use pb::RefusalCode;
 use pb::command::Change;
+use std::io;
 use std::time::Duration;
 
 /// How long a server may take to answer a fence command.
@@ -85,11 +85,11 @@ impl Member for Seat {
 impl Net for Seat {
     type Connection = Call;
 
-    async fn connect(&self, address: &str) -> Result<Call, NetError> {
+    async fn dial(&self, address: &str, _: Duration) -> io::Result<Call> {
         match self.order(Order::Connect { address: address.to_owned() }).await {
             Answer::Connected(Ok(connection)) => Ok(Call { seat: self.clone(), connection }),
             Answer::Connected(Err(error)) => Err(error),
-            _ => Err(NetError(Reason::quote("the leader is gone"))),
+            _ => Err(io::Error::other("the leader is gone")),
         }
     }
 
@@ -116,44 +116,32 @@ impl Drop for Call {
 }
 
 impl Connection for Call {
+    fn now(&self) -> Duration {
+        self.seat.now()
+    }
+
     async fn exchange(
         &mut self,
         requests: &[u8],
         replies: usize,
         patience: Duration,
-    ) -> Result<Vec<Value>, NetError> {
+    ) -> io::Result<Vec<Value>> {
         let (connection, bytes) = (self.connection, requests.to_vec());
         match self.seat.order(Order::Ask { connection, bytes, replies, patience }).await {
             Answer::Replies(replies) => replies,
-            _ => Err(NetError(Reason::quote("the leader is gone"))),
+            _ => Err(io::Error::other("the leader is gone")),
         }
     }
 
-    async fn begin(&mut self, head: Request, length: u64) -> Result<(), NetError> {
-        let mut parts = head;
-        parts.push(Vec::new());
-        let whole = encode(&parts);
-        // Everything except the empty last argument, which is replaced by the length of the
-        // following one.
-        let mut bytes = whole[..whole.len() - b"$0\r\n\r\n".len()].to_vec();
-        bytes.extend_from_slice(format!("${length}\r\n").as_bytes());
-        self.exchange(&bytes, 0, CALL_MAX).await.map(drop)
-    }
-
-    async fn push(&mut self, bytes: &[u8], patience: Duration) -> Result<(), NetError> {
+    async fn push(&mut self, bytes: &[u8], patience: Duration) -> io::Result<()> {
         self.exchange(bytes, 0, patience).await.map(drop)
     }
 
-    async fn finish(&mut self, patience: Duration) -> Result<Value, NetError> {
-        let mut replies = self.exchange(b"\r\n", 1, patience).await?;
-        replies.pop().ok_or_else(|| NetError(Reason::quote("no reply")))
-    }
-
-    async fn receive(&mut self, patience: Duration) -> Result<Vec<u8>, NetError> {
+    async fn receive(&mut self, patience: Duration) -> io::Result<Vec<u8>> {
         let connection = self.connection;
         match self.seat.order(Order::Listen { connection, patience }).await {
             Answer::Bytes(bytes) => bytes,
-            _ => Err(NetError(Reason::quote("the leader is gone"))),
+            _ => Err(io::Error::other("the leader is gone")),
         }
     }
 }
@@ -180,8 +168,8 @@ impl Servers for Seat {
         if self.bug == Bug::NoFence {
             return Ok(0);
         }
-        let silent = |error: NetError| silent(address, &error);
-        let mut call = self.connect(address).await.map_err(silent)?;
+        let silent = |error: io::Error| silent(address, &error);
+        let mut call = self.dial(address, CALL_MAX).await.map_err(silent)?;
         let list = call.ask(vec![request(&["CLIENT", "LIST"])], CALL_MAX).await.map_err(silent)?;
         let list = list.first().and_then(Value::text).unwrap_or_default().to_owned();
         let older = list.lines().filter_map(|line| processes.older_connection(line, epoch));
@@ -221,8 +209,8 @@ impl Seat {
         address: &str,
         requests: Vec<Request>,
     ) -> Result<Vec<Value>, ServerError> {
-        let silent = |error: NetError| silent(address, &error);
-        let mut call = self.connect(address).await.map_err(silent)?;
+        let silent = |error: io::Error| silent(address, &error);
+        let mut call = self.dial(address, CALL_MAX).await.map_err(silent)?;
         let replies = call.ask(requests, CALL_MAX).await.map_err(silent)?;
         match replies
             .iter()
@@ -238,11 +226,11 @@ impl Seat {
     }
 }
 
-fn silent(address: &str, error: &NetError) -> ServerError {
-    ServerError::Silent { address: address.to_owned(), why: error.0.clone() }
+fn silent(address: &str, error: &io::Error) -> ServerError {
+    ServerError::Silent { address: address.to_owned(), why: Reason::from(error) }
 }
 
 /// Promotions and checks of servers are simulated elsewhere.
 fn not_asked(address: &str) -> ServerError {
-    silent(address, &NetError(Reason::quote("the migrator asks for fences alone")))
+    silent(address, &io::Error::other("the migrator asks for fences alone"))
 }

@@ -10,7 +10,7 @@ use codis_replication::value::{Collection, expire_field};
 
 use super::chunk::Chunk;
 use super::{Noted, strings, word};
-use crate::redis::{Request, Value, request};
+use codis_client::{Request, Value, request};
 
 /// How many elements are read again at a time.
 const AGAIN: usize = 200;

@@ -11,7 +11,7 @@ use codis_replication::Command;
 
 use super::chunk::Chunk;
 use super::{Noted, count, strings, word};
-use crate::redis::{Request, Value, request};
+use codis_client::{Request, Value, request};
 
 /// A change that the source has made.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,7 +21,7 @@ mod text;
 use codis_replication::Command;
 
 use super::usage::Usage;
-use crate::redis::{Request, Value};
+use codis_client::{Request, Value};
 use elements::{Elements, Kind};
 use list::List;
 use stream::Stream;
@@ -212,7 +212,7 @@ mod tests {
     use codis_replication::CommandStream;
 
     use super::*;
-    use crate::redis::{request, resp};
+    use codis_client::{request, resp};
 
     #[test]
     fn a_copy_gets_no_time_to_live_that_a_client_may_renew() {

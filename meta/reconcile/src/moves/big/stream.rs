@@ -15,7 +15,7 @@ use codis_replication::rewrite::SplitStream;
 use codis_replication::value::PIECE_BYTES;
 
 use super::{Noted, word};
-use crate::redis::{Request, Value, request};
+use codis_client::{Request, Value, request};
 
 /// The maximum size of the commands that wait for a copy.
 const WAITING_BYTES_MAX: usize = 64 << 20;

@@ -10,7 +10,7 @@ use std::ops::Range;
 use codis_replication::Command;
 
 use super::{Noted, count, word};
-use crate::redis::{Request, Value, request};
+use codis_client::{Request, Value, request};
 
 /// How many bytes are read at a time.
 pub(in crate::moves) const PIECE: u64 = 256 << 10;

@@ -2,7 +2,7 @@
 
 use super::super::usage::Usage;
 use crate::redis::resp::{self, Reader};
-use crate::redis::{Request, Value};
+use codis_client::{Request, Value};
 
 /// How many strings one MSETNX creates. It takes about 0.1 ms, during which the server cannot serve
 /// others.

@@ -6,19 +6,19 @@
 //! replica makes the snapshot of a server that evicts by that.
 
 use codis_conventions::info::Info;
-use codis_replication::{Link as Replication, LinkEvent, Login, Start, Temporary};
+use codis_replication::{Start, Temporary};
 
 use super::super::destinations::Destinations;
 use super::super::follow;
-use super::super::link::{CALL_MAX, Link, Release, release};
+use super::super::link::{CALL_MAX, Link, Release, log_in, release};
 use super::super::memory::Ranks;
 use super::super::plan::{Plan, Rules, Snapshots};
 use super::super::trouble::unfit;
 use super::super::walk::Walk;
 use super::super::{Member, Mover, Servers};
-use super::snapshot::{Snapshot, read_clock};
+use super::snapshot::{SILENT_MAX, Snapshot, read_clock};
 use super::{IDLE, Trouble};
-use crate::redis::{Connection, Net, Request, Value, request};
+use codis_client::{Connection, FollowError, Follower, Net, Request, Timeouts, Value, request};
 
 /// With `migration_snapshot = "auto"`, at least one of this many of the source's slots must move.
 /// Reading a key from a snapshot takes about a sixth of the time of SCAN, DUMP and PTTL.
@@ -34,6 +34,29 @@ const MEMORY_MAX: u64 = 512 << 20;
 /// begins. And compressing strings takes longer than sending them.
 const SETTINGS: [(&str, &str); 2] = [("repl-diskless-sync-delay", "0"), ("rdbcompression", "no")];
 
+/// Why a server makes no snapshot.
+#[derive(Debug, thiserror::Error)]
+enum NoSnapshot {
+    #[error(transparent)]
+    Connect(#[from] Trouble),
+    #[error(transparent)]
+    Lost(#[from] std::io::Error),
+    #[error(transparent)]
+    Follow(#[from] FollowError),
+    #[error("it does not follow the source")]
+    Unlinked,
+    #[error("it is of another release than the source")]
+    OtherRelease,
+    #[error("it has other data than the source")]
+    OtherData,
+    #[error("it lags")]
+    Lags,
+    #[error("it is a master that uses more than 512 MB")]
+    LargeMaster,
+    #[error("it does not tell its {0}")]
+    HiddenSetting(&'static str),
+}
+
 /// What a server must have in common with the source to make the snapshot.
 struct Needs {
     release: Release,
@@ -44,12 +67,12 @@ struct Needs {
 
 impl Needs {
     /// Why a replica with this INFO cannot make the snapshot, however long it is waited for.
-    fn missing(&self, info: &Info) -> Option<&'static str> {
+    fn missing(&self, info: &Info) -> Option<NoSnapshot> {
         if info.replication.id.as_ref() != Some(&self.id) || !info.replication.is_linked() {
-            return Some("it does not follow the source");
+            return Some(NoSnapshot::Unlinked);
         }
         // Targets may be unable to read the format of its values.
-        (release(info) != self.release).then_some("it is of another release than the source")
+        (release(info) != self.release).then_some(NoSnapshot::OtherRelease)
     }
 }
 
@@ -74,10 +97,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let replicas = plan.replicas.iter().filter(|_| ranks == Ranks::Not);
         for address in replicas.chain([&plan.source.address]) {
             match self.begin_at(plan, address, &needs).await {
-                Ok((connection, replication)) => {
+                Ok(follower) => {
                     tracing::info!("{address} makes a snapshot to copy keys from");
                     let is_of_replica = *address != plan.source.address;
-                    return Ok(Some(Snapshot::new(connection, replication, is_of_replica, clock)));
+                    return Ok(Some(Snapshot::new(follower, is_of_replica, clock)));
                 }
                 Err(why) => tracing::info!("{address} makes no snapshot to copy keys from: {why}"),
             }
@@ -90,32 +113,15 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         plan: &Plan,
         address: &str,
         needs: &Needs,
-    ) -> Result<(N::Connection, Replication), String> {
-        let settings = self.check(plan, address, needs).await?;
-        let password = (!self.password.is_empty()).then(|| self.password.to_owned());
-        let start = Start::SnapshotAlone { settings };
-        let mut replication = Replication::new(Login { user: None, password }, start);
-        let mut connection = self.net.connect(address).await.map_err(words)?;
-        let until = self.net.now() + CALL_MAX;
-        loop {
-            let output = replication.take_output();
-            if !output.is_empty() {
-                connection.push(&output, CALL_MAX).await.map_err(words)?;
-            }
-            let left = until.saturating_sub(self.net.now());
-            if left.is_zero() {
-                return Err(format!("it has not begun within {CALL_MAX:?}"));
-            }
-            replication.receive(&connection.receive(left).await.map_err(words)?);
-            match replication.next().map_err(words)? {
-                Some(LinkEvent::Resync { id, offset })
-                    if id == needs.id && offset >= needs.offset =>
-                {
-                    return Ok((connection, replication));
-                }
-                Some(_) => return Err("it has other data than the source".to_owned()),
-                None => {}
-            }
+    ) -> Result<Follower<N::Connection>, NoSnapshot> {
+        let mut connection = log_in(self.net, address, self.password).await?;
+        let settings = self.check(&mut connection, (plan, address), needs).await?;
+        let timeouts = Timeouts { start: CALL_MAX, silence: SILENT_MAX };
+        let follower =
+            Follower::start(connection, Start::SnapshotAlone { settings }, timeouts).await?;
+        match follower.link.id() == needs.id && follower.link.offset() >= needs.offset {
+            true => Ok(follower),
+            false => Err(NoSnapshot::OtherData),
         }
     }
 
@@ -123,53 +129,43 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     /// change for the snapshot.
     async fn check(
         &self,
-        plan: &Plan,
-        address: &str,
+        connection: &mut N::Connection,
+        (plan, address): (&Plan, &str),
         needs: &Needs,
-    ) -> Result<Vec<Temporary>, String> {
-        let mut connection = self.net.connect(address).await.map_err(words)?;
-        if !self.password.is_empty() {
-            let auth = vec![request(&["AUTH", self.password])];
-            connection.ask(auth, CALL_MAX).await.map_err(words)?;
-        }
+    ) -> Result<Vec<Temporary>, NoSnapshot> {
         let until = self.net.now() + CALL_MAX;
         loop {
-            let answers =
-                connection.ask(vec![request(&["INFO"])], CALL_MAX).await.map_err(words)?;
+            let answers = connection.ask(vec![request(&["INFO"])], CALL_MAX).await?;
             let info = Info::parse(answers.first().and_then(Value::text).unwrap_or_default());
             if address == plan.source.address {
                 if plan.rules.snapshots == Snapshots::Auto
                     && info.memory.used_bytes > Some(MEMORY_MAX)
                 {
-                    return Err("it is a master that uses more than 512 MB".to_owned());
+                    return Err(NoSnapshot::LargeMaster);
                 }
                 break;
             }
             if let Some(missing) = needs.missing(&info) {
-                return Err(missing.to_owned());
+                return Err(missing);
             }
             if info.replication.offset >= Some(needs.offset) {
                 break;
             }
             if self.net.now() >= until {
-                return Err("it lags".to_owned());
+                return Err(NoSnapshot::Lags);
             }
             self.net.sleep(IDLE).await;
         }
         let ask: Vec<Request> =
             SETTINGS.iter().map(|(name, _)| request(&["CONFIG", "GET", name])).collect();
-        let answers = connection.ask(ask, CALL_MAX).await.map_err(words)?;
+        let answers = connection.ask(ask, CALL_MAX).await?;
         let usual = |answer: Value| answer.into_items()?.pop()?.text().map(str::to_owned);
         let settings = SETTINGS.into_iter().zip(answers).map(|((name, during), answer)| {
-            let usual = usual(answer).ok_or_else(|| format!("it does not tell its {name}"))?;
+            let usual = usual(answer).ok_or(NoSnapshot::HiddenSetting(name))?;
             Ok(Temporary { name, during, usual })
         });
         settings.collect()
     }
-}
-
-fn words(error: impl std::fmt::Display) -> String {
-    error.to_string()
 }
 
 /// A server has one fork at a time, and can neither save nor sync a replica meanwhile. So a move
@@ -205,8 +201,16 @@ mod tests {
             ))
         };
         let needs = Needs { release: release(&info("7.0.15", "a")), id: "a".into(), offset: 7 };
-        assert_eq!(needs.missing(&info("7.0.15", "a")), None);
-        assert!(needs.missing(&info("7.2.4", "a")).is_some_and(|why| why.contains("release")));
-        assert!(needs.missing(&info("7.0.15", "b")).is_some_and(|why| why.contains("follow")));
+        assert!(needs.missing(&info("7.0.15", "a")).is_none());
+        assert!(
+            needs
+                .missing(&info("7.2.4", "a"))
+                .is_some_and(|why| why.to_string().contains("release"))
+        );
+        assert!(
+            needs
+                .missing(&info("7.0.15", "b"))
+                .is_some_and(|why| why.to_string().contains("follow"))
+        );
     }
 }

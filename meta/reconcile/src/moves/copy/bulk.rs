@@ -11,7 +11,7 @@ use super::super::saves::Disk;
 use super::super::{Member, Servers};
 use super::lane::Lane;
 use super::{Copying, Trouble};
-use crate::redis::Net;
+use codis_client::Net;
 
 /// Clients may be held up when at most this many written keys are left. They are copied within a
 /// millisecond or two.

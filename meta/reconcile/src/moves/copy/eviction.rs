@@ -18,7 +18,7 @@ use super::super::memory::{Evicts, Memory};
 use super::super::trouble::Trouble;
 use super::super::{Member, Servers};
 use super::Copying;
-use crate::redis::{Connection, Net, Request, Value, request};
+use codis_client::{Connection, Net, Request, Value, request};
 
 /// How often a target that may evict is asked whether it has.
 const ASK_EVERY: Duration = Duration::from_secs(1);

@@ -18,7 +18,7 @@ use super::STEP_MAX;
 use super::batch::Batch;
 use super::eviction::{Counters, Pieces};
 use super::pace::Window;
-use crate::redis::{Connection, Request, Value, request};
+use codis_client::{Connection, Request, Value, request};
 
 /// Compressed values and tiny keys may take this many times their transferred size in memory.
 const EXPANSION_MAX: u64 = 64;

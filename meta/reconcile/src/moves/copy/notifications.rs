@@ -15,7 +15,7 @@ use super::super::keys::Named;
 use super::super::link::{CALL_MAX, Link};
 use super::super::{Member, Servers};
 use super::{Copying, STEP_MAX, Trouble};
-use crate::redis::{Connection, Net, Request, request};
+use codis_client::{Connection, Net, Request, request};
 
 /// The memory for keys that will expire. Beyond it, those that expire last are forgotten.
 const BYTES_MAX: usize = 64 << 20;

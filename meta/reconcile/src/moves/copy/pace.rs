@@ -15,7 +15,7 @@ use super::super::trouble::Trouble;
 use super::super::{Member, Servers};
 use super::Copying;
 use super::lane::Lane;
-use crate::redis::{Net, request};
+use codis_client::{Net, request};
 
 /// The limits of a window. A replica's buffer takes 64 MB for long by default
 /// (`client-output-buffer-limit`).

@@ -17,7 +17,7 @@ use super::super::usage::Usage;
 use super::super::{Member, Servers};
 use super::lane::Lane;
 use super::{Copying, IDLE, STEP_MAX};
-use crate::redis::{Net, Request, Value, request};
+use codis_client::{Net, Request, Value, request};
 
 /// The maximum number of pieces per step.
 const PIECES_MAX: usize = 16;

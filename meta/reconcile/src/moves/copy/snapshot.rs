@@ -13,21 +13,21 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use codis_replication::{Event, Key, Kind, Link as Replication, LinkEvent, payload};
+use codis_replication::{Event, Key, Kind, LinkEvent, payload};
 
 use super::super::destinations::Destinations;
 use super::super::keys::Named;
 use super::super::plan::Rules;
 use super::super::usage::Usage;
 use super::batch::Batch;
-use crate::redis::{Connection, Net, Value};
+use codis_client::{Connection, FollowError, Follower, Net, Value};
 
 /// The longest time to wait for keys in one step.
 const FILL_MAX: Duration = Duration::from_millis(5);
 
 /// How long to wait for a server that sends nothing. A real replica that hangs can stop it for 60 s
 /// (`repl-timeout`), because both get the same snapshot.
-const SILENT_MAX: Duration = Duration::from_secs(180);
+pub(super) const SILENT_MAX: Duration = Duration::from_secs(180);
 
 /// How often the source's clock is read. Expiry times in a snapshot refer to it.
 const CLOCK_EVERY: Duration = Duration::from_millis(100);
@@ -96,8 +96,7 @@ struct Open {
 
 /// See the module documentation.
 pub(super) struct Snapshot<C> {
-    connection: C,
-    replication: Replication,
+    follower: Follower<C>,
     is_of_replica: bool,
     began: Duration,
     written: Written,
@@ -107,8 +106,6 @@ pub(super) struct Snapshot<C> {
     pub(super) lists_expiries: bool,
     open: Option<Open>,
     buffers: Buffers,
-    /// How long its server has been waited for since it last sent something.
-    silent: Duration,
 }
 
 /// The open key with the type and the bytes of its value, and the text of the last string. They
@@ -129,15 +126,9 @@ pub(super) fn read_clock(answer: &Value) -> Option<i64> {
 
 impl<C: Connection> Snapshot<C> {
     /// Reads a snapshot that has begun. `clock` is the source's time in ms, and when it was read.
-    pub(super) fn new(
-        connection: C,
-        replication: Replication,
-        is_of_replica: bool,
-        clock: (i64, Duration),
-    ) -> Self {
+    pub(super) fn new(follower: Follower<C>, is_of_replica: bool, clock: (i64, Duration)) -> Self {
         Self {
-            connection,
-            replication,
+            follower,
             is_of_replica,
             began: clock.1,
             written: Written::default(),
@@ -145,7 +136,6 @@ impl<C: Connection> Snapshot<C> {
             lists_expiries: false,
             open: None,
             buffers: Buffers::default(),
-            silent: Duration::ZERO,
         }
     }
 
@@ -166,14 +156,14 @@ impl<C: Connection> Snapshot<C> {
         }
     }
 
-    /// Reads the next keys, up to about `bytes_max`. An error has a description.
+    /// Reads the next keys, up to about `bytes_max`.
     pub(super) async fn fill<N: Net<Connection = C>>(
         &mut self,
         net: &N,
         destinations: &Destinations,
         rules: &Rules,
         bytes_max: u64,
-    ) -> Result<Part, String> {
+    ) -> Result<Part, FollowError> {
         // The slot of a key that has arrived in part may have been left out since the last call.
         let name = &self.buffers.key;
         if self.open.as_ref().is_some_and(|open| destinations.of(open.database, name) != open.group)
@@ -186,7 +176,7 @@ impl<C: Connection> Snapshot<C> {
         let now_ms = self.clock.0 + elapsed_ms.unwrap_or(0);
         let age_s = began.saturating_sub(self.began).as_secs();
         loop {
-            while let Some(event) = self.replication.next().map_err(|error| error.to_string())? {
+            while let Some(event) = self.follower.link.next()? {
                 let LinkEvent::Snapshot(event) = event else { continue };
                 match event {
                     Event::Key(key) => {
@@ -240,17 +230,7 @@ impl<C: Connection> Snapshot<C> {
             if left.is_zero() {
                 return Ok(part);
             }
-            let asked = net.now();
-            let bytes = self.connection.receive(left).await.map_err(|error| error.to_string())?;
-            self.silent = match bytes.is_empty() {
-                true => self.silent + net.now().saturating_sub(asked),
-                false => Duration::ZERO,
-            };
-            // A machine that is gone does not close the connection.
-            if self.silent >= SILENT_MAX {
-                return Err(format!("it has sent nothing for {} s", SILENT_MAX.as_secs()));
-            }
-            self.replication.receive(&bytes);
+            self.follower.fill(left).await?;
         }
     }
 }

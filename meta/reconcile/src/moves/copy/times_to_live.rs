@@ -11,7 +11,7 @@ use super::super::memory::Evicts;
 use super::super::trouble::Trouble;
 use super::super::{Member, Servers};
 use super::{Copying, STEP_MAX};
-use crate::redis::{Net, Value};
+use codis_client::{Net, Value};
 
 /// The shortest provisional time to live. If the handover comes later, the key is copied again.
 const PROVISIONAL_MS_MIN: i64 = 3_600_000;

@@ -18,7 +18,7 @@ use super::super::settle;
 use super::super::trouble::{Trouble, unfit};
 use super::super::{Member, Mover, Servers};
 use super::Migration;
-use crate::redis::{Net, Request, Value, request};
+use codis_client::{Net, Request, Value, request};
 
 const MOVE: &str = concat!(include_str!("../size.lua"), include_str!("move.lua"));
 

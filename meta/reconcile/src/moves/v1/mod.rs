@@ -26,7 +26,7 @@ use super::trouble::Trouble;
 use super::walk::{Page, Walk};
 use super::{LOOK_EVERY, Lost, Member, Mover, Servers};
 use crate::redis::marks::FORGET_V1;
-use crate::redis::{Net, request};
+use codis_client::{Net, request};
 use migrate::Way;
 
 /// The pause after a failure. Proxies of version 1 may wait for the next attempt.

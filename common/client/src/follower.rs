@@ -1,0 +1,245 @@
+//! Follows a server as a replica does, for moves, imports and backups.
+//!
+//! The server treats the connection as a replica. WAIT never counts it, because it acknowledges no
+//! data. But it counts for `min-replicas-to-write`, because it reports that it is alive.
+
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use codis_replication::link::ACKNOWLEDGEMENT;
+use codis_replication::{Link, LinkError, Start};
+
+use crate::net::Connection;
+use crate::socket::Socket;
+
+/// A server drops replicas that are silent for `repl-timeout`, and expects a report every second.
+const ALIVE_EVERY: Duration = Duration::from_secs(1);
+
+/// How long a follower waits for its server.
+#[derive(Debug, Clone, Copy)]
+pub struct Timeouts {
+    /// For the answer to PSYNC. A server that is saving gives it only afterwards.
+    pub start: Duration,
+    /// For any byte. A machine that is gone does not close the connection.
+    pub silence: Duration,
+}
+
+impl Default for Timeouts {
+    /// A master sends something every ten seconds (`repl-ping-replica-period`), and every second
+    /// while it prepares a snapshot.
+    fn default() -> Self {
+        Self { start: Duration::MAX, silence: Duration::from_secs(60) }
+    }
+}
+
+/// Why a server cannot be followed any further.
+#[derive(Debug, thiserror::Error)]
+pub enum FollowError {
+    /// The connection is lost.
+    #[error(transparent)]
+    Lost(#[from] io::Error),
+    /// The server refuses replicas, or sends invalid data.
+    #[error(transparent)]
+    Link(#[from] LinkError),
+    /// See [`Timeouts::start`].
+    #[error("it has not begun within {0:?}")]
+    Late(Duration),
+    /// See [`Timeouts::silence`].
+    #[error("it sent nothing for {} s", .0.as_secs())]
+    Silent(Duration),
+    /// The server's backlog lacks the offset, or it has another history.
+    #[error("it offers a snapshot instead of the rest of its replication stream")]
+    CannotResume,
+}
+
+/// A connection on which a server sends a snapshot, its replication stream, or both.
+#[derive(Debug)]
+pub struct Follower<C> {
+    connection: C,
+    /// It has the server's answer to PSYNC. Further bytes come from [`Follower::fill`].
+    pub link: Link,
+    timeouts: Timeouts,
+    /// What has arrived together with that answer.
+    unread: Vec<u8>,
+    /// How long the server has been waited for since it last sent something.
+    silent: Duration,
+    /// When to report next. `None` while a report would disturb the server.
+    alive_at: Option<Duration>,
+}
+
+impl<C: Connection> Follower<C> {
+    /// Asks a server for its data, on a connection that has logged in.
+    ///
+    /// # Errors
+    /// It refuses, or does not answer.
+    pub async fn start(
+        connection: C,
+        start: Start,
+        timeouts: Timeouts,
+    ) -> Result<Self, FollowError> {
+        // A server closes the connection after such a snapshot. Unread reports would make that a
+        // reset, which discards the snapshot's end.
+        let reports = !matches!(start, Start::SnapshotAlone { .. });
+        let until = connection.now().saturating_add(timeouts.start);
+        let (link, unread, silent, alive_at) = (Link::new(start), Vec::new(), Duration::ZERO, None);
+        let mut follower = Self { connection, link, timeouts, unread, silent, alive_at };
+        while follower.link.next()?.is_none() {
+            let output = follower.link.take_output();
+            if !output.is_empty() {
+                follower.connection.push(&output, timeouts.start.min(timeouts.silence)).await?;
+            }
+            let left = until.saturating_sub(follower.connection.now());
+            if left.is_zero() {
+                return Err(FollowError::Late(timeouts.start));
+            }
+            // One line at a time, so that the link gets nothing after the answer.
+            let mut line = follower.receive(left).await?;
+            let end = line.iter().position(|byte| *byte == b'\n').map_or(line.len(), |at| at + 1);
+            follower.unread = line.split_off(end);
+            follower.link.receive(&line);
+        }
+        follower.alive_at = reports.then(|| follower.connection.now());
+        Ok(follower)
+    }
+
+    /// Asks for the stream `id` after `offset`. The link then has the id under which it goes on.
+    ///
+    /// # Errors
+    /// As [`Self::start`], or [`FollowError::CannotResume`].
+    pub async fn resume(
+        connection: C,
+        (id, offset): (String, u64),
+        timeouts: Timeouts,
+    ) -> Result<Self, FollowError> {
+        let follower = Self::start(connection, Start::Behind { id, offset }, timeouts).await?;
+        if follower.gets_snapshot() { Err(FollowError::CannotResume) } else { Ok(follower) }
+    }
+
+    /// Whether the link has yet to reach the end of a snapshot.
+    pub fn gets_snapshot(&self) -> bool {
+        self.link.received().is_none()
+    }
+
+    /// Waits for bytes, and gives them to the link. Returns how many; 0 after `timeout`.
+    ///
+    /// # Errors
+    /// The connection is lost, or the server is silent.
+    pub async fn fill(&mut self, timeout: Duration) -> Result<usize, FollowError> {
+        let bytes = self.receive(timeout).await?;
+        self.link.receive(&bytes);
+        Ok(bytes.len())
+    }
+
+    /// The same for a caller that reads the bytes with a copy of the link.
+    ///
+    /// # Errors
+    /// As [`Self::fill`].
+    pub async fn receive(&mut self, timeout: Duration) -> Result<Vec<u8>, FollowError> {
+        if !self.unread.is_empty() {
+            return Ok(std::mem::take(&mut self.unread));
+        }
+        let until = self.connection.now().saturating_add(timeout);
+        loop {
+            let next_report = self.keep_alive().await?;
+            let asked = self.connection.now();
+            let wait = until.saturating_sub(asked).min(next_report);
+            let bytes =
+                self.connection.receive(wait.min(self.timeouts.silence - self.silent)).await?;
+            let now = self.connection.now();
+            self.silent =
+                if bytes.is_empty() { self.silent + (now - asked) } else { Duration::ZERO };
+            if self.silent >= self.timeouts.silence {
+                return Err(FollowError::Silent(std::mem::take(&mut self.silent)));
+            }
+            if !bytes.is_empty() || now >= until {
+                return Ok(bytes);
+            }
+        }
+    }
+
+    /// Reports if that is due. Returns the time until the next report.
+    async fn keep_alive(&mut self) -> io::Result<Duration> {
+        let Some(alive_at) = self.alive_at else { return Ok(Duration::MAX) };
+        let now = self.connection.now();
+        if now < alive_at {
+            return Ok(alive_at - now);
+        }
+        self.alive_at = Some(now + ALIVE_EVERY);
+        self.connection
+            .push(ACKNOWLEDGEMENT, self.timeouts.start.min(self.timeouts.silence))
+            .await?;
+        Ok(ALIVE_EVERY)
+    }
+}
+
+impl Follower<Socket> {
+    /// Goes on reporting while `work` keeps the caller from reading.
+    pub async fn alive_during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        loop {
+            // The next read finds a connection that is lost.
+            let pause = self.keep_alive().await.unwrap_or(ALIVE_EVERY);
+            if let Ok(done) = tokio::time::timeout(pause, &mut work).await {
+                return done;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Dialer, Net};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+    use tokio::time::{sleep, timeout};
+
+    /// A follower whose server has sent these bytes at once, and the server's end.
+    async fn follow(
+        start: Start,
+        sent: &str,
+    ) -> (Result<Follower<Socket>, FollowError>, DuplexStream) {
+        let (ours, mut server) = duplex(4096);
+        server.write_all(sent.as_bytes()).await.expect("it has room");
+        (Follower::start(Socket::new(Box::new(ours)), start, Timeouts::default()).await, server)
+    }
+
+    async fn reports(server: &mut DuplexStream) -> usize {
+        let mut bytes = Vec::with_capacity(4096);
+        let _ = timeout(Duration::ZERO, server.read_buf(&mut bytes)).await;
+        bytes.windows(ACKNOWLEDGEMENT.len()).filter(|it| *it == ACKNOWLEDGEMENT).count()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_reports_every_second_and_only_waiting_counts_as_silence() {
+        let behind = Start::Behind { id: "a".into(), offset: 7 };
+        let (follower, mut server) = follow(behind, "+OK\r\n+CONTINUE b\r\nrest").await;
+        let mut follower = follower.expect("it continues");
+        assert_eq!((follower.link.id(), follower.link.received()), ("b", Some(7)));
+        assert_eq!(follower.receive(Duration::MAX).await.expect("it has arrived"), b"rest");
+        follower.alive_during(sleep(Duration::from_millis(69_500))).await;
+        assert_eq!(reports(&mut server).await, 70);
+        let error = follower.fill(Duration::MAX).await.expect_err("it is silent");
+        assert_eq!(error.to_string(), "it sent nothing for 60 s");
+        assert_eq!(reports(&mut server).await, 60);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nothing_is_sent_during_a_snapshot_without_a_stream() {
+        let alone = Start::SnapshotAlone { settings: Vec::new() };
+        let (follower, mut server) = follow(alone, "+OK\r\n+OK\r\n\n+FULLRESYNC a 7\r\n").await;
+        let mut follower = follower.expect("it begins");
+        assert_eq!(follower.fill(Duration::from_secs(5)).await.expect("it may be slow"), 0);
+        assert_eq!((follower.gets_snapshot(), reports(&mut server).await), (true, 0));
+    }
+
+    #[tokio::test]
+    async fn a_server_without_the_offset_cannot_be_resumed() {
+        let server = codis_testbed::Redis::start();
+        server.client().run("CONFIG SET repl-diskless-sync-delay 0");
+        let socket =
+            Dialer::default().dial(&server.address(), Duration::MAX).await.expect("it is up");
+        let resumed = Follower::resume(socket, ("a".into(), 7), Timeouts::default()).await;
+        assert!(matches!(resumed, Err(FollowError::CannotResume)), "{resumed:?}");
+    }
+}

@@ -1,0 +1,102 @@
+//! The one way to connect to a server and log in.
+
+use std::io;
+use std::time::Duration;
+
+use codis_conventions::text::without_arguments;
+
+use crate::CallError;
+use crate::net::{Connection, Net};
+use crate::value::{Value, request};
+
+/// The credentials for a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Login {
+    /// The user name; `None` for `default`.
+    pub user: Option<String>,
+    /// The password; `None` if the server has none.
+    pub password: Option<String>,
+}
+
+impl Login {
+    /// The default user. An empty password is none.
+    #[must_use]
+    pub fn with_password(password: &str) -> Self {
+        Self { user: None, password: (!password.is_empty()).then(|| password.to_owned()) }
+    }
+}
+
+/// Why there is no connection.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// The server has not accepted the connection in time.
+    #[error("it does not accept the connection")]
+    Timeout,
+    /// The connection was refused or lost, or AUTH got no answer.
+    #[error(transparent)]
+    Lost(io::Error),
+    /// The server's error for AUTH. It never has the password.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl From<ConnectError> for CallError {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::Timeout => Self::Lost(io::Error::new(io::ErrorKind::TimedOut, error)),
+            ConnectError::Lost(error) => Self::Lost(error),
+            ConnectError::Refused(why) => Self::Refused(why),
+        }
+    }
+}
+
+/// Connects to a server, and logs in. Each of the two may take `timeout`.
+///
+/// # Errors
+/// The server cannot be reached, or refuses the login.
+pub async fn connect<N: Net>(
+    net: &N,
+    address: &str,
+    login: &Login,
+    timeout: Duration,
+) -> Result<N::Connection, ConnectError> {
+    let mut connection = net.dial(address, timeout).await.map_err(|error| match error.kind() {
+        io::ErrorKind::TimedOut => ConnectError::Timeout,
+        _ => ConnectError::Lost(error),
+    })?;
+    let Some(password) = &login.password else { return Ok(connection) };
+    let words = ["AUTH"].into_iter().chain(login.user.as_deref()).chain([password.as_str()]);
+    let auth = vec![request(&Vec::from_iter(words))];
+    match connection.ask(auth, timeout).await.map_err(ConnectError::Lost)?.pop() {
+        Some(Value::Error(why)) => Err(ConnectError::Refused(without_arguments(&why).to_owned())),
+        _ => Ok(connection),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Dialer;
+    use codis_testbed::{Redis, RedisOptions};
+
+    async fn log_in(server: &Redis, user: Option<&str>, password: &str) -> Option<String> {
+        let login = Login { user: user.map(Into::into), ..Login::with_password(password) };
+        let timeout = Duration::from_secs(30);
+        let connected = connect(&Dialer::default(), &server.address(), &login, timeout).await;
+        connected.err().map(|error| error.to_string())
+    }
+
+    #[tokio::test]
+    async fn a_refused_login_has_the_servers_error_but_never_the_password() {
+        let server = Redis::start();
+        server.client().run("ACL SETUSER me on >mine");
+        server.client().run("CONFIG SET requirepass secret");
+        assert_eq!(log_in(&server, None, "secret").await, None);
+        assert_eq!(log_in(&server, Some("me"), "mine").await, None);
+        assert!(log_in(&server, None, "mine").await.is_some_and(|it| it.starts_with("WRONGPASS")));
+        let args = ["--rename-command", "AUTH", "other"].map(String::from).into();
+        let renamed = Redis::start_with(RedisOptions { args, ..RedisOptions::default() });
+        let error = log_in(&renamed, None, "secret").await;
+        assert_eq!(error.as_deref(), Some("ERR unknown command 'AUTH'"));
+    }
+}
