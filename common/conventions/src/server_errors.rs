@@ -26,10 +26,12 @@ pub enum Condition {
     Password,
     /// The user may not run the command.
     NoPermission,
+    /// The command is renamed, or newer than the server.
+    UnknownCommand,
 }
 
 /// How the errors begin.
-const BEGINNINGS: [(&str, Condition); 16] = [
+const BEGINNINGS: [(&str, Condition); 17] = [
     ("OOM ", Condition::OutOfMemory),
     ("LOADING ", Condition::Loading),
     ("BUSY ", Condition::Busy),
@@ -47,6 +49,7 @@ const BEGINNINGS: [(&str, Condition); 16] = [
     ("ERR invalid password", Condition::Password),
     ("ERR Client sent AUTH", Condition::Password),
     ("NOPERM ", Condition::NoPermission),
+    ("ERR unknown command", Condition::UnknownCommand),
 ];
 
 /// Errors that quote another one: those of transactions, and of scripts before Redis 7.0.
@@ -79,7 +82,7 @@ impl Condition {
     /// Whether it can end without a change of the client.
     #[must_use]
     pub fn is_temporary(self) -> bool {
-        !matches!(self, Self::Password | Self::NoPermission)
+        !matches!(self, Self::Password | Self::NoPermission | Self::UnknownCommand)
     }
 }
 

@@ -4,6 +4,7 @@
 use crate::server::Server;
 use crate::wire::{self, Pipeline};
 use codis_client::Value;
+use codis_conventions::server_errors::Condition;
 use std::io;
 
 /// Requests without an effect. `KEY` stands for a key that does not exist. PSYNC and REPLCONF are
@@ -53,8 +54,8 @@ pub(crate) async fn check(server: &Server, side: Side, needs_all_keys: bool) -> 
     let replies = wire::connect(server).await?.round_trip(&probes.bytes, probes.count).await?;
     let is_refused = |error: &String| {
         let is_of_key = error.contains("permissions to access");
-        error.starts_with("NOPERM") && (needs_all_keys || !is_of_key)
-            || error.contains("unknown command")
+        Condition::NoPermission.is_in(error) && (needs_all_keys || !is_of_key)
+            || Condition::UnknownCommand.is_in(error)
     };
     let mut refused = lines.iter().zip(replies).filter_map(|(line, reply)| match reply {
         Value::Error(error) if is_refused(&error) => Some((line.split(' ').next()?, error)),

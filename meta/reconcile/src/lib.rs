@@ -50,9 +50,11 @@ use failover::observe::{Reports, poll};
 use leader::problems::ProblemList;
 use moves::{Board, Exclusion};
 
+pub use leader::error::{OperationError, OperationResult, Unfit};
 pub use leader::handle::{Reconciler, start};
 pub use leader::member::{Lost, Member};
-pub use membership::join::{Fit, Unfit};
+pub use leader::operations::Operations;
+pub use membership::join::Fit;
 pub use membership::spares::Reset;
 pub use moves::{KeySample, SlotWeight};
 pub use sentinels::{SentinelSeen, masters_named_by};

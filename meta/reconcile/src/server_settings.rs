@@ -13,11 +13,11 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::Context;
 use super::redis::servers::{Kept, RedisServers};
 use super::redis::settings::{set, setting};
 use super::redis::{CallResult, Client, Value};
 use super::server::{ServerError, Servers};
+use super::{Context, OperationError, OperationResult};
 use crate::leader::member::Member;
 use crate::leader::problems::About;
 
@@ -46,7 +46,7 @@ struct Refused {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct SettingsTarget {
+pub(super) struct SettingsTarget {
     address: String,
     group: u32,
     /// It tells a restarted server from the one before.
@@ -113,10 +113,9 @@ impl ServerSettings {
         &self,
         context: &Context<M, S>,
         values: &Values,
-    ) -> Result<(), String> {
+    ) -> OperationResult<()> {
         let _changing = self.given.lock().await;
-        let servers = context.member.read_stale(servers_of).await;
-        let servers = servers.map_err(|lost| lost.to_string())?;
+        let servers = context.member.read_stale(servers_of).await?;
         let ask = |server: SettingsTarget| async move {
             let call = |mut kept: Kept| async move { try_on(&mut kept, values).await };
             let answer = self.connections.call(&server.address, "CONFIG SET", call).await;
@@ -127,20 +126,19 @@ impl ServerSettings {
         judge(&answers)?;
         match answers.iter().any(|(_, answer)| answer.is_ok()) {
             true => Ok(()),
-            false => Err("no server could check the value: add or start one first".to_owned()),
+            false => Err(OperationError::NoServer),
         }
     }
 
     /// Gives the stored settings to the servers that `is_meant` selects. Fails if one refuses, or
     /// if a master with slots does not answer.
-    async fn enforce<M: Member, S: Servers>(
+    pub(super) async fn enforce<M: Member, S: Servers>(
         &self,
         context: &Context<M, S>,
         is_meant: impl Fn(&SettingsTarget) -> bool,
-    ) -> Result<(), String> {
+    ) -> OperationResult<()> {
         let mut given = self.given.lock().await;
-        let (values, servers) =
-            context.member.read_stale(wanted).await.map_err(|lost| lost.to_string())?;
+        let (values, servers) = context.member.read_stale(wanted).await?;
         let (values, mut before) = (&values, std::mem::take(&mut *given));
         let ask = |server: SettingsTarget| {
             let mut given = before.remove(&server.address).unwrap_or_default();
@@ -166,21 +164,16 @@ impl ServerSettings {
         }
         judge(&answers)
     }
-
-    /// Gives the stored settings to every server now.
-    pub(super) async fn enforce_all<M: Member, S: Servers>(
-        &self,
-        context: &Context<M, S>,
-    ) -> Result<(), String> {
-        self.enforce(context, |_| true).await
-    }
 }
 
 /// The first reason why the servers cannot be said to have the settings.
-fn judge(answers: &[(SettingsTarget, SettingsAnswer)]) -> Result<(), String> {
+fn judge(answers: &[(SettingsTarget, SettingsAnswer)]) -> OperationResult<()> {
     answers.iter().try_for_each(|(server, answer)| match answer {
-        Ok(Some(Refused { why, .. })) => Err(format!("{} (from {})", why.trim(), server.address)),
-        Err(error) if server.serves => Err(format!("{error}: try again when it is back")),
+        Ok(Some(Refused { why, .. })) => Err(OperationError::SettingRefused {
+            server: server.address.clone(),
+            why: why.trim().into(),
+        }),
+        Err(error) if server.serves => Err(OperationError::MasterAway(error.clone())),
         _ => Ok(()),
     })
 }

@@ -11,7 +11,7 @@ use tonic::{Request, Status};
 use super::shapes::RemoteError;
 use crate::server::serving::{Services, Serving};
 use codis_raft::node::unix_ms;
-use codis_reconcile::SentinelSeen;
+use codis_reconcile::{OperationResult, SentinelSeen};
 
 /// The fields that SENTINEL MASTERS and SENTINEL SLAVES report about a server.
 type Fields = BTreeMap<String, String>;
@@ -61,7 +61,7 @@ impl Sentinels {
         let mut sentinels = listed.into_inner().sentinels.into_iter();
         let out_of_sync = sentinels.any(|sentinel| !sentinel.trouble.is_empty());
         let serving = services.begun()?;
-        let seen = join_all(servers.iter().map(|one| serving.servers.look_at_sentinel(one))).await;
+        let seen = join_all(servers.iter().map(|one| serving.servers.observe_sentinel(one))).await;
         let masters = elected(seen.iter().flatten(), &runs(status));
         let stats = servers.iter().cloned().zip(seen.into_iter().map(Stats::of)).collect();
         Ok(Self { model: Model { servers, out_of_sync }, stats, masters })
@@ -69,7 +69,7 @@ impl Sentinels {
 }
 
 impl Stats {
-    fn of(seen: Result<SentinelSeen, String>) -> Self {
+    fn of(seen: OperationResult<SentinelSeen>) -> Self {
         let unixtime = unix_ms() / 1000;
         match seen {
             Ok(seen) => {
@@ -122,7 +122,7 @@ pub(super) async fn look(serving: &Serving, addr: &str) -> Result<SentinelSeen, 
         let why = format!("{addr:?} is not a sentinel of this product: see the list of sentinels");
         return Err(Status::not_found(why));
     }
-    serving.servers.look_at_sentinel(addr).await.map_err(Status::unavailable)
+    serving.servers.observe_sentinel(addr).await.map_err(Status::unavailable)
 }
 
 /// The masters with their replicas, by name.

@@ -13,7 +13,6 @@ mod duties;
 pub mod founding;
 mod plan;
 mod port;
-mod servers;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

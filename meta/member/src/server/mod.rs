@@ -43,7 +43,6 @@ mod link;
 mod link_service;
 mod live;
 mod member_service;
-mod servers;
 pub(crate) mod serving;
 pub(crate) mod shape;
 mod tls;
@@ -70,7 +69,6 @@ use tonic_health::server::HealthReporter;
 pub use backups::ServerAccess;
 pub use discovery::dns;
 pub use http::access::REMOTE_HEADER;
-pub use servers::Servers;
 pub use serving::{About, Parts, Services};
 pub use tls::{Tls, TlsError};
 

@@ -17,7 +17,6 @@ use super::finder::Finder;
 use super::link::Links;
 use super::live::Live;
 use super::refused::stopping;
-use super::servers::Servers;
 use super::shape::Findings;
 use super::tries::Tries;
 use super::upgrade::Upgrade;
@@ -27,6 +26,7 @@ use crate::config::HttpCompat;
 use crate::transport::{Hall, MemberService, Peers};
 use codis_problems::{problem, unavailable};
 use codis_raft::node::Node;
+use codis_reconcile::Operations;
 
 /// What this member's pages show about it.
 #[derive(Debug, Clone)]
@@ -48,7 +48,7 @@ pub struct Parts {
     /// The connections to the other members.
     pub peers: Peers,
     /// The driver of the product's Redis servers.
-    pub servers: Arc<dyn Servers>,
+    pub servers: Arc<dyn Operations>,
     /// How backups reach those servers.
     pub access: ServerAccess,
     /// What the pages show about this member.
@@ -59,7 +59,7 @@ pub struct Parts {
 pub(crate) struct Serving {
     pub(crate) node: Node,
     pub(super) peers: Peers,
-    pub(crate) servers: Arc<dyn Servers>,
+    pub(crate) servers: Arc<dyn Operations>,
     pub(crate) about: About,
     pub(super) links: Arc<Links>,
     pub(super) counters: Arc<Counters>,

@@ -7,17 +7,20 @@ use std::time::{Duration, SystemTime};
 
 use codis_member::auth::Token;
 use codis_member::config::HttpCompat;
-use codis_member::server::{self, About, Parts, Servers, Services, Tls};
+use codis_member::server::{self, About, Parts, Services, Tls};
 use codis_member::transport::{Dialer, Hall, Me, Peers};
-use codis_problems::Problem;
+use codis_problems::{Problem, Reason};
 use codis_proto::admin::v1 as api;
 use codis_proto::admin::v1::admin_client::AdminClient;
 use codis_proto::link::v1::link_client::LinkClient;
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::{Node, NodeConfig, Stopper};
 use codis_raft::{Config, DiskStore, Founding, Identity};
-use codis_reconcile::moves::Memory;
-use codis_reconcile::{Fit, KeySample, Lost, SentinelSeen, SlotWeight, Unfit};
+use codis_reconcile::moves::{Memory, Verdicts};
+use codis_reconcile::{
+    Fit, KeySample, Lost, Observation, OperationError, OperationResult, Operations, Polled, Reset,
+    SentinelSeen, SlotWeight,
+};
 use codis_state::State;
 use codis_testbed::{PATIENCE, free_port};
 use parking_lot::Mutex;
@@ -61,10 +64,10 @@ pub(crate) struct FakeServers {
 }
 
 #[tonic::async_trait]
-impl Servers for FakeServers {
-    async fn check_new_server(&self, _gid: u32, _addr: &str) -> Result<Fit, Unfit> {
+impl Operations for FakeServers {
+    async fn check_new_server(&self, _gid: u32, _addr: &str) -> OperationResult<Fit> {
         match self.refusal.lock().clone() {
-            Some(why) => Err(why.into()),
+            Some(why) => Err(Reason::quote(why).into()),
             None => {
                 let notes = self.notes.lock().clone();
                 Ok(Fit { notes, ..Fit::default() })
@@ -79,13 +82,13 @@ impl Servers for FakeServers {
         Ok(())
     }
 
-    async fn take_over(&self, _addr: &str, done: bool) -> Result<api::TakenOver, String> {
+    async fn take_over(&self, _addr: &str, done: bool) -> OperationResult<api::TakenOver> {
         Ok(api::TakenOver { done, ..Default::default() })
     }
 
-    async fn prepare_master(&self, addr: &str) -> Result<(), String> {
+    async fn prepare_master(&self, addr: &str) -> OperationResult<()> {
         if let Some(why) = self.refusal.lock().clone() {
-            return Err(why);
+            return Err(Reason::quote(why).into());
         }
         self.prepared.lock().push(addr.to_owned());
         Ok(())
@@ -99,32 +102,86 @@ impl Servers for FakeServers {
         self.moves.lock().clone()
     }
 
-    async fn memory(&self, _addr: &str) -> Result<Memory, String> {
+    async fn memory(&self, _addr: &str) -> OperationResult<Memory> {
         Ok(Memory { machine_bytes: Some(1 << 30), used_bytes: Some(0), ..Memory::default() })
     }
 
-    async fn weigh(&self, addr: &str, _keys_max: u64) -> Result<Vec<SlotWeight>, String> {
+    async fn weigh(&self, addr: &str, _keys_max: u64) -> OperationResult<Vec<SlotWeight>> {
         let weights = self.weights.lock();
-        weights.get(addr).cloned().ok_or_else(|| format!("{addr} does not answer"))
+        weights.get(addr).cloned().ok_or_else(|| silent(addr))
     }
 
-    async fn sample(&self, addr: &str) -> Result<Vec<KeySample>, String> {
+    async fn sample(&self, addr: &str) -> OperationResult<Vec<KeySample>> {
         let samples = self.samples.lock();
-        samples.get(addr).cloned().ok_or_else(|| format!("{addr} does not answer"))
+        samples.get(addr).cloned().ok_or_else(|| silent(addr))
     }
 
     fn sentinels(&self) -> Arc<BTreeMap<String, api::Sentinel>> {
         Arc::clone(&self.sentinels.lock())
     }
 
-    async fn look_at_sentinel(&self, addr: &str) -> Result<SentinelSeen, String> {
+    async fn observe_sentinel(&self, addr: &str) -> OperationResult<SentinelSeen> {
         let seen = self.sentinels_seen.lock();
-        seen.get(addr).cloned().ok_or_else(|| format!("{addr} does not answer"))
+        seen.get(addr).cloned().ok_or_else(|| silent(addr))
     }
 
-    fn troubles(&self) -> Vec<Problem> {
+    fn problems(&self) -> Vec<Problem> {
         self.troubles.lock().clone()
     }
+
+    async fn observe(&self, addr: &str) -> OperationResult<Observation> {
+        Err(silent(addr))
+    }
+
+    async fn databases(&self, _addr: &str) -> Option<u32> {
+        None
+    }
+
+    async fn examine(&self, addr: &str) -> OperationResult<Observation> {
+        Err(silent(addr))
+    }
+
+    async fn reset(&self, addr: &str, _run_id: &str, _how: Reset) -> OperationResult<()> {
+        Err(silent(addr))
+    }
+
+    async fn cut_off(&self, _gid: u32, addr: &str) -> OperationResult<()> {
+        Err(silent(addr))
+    }
+
+    async fn release(&self, _: api::ReleaseServersRequest) -> OperationResult<api::Released> {
+        Err(OperationError::NoServer)
+    }
+
+    async fn try_settings(&self, _values: &BTreeMap<String, String>) -> OperationResult<()> {
+        Err(OperationError::NoServer)
+    }
+
+    async fn enforce_settings(&self) -> OperationResult<()> {
+        Err(OperationError::NoServer)
+    }
+
+    async fn forget_masters(&self, _sentinel: &str) -> OperationResult<()> {
+        Ok(())
+    }
+
+    fn polled(&self) -> Arc<BTreeMap<String, Polled>> {
+        Arc::default()
+    }
+
+    fn verdicts(&self) -> Verdicts {
+        Verdicts::default()
+    }
+
+    fn heard(&self, _proxy: &str, _silences: Vec<codis_proto::link::v1::Silence>) {}
+
+    fn news(&self) -> Vec<Problem> {
+        Vec::new()
+    }
+}
+
+fn silent(addr: &str) -> OperationError {
+    Reason::quote(format!("{addr} does not answer")).into()
 }
 
 impl FakeServers {
@@ -239,7 +296,7 @@ impl Member {
         services.begin(Parts {
             node: node.clone(),
             peers,
-            servers: Arc::clone(&servers) as Arc<dyn Servers>,
+            servers: Arc::clone(&servers) as Arc<dyn Operations>,
             access: Default::default(),
             about,
         });

@@ -1,9 +1,11 @@
 //! The driver's loop: while the member is the leader, it runs one task for each group that has
 //! work.
 
+pub(crate) mod error;
 pub(crate) mod handle;
 pub(crate) mod hour_counter;
 pub(crate) mod member;
+pub(crate) mod operations;
 pub(crate) mod problems;
 
 use std::collections::BTreeSet;

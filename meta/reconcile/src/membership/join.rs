@@ -1,11 +1,10 @@
 //! Checks of a server before it is added to a group.
 
 use codis_conventions::shell::word;
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Reason, problem};
 use codis_proto::meta::v1 as pb;
 use codis_state::identity;
 
-use crate::Context;
 use crate::failover::decide::roles::foreign;
 use crate::failover::inquiry;
 use crate::leader::member::Member;
@@ -15,7 +14,8 @@ use crate::redis::servers::RedisServers;
 use crate::server::identity::same_run;
 use crate::server::problems::remarks_on;
 use crate::server::versions;
-use crate::server::{Marks, Masters, Observation, ServerError, Servers};
+use crate::server::{Marks, Masters, Observation, Servers};
+use crate::{Context, OperationError, OperationResult, Unfit};
 
 /// The default number of databases of a server.
 const DATABASES: u32 = 16;
@@ -30,27 +30,6 @@ pub struct Fit {
     pub run_id: String,
 }
 
-/// Why a server cannot be added.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Unfit {
-    /// The reason, and what to do.
-    pub why: String,
-    /// The same with its code, if `status` reports it for servers of groups too.
-    pub problem: Option<Box<Problem>>,
-}
-
-impl From<String> for Unfit {
-    fn from(why: String) -> Self {
-        Self { why, problem: None }
-    }
-}
-
-impl From<Problem> for Unfit {
-    fn from(problem: Problem) -> Self {
-        Self { why: problem.text.clone(), problem: Some(Box::new(problem)) }
-    }
-}
-
 /// The part of the state that concerns the server's new group.
 struct NewGroup {
     master: Option<String>,
@@ -62,20 +41,20 @@ pub(crate) async fn new_server<M: Member>(
     context: &Context<M, RedisServers>,
     gid: u32,
     addr: &str,
-) -> Result<Fit, Unfit> {
+) -> OperationResult<Fit> {
     let address = addr.to_owned();
-    let place = context.member.read_linearizable(move |state| place(state, gid, &address)).await;
-    let place = place.map_err(|lost| format!("{lost}: try again"))?;
+    let place = context.member.read_linearizable(move |state| place(state, gid, &address)).await?;
     let Some(NewGroup { master, epoch }) = place else {
         // The state itself has the answer: a refusal, or for a retry the result of the first
         // attempt.
         return Ok(Fit::default());
     };
-    let unreachable = |error| format!("{error}: correct the address or start the server first");
-    let (seen, of_commands) = examine(&context.servers, addr).await.map_err(unreachable)??;
-    refuse_unfit(addr, gid, &seen)?;
+    let (seen, of_commands) = match examine(&context.servers, addr, gid).await {
+        Err(OperationError::Server(error)) => return Err(OperationError::Unreachable(error)),
+        examined => examined?,
+    };
     refuse_known(context, addr, &seen).await?;
-    let databases = context.servers.databases(addr).await.map_err(|error| error.to_string())?;
+    let databases = context.servers.databases(addr).await?;
     let notes = match master {
         None => first(addr, gid, &seen, databases, epoch)?,
         Some(master) => further(context, addr, &seen, databases, &master).await?,
@@ -86,24 +65,23 @@ pub(crate) async fn new_server<M: Member>(
 }
 
 /// Reads a server that is to join, after its repairs. Also returns the guarantees that it loses for
-/// lack of commands. The inner error is about a server that answers.
+/// lack of commands.
 pub(super) async fn examine(
     servers: &RedisServers,
     addr: &str,
-) -> Result<Result<(Observation, Vec<Problem>), Unfit>, ServerError> {
-    let checked = match servers.check_commands(addr).await {
+    gid: u32,
+) -> OperationResult<(Observation, Vec<Problem>)> {
+    let notes = match servers.check_commands(addr).await {
         // A repair may let the leader log in.
         Err(error) => {
             inquiry::repaired(servers, addr, Err(error)).await?;
-            servers.check_commands(addr).await?
+            servers.check_commands(addr).await??
         }
-        Ok(checked) => checked,
+        Ok(checked) => checked?,
     };
-    let notes = match checked {
-        Ok(notes) => notes,
-        Err(why) => return Ok(Err(why.into())),
-    };
-    Ok(Ok((inquiry::repaired(servers, addr, servers.observe(addr).await).await?, notes)))
+    let seen = inquiry::repaired(servers, addr, servers.observe(addr).await).await?;
+    refuse_unfit(addr, gid, &seen)?;
+    Ok((seen, notes))
 }
 
 /// What is going to happen to the file of a replica, see [`config_file`].
@@ -127,10 +105,10 @@ fn place(state: &pb::State, gid: u32, addr: &str) -> Option<NewGroup> {
     Some(NewGroup { master: master.map(|server| server.address.clone()), epoch: state.epoch })
 }
 
-pub(crate) fn refuse_unfit(addr: &str, gid: u32, seen: &Observation) -> Result<(), Unfit> {
+fn refuse_unfit(addr: &str, gid: u32, seen: &Observation) -> Result<(), Unfit> {
     versions::refuse_unsupported(addr, seen)?;
     if seen.is_loading() || seen.marks.is_none() {
-        return Err(format!("{addr} is still loading its data: add it when it has finished").into());
+        return Err(Unfit::Loading(addr.to_owned()));
     }
     seen.without_client(addr, gid).map_or(Ok(()), |problem| Err(problem.into()))
 }
@@ -141,13 +119,13 @@ pub(crate) async fn refuse_known<M: Member, S: Masters>(
     context: &Context<M, S>,
     addr: &str,
     seen: &Observation,
-) -> Result<(), String> {
-    poll::now(context).await.map_err(|lost| lost.to_string())?;
-    same_run(context, addr, seen.stored_run_id()).await.map_err(|doubt| doubt.to_string())?;
+) -> OperationResult<()> {
+    poll::now(context).await?;
+    same_run(context, addr, seen.stored_run_id()).await.map_err(|doubt| Reason::from(&doubt))?;
     let (address, run_id) = (addr.to_owned(), seen.stored_run_id().to_owned());
     let known = move |state: &pb::State| identity::refuse_known(state, &address, &run_id);
-    let known = context.member.read_linearizable(known).await.map_err(|lost| lost.to_string())?;
-    known.map_err(|refusal| refusal.message)
+    let known = context.member.read_linearizable(known).await?;
+    known.map_err(|refusal| Reason::quote(refusal.message).into())
 }
 
 fn first(
@@ -158,12 +136,8 @@ fn first(
     epoch: u64,
 ) -> Result<Vec<Problem>, Unfit> {
     if !seen.is_master() {
-        let of = seen.master().unwrap_or_default();
-        return Err(format!(
-            "{addr} is a replica of {of}, and the first server of a group must be a master: add \
-             {of} first, or make {addr} a master with REPLICAOF NO ONE"
-        )
-        .into());
+        let follows = seen.master().unwrap_or_default();
+        return Err(Unfit::FirstIsReplica { server: addr.to_owned(), follows });
     }
     if let Some(problem) = foreign(addr, gid, seen.marks.unwrap_or_default(), epoch) {
         return Err(problem.into());
@@ -180,12 +154,12 @@ async fn further<M: Member, S: Servers>(
     seen: &Observation,
     databases: Option<u32>,
     master: &str,
-) -> Result<Vec<Problem>, String> {
+) -> Result<Vec<Problem>, Unfit> {
     // The master may be down, which may be the reason why a server is added.
     let of = context.servers.observe(master).await.ok();
     let unreadable = |of: &Observation| versions::unreadable((addr, seen), (master, of));
     if let Some(why) = of.as_ref().and_then(unreadable) {
-        return Err(format!("{why}. Upgrade it first"));
+        return Err(Unfit::OlderThanMaster(why));
     }
     refuse_fewer_databases(context, addr, databases, master).await?;
     let is_newer = of.as_ref().is_some_and(|of| !versions::can_follow(of, seen));
@@ -198,7 +172,7 @@ fn role_notes(
     addr: &str,
     seen: &Observation,
     (master, of): (&str, Option<&Observation>),
-) -> Result<Vec<Problem>, String> {
+) -> Result<Vec<Problem>, Unfit> {
     let quoted = word(addr);
     if seen.is_master() {
         let keys = seen.keys_of_clients();
@@ -210,10 +184,8 @@ fn role_notes(
     }
     let follows = seen.master().unwrap_or_default();
     if follows != master {
-        return Err(format!(
-            "{addr} is a replica of {follows}, not of {master}, the group's master: make it a \
-             master first with REPLICAOF NO ONE, or let it follow that master"
-        ));
+        let (server, master) = (addr.to_owned(), master.to_owned());
+        return Err(Unfit::FollowsAnother { server, follows, master });
     }
     Ok(vec![problem!(NewReplicaDisconnected { server: addr, master, quoted })])
 }
@@ -225,13 +197,12 @@ async fn refuse_fewer_databases<M: Member, S: Servers>(
     addr: &str,
     databases: Option<u32>,
     master: &str,
-) -> Result<(), String> {
+) -> Result<(), Unfit> {
     let wanted = context.servers.databases(master).await.ok().flatten();
     match (databases, wanted) {
-        (Some(has), Some(wanted)) if has < wanted => Err(format!(
-            "{addr} has {has} databases, but {master}, the group's master, has {wanted}: set \
-             `databases {wanted}` in its configuration and restart it"
-        )),
+        (Some(has), Some(wanted)) if has < wanted => {
+            Err(Unfit::FewerDatabases { server: addr.into(), has, master: master.into(), wanted })
+        }
         _ => Ok(()),
     }
 }
@@ -240,7 +211,7 @@ async fn refuse_fewer_databases<M: Member, S: Servers>(
 pub(crate) async fn prepare_master<M: Member, S: Servers>(
     context: &Context<M, S>,
     addr: &str,
-) -> Result<(), String> {
+) -> OperationResult<()> {
     let address = addr.to_owned();
     let marks = context.member.read_linearizable(move |state| {
         let is_it = |group: &&pb::Group| {
@@ -252,9 +223,6 @@ pub(crate) async fn prepare_master<M: Member, S: Servers>(
         let order = if promoting { 0 } else { state.epoch };
         Marks { fence: state.fence_epoch, order }
     });
-    let marks = marks.await.map_err(|lost| format!("cannot fence {addr}: {lost}"))?;
-    match context.servers.raise(addr, marks).await {
-        Ok(_) => Ok(()),
-        Err(error) => Err(format!("cannot fence {addr}: {error}; retrying every second")),
-    }
+    let raised = context.servers.raise(addr, marks.await?).await;
+    raised.map(drop).map_err(|error| OperationError::NotFenced(addr.to_owned(), error))
 }

@@ -14,7 +14,6 @@ use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::Context;
 use crate::leader::member::Member;
 use crate::membership::take_over;
 use crate::redis::config_file::{DUE, NO_MASTER, REWRITTEN, STARTED_AS_REPLICA, hazard};
@@ -26,6 +25,7 @@ use crate::redis::settings::{
 };
 use crate::redis::{CallError, CallResult, Client, request};
 use crate::server::{Masters, Observation, master_address};
+use crate::{Context, OperationError, OperationResult};
 use codis_conventions::info::Replication;
 use codis_raft::node::Node;
 
@@ -58,7 +58,7 @@ struct ReleasingServer {
 pub(crate) async fn release(
     context: &Context<Node, RedisServers>,
     request: api::ReleaseServersRequest,
-) -> Result<api::Released, String> {
+) -> OperationResult<api::Released> {
     let api::ReleaseServersRequest { addrs, confirm, force } = request;
     let mut all = join_all(addrs.into_iter().map(|address| examine(context, address))).await;
     let is_clear = all.iter().all(|server| server.report.error.is_empty());
@@ -67,7 +67,7 @@ pub(crate) async fn release(
         refuse_grouped(context, &all).await?;
         // What the leader began while the servers were in a group must have ended.
         sleep(CALL_MAX).await;
-        crate::poll::now(context).await.map_err(|lost| format!("{lost}: try again"))?;
+        crate::poll::now(context).await?;
         undo(&context.servers, &mut all, force).await;
     }
     Ok(api::Released { servers: all.into_iter().map(|server| server.report).collect(), done })
@@ -86,7 +86,7 @@ async fn examine(context: &Context<Node, RedisServers>, addr: String) -> Releasi
             seen.master().unwrap_or_default()
         ),
         Ok(_) => match take_over::left(context, &addr).await {
-            Err(why) => why,
+            Err(error) => error.to_string(),
             Ok((_, left)) if left.marks.is_empty() && left.strangers.is_empty() => String::new(),
             Ok(_) => format!(
                 "{addr} has marks or proxies of another metadata group: `codis-admin group \
@@ -105,7 +105,7 @@ async fn examine(context: &Context<Node, RedisServers>, addr: String) -> Releasi
 async fn refuse_grouped(
     context: &Context<Node, RedisServers>,
     all: &[ReleasingServer],
-) -> Result<(), String> {
+) -> OperationResult<()> {
     let name =
         |one: &ReleasingServer| (one.report.addr.clone(), one.seen.stored_run_id().to_owned());
     let names: Vec<(String, String)> = all.iter().map(name).collect();
@@ -117,12 +117,9 @@ async fn refuse_grouped(
             Some((address, group.id))
         })
     });
-    match grouped.await.map_err(|lost| format!("{lost}: try again"))? {
+    match grouped.await? {
         None => Ok(()),
-        Some((address, gid)) => Err(format!(
-            "{address} is a server of group {gid}: release the whole group with --gid {gid}, or \
-             remove the server first with `codis-admin group del`"
-        )),
+        Some((address, gid)) => Err(OperationError::Grouped(address, gid)),
     }
 }
 

@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 
-use crate::Context;
 use crate::failover::inquiry;
 use crate::leader::member::Member;
 use crate::redis::servers::RedisServers;
 use crate::server::{Marks, Servers};
+use crate::{Context, OperationError, OperationResult};
 use codis_conventions::reserved::MOVER_KEY;
 use codis_raft::node::Node;
 
@@ -52,15 +52,13 @@ pub(crate) async fn take_over(
     context: &Context<Node, RedisServers>,
     address: &str,
     confirm: bool,
-) -> Result<api::TakenOver, String> {
+) -> OperationResult<api::TakenOver> {
     let servers = &context.servers;
-    let seen = inquiry::repaired(servers, address, servers.observe(address).await).await;
-    let seen = seen.map_err(|error| error.to_string())?;
+    let seen = inquiry::repaired(servers, address, servers.observe(address).await).await?;
     let (marks, left) = left(context, address).await?;
     let done = confirm && !left.marks.is_empty();
     if done {
-        let taken = context.servers.take_over(address, !seen.is_master(), marks).await;
-        taken.map_err(|error| error.to_string())?;
+        context.servers.take_over(address, !seen.is_master(), marks).await?;
         tracing::warn!("took {address} over from another metadata group: {:?}", left.marks);
     }
     let keys = seen.keys_of_clients();
@@ -71,17 +69,16 @@ pub(crate) async fn take_over(
 pub(crate) async fn left(
     context: &Context<Node, RedisServers>,
     address: &str,
-) -> Result<(Marks, api::TakenOver), String> {
+) -> OperationResult<(Marks, api::TakenOver)> {
     // Read the marks before the state, which then has the newest that this group has written.
-    let left = context.servers.left_by_others(address).await;
-    let mut left = left.map_err(|error| error.to_string())?;
+    let mut left = context.servers.left_by_others(address).await?;
     let own = address.to_owned();
     let place =
-        Member::read_linearizable(&context.member, move |state| Membership::of(state, &own)).await;
-    let place = place.map_err(|lost| format!("{lost}: try again"))?;
+        Member::read_linearizable(&context.member, move |state| Membership::of(state, &own))
+            .await?;
     let Membership { gid, promoting, marks, terms_before, proxies } = place;
     if promoting {
-        return Err(format!("group {gid}'s master is being changed: wait until that has finished"));
+        return Err(OperationError::Promoting(gid));
     }
     let term = terms_before + context.member.standing().borrow().term;
     // Marks that are not higher than this group's own do no harm, and may be its own.

@@ -84,6 +84,12 @@ impl From<&Trouble> for Reason {
     }
 }
 
+impl From<Trouble> for Reason {
+    fn from(trouble: Trouble) -> Reason {
+        Reason::from(&trouble)
+    }
+}
+
 impl From<ServerError> for Trouble {
     fn from(error: ServerError) -> Self {
         match error {

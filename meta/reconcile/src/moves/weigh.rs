@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use codis_problems::Reason;
 use codis_state::limits::SLOT_COUNT;
 use codis_state::placement::Placement;
 
@@ -55,10 +56,10 @@ pub(crate) async fn memory<N: Net>(
     net: &N,
     address: &str,
     password: &str,
-) -> Result<Memory, String> {
-    let info =
-        async { link::visit(net, address, password).await?.info(&["memory", "keyspace"]).await };
-    info.await.map(|info| Memory::read(&info)).map_err(|trouble| trouble.to_string())
+) -> Result<Memory, Reason> {
+    Ok(Memory::read(
+        &link::visit(net, address, password).await?.info(&["memory", "keyspace"]).await?,
+    ))
 }
 
 /// Scans the keys of a server. The placement rules map them to slots. In each database, the first
@@ -68,18 +69,8 @@ pub(crate) async fn weigh<N: Net>(
     placement: &Placement,
     (address, password): (&str, &str),
     keys_max: u64,
-) -> Result<Vec<SlotWeight>, String> {
-    let weights = async {
-        weigh_slots(&mut link::visit(net, address, password).await?, placement, keys_max).await
-    };
-    weights.await.map_err(|trouble| format!("cannot measure the slots of {address}: {trouble}"))
-}
-
-async fn weigh_slots<C: Connection>(
-    link: &mut Link<C>,
-    placement: &Placement,
-    keys_max: u64,
-) -> Result<Vec<SlotWeight>, Trouble> {
+) -> Result<Vec<SlotWeight>, Reason> {
+    let link = &mut link::visit(net, address, password).await?;
     let mut walk = Walk::begin(link).await?;
     let mut weights = vec![SlotWeight::default(); SLOT_COUNT];
     while let Some(current @ (database, total)) = walk.database() {
@@ -116,16 +107,7 @@ pub(crate) async fn sample<N: Net>(
     net: &N,
     address: &str,
     password: &str,
-) -> Result<Vec<KeySample>, String> {
-    let samples = sample_databases(net, address, password).await;
-    samples.map_err(|trouble| format!("cannot read the keys of {address}: {trouble}"))
-}
-
-async fn sample_databases<N: Net>(
-    net: &N,
-    address: &str,
-    password: &str,
-) -> Result<Vec<KeySample>, Trouble> {
+) -> Result<Vec<KeySample>, Reason> {
     let mut link = link::visit(net, address, password).await?;
     let mut walk = Walk::begin(&mut link).await?;
     let mut samples: Vec<KeySample> = Vec::new();

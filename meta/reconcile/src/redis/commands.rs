@@ -13,6 +13,7 @@ use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, MOVER_KEY, ORDER_KEY, TIC
 use codis_problems::Problem;
 use tokio::time::Instant;
 
+use crate::Unfit;
 use crate::moves::older_mover;
 use crate::redis::admission::process_of;
 use crate::redis::config_file;
@@ -56,7 +57,7 @@ impl RedisServers {
     pub(crate) async fn check_commands(
         &self,
         address: &str,
-    ) -> Result<Result<Vec<Problem>, String>, ServerError> {
+    ) -> Result<Result<Vec<Problem>, Unfit>, ServerError> {
         let checked = async {
             let mut connection = self.connect(address).await?;
             let word = replicaof(&mut connection).await?;

@@ -1,8 +1,10 @@
 //! The commands that a server must neither rename nor forbid.
 
+use codis_conventions::server_errors::Condition;
 use codis_problems::{Problem, problem};
 
 use super::{CallError, CallResult, Client, Request, Value, request};
+use crate::Unfit;
 
 const ALWAYS: &str = "proxies and the leader need";
 const REPLICATION: &str = "replicas and slot moves need";
@@ -49,17 +51,12 @@ const KEY: &str = codis_conventions::reserved::FENCE_KEY;
 
 /// Whether a reply says that the command is renamed or forbidden.
 fn is_missing(reply: &Value) -> bool {
-    matches!(reply, Value::Error(why) if why.starts_with("ERR unknown command")
-        || why.contains("NOPERM"))
+    matches!(reply, Value::Error(why) if Condition::UnknownCommand.is_in(why) || why.contains("NOPERM"))
 }
 
 /// The refusal of a server that lacks a command.
-fn refusal(address: &str, (command, who): (&str, &str)) -> String {
-    let name = command.split(' ').next().unwrap_or(command);
-    format!(
-        "{address} has renamed or forbidden {command}, which {who}: take `rename-command {name}` \
-         out of its configuration and restart it, or allow the command to the default user"
-    )
+fn refusal(address: &str, (command, who): (&'static str, &'static str)) -> Unfit {
+    Unfit::CommandMissing { server: address.to_owned(), command, who }
 }
 
 /// Checks the commands of the server at `address`, whose name for REPLICAOF is `replicaof`. Returns
@@ -70,7 +67,7 @@ pub(crate) async fn check(
     mut connection: Client,
     address: &str,
     replicaof: &str,
-) -> CallResult<Result<Vec<Problem>, String>> {
+) -> CallResult<Result<Vec<Problem>, Unfit>> {
     // From Redis 7.0 on, a transaction refuses PSYNC before it checks the permission.
     let dry = connection.ask(&[request(&["ACL", "DRYRUN", "default", "PSYNC", "?", "-1"])]).await?;
     if dry.first().and_then(Value::text).is_some_and(|said| said.contains("no permissions")) {

@@ -16,6 +16,7 @@ use codis_replication::rdb::{Release, SHARED_VERSION_MAX, VALKEY_VERSION_MIN, Ve
 
 use codis_problems::{Problem, Reason, problem, reason};
 
+use crate::Unfit;
 use crate::server::Observation;
 
 /// The oldest supported release of Redis.
@@ -40,40 +41,23 @@ pub(crate) fn reported(info: &Info) -> Option<(&'static Vendor, &str)> {
 }
 
 /// Refuses a server that cannot be in any group, because of its kind, mode or release.
-pub(crate) fn refuse_unsupported(addr: &str, seen: &Observation) -> Result<(), String> {
-    let process = &seen.info.process;
-    if process.mode.as_deref() == Some("sentinel") {
-        return Err(format!("{addr} is a sentinel, not a server: give the address of a server"));
-    }
-    if process.mode.as_deref() == Some("cluster") || process.is_cluster == Some(true) {
-        return Err(format!(
-            "{addr} runs in cluster mode, and would redirect clients: start it with \
-             `cluster-enabled no`"
-        ));
-    }
-    if process.codis_version.is_some() {
-        return Err(format!("{addr} is a proxy of Codis: give the address of a Redis server"));
-    }
-    refuse_old(addr, seen)
-}
-
-fn refuse_old(addr: &str, seen: &Observation) -> Result<(), String> {
-    if seen.info.process.pika_version.is_some() {
-        return Err(format!(
-            "{addr} is a Pika, which runs no scripts: it can neither be fenced nor move keys \
-             safely. Copy its data to a Redis server"
-        ));
-    }
-    let version = seen.version().unwrap_or_default();
+pub(crate) fn refuse_unsupported(addr: &str, seen: &Observation) -> Result<(), Unfit> {
+    let (process, server) = (&seen.info.process, addr.to_owned());
+    let (mode, version) = (process.mode.as_deref(), seen.version().unwrap_or_default());
     let least = if seen.codis { VERSION_CODIS_MIN } else { VERSION_MIN };
-    if release(version).is_some_and(|release| release >= least) {
+    Err(if mode == Some("sentinel") {
+        Unfit::Sentinel(server)
+    } else if mode == Some("cluster") || process.is_cluster == Some(true) {
+        Unfit::Cluster(server)
+    } else if process.codis_version.is_some() {
+        Unfit::Proxy(server)
+    } else if process.pika_version.is_some() {
+        Unfit::Pika(server)
+    } else if release(version).is_none_or(|release| release < least) {
+        Unfit::Old { server, version: version.to_owned(), least: VERSION_MIN }
+    } else {
         return Ok(());
-    }
-    let (major, minor) = VERSION_MIN;
-    Err(format!(
-        "{addr} runs version {version:?}: Redis {major}.{minor} or newer, Valkey, or a server of \
-         Codis 3.1 or newer is needed; upgrade it"
-    ))
+    })
 }
 
 /// A warning about a server that is older than all others.
@@ -252,7 +236,7 @@ mod tests {
             ("pika_version:3.5.5\r\nredis_version:7.0.0", true, Some("Pika")),
         ] {
             let seen = Observation { codis, ..Observation::of_info(info) };
-            let refusal = refuse_old("10.0.0.1:6379", &seen).err();
+            let refusal = refuse_unsupported("10.0.0.1:6379", &seen).err().map(|it| it.to_string());
             assert_eq!(refusal.is_some(), words.is_some(), "{info:?} {codis}: {refusal:?}");
             assert!(
                 words.is_none_or(|words| refusal.unwrap_or_default().contains(words)),
@@ -271,7 +255,7 @@ mod tests {
             for (mode, words) in [("sentinel", "is a sentinel"), ("cluster", "in cluster mode")] {
                 let seen = Observation::of_info(&format!("{field}:{mode}"));
                 assert!(
-                    refuse_unsupported("a:1", &seen).expect_err(mode).contains(words),
+                    refuse_unsupported("a:1", &seen).expect_err(mode).to_string().contains(words),
                     "{field}"
                 );
             }

@@ -4,6 +4,7 @@ use codis_conventions::reserved::ORDER_KEY;
 use codis_testbed::{Redis, RedisOptions};
 
 use super::fixture::{Meta, mark, number_at, redis, replicate};
+use crate::Operations;
 use crate::Reconciler;
 use crate::server::Marks;
 
@@ -14,7 +15,8 @@ fn redis_with(args: &[&str]) -> Redis {
 
 async fn refusal(drive: &Reconciler, gid: u32, server: &Redis) -> String {
     let address = server.address();
-    let refusal = drive.check_new_server(gid, &address).await.expect_err("it is refused").why;
+    let refusal =
+        drive.check_new_server(gid, &address).await.expect_err("it is refused").to_string();
     assert!(refusal.contains(&address), "{refusal}");
     refusal
 }
@@ -118,7 +120,8 @@ async fn one_server_under_two_addresses_is_detected() {
             master.restart();
         }
         for gid in [1, 2] {
-            let refusal = drive.check_new_server(gid, &alias).await.expect_err("it is refused").why;
+            let refusal =
+                drive.check_new_server(gid, &alias).await.expect_err("it is refused").to_string();
             assert!(refusal.contains("the same server as"), "{refusal}");
         }
     }

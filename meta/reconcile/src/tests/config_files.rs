@@ -5,6 +5,7 @@ use codis_testbed::{Client, Redis, RedisOptions, Value};
 
 use super::fixture::{Meta, is_linked, is_master, until};
 use super::sync::sync;
+use crate::Operations;
 use crate::redis::servers::RedisServers;
 use crate::redis::settings::forget_login_of_master;
 use crate::server::{Masters, Servers};

@@ -9,6 +9,7 @@ use pb::command::Change;
 use super::failover_servers::{group, is_replaced, whole, write};
 use super::fixture::{Meta, missing, number_at, redis, replicate, until};
 use super::moves_fixture::{at_rest, fill, meta_of, queue};
+use crate::Operations;
 use crate::redis::servers::RedisServers;
 use crate::server::Servers;
 use crate::{Reconciler, is_serving};

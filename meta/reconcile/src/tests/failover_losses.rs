@@ -10,6 +10,7 @@ use super::fixture::{
 };
 use super::moves_fixture::run_all;
 use super::sync::sync;
+use crate::Operations;
 use crate::redis::servers::RedisServers;
 use crate::remarks;
 use crate::server::{HealthCheck, Marks, Masters, Servers};

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::fixture::{Meta, is_linked, is_master, missing, number_at, redis, replicate, until};
 use super::sync::sync;
+use crate::Operations;
 use crate::Reconciler;
 use crate::redis::servers::RedisServers;
 use crate::server::{HealthCheck, Masters, Servers};

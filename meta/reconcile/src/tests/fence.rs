@@ -5,6 +5,7 @@ use codis_proto::meta::v1 as pb;
 use pb::command::Change;
 
 use super::fixture::{Meta, number_at, old_name, process_of, redis, until};
+use crate::Operations;
 
 async fn remove_by_force(meta: &Meta, token: &str) -> u64 {
     let change = pb::ProxyRemove { token: token.to_owned(), force: true };

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::contents::{Contents, contents, count};
 use super::fixture::{Meta, number_at, redis, replicate, until};
 use super::moves_fixture::{advance, at_rest, failure, fill, is_copying, meta_of, queue, run_all};
+use crate::Operations;
 use crate::redis::servers::RedisServers;
 use crate::server::Servers;
 
@@ -392,7 +393,7 @@ async fn a_server_is_weighed_by_slot() {
     let slot = crc32fast::hash(b"key:1") as usize % 1024;
     assert!(weights[slot].keys >= 2 && weights[slot].bytes > 200);
     let silent = meta.drive("").weigh("127.0.0.1:1", 1).await.expect_err("nobody is there");
-    assert!(silent.contains("127.0.0.1:1"), "{silent}");
+    assert!(silent.to_string().contains("127.0.0.1:1"), "{silent}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

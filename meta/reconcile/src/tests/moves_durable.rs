@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::contents::{Contents, contents, count};
 use super::fixture::{Meta, redis, replicate, until};
 use super::moves_fixture::{advance, at_rest, failure, fill, meta_of, queue, run_all};
+use crate::Operations;
 use crate::Reconciler;
 
 const KEYS: u32 = 2000;

@@ -6,6 +6,7 @@ use codis_testbed::{Redis, Value};
 use super::contents::count;
 use super::fixture::{redis, until};
 use super::moves_fixture::{at_rest, fill, meta_of, queue, run_all};
+use crate::Operations;
 
 fn cache(size: &str) -> Redis {
     let (server, limit) = (redis(), format!("CONFIG SET maxmemory {size}"));

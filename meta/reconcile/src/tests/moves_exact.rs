@@ -8,6 +8,7 @@ use codis_testbed::{Redis, Value};
 use super::contents::{contents, difference};
 use super::fixture::{Meta, redis, replicate, until};
 use super::moves_fixture::{at_rest, fill, meta_of, queue, run_all};
+use crate::Operations;
 
 fn calls(server: &Redis, command: &str) -> bool {
     server.client().run("INFO commandstats").text().contains(&format!("cmdstat_{command}:"))

@@ -6,6 +6,7 @@ use codis_testbed::{Redis, Value};
 use super::contents::{contents, count};
 use super::fixture::{Meta, number_at, redis, until};
 use super::moves_fixture::{at_rest, fill, meta_of, queue, run_all};
+use crate::Operations;
 use crate::Reconciler;
 
 const KEYS: u32 = 200;

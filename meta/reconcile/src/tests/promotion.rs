@@ -11,6 +11,7 @@ use super::fixture::{
     until,
 };
 use super::sync::sync;
+use crate::Operations;
 use crate::redis::servers::RedisServers;
 use crate::server::{Guard, Marks, ServerError, Servers};
 

@@ -7,6 +7,7 @@ use codis_testbed::{CodisServer, Value};
 use pb::command::Change;
 
 use super::fixture::{Meta, is_linked, is_master, mark, number_at, redis, until};
+use crate::Operations;
 use crate::server::Marks;
 
 pub(super) async fn sync(meta: &Meta, address: &str) {

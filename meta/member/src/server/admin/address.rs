@@ -19,9 +19,9 @@ pub(super) async fn set(
     let (metadata, _, api::SetServerAddressRequest { call, addr, new_addr }) = request.into_parts();
     let address = server_address(&addr).map_err(refused::by_rule)?;
     let new_address = server_address(&new_addr).map_err(refused::by_rule)?;
-    let refuse = |why| not_fit(serving, format!("{address} was not moved to {new_address}: {why}"));
-    let examined = serving.servers.examine(&new_address).await.map_err(refuse)?;
-    let seen = examined.map_err(|unfit| refuse(unfit.why))?;
+    let refuse =
+        |why: String| not_fit(serving, format!("{address} was not moved to {new_address}: {why}"));
+    let seen = serving.servers.examine(&new_address).await.map_err(|it| refuse(it.to_string()))?;
     let own = address.clone();
     let has_it = move |group: &&pb::Group| group.servers.iter().any(|it| it.address == own);
     let group = serving.node.read(move |state| state.data().groups.values().find(has_it).cloned());

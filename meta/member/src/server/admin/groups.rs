@@ -13,7 +13,7 @@ use tonic::{Request, Status};
 use super::{change, view};
 use crate::server::refused;
 use crate::server::serving::Serving;
-use codis_reconcile::{Fit, Unfit};
+use codis_reconcile::{Fit, OperationError, Unfit};
 
 pub(super) async fn list(
     serving: &Serving,
@@ -51,9 +51,12 @@ pub(super) async fn add_server(
     let (gid, addr) = (request.get_ref().gid, request.get_ref().addr.clone());
     let address = server_address(&addr).map_err(refused::by_rule)?;
     let checked = serving.servers.check_new_server(gid, &address).await;
-    let Fit { notes, run_id } = checked.map_err(|Unfit { why, problem }| {
+    let Fit { notes, run_id } = checked.map_err(|why| {
         let status = not_fit(serving, format!("{address} cannot be added to group {gid}: {why}"));
-        problem.iter().fold(status, |status, problem| attach(status, problem))
+        match why {
+            OperationError::Unfit(Unfit::Problem(problem)) => attach(status, &problem),
+            _ => status,
+        }
     })?;
     let (metadata, _, request) = request.into_parts();
     let api::AddServerRequest { call, gid: group, addr, datacenter } = request;
@@ -107,7 +110,8 @@ pub(super) async fn release(
 
 /// The status for a call that fails because of the state of the servers. If this member is no
 /// longer the leader, its view may be outdated, so the call can be retried.
-pub(super) fn not_fit(serving: &Serving, why: String) -> Status {
+pub(super) fn not_fit(serving: &Serving, why: impl ToString) -> Status {
+    let why = why.to_string();
     match serving.node.standing().borrow().leads {
         true => Status::failed_precondition(why),
         false => Status::unavailable(why),

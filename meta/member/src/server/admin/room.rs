@@ -8,6 +8,7 @@ use codis_proto::meta::v1 as pb;
 use futures_util::future::{join, join_all};
 
 use crate::server::serving::Serving;
+use codis_reconcile::OperationResult;
 use codis_reconcile::SlotWeight;
 use codis_reconcile::moves::{Evicts, Memory};
 
@@ -40,11 +41,11 @@ pub(super) struct Moves {
 }
 
 /// By group, what its master has answered.
-type Answers<T> = BTreeMap<u32, Result<T, String>>;
+type Answers<T> = BTreeMap<u32, OperationResult<T>>;
 
 fn answer<T>(answers: &Answers<T>, group: u32) -> Result<&T, String> {
     let answer = answers.get(&group).ok_or_else(|| format!("group {group} has no server"))?;
-    answer.as_ref().map_err(String::clone)
+    answer.as_ref().map_err(ToString::to_string)
 }
 
 impl Moves {
@@ -119,7 +120,7 @@ impl Moves {
         judged.collect()
     }
 
-    async fn ask<'a, T, F: Future<Output = Result<T, String>>>(
+    async fn ask<'a, T, F: Future<Output = OperationResult<T>>>(
         &'a self,
         groups: BTreeSet<u32>,
         question: impl Fn(&'a str) -> F,

@@ -4,7 +4,7 @@ use api::plan_shape_request::Mode;
 use codis_problems::{Notes as _, Problem, attach, phrase, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::Observation;
+use codis_reconcile::{Observation, OperationError};
 use codis_state::{State, goal, identity, server_address};
 use futures_util::{StreamExt as _, stream};
 use pb::command::Change;
@@ -65,8 +65,10 @@ pub(super) fn unfinished(data: &pb::State, mut waits: Vec<Problem>) -> Option<Pr
 /// Checks a server that is in no group. The error is an obstacle to using it.
 async fn examine(serving: &Serving, server: &str) -> Result<Observation, Box<Problem>> {
     match serving.servers.examine(server).await {
-        Ok(Ok(seen)) => Ok(seen),
-        Ok(Err(unfit)) => Err(problem!(NewServerUnfit { server, reason: unfit.why }).into()),
+        Ok(seen) => Ok(seen),
+        Err(OperationError::Unfit(reason)) => {
+            Err(problem!(NewServerUnfit { server, reason }).into())
+        }
         Err(reason) => Err(problem!(NewServerSilent { server, reason }).into()),
     }
 }

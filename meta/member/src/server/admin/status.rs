@@ -83,7 +83,7 @@ async fn of(
     status.members = Some(members::members(&member, &members::versions(&data)));
     let of_backups = super::data_backups::problems(&status);
     let found = [serving.counters.news(), serving.servers.news(), found, of_backups].concat();
-    let problems = problems::of(&status, found, serving.servers.troubles());
+    let problems = problems::of(&status, found, serving.servers.problems());
     Ok(with_problems(status, problems))
 }
 

@@ -37,10 +37,10 @@ use tonic::metadata::MetadataMap;
 use tonic::{Status, Streaming};
 
 use super::refused::stopping;
-use super::servers::Servers;
 use acks::Acks;
 use codis_proto::admin::v1::ServerFacts;
 use codis_raft::node::{Membership, Node};
+use codis_reconcile::Operations;
 use feed::Feed;
 use peers::Roster;
 use registry::{Order, Registry};
@@ -74,7 +74,7 @@ enum Stand {
 /// All of the proxies' streams at this member.
 pub(super) struct Links {
     node: Node,
-    servers: Arc<dyn Servers>,
+    servers: Arc<dyn Operations>,
     feed: Feed,
     registry: Registry,
     acks: Acks,
@@ -87,7 +87,7 @@ impl Links {
     /// Starts the tasks that all streams share. They run until `tasks` is dropped.
     pub(super) fn start(
         node: &Node,
-        servers: &Arc<dyn Servers>,
+        servers: &Arc<dyn Operations>,
         tasks: &mut JoinSet<()>,
     ) -> Arc<Self> {
         let links = Arc::new(Self {

@@ -15,9 +15,9 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::leader;
 use crate::load::{Meter, Rates};
 use crate::server::link::Links;
-use crate::server::servers::Servers;
 use crate::transport::Peers;
 use codis_raft::node::{Gone, Node, unix_ms};
+use codis_reconcile::Operations;
 
 /// How often a sample is taken, and how long it is kept.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ pub(super) struct Hour {
 pub(super) struct Sources {
     pub(super) node: Node,
     pub(super) peers: Peers,
-    pub(super) servers: Arc<dyn Servers>,
+    pub(super) servers: Arc<dyn Operations>,
     pub(super) links: Arc<Links>,
 }
 

@@ -36,9 +36,9 @@ use tonic::Status;
 use crate::json;
 use crate::load::Meter;
 use crate::server::link::Links;
-use crate::server::servers::Servers;
 use crate::transport::Peers;
 use codis_raft::node::{Node, unix_ms};
+use codis_reconcile::Operations;
 use hour::{Hour, Sources};
 
 pub(super) use document::INFO_FIELDS;
@@ -216,7 +216,7 @@ impl Live {
     pub(super) fn start(
         node: &Node,
         peers: &Peers,
-        servers: &Arc<dyn Servers>,
+        servers: &Arc<dyn Operations>,
         links: &Arc<Links>,
         tasks: &mut JoinSet<()>,
     ) -> Arc<Self> {

@@ -201,7 +201,7 @@ async fn take(services: &Services, serving: &Serving, step: &Step) -> Result<(),
     let called = match step.clone() {
         Step::Change(change) => return record(serving, change).await,
         Step::Join(join) => return self::join(serving, join).await,
-        Step::Fence(address) => return serving.servers.prepare_master(&address).await,
+        Step::Fence(address) => return Ok(serving.servers.prepare_master(&address).await?),
         Step::Reset { address, run_id, how } => {
             serving.servers.reset(&address, &run_id, how).await?;
             let done = match how {
@@ -234,7 +234,7 @@ async fn record(serving: &Serving, change: Change) -> Result<(), String> {
 async fn join(serving: &Serving, join: pb::SpareUse) -> Result<(), String> {
     let (address, group) = (join.address.clone(), join.group);
     let checked = serving.servers.check_new_server(group, &address).await;
-    checked.map_err(|unfit| format!("{address} cannot join group {group}: {}", unfit.why))?;
+    checked.map_err(|why| format!("{address} cannot join group {group}: {why}"))?;
     let seen = serving.servers.observe(&address).await?;
     let is_empty = Condition::of(&seen) == Condition::Ready;
     if seen.stored_run_id() != join.run_id || (join.syncs && !is_empty) {

@@ -1,5 +1,6 @@
 //! A target of copies, and its pending writes.
 
+use codis_conventions::server_errors::Condition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -241,7 +242,8 @@ impl<'p, C: Connection> Lane<'p, C> {
                     there.push((database, key));
                 }
                 // Redis 8.6 cannot record the id of a producer.
-                Value::Error(why) if why.contains("unknown command 'XIDMPRECORD'") => {}
+                Value::Error(why)
+                    if Condition::UnknownCommand.is_in(&why) && why.contains("'XIDMPRECORD'") => {}
                 Value::Error(why) => {
                     return Err(self.link.refused(&copy_of(&key), &why));
                 }

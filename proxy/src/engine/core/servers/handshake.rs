@@ -155,13 +155,12 @@ pub(crate) fn drop_other_users(backend: &mut Backend) {
 /// Whether a server's reply to `HELLO 3` means that it does not support RESP3: it is older than
 /// 6.0, or HELLO is renamed.
 fn knows_no_resp3(reply: &[u8]) -> bool {
-    reply.starts_with(b"-ERR unknown command") || reply.starts_with(b"-NOPROTO")
+    Condition::of_reply(reply) == Some(Condition::UnknownCommand) || reply.starts_with(b"-NOPROTO")
 }
 
 /// Whether a server's reply means that the command is unknown or not permitted.
 fn is_unavailable(reply: &[u8]) -> bool {
-    reply.starts_with(b"-ERR unknown command")
-        || Condition::of_reply(reply) == Some(Condition::NoPermission)
+    matches!(Condition::of_reply(reply), Some(Condition::UnknownCommand | Condition::NoPermission))
 }
 
 /// Whether a server closes the connection after this error, instead of repeating it.

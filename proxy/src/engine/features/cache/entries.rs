@@ -10,6 +10,7 @@ use crate::resp::Protocol;
 use crate::resp::request::strict_integer;
 use crate::slots::SlotSet;
 use ahash::AHashMap;
+use codis_conventions::server_errors::Condition;
 use std::collections::VecDeque;
 
 /// The largest reply that is cached, in bytes.
@@ -340,7 +341,7 @@ impl Cache {
                 }
             }
             Asked::Fields(fetch) => {
-                source.keeps_fields = reply.starts_with(b"-ERR unknown command");
+                source.keeps_fields = Condition::of_reply(reply) == Some(Condition::UnknownCommand);
                 let is_lasting = source.keeps_fields || no_field_expires(reply, fetch.missing());
                 let reply = if is_lasting { fetch.reply } else { Box::default() };
                 Some(Fetch { reply, ..fetch })

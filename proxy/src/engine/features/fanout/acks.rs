@@ -31,6 +31,7 @@ use crate::resp::request::strict_integer;
 use crate::resp::{Request, encode, read, write};
 use crate::topology::Address;
 use codis_conventions::reserved::{ACKS_KEY, COUNT_ACKS};
+use codis_conventions::server_errors::Condition;
 use std::mem;
 use std::sync::Arc;
 
@@ -382,7 +383,7 @@ impl FanOuts {
             line.by_script = true;
             return self.next_round(core, index);
         }
-        let unknown = reply.starts_with(b"-ERR unknown command");
+        let unknown = Condition::of_reply(reply) == Some(Condition::UnknownCommand);
         let acks = match failed {
             Some(error) => Err(error),
             None if kind.is_some() && unknown => Err(encode::error(&format!(

@@ -1,0 +1,96 @@
+//! What a member asks of its reconciler. It is a trait, so that members can be tested without
+//! servers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use codis_problems::Problem;
+use codis_proto::admin::v1::{self as api, ServerFacts};
+use codis_proto::link::v1::Silence;
+
+use super::error::OperationResult as Result;
+use super::member::Lost;
+use crate::moves::{KeySample, Memory, SlotWeight, Verdicts};
+use crate::{Fit, Observation, Polled, Reset, SentinelSeen};
+
+/// See the module documentation. What the leader remembers is empty on other members.
+#[async_trait::async_trait]
+pub trait Operations: Send + Sync + 'static {
+    /// Checks a server that is to be added to a group, in any position.
+    async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit>;
+
+    /// Reads a server that need not be in a group, and changes nothing.
+    async fn observe(&self, addr: &str) -> Result<Observation>;
+
+    /// The number of databases on a server; `None` if it does not say.
+    async fn databases(&self, addr: &str) -> Option<u32>;
+
+    /// Checks a server before it enters the pool.
+    async fn examine(&self, addr: &str) -> Result<Observation>;
+
+    /// Resets one run of a server in the pool.
+    async fn reset(&self, addr: &str, run_id: &str, how: Reset) -> Result<()>;
+
+    /// Ends the link of a replica, so that its next sync connects to the master's address anew.
+    async fn cut_off(&self, gid: u32, addr: &str) -> Result<()>;
+
+    /// Polls every server now instead of at the next round, and records in the state what it needs.
+    async fn ask_all(&self) -> std::result::Result<(), Lost>;
+
+    /// Reports what another metadata group has left on a server. With `confirm`, takes it over.
+    async fn take_over(&self, addr: &str, confirm: bool) -> Result<api::TakenOver>;
+
+    /// Undoes what Codis has done to servers that are in no group, or only shows why it would not.
+    async fn release(&self, asked: api::ReleaseServersRequest) -> Result<api::Released>;
+
+    /// Writes the marks on a master, so that it refuses proxies and leaders that are out of date.
+    /// After an error, the reconciler retries by itself.
+    async fn prepare_master(&self, addr: &str) -> Result<()>;
+
+    /// Finds out whether the servers accept these settings, without changing them.
+    async fn try_settings(&self, values: &BTreeMap<String, String>) -> Result<()>;
+
+    /// Gives every server the stored settings now. After an error, the reconciler retries.
+    async fn enforce_settings(&self) -> Result<()>;
+
+    /// The latest poll of every server, by address.
+    fn polled(&self) -> Arc<BTreeMap<String, Polled>>;
+
+    /// The same for operators.
+    fn facts(&self) -> Arc<BTreeMap<String, ServerFacts>>;
+
+    /// The progress of slot moves. Its list `moves` is empty, because the queue is in the state.
+    fn moves(&self) -> api::Moves;
+
+    /// What is known about the old copies of moved keys.
+    fn verdicts(&self) -> Verdicts;
+
+    /// Records which masters do not answer a proxy. Proxies report this every second.
+    fn heard(&self, proxy: &str, silences: Vec<Silence>);
+
+    /// Counts the keys and bytes of each slot on a master. In each database, the first `keys_max`
+    /// keys stand for all.
+    async fn weigh(&self, addr: &str, keys_max: u64) -> Result<Vec<SlotWeight>>;
+
+    /// Asks a master now about its memory.
+    async fn memory(&self, addr: &str) -> Result<Memory>;
+
+    /// Reads a representative sample of the keys in each database of a master.
+    async fn sample(&self, addr: &str) -> Result<Vec<KeySample>>;
+
+    /// What each sentinel watches, and its problems, by address.
+    fn sentinels(&self) -> Arc<BTreeMap<String, api::Sentinel>>;
+
+    /// Asks a sentinel now about itself and the masters of the product. Any member can do this.
+    async fn observe_sentinel(&self, sentinel: &str) -> Result<SentinelSeen>;
+
+    /// Makes a sentinel forget the masters of the product. If the sentinel is still in the state,
+    /// it is configured again at once.
+    async fn forget_masters(&self, sentinel: &str) -> Result<()>;
+
+    /// What the reconciler cannot do or finds wrong.
+    fn problems(&self) -> Vec<Problem>;
+
+    /// Events of the last hour that need no remedy, such as the restart of a master.
+    fn news(&self) -> Vec<Problem>;
+}
