@@ -26,25 +26,37 @@ pub struct Url {
     pub is_encrypted: bool,
 }
 
+/// Why a text is not an address or a URL. It never has a password.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    /// The text as far as it may be shown, and what is wrong with it.
+    #[error("\"{0}\" is not an address: {1}")]
+    Address(String, String),
+    /// The URL has this scheme.
+    #[error("'{0}://' is not supported: use redis://HOST:PORT, or rediss:// for TLS")]
+    Scheme(String),
+    /// The rest of a URL cannot be parsed.
+    #[error("use redis://[USER:PASSWORD@]HOST:PORT[/DB], with special characters as %XX")]
+    Url,
+}
+
+/// For the edge, where errors become sentences.
+impl From<AddressError> for String {
+    fn from(error: AddressError) -> Self {
+        error.to_string()
+    }
+}
+
 impl Url {
     /// Parses a URL.
-    ///
-    /// # Errors
-    /// What is wrong. It does not repeat the text.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, AddressError> {
         let (scheme, rest) = scheme(text.trim());
         let is_encrypted = match scheme.as_deref() {
             None | Some("redis" | "valkey" | "tcp") => false,
             Some("rediss" | "valkeys") => true,
-            Some(scheme) => {
-                return Err(format!(
-                    "'{scheme}://' is not supported: use redis://HOST:PORT, or rediss:// for TLS"
-                ));
-            }
+            Some(scheme) => return Err(AddressError::Scheme(scheme.to_owned())),
         };
-        Self::after_scheme(rest, is_encrypted).ok_or_else(|| {
-            "use redis://[USER:PASSWORD@]HOST:PORT[/DB], with special characters as %XX".to_owned()
-        })
+        Self::after_scheme(rest, is_encrypted).ok_or(AddressError::Url)
     }
 
     fn after_scheme(text: &str, is_encrypted: bool) -> Option<Self> {
@@ -94,10 +106,9 @@ pub fn hidden(text: &str) -> Option<String> {
 ///
 /// # Errors
 /// It is a URL that says more than an address. That is not dropped silently.
-pub fn plain(text: &str) -> Result<String, String> {
+pub fn plain(text: &str) -> Result<String, AddressError> {
     let text = text.trim();
-    let wrong =
-        |why: &str| format!("\"{}\" is not an address: {why}", hidden(text).unwrap_or_default());
+    let wrong = |why: &str| AddressError::Address(hidden(text).unwrap_or_default(), why.to_owned());
     let has_login = text.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'));
     let url = match scheme(text) {
         _ if text.starts_with('/') => return Ok(text.to_owned()),
@@ -123,10 +134,7 @@ pub fn plain(text: &str) -> Result<String, String> {
 }
 
 /// The [`plain`] addresses of a list with commas, such as `a:1, b:2`.
-///
-/// # Errors
-/// As [`plain`].
-pub fn list(text: &str) -> Result<Vec<String>, String> {
+pub fn list(text: &str) -> Result<Vec<String>, AddressError> {
     // The path of a socket may have commas.
     let is_separator = |c: char| c == ',' && !text.starts_with('/');
     text.split(is_separator).filter(|one| !one.trim().is_empty()).map(plain).collect()
@@ -142,14 +150,11 @@ pub fn join(host: &str, port: impl std::fmt::Display) -> String {
 ///
 /// The host may be empty (`:19000`, which Go programs read as "every address"), a name, an IPv4
 /// address, or an IPv6 address in brackets. The brackets are removed.
-///
-/// # Errors
-/// What is wrong, as the end of "`what`: ...".
-pub fn host_port(text: &str) -> Result<(&str, u16), String> {
+pub fn host_port(text: &str) -> Result<(&str, u16), AddressError> {
     if let Some(shown) = hidden(text) {
-        return Err(format!("\"{shown}\" is not an address: give host:port"));
+        return Err(AddressError::Address(shown, "give host:port".to_owned()));
     }
-    let wrong = |why: &str| format!("\"{text}\" is not an address: {why}");
+    let wrong = |why: &str| AddressError::Address(text.to_owned(), why.to_owned());
     let Some((host, digits)) = text.rsplit_once(':') else {
         return Err(wrong("give host:port, such as 127.0.0.1:6379"));
     };
@@ -182,22 +187,16 @@ pub fn host_port(text: &str) -> Result<(&str, u16), String> {
 }
 
 /// Checks the address of a server: like [`check_tcp`], or an absolute path.
-///
-/// # Errors
-/// As [`host_port`].
-pub fn check_server(text: &str) -> Result<(), String> {
+pub fn check_server(text: &str) -> Result<(), AddressError> {
     if text.starts_with('/') { Ok(()) } else { check_tcp(text) }
 }
 
 /// Checks the address of a TCP server: like [`host_port`], but with a host and a port to connect
 /// to.
-///
-/// # Errors
-/// As [`host_port`].
-pub fn check_tcp(text: &str) -> Result<(), String> {
+pub fn check_tcp(text: &str) -> Result<(), AddressError> {
     match host_port(text)? {
-        ("", _) => Err(format!("\"{text}\" is not an address: it has no host")),
-        (_, 0) => Err(format!("\"{text}\" is not an address: no server listens on port 0")),
+        ("", _) => Err(AddressError::Address(text.into(), "it has no host".into())),
+        (_, 0) => Err(AddressError::Address(text.into(), "no server listens on port 0".into())),
         _ => Ok(()),
     }
 }
@@ -238,7 +237,8 @@ mod tests {
             ("http//x:80", "its host has a character that no host name has"),
             ("256.1.1.1:80", "\"256.1.1.1\" is not an IPv4 address"),
         ] {
-            assert_eq!(host_port(text), Err(format!("\"{text}\" is not an address: {reason}")));
+            let message = format!("\"{text}\" is not an address: {reason}");
+            assert_eq!(host_port(text).map_err(String::from), Err(message));
         }
     }
 
@@ -248,9 +248,12 @@ mod tests {
         assert_eq!(check_server("redis:6379"), Ok(()));
         assert!(check_server("run/redis.sock").is_err());
         assert!(check_tcp("/run/redis.sock").is_err());
-        assert_eq!(check_server(":1"), Err("\":1\" is not an address: it has no host".into()));
         assert_eq!(
-            check_server("a:0"),
+            check_server(":1").map_err(String::from),
+            Err("\":1\" is not an address: it has no host".into())
+        );
+        assert_eq!(
+            check_server("a:0").map_err(String::from),
             Err("\"a:0\" is not an address: no server listens on port 0".into())
         );
     }
@@ -274,9 +277,9 @@ mod tests {
             ("rediss://h:1", "TLS has its own setting"),
             ("redis://h:1/3", "without a database"),
         ] {
-            let error = plain(text).expect_err(text);
+            let error = plain(text).expect_err(text).to_string();
             assert!(error.ends_with(reason) && !error.contains("secret"), "{error}");
-            assert!(!host_port(text).expect_err(text).contains("secret"), "{text}");
+            assert!(!host_port(text).expect_err(text).to_string().contains("secret"), "{text}");
         }
     }
 

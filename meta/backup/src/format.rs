@@ -78,16 +78,32 @@ impl Owner {
     }
 }
 
+/// What is wrong with a file, as the end of a sentence about it.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Damage {
+    #[error("is damaged: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("is damaged: {0}")]
+    Compression(#[from] io::Error),
+    #[error("is damaged: it is cut off")]
+    CutOff,
+    #[error("is damaged: it lacks writes")]
+    LacksWrites,
+    #[error("has format {0}, which needs a newer release")]
+    Newer(u32),
+    #[error("has the content of {0:?}")]
+    OtherFile(String),
+}
+
 /// Parses JSON that has the version of its format.
-fn parse<T: serde::de::DeserializeOwned>(json: &[u8]) -> std::result::Result<T, String> {
+fn parse<T: serde::de::DeserializeOwned>(json: &[u8]) -> std::result::Result<T, Damage> {
     #[derive(Deserialize)]
     struct Versioned {
         format: u32,
     }
-    let damaged = |error: serde_json::Error| format!("is damaged: {error}");
-    match serde_json::from_slice::<Versioned>(json).map_err(damaged)?.format {
-        VERSION => serde_json::from_slice(json).map_err(damaged),
-        newer => Err(format!("has format {newer}, which needs a newer release")),
+    match serde_json::from_slice::<Versioned>(json)?.format {
+        VERSION => Ok(serde_json::from_slice(json)?),
+        newer => Err(Damage::Newer(newer)),
     }
 }
 
@@ -217,19 +233,18 @@ impl Segment {
         store.get(file).await?.ok_or_else(|| store.damaged(file, "is missing"))
     }
 
-    pub(crate) fn decode(compressed: &[u8], file: &str) -> std::result::Result<Self, String> {
-        let bytes = zstd::decode_all(compressed).map_err(|error| format!("is damaged: {error}"))?;
-        let end =
-            bytes.iter().position(|byte| *byte == b'\n').ok_or("is damaged: it is cut off")?;
+    pub(crate) fn decode(compressed: &[u8], file: &str) -> std::result::Result<Self, Damage> {
+        let bytes = zstd::decode_all(compressed)?;
+        let end = bytes.iter().position(|byte| *byte == b'\n').ok_or(Damage::CutOff)?;
         let (head, mut rest): (Head, _) = (parse(&bytes[..end])?, &bytes[end + 1..]);
         if head.file != file {
-            return Err(format!("has the content of {:?}", head.file));
+            return Err(Damage::OtherFile(head.file));
         }
         let mut writes = BTreeMap::new();
         for (group, track) in &head.tracks {
             let len = usize::try_from(track.len).ok().filter(|_| track.len <= track.offset);
             let own = len.and_then(|len| rest.split_off(..len));
-            writes.insert(*group, own.ok_or("is damaged: it lacks writes")?.to_vec());
+            writes.insert(*group, own.ok_or(Damage::LacksWrites)?.to_vec());
         }
         Ok(Self { head, writes })
     }

@@ -129,7 +129,7 @@ impl Layout {
             && both.all(|(now, was)| now.group != group || was.group == group)
     }
 
-    pub(crate) fn sorter(&self, group: u32) -> Result<Sorter, String> {
+    pub(crate) fn sorter(&self, group: u32) -> crate::Result<Sorter> {
         let role = |run: &SlotRun| match run.group {
             0 => KeyRole::Stray,
             owner if owner == group => KeyRole::Own,

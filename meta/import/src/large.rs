@@ -26,8 +26,21 @@ pub(crate) fn is_large(kind: Kind, bytes: usize) -> bool {
         }
 }
 
-/// The result of a write. The inner error says why this key cannot be written.
-pub(crate) type Written = Result<Result<(), String>>;
+/// Why a key cannot be written.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeyError {
+    #[error(transparent)]
+    Refused(#[from] codis_client::CallError),
+    #[error(transparent)]
+    Unreadable(#[from] codis_replication::value::ValueError),
+    #[error("its value is damaged")]
+    Damaged,
+    #[error("it has {0} of its {1} elements there: a server has evicted or lost some")]
+    Incomplete(u64, u64),
+}
+
+/// The result of a write. The inner error concerns only this key.
+pub(crate) type Written = Result<Result<(), KeyError>>;
 
 /// Writes one key while its value arrives. Whatever the target has under its name is replaced.
 #[derive(Debug)]
@@ -79,7 +92,7 @@ impl Large {
     }
 
     /// The next requests, which may run twice. `None` if no element is left.
-    fn window(&mut self) -> Result<Option<Pipeline>, String> {
+    fn window(&mut self) -> Result<Option<Pipeline>, KeyError> {
         let (key, collection) = (&self.item.name, self.decoder.collection());
         let (mut window, before) = (Pipeline::default(), self.written);
         if before == 0 {
@@ -91,7 +104,7 @@ impl Large {
             let (mut piece, mut bytes) = (Vec::<Element>::new(), 0);
             while piece.len() < PIECE_ELEMENTS && bytes < PIECE_BYTES {
                 let from = piece.len();
-                if !self.decoder.read(&mut piece).map_err(|error| error.to_string())? {
+                if !self.decoder.read(&mut piece)? {
                     break;
                 }
                 bytes +=
@@ -118,16 +131,13 @@ impl Large {
     /// Checks that the target has all elements, and gives the key its time to live.
     pub(crate) async fn finish(&mut self, lane: &mut Lane) -> Written {
         if !self.decoder.is_at_end() {
-            return Ok(Err("its value is damaged".to_owned()));
+            return Ok(Err(KeyError::Damaged));
         }
         let count = self.decoder.collection().length_command().as_bytes();
         let length = lane.call(self.database, &[count, &self.item.name]).await?.integer();
         let length = length.unwrap_or(0).unsigned_abs();
         if !(self.written - self.expiring..=self.written).contains(&length) {
-            let all = self.written;
-            return Ok(Err(format!(
-                "it has {length} of its {all} elements there: a server has evicted or lost some"
-            )));
+            return Ok(Err(KeyError::Incomplete(length, self.written)));
         }
         expire(lane, self.database, &self.item).await
     }
@@ -138,7 +148,7 @@ pub(crate) async fn write_stream(
     lane: &mut Lane,
     database: u64,
     item: &Item,
-) -> Result<Option<Result<(), String>>> {
+) -> Result<Option<Result<(), KeyError>>> {
     let Some((frame, mut rest)) = item.payload.as_deref().and_then(SplitStream::of) else {
         return Ok(None);
     };
@@ -172,8 +182,8 @@ async fn expire(lane: &mut Lane, database: u64, item: &Item) -> Written {
     Ok(first_error(vec![reply]).map_or(Ok(()), Err))
 }
 
-fn first_error(replies: Vec<Value>) -> Option<String> {
-    replies.into_iter().find_map(|reply| codis_client::good(reply).err()).map(|it| it.to_string())
+fn first_error(replies: Vec<Value>) -> Option<KeyError> {
+    replies.into_iter().find_map(|reply| codis_client::good(reply).err()).map(KeyError::from)
 }
 
 /// Writes a value that is in memory. `None` if it is to be restored as a whole.
@@ -181,7 +191,7 @@ pub(crate) async fn write_item(
     lane: &mut Lane,
     database: u64,
     item: &Item,
-) -> Result<Option<Result<(), String>>> {
+) -> Result<Option<Result<(), KeyError>>> {
     let Some((kind, value)) = item.payload.as_deref().and_then(payload::open) else {
         return Ok(None);
     };

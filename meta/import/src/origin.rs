@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 const READ_BYTES: usize = 16 << 20;
 const READ_KEYS: usize = 64;
 
-const NO_OFFSET: &str = "INFO has no master_repl_offset";
+const NO_OFFSET: &str = "INFO has no replication offset";
 
 /// A second connection to a source.
 #[derive(Debug)]
@@ -390,19 +390,20 @@ impl Origin {
 }
 
 /// Parses the answer of a transaction: the time, each key's value and time to live, and the offset.
-fn copied(
-    names: impl Iterator<Item = Vec<u8>>,
-    mut answers: Vec<Value>,
-) -> Result<Vec<Copy>, String> {
-    let offset =
-        answers.pop().and_then(|info| Replication::parse(info.text()?).offset).ok_or(NO_OFFSET)?;
+fn copied(names: impl Iterator<Item = Vec<u8>>, mut answers: Vec<Value>) -> io::Result<Vec<Copy>> {
+    let offset = answers
+        .pop()
+        .and_then(|info| Replication::parse(info.text()?).offset)
+        .ok_or_else(|| io::Error::other(NO_OFFSET))?;
     let mut answers = answers.into_iter();
-    let source_ms = answers.next().and_then(time_ms).ok_or("it does not report its time")?;
+    let source_ms = answers
+        .next()
+        .and_then(time_ms)
+        .ok_or_else(|| io::Error::other("it does not report its time"))?;
     let skew_ms = source_ms.wrapping_sub(now_ms()).cast_signed();
     let mut copies = Vec::new();
     for name in names {
-        let dumped =
-            good(answers.next().unwrap_or(Value::Nil)).map_err(|error| error.to_string())?;
+        let dumped = good(answers.next().unwrap_or(Value::Nil))?;
         let ttl_ms = answers.next().and_then(|ttl| u64::try_from(ttl.integer()?).ok());
         let item = Item::dumped(name, dumped.into_bytes(), ttl_ms.map(|ttl| source_ms + ttl));
         copies.push(Copy { item, skew_ms, offset });

@@ -1,7 +1,7 @@
 //! The address of a server, and the credentials for it.
 
 use codis_client::Login;
-use codis_service::address::Url;
+use codis_service::address::{AddressError, Url};
 use codis_service::tls::Dialing;
 
 /// A server in the notation for operators: `redis://[USER:PASSWORD@]HOST:PORT[/DB]`, `rediss://`
@@ -50,10 +50,7 @@ impl Server {
     }
 
     /// Parses the notation for operators.
-    ///
-    /// # Errors
-    /// The message says what is wrong. It does not repeat the text, which may contain a password.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, AddressError> {
         let Url { address, user, password, database, is_encrypted } = Url::parse(text)?;
         let login = Login { user, password: password.map(|secret| secret.expose().to_owned()) };
         Ok(Self { login, database, is_encrypted, ..Self::at(address) })
@@ -100,7 +97,7 @@ mod tests {
             "redis://:secret@",
             "redis://:%ff@h",
         ] {
-            let error = Server::parse(text).expect_err(text);
+            let error = Server::parse(text).expect_err(text).to_string();
             assert!(!error.contains("secret"), "{error}");
         }
     }

@@ -50,10 +50,7 @@ impl Target {
     }
 
     /// Connects to a source.
-    ///
-    /// # Errors
-    /// The reason why its data must not be copied to this target.
-    pub(crate) async fn connect(&self, source: &Server) -> Result<Origin, String> {
+    pub(crate) async fn connect(&self, source: &Server) -> Result<Origin, UnfitSource> {
         let name = self.name_at(source);
         let mut origin = Origin::named(source.clone(), &name);
         // Some hosted servers refuse these commands.
@@ -66,16 +63,16 @@ impl Target {
 
     /// `name` is that of the import's own connection. So if two imports start at the same time, at
     /// least one of them sees the other.
-    fn judge(&self, run_id: &str, clients: &str, own: &str) -> Result<(), String> {
+    fn judge(&self, run_id: &str, clients: &str, own: &str) -> Result<(), UnfitSource> {
         if run_id == self.run_id {
-            return Err("it is the target of this import".to_owned());
+            return Err(UnfitSource::IsTarget);
         }
         let mut imports = Vec::new();
         for client in clients.lines() {
             let name = client_field(client, "name").unwrap_or_default();
             let proxy = connection::parse(name).map(|proxy| format!("{:016x}", proxy.process));
             if proxy.is_some_and(|process| self.run_id.starts_with(&process)) {
-                return Err("it is a server of the product that this import writes to".to_owned());
+                return Err(UnfitSource::IsBehindTarget);
             }
             if overlap(name, own) {
                 imports.push(client_field(client, "addr").unwrap_or_default());
@@ -83,13 +80,24 @@ impl Target {
         }
         match imports[..] {
             // Servers list the oldest connection first.
-            [other, _, ..] => Err(format!(
-                "another import copies it to the same product, from {other}. Two would repeat each \
-                 other's commands: end one of them"
-            )),
+            [other, _, ..] => Err(UnfitSource::OtherImport(other.to_owned())),
             _ => Ok(()),
         }
     }
+}
+
+/// Why the data of a source must not be copied to this target.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum UnfitSource {
+    #[error("it is the target of this import")]
+    IsTarget,
+    #[error("it is a server of the product that this import writes to")]
+    IsBehindTarget,
+    #[error(
+        "another import copies it to the same product, from {0}. Two would repeat each other's \
+         commands: end one of them"
+    )]
+    OtherImport(String),
 }
 
 /// Whether the imports with these names copy the same keys. `codis-import:PRODUCT/2` copies
@@ -115,7 +123,7 @@ mod tests {
         let name = target.name_at(&Server::at("a:1"));
         let judge = |run_id: &str, clients: &str| match target.judge(run_id, clients, &name) {
             Ok(()) => String::new(),
-            Err(why) => why,
+            Err(why) => why.to_string(),
         };
         assert_eq!(judge("a", import), "", "that is this import");
         assert_eq!(judge("a", "id=7 addr=a:1 name=codis-import:other\n"), "");

@@ -188,7 +188,7 @@ pub(crate) async fn wrote_large(
     shared: &Shared,
     (database, key): (u64, &[u8]),
     (kind, bytes): (&str, u64),
-    written: Result<(), String>,
+    written: Result<(), large::KeyError>,
 ) -> Result<()> {
     let Err(why) = written else {
         shared.progress.keys.fetch_add(1, Relaxed);

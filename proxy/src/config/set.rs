@@ -66,7 +66,7 @@ impl ProxyConfig {
                 return Err(SetError::Value(name.into(), readings.to_string()));
             }
             let taken = changed.setting_mut(name).ok_or_else(unknown)?.take(&given);
-            taken.map_err(|what| SetError::Value(name.into(), what))?;
+            taken.map_err(|what| SetError::Value(name.into(), what.to_string()))?;
         }
         match changed.check().into_iter().next() {
             Some(fault) => Err(SetError::Value(fault.keys[0].into(), fault.what)),

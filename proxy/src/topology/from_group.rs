@@ -106,7 +106,8 @@ fn check_groups(
         }
         let replicas = group.replicas.iter().map(|replica| &replica.address);
         for address in std::iter::once(&group.master).chain(replicas) {
-            check_server(address).map_err(|what| NotATopology::Address { group: id, what })?;
+            check_server(address)
+                .map_err(|what| NotATopology::Address { group: id, what: what.into() })?;
             if !servers.insert(address) {
                 return Err(NotATopology::Twice { group: id, address: address.clone() });
             }

@@ -2,7 +2,7 @@
 
 use super::commands::CommandSet;
 use super::{DEFAULT, Hash, KeyPattern, User, Users};
-use codis_service::config::{Setting, Written};
+use codis_service::config::{Setting, SettingError, Written};
 use std::sync::Arc;
 
 /// The keys of a `[[users]]` section.
@@ -10,27 +10,30 @@ const KEYS: [&str; 7] =
     ["name", "enabled", "passwords", "no_password", "commands", "keys", "channels"];
 
 impl Setting for Users {
-    fn take(&mut self, given: &Written) -> Result<(), String> {
-        let wants = "needs sections that begin with [[users]]";
+    fn take(&mut self, given: &Written) -> Result<(), SettingError> {
+        let wants = "sections that begin with [[users]]";
         let Written::List(items) = given else {
-            return Err(format!("{wants}, not {}", given.kind()));
+            return Err(given.instead_of(wants));
         };
         let mut users = vec![User::all_powerful(DEFAULT)];
         for item in items {
             let Written::Table(fields) = item else {
-                return Err(format!("{wants}, not {}", item.kind()));
+                return Err(item.instead_of(wants));
             };
-            let user = read(fields)?;
+            let user = read(fields).map_err(SettingError::invalid)?;
             if user.name == DEFAULT && users[0] == User::all_powerful(DEFAULT) {
                 users[0] = user;
             } else if users.iter().any(|other| other.name == user.name) {
-                return Err(format!("there are two users {:?}", user.name));
+                return Err(SettingError::invalid(format!("there are two users {:?}", user.name)));
             } else {
                 users.push(user);
             }
         }
         if users.len() > usize::from(u16::MAX) {
-            return Err(format!("there cannot be more than {} users", u16::MAX));
+            return Err(SettingError::invalid(format!(
+                "there cannot be more than {} users",
+                u16::MAX
+            )));
         }
         *self = Self(Arc::new(users));
         Ok(())

@@ -1,5 +1,6 @@
 //! Reads a settings file: parses TOML into settings, and reports all problems of the file together.
 
+use super::SettingError;
 use super::table::{Change, Configuration, Table};
 use super::value::Written;
 use crate::address;
@@ -167,13 +168,13 @@ impl Reader<'_> {
             let is_address = config.address_keys().contains(&key.name);
             let setting = config.setting_mut(name).expect("every row of a table can be set");
             let given = match written(value) {
-                given if given.plain().contains(is_foreign) => Err(NOT_UTF8.to_owned()),
+                given if given.plain().contains(is_foreign) => Err(SettingError::invalid(NOT_UTF8)),
                 given if is_address => addresses(given, &setting.written()),
                 given => Ok(given),
             };
             let ambiguity = given.as_ref().ok().and_then(|given| setting.ambiguity(given));
             if let Err(what) = given.and_then(|given| setting.take(&given)) {
-                self.problem(line, &full(name), what);
+                self.problem(line, &full(name), what.to_string());
             } else if let Change::Ignored(why) = key.change {
                 let warning = format!("{}:{line}: {} is ignored: {why}", self.file, full(name));
                 self.warnings.push(warning);
@@ -193,7 +194,7 @@ impl Reader<'_> {
 }
 
 /// Addresses in their plain spelling, as a list or as one text with commas, `like` their setting.
-fn addresses(given: Written, like: &Written) -> Result<Written, String> {
+fn addresses(given: Written, like: &Written) -> Result<Written, SettingError> {
     let is_text = |item: &Written| matches!(item, Written::Text(text) if !text.is_empty());
     match &given {
         Written::Text(_) => {}
@@ -201,7 +202,7 @@ fn addresses(given: Written, like: &Written) -> Result<Written, String> {
         // The setting says what is wrong with it.
         _ => return Ok(given),
     }
-    let all = address::list(&given.plain())?;
+    let all = address::list(&given.plain()).map_err(SettingError::invalid)?;
     Ok(match like {
         Written::List(_) => Written::List(all.into_iter().map(Written::Text).collect()),
         _ => Written::Text(all.join(",")),

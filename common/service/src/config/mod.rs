@@ -24,4 +24,4 @@ pub use secret::Secret;
 pub use show::{default_toml, entries, to_json};
 pub use table::{Change, Configuration, Fault, Key, Renewed, Section, Table, find};
 pub use units::{ByteSize, MemoryLimit, UnitError};
-pub use value::{Setting, Written, take_text};
+pub use value::{Setting, SettingError, Written, take_text};

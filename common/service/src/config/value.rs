@@ -25,13 +25,28 @@ pub enum Written {
     Other(&'static str),
 }
 
+/// What is wrong with a value, as the end of "`key`: ...".
+#[derive(Debug, thiserror::Error)]
+pub enum SettingError {
+    /// It has another type: what is needed, and what was given.
+    #[error("needs {0}, not {1}")]
+    Needs(String, String),
+    /// The error of the type's parser.
+    #[error(transparent)]
+    Invalid(#[from] Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl SettingError {
+    /// The value has the right type, but is wrong for this reason.
+    pub fn invalid(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self::Invalid(why.into())
+    }
+}
+
 /// A type that a setting can have.
 pub trait Setting {
     /// Sets the value from a file.
-    ///
-    /// # Errors
-    /// What is wrong with the value, as the end of "`key`: ...".
-    fn take(&mut self, given: &Written) -> Result<(), String>;
+    fn take(&mut self, given: &Written) -> Result<(), SettingError>;
 
     /// The value as a file writes it. For a secret, this is an empty text.
     fn written(&self) -> Written;
@@ -54,7 +69,13 @@ pub trait Setting {
 }
 
 impl Written {
-    /// Describes the value for an error: "needs a time, not ...".
+    /// The error for this value where `wanted` is needed: "needs a time, not ...".
+    #[must_use]
+    pub fn instead_of(&self, wanted: impl Into<String>) -> SettingError {
+        SettingError::Needs(wanted.into(), self.kind())
+    }
+
+    /// Describes the value for an error.
     #[must_use]
     pub fn kind(&self) -> String {
         match self {
@@ -107,9 +128,9 @@ impl fmt::Display for Written {
 }
 
 impl Setting for String {
-    fn take(&mut self, given: &Written) -> Result<(), String> {
+    fn take(&mut self, given: &Written) -> Result<(), SettingError> {
         let Written::Text(text) = given else {
-            return Err(format!("needs text in quotes, not {}", given.kind()));
+            return Err(given.instead_of("text in quotes"));
         };
         self.clone_from(text);
         Ok(())
@@ -121,13 +142,13 @@ impl Setting for String {
 }
 
 impl Setting for Vec<String> {
-    fn take(&mut self, given: &Written) -> Result<(), String> {
+    fn take(&mut self, given: &Written) -> Result<(), SettingError> {
         let Written::List(items) = given else {
-            return Err(format!("needs a list such as [\"a\", \"b\"], not {}", given.kind()));
+            return Err(given.instead_of("a list such as [\"a\", \"b\"]"));
         };
         let texts = items.iter().map(|item| match item {
             Written::Text(text) => Ok(text.clone()),
-            other => Err(format!("needs a list of texts in quotes, not {}", other.kind())),
+            other => Err(other.instead_of("a list of texts in quotes")),
         });
         *self = texts.collect::<Result<_, _>>()?;
         Ok(())
@@ -139,22 +160,16 @@ impl Setting for Vec<String> {
 }
 
 impl Setting for Vec<u16> {
-    fn take(&mut self, given: &Written) -> Result<(), String> {
+    fn take(&mut self, given: &Written) -> Result<(), SettingError> {
         let Written::List(items) = given else {
-            return Err(format!("needs a list such as [0, 3], not {}", given.kind()));
+            return Err(given.instead_of("a list such as [0, 3]"));
         };
         let numbers = items.iter().map(|item| {
             // CONFIG SET gives texts.
             let number = matches!(item, Written::Integer(_) | Written::Text(_));
             let number = number.then(|| item.plain().parse());
-            let Some(Ok(number)) = number else {
-                return Err(format!(
-                    "needs a list of numbers from 0 to {}, not {}",
-                    u16::MAX,
-                    item.kind()
-                ));
-            };
-            Ok(number)
+            let wrong = || item.instead_of(format!("a list of numbers from 0 to {}", u16::MAX));
+            number.and_then(Result::ok).ok_or_else(wrong)
         });
         *self = numbers.collect::<Result<_, _>>()?;
         Ok(())
@@ -166,10 +181,10 @@ impl Setting for Vec<u16> {
 }
 
 impl Setting for Secret {
-    fn take(&mut self, given: &Written) -> Result<(), String> {
+    fn take(&mut self, given: &Written) -> Result<(), SettingError> {
         // The error does not repeat the value: it may be a password whose quotes were forgotten.
         let Written::Text(text) = given else {
-            return Err("needs text in quotes".into());
+            return Err(SettingError::invalid("needs text in quotes"));
         };
         *self = Self::new(text.as_str());
         Ok(())
@@ -189,9 +204,9 @@ impl Setting for Secret {
 }
 
 impl Setting for bool {
-    fn take(&mut self, given: &Written) -> Result<(), String> {
+    fn take(&mut self, given: &Written) -> Result<(), SettingError> {
         let Written::Truth(truth) = given else {
-            return Err(format!("needs true or false, not {}", given.kind()));
+            return Err(given.instead_of("true or false"));
         };
         *self = *truth;
         Ok(())
@@ -206,14 +221,14 @@ impl Setting for bool {
 macro_rules! integers {
     ($($type:ty),+) => { $(
         impl Setting for $type {
-            fn take(&mut self, given: &Written) -> Result<(), String> {
+            fn take(&mut self, given: &Written) -> Result<(), SettingError> {
                 let Written::Integer(n) = given else {
-                    return Err(format!("needs a whole number, not {}", given.kind()));
+                    return Err(given.instead_of("a whole number"));
                 };
                 if *n < 0 {
-                    return Err(format!("{n} is negative; it cannot be"));
+                    return Err(SettingError::invalid(format!("{n} is negative; it cannot be")));
                 }
-                *self = Self::try_from(*n).map_err(|_| format!("{n} is out of range"))?;
+                *self = Self::try_from(*n).map_err(|_| SettingError::invalid(format!("{n} is out of range")))?;
                 Ok(())
             }
 
@@ -236,16 +251,16 @@ pub fn take_text<T>(
     given: &Written,
     what: &str,
     numbers: bool,
-) -> Result<(), String>
+) -> Result<(), SettingError>
 where
-    T: FromStr<Err: fmt::Display>,
+    T: FromStr<Err: Into<Box<dyn std::error::Error + Send + Sync>>>,
 {
     let text = match given {
         Written::Text(text) => text.clone(),
         Written::Integer(_) | Written::Float(_) if numbers => given.plain(),
-        _ => return Err(format!("needs {what}, not {}", given.kind())),
+        _ => return Err(given.instead_of(what)),
     };
-    *setting = text.parse().map_err(|error| format!("{error}"))?;
+    *setting = text.parse().map_err(SettingError::invalid)?;
     Ok(())
 }
 
@@ -253,7 +268,7 @@ where
 macro_rules! units {
     ($($type:ty: $what:literal $(, $ambiguity:path)?;)+) => { $(
         impl Setting for $type {
-            fn take(&mut self, given: &Written) -> Result<(), String> {
+            fn take(&mut self, given: &Written) -> Result<(), SettingError> {
                 take_text(self, given, $what, true)
             }
 

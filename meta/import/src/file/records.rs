@@ -19,7 +19,20 @@ use tokio::sync::mpsc;
 /// The length of the random mark that `redis-cli --rdb -` leaves after a snapshot.
 const MARK_BYTES: usize = 40;
 
-const UNKNOWN_REST: &str = "its snapshot is followed by data that are not commands";
+/// Why a file cannot be read.
+#[derive(Debug, thiserror::Error)]
+enum Malformed {
+    #[error("it is neither an RDB file nor an append-only file: it starts with '{0}'")]
+    UnknownStart(String),
+    #[error("its snapshot is followed by data that are not commands")]
+    UnknownRest,
+    #[error("the file is incomplete")]
+    Incomplete,
+    #[error("it has only zeros")]
+    Zeros,
+    #[error("it ends {0}, although it is not the last part")]
+    Cut(&'static str),
+}
 
 /// The data of a database from one flush to the next: the number that the database had then, and
 /// the position of that flush.
@@ -303,7 +316,7 @@ impl<'a> Records<'a> {
         Ok(true)
     }
 
-    fn feed(&mut self, bytes: &[u8]) -> Result<(), String> {
+    fn feed(&mut self, bytes: &[u8]) -> Result<(), Malformed> {
         let begins_commands =
             matches!(bytes.first(), Some(b'*' | b'#' | 0)) && self.behind.is_empty();
         match self.state {
@@ -316,9 +329,7 @@ impl<'a> Records<'a> {
             }
             State::Start => {
                 let head = bytes[..bytes.len().min(9)].escape_ascii();
-                return Err(format!(
-                    "it is neither an RDB file nor an append-only file: it starts with '{head}'"
-                ));
+                return Err(Malformed::UnknownStart(head.to_string()));
             }
             _ => {}
         }
@@ -335,31 +346,31 @@ impl<'a> Records<'a> {
                 self.zeros += (bytes.len() - end) as u64;
             }
             _ if self.behind.len() + bytes.len() > MARK_BYTES => {
-                return Err(UNKNOWN_REST.to_owned());
+                return Err(Malformed::UnknownRest);
             }
             _ => self.behind.extend_from_slice(bytes),
         }
         Ok(())
     }
 
-    fn end_part(&mut self) -> Result<(), String> {
+    fn end_part(&mut self) -> Result<(), Malformed> {
         let is_mark =
             self.behind.len() == MARK_BYTES && self.behind.iter().all(u8::is_ascii_hexdigit);
         let cut = match self.state {
-            State::Snapshot => return Err("the file is incomplete".to_owned()),
+            State::Snapshot => return Err(Malformed::Incomplete),
             State::Behind if !is_mark && !self.behind.trim_ascii().is_empty() => {
-                return Err(UNKNOWN_REST.to_owned());
+                return Err(Malformed::UnknownRest);
             }
             _ if self.before_multi.is_some() => Some("in the middle of a transaction"),
             State::Commands if self.commands.buffered() > 0 => Some("in the middle of a command"),
             _ if self.zeros > 0 && self.place.position == 0 && !self.snapshot.is_at_end() => {
-                return Err("it has only zeros".to_owned());
+                return Err(Malformed::Zeros);
             }
             _ => (self.zeros > 0).then_some("with zeros"),
         };
         self.parts = &self.parts[1..];
         if let (Some(cut), false) = (cut, self.parts.is_empty()) {
-            return Err(format!("it ends {cut}, although it is not the last part"));
+            return Err(Malformed::Cut(cut));
         }
         let (commands, databases) = (self.place.position, self.place.databases.clone());
         let whole = Outline { commands, databases, ..self.found.clone() };

@@ -2,7 +2,7 @@
 
 use super::MetaConfig;
 use codis_proto::meta::v1::RefusalCode;
-use codis_service::config::{self, ByteSize, Period, UnitError, Written};
+use codis_service::config::{self, ByteSize, Period, SettingError, UnitError, Written};
 use codis_state::Refusal;
 use codis_state::settings::{SPECS, Setting, Spec, Values};
 use std::collections::BTreeMap;
@@ -34,25 +34,25 @@ impl Initial {
 }
 
 impl config::Setting for Initial {
-    fn take(&mut self, given: &Written) -> Result<(), String> {
+    fn take(&mut self, given: &Written) -> Result<(), SettingError> {
         let spec = self.spec();
-        let wanted = || format!("needs {}, not {}", spec.values.describe(), given.kind());
         let text = match (given, spec.values) {
             (
                 Written::Text(_) | Written::Integer(_) | Written::Float(_),
                 Values::Size(..) | Values::Time(..),
-            ) => {
-                in_smallest_unit(spec.values, &given.plain()).map_err(|error| error.to_string())?
-            }
+            ) => in_smallest_unit(spec.values, &given.plain()).map_err(SettingError::invalid)?,
             // Codis accepts these words in any case.
             (Written::Text(_), Values::Choice(_)) => given.plain().to_ascii_lowercase(),
             (Written::Integer(_), Values::Number(..))
             | (Written::Truth(_), Values::Flag)
             | (Written::Text(_), Values::Text) => given.plain(),
-            _ => return Err(wanted()),
+            _ => return Err(given.instead_of(spec.values.describe())),
         };
         self.value = spec.values.canonical(&text).ok_or_else(|| {
-            format!("{given} is not possible: it must be {}", spec.values.describe())
+            SettingError::invalid(format!(
+                "{given} is not possible: it must be {}",
+                spec.values.describe()
+            ))
         })?;
         Ok(())
     }

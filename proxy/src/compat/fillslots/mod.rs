@@ -130,7 +130,7 @@ impl<'a> Entry<'a> {
             Some("") => Ok(None),
             Some(text) => match plain(text).and_then(|text| check_server(&text).map(|()| text)) {
                 Ok(text) => Ok(Some(Arc::from(text))),
-                Err(what) => Err(self.wrong(name, &what)),
+                Err(what) => Err(self.wrong(name, &what.to_string())),
             },
             None => Err(self.wrong(name, &format!("{value} is not an address in quotes"))),
         }
