@@ -1,9 +1,9 @@
 //! What a server says about its commands.
 
 use crate::classes::{ADDED, Added};
-use crate::server::{Client, Value};
+use codis_testbed::{Client, Value};
 use std::collections::BTreeSet;
-use std::io::{self, Read, Write};
+use std::io::{self};
 
 /// One command or subcommand.
 pub(crate) struct Fact {
@@ -22,12 +22,12 @@ pub(crate) struct Fact {
 impl Fact {
     /// The arity, as Redis counts it.
     pub(crate) fn arity(&self) -> i64 {
-        self.info.items()[1].number()
+        self.info.items()[1].integer()
     }
 
     /// The command's flags.
     pub(crate) fn flags(&self) -> Vec<&str> {
-        self.info.items()[2].items().iter().map(Value::text).collect()
+        self.info.items()[2].items().iter().map(Value::as_str).collect()
     }
 
     /// The key specs.
@@ -37,29 +37,29 @@ impl Fact {
 
     /// A text of the documentation, such as `summary` or `group`.
     pub(crate) fn doc(&self, key: &str) -> &str {
-        self.docs.field(key).map_or("", Value::text)
+        self.docs.field(key).map_or("", Value::as_str)
     }
 }
 
 /// Every command of the server. RESP3 is used because its replies have more details than RESP2.
-pub(crate) fn gather<S: Read + Write>(client: &mut Client<S>) -> io::Result<Vec<Fact>> {
+pub(crate) fn gather(client: &mut Client) -> io::Result<Vec<Fact>> {
     let mut facts = Vec::new();
-    client.ask(&["HELLO", "3"])?;
-    let entries = client.ask(&["COMMAND"])?;
+    client.call(&["HELLO", "3"]);
+    let entries = client.call(&["COMMAND"]);
     for entry in entries.items() {
-        let name = entry.items()[0].text();
-        let docs = client.ask(&["COMMAND", "DOCS", name])?;
+        let name = entry.items()[0].as_str();
+        let docs = client.call(&["COMMAND", "DOCS", name]);
         // A built-in module may have none.
         let none = Value::Map(Vec::new());
         let docs = docs.field(name).unwrap_or(&none);
         let subcommands = entry.items()[9].items();
         facts.push(fact(entry, docs, None));
         for entry in subcommands {
-            let name = entry.items()[0].text();
+            let name = entry.items()[0].as_str();
             let docs = docs.field("subcommands").and_then(|all| all.field(name));
             let docs = docs.ok_or_else(|| io::Error::other(format!("no docs: {name}")))?;
             let help = match name.split_once('|') {
-                Some((container, "help")) => Some(client.ask(&[container, "HELP"])?),
+                Some((container, "help")) => Some(client.call(&[container, "HELP"])),
                 _ => None,
             };
             facts.push(fact(entry, docs, help));
@@ -73,11 +73,11 @@ pub(crate) fn checked_in(entries: &[u8]) -> io::Result<Vec<Fact>> {
     let mut rest = entries;
     let mut facts: Vec<Fact> = Vec::new();
     while !rest.is_empty() {
-        let entry = crate::server::read(&mut rest)?;
+        let entry = Value::read(&mut rest)?;
         let [info, docs, help] = entry.items() else {
             return Err(io::Error::other(format!("not three parts: {entry:?}")));
         };
-        let name = info.items()[0].text().to_owned();
+        let name = info.items()[0].as_str().to_owned();
         if let Some((container, _)) = name.split_once('|')
             && let Some(container) = facts.iter_mut().rev().find(|fact| fact.name == container)
         {
@@ -118,13 +118,13 @@ fn fact(entry: &Value, docs: &Value, help: Option<Value>) -> Fact {
     let mut info = entry.items().to_vec();
     let subcommands = info[9].items().len();
     info[9] = Value::Set(Vec::new());
-    let pairs = docs.items().chunks_exact(2).filter(|pair| pair[0].text() != "subcommands");
+    let pairs = docs.items().chunks_exact(2).filter(|pair| pair[0].as_str() != "subcommands");
     // Modules may have names in upper case.
-    let name = info[0].text().to_lowercase();
+    let name = info[0].as_str().to_lowercase();
     info[0] = Value::bulk(&name);
     // Modules may state no arity. A command with keys has at least one argument.
-    let is_of_module = info[2].items().iter().any(|flag| flag.text() == "module");
-    if is_of_module && info[1].number() == -1 && !info[8].items().is_empty() {
+    let is_of_module = info[2].items().iter().any(|flag| flag.as_str() == "module");
+    if is_of_module && info[1].integer() == -1 && !info[8].items().is_empty() {
         info[1] = Value::Integer(-2);
     }
     Fact {
@@ -140,9 +140,9 @@ impl Added {
     /// The entries that a server would have for it.
     fn fact(&self) -> Fact {
         let status = |names: &[&str]| {
-            Value::Set(names.iter().map(|name| Value::Simple((*name).to_owned())).collect())
+            Value::Set(names.iter().map(|name| Value::Simple(name.as_bytes().into())).collect())
         };
-        let bulks = |names: &[&str]| names.iter().map(|n| Value::bulk(n)).collect::<Vec<_>>();
+        let bulks = |names: &[&str]| names.iter().map(Value::bulk).collect::<Vec<_>>();
         let argument = |&(name, kind, flags): &(&str, &str, &[&str])| {
             let mut map = bulks(&["name", name, "type", kind]);
             if !flags.is_empty() {

@@ -5,7 +5,7 @@ use crate::classes::{
 };
 use crate::facts::Fact;
 use crate::hash;
-use crate::server::Value;
+use codis_testbed::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -138,7 +138,7 @@ fn forwarded(fact: &Fact) -> Result<&'static str, String> {
 fn shape(spec: &Value) -> Vec<String> {
     let mut shape = Vec::new();
     for half in ["begin_search", "find_keys"].iter().filter_map(|half| spec.field(half)) {
-        let kind = half.field("type").map_or("", Value::text).to_owned();
+        let kind = half.field("type").map_or("", Value::as_str).to_owned();
         if kind == "index" {
             shape.push(kind.clone());
         }
@@ -146,7 +146,7 @@ fn shape(spec: &Value) -> Vec<String> {
         let values = half.field("spec").map_or(&[][..], Value::items).chunks_exact(2);
         shape.extend(values.map(|pair| match &pair[1] {
             Value::Integer(number) => number.to_string(),
-            other => other.text().to_owned(),
+            other => other.as_str().to_owned(),
         }));
     }
     shape
@@ -271,7 +271,7 @@ fn spec(spec: &Value) -> Result<String, String> {
         }
     };
     let flags: Vec<&str> =
-        spec.field("flags").map_or(&[][..], Value::items).iter().map(Value::text).collect();
+        spec.field("flags").map_or(&[][..], Value::items).iter().map(Value::as_str).collect();
     Ok(format!(
         "    KeySpec {{ begin: {begin}, find: {find}, flags: K::of(&[{}]) }},",
         constants("K", &flags)

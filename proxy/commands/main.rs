@@ -10,11 +10,10 @@ mod generate;
 #[path = "../src/command/hash.rs"]
 mod hash;
 mod page;
-mod server;
 
 use codis_proxy::command::SERVERS;
+use codis_testbed::Client;
 use std::io::{self, Write};
-use std::net::TcpStream;
 use std::path::Path;
 
 fn main() -> io::Result<()> {
@@ -24,11 +23,11 @@ fn main() -> io::Result<()> {
         let facts = facts::checked_in(&std::fs::read(command.join("commands.resp"))?)?;
         return write(&command, SERVERS, facts::with_added(facts));
     };
-    let mut client = server::Client::new(TcpStream::connect(&address)?);
+    let mut client = Client::try_connect(&address)?;
     let mut names = vec![name(&mut client)?];
     let mut known = facts::gather(&mut client)?;
     for address in addresses {
-        let mut client = server::Client::new(TcpStream::connect(&address)?);
+        let mut client = Client::try_connect(&address)?;
         names.push(name(&mut client)?);
         facts::merge(&mut known, facts::gather(&mut client)?);
     }
@@ -46,10 +45,10 @@ fn write(command: &Path, names: &str, facts: Vec<facts::Fact>) -> io::Result<()>
 
 /// The server's name and version, such as `Valkey 9.1.0`. Valkey also reports the Redis version
 /// that it is compatible with.
-fn name(client: &mut server::Client<TcpStream>) -> io::Result<String> {
-    let info = client.ask(&["INFO", "server"])?;
+fn name(client: &mut Client) -> io::Result<String> {
+    let info = client.call(&["INFO", "server"]);
     let named = |(name, field)| {
-        Some(format!("{name} {}", codis_conventions::info::field(info.text(), field)?))
+        Some(format!("{name} {}", codis_conventions::info::field(info.as_str(), field)?))
     };
     let found =
         [("Valkey", "valkey_version"), ("Redis", "redis_version")].into_iter().find_map(named);

@@ -1,5 +1,8 @@
 //! Replies and requests of servers, as values and as bytes.
 
+use codis_testbed::Value;
+pub use codis_testbed::encode;
+
 /// A reply.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Reply {
@@ -91,38 +94,24 @@ impl Reply {
     /// Parses the reply at the start of `bytes`, in either protocol. Returns it with its length,
     /// once it is complete.
     pub fn parse(bytes: &[u8]) -> Option<(Self, usize)> {
-        let end = bytes.windows(2).position(|two| two == b"\r\n")?;
-        let (line, mut at) = (std::str::from_utf8(&bytes[1..end]).unwrap_or(""), end + 2);
-        let reply = match bytes[0] {
-            b'+' => Self::Status(line.into()),
-            b'-' => Self::Error(line.into()),
-            b':' => Self::Int(line.parse().ok()?),
-            b'$' | b'*' if line == "-1" => Self::Nil,
-            b'_' => Self::Nil,
-            b'$' => {
-                let body = bytes.get(at..at + line.parse::<usize>().ok()?)?;
-                at += body.len() + 2;
-                if bytes.len() < at {
-                    return None;
-                }
-                Self::Bulk(body.to_vec())
-            }
-            kind => {
-                let mut items = Vec::new();
-                let each = if kind == b'%' { 2 } else { 1 };
-                for _ in 0..each * line.parse::<usize>().ok()? {
-                    let (item, length) = Self::parse(&bytes[at..])?;
-                    items.push(item);
-                    at += length;
-                }
-                match kind {
-                    b'>' => Self::Push(items),
-                    b'%' => Self::Map(items),
-                    _ => Self::Array(items),
-                }
-            }
-        };
-        Some((reply, at))
+        let mut rest = bytes;
+        Some((Self::of(Value::read(&mut rest).ok()?), bytes.len() - rest.len()))
+    }
+
+    fn of(value: Value) -> Self {
+        let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
+        let all = |items: Vec<Value>| items.into_iter().map(Self::of).collect();
+        match value {
+            Value::Null | Value::NullBulk | Value::NullArray => Self::Nil,
+            Value::Integer(number) => Self::Int(number),
+            Value::Simple(bytes) => Self::Status(text(bytes)),
+            Value::Error(bytes) => Self::Error(text(bytes)),
+            Value::Bulk(bytes) => Self::Bulk(bytes),
+            Value::Array(items) | Value::Set(items) => Self::Array(all(items)),
+            Value::Map(items) => Self::Map(all(items)),
+            Value::Push(items) => Self::Push(all(items)),
+            other => panic!("no simulated server sends {other:?}"),
+        }
     }
 }
 
@@ -138,13 +127,6 @@ pub type Request = Vec<Vec<u8>>;
 /// A request made of text.
 pub fn request<T: AsRef<[u8]>>(parts: &[T]) -> Request {
     parts.iter().map(|part| part.as_ref().to_vec()).collect()
-}
-
-/// Encodes a request.
-pub fn encode<T: AsRef<[u8]>>(parts: &[T]) -> Vec<u8> {
-    let mut out = format!("*{}\r\n", parts.len()).into_bytes();
-    parts.iter().for_each(|part| bulk(part.as_ref(), &mut out));
-    out
 }
 
 /// A request in readable form, for failure messages.

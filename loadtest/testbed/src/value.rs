@@ -73,6 +73,21 @@ impl Value {
         }
     }
 
+    /// The text of a simple or bulk string; empty for anything else.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        match self {
+            Self::Simple(text) | Self::Bulk(text) => str::from_utf8(text).unwrap_or_default(),
+            _ => "",
+        }
+    }
+
+    /// The value of `key` in a map, or in one that is written as a flat array.
+    #[must_use]
+    pub fn field(&self, key: &str) -> Option<&Self> {
+        Some(&self.items().chunks_exact(2).find(|pair| pair[0].as_str() == key)?[1])
+    }
+
     /// The number.
     ///
     /// # Panics
@@ -126,6 +141,31 @@ impl Value {
         }
     }
 
+    /// Appends the bytes from which it is read.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let mut line =
+            |kind: &str, text: &[u8]| out.extend([kind.as_bytes(), text, b"\r\n"].concat());
+        let sized = |kind: char, len: usize| format!("{kind}{len}\r\n");
+        match self {
+            Self::Simple(text) => line("+", text),
+            Self::Error(text) => line("-", text),
+            Self::Integer(number) => line(":", number.to_string().as_bytes()),
+            Self::Bulk(bytes) => line(&sized('$', bytes.len()), bytes),
+            Self::NullBulk => line("$", b"-1"),
+            Self::NullArray => line("*", b"-1"),
+            Self::Null => line("_", b""),
+            Self::Boolean(truth) => line("#", if *truth { b"t" } else { b"f" }),
+            Self::Double(text) => line(",", text),
+            Self::BigNumber(text) => line("(", text),
+            Self::BulkError(bytes) => line(&sized('!', bytes.len()), bytes),
+            Self::Verbatim(bytes) => line(&sized('=', bytes.len()), bytes),
+            Self::Array(items) => encode_all(&sized('*', items.len()), items, out),
+            Self::Map(items) => encode_all(&sized('%', items.len() / 2), items, out),
+            Self::Set(items) => encode_all(&sized('~', items.len()), items, out),
+            Self::Push(items) => encode_all(&sized('>', items.len()), items, out),
+        }
+    }
+
     /// Reads exactly one reply.
     ///
     /// # Errors
@@ -164,6 +204,11 @@ impl Value {
         }
         (0..count).map(|_| Self::read(reader)).collect()
     }
+}
+
+fn encode_all(head: &str, items: &[Value], out: &mut Vec<u8>) {
+    out.extend_from_slice(head.as_bytes());
+    items.iter().for_each(|item| item.encode(out));
 }
 
 fn read_line(reader: &mut impl BufRead) -> io::Result<Vec<u8>> {
@@ -251,6 +296,14 @@ mod tests {
 
     fn read(mut bytes: &[u8]) -> Result<Value, ErrorKind> {
         Value::read(&mut bytes).map_err(|error| error.kind())
+    }
+
+    #[test]
+    fn every_kind_of_reply_is_encoded_as_it_was_read() {
+        let bytes = ">14 +a -b :-1 $1 c $-1 *-1 _ #t ,1.5 (1 !1 d =5 txt:e %1 *0 ~0 #f ";
+        let (bytes, mut encoded) = (bytes.replace(' ', "\r\n").into_bytes(), Vec::new());
+        read(&bytes).expect("it is RESP").encode(&mut encoded);
+        assert_eq!(encoded, bytes);
     }
 
     #[test]

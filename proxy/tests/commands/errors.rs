@@ -2,8 +2,8 @@
 
 use crate::Call;
 use crate::redis::Redis;
-use crate::server::Value;
 use codis_proxy::command::{COMMANDS, LookupError, resolve};
+use codis_testbed::Value;
 
 /// Asserts that the proxy refuses the call with the server's error text, if it refuses it at all.
 fn check(redis: &mut Redis, call: &Call) -> bool {

@@ -3,8 +3,8 @@
 use crate::facts::{self, Fact};
 use crate::generate::generate;
 use crate::redis::Redis;
-use crate::server::Value;
 use codis_proxy::command::{CommandId, SERVERS, lookup_full_name};
+use codis_testbed::Value;
 use std::path::Path;
 
 const HOW: &str = "run `make commands`, or where a server has new facts `cargo run -p codis-proxy \
@@ -85,7 +85,7 @@ fn the_table_accepts_as_many_arguments_as_any_release_does() {
         let all = server.ask(&["COMMAND"]);
         let nested = all.items().iter().filter_map(|entry| entry.items().get(9));
         for entry in all.items().iter().chain(nested.flat_map(Value::items)) {
-            let (name, theirs) = (entry.items()[0].text(), entry.items()[1].number());
+            let (name, theirs) = (entry.items()[0].as_str(), entry.items()[1].integer());
             let command = lookup_full_name(name.as_bytes()).map(CommandId::command);
             let Some(command) = command else {
                 // Redis 6.2 has STRALGO in place of LCS, and lists two words of HTTP.

@@ -3,11 +3,11 @@
 
 use crate::Call;
 use crate::redis::Redis;
-use crate::server::Value;
 use codis_proxy::command::{
     COMMANDS, Command, KeysError, Local, Route, ids, keys, refusal, reply, resolve,
 };
 use codis_proxy::resp::Protocol;
+use codis_testbed::Value;
 use codis_testbed::sized;
 use std::collections::BTreeMap;
 

@@ -17,8 +17,6 @@ mod key_positions;
 mod page;
 mod redis;
 mod replies;
-#[path = "../../commands/server.rs"]
-mod server;
 
 use codis_proxy::resp::{Request, Span};
 

@@ -1,9 +1,8 @@
 //! Starts a `redis-server` for a test.
 
-use crate::server::{Client, Value};
 use codis_proxy::resp::Protocol;
+use codis_testbed::{Client, Value};
 use std::collections::BTreeSet;
-use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -12,7 +11,7 @@ use tempfile::TempDir;
 pub(crate) struct Redis {
     child: Child,
     /// A connection to it.
-    pub(crate) client: Client<UnixStream>,
+    pub(crate) client: Client,
     /// The folder with its socket.
     _folder: TempDir,
 }
@@ -31,8 +30,8 @@ impl Redis {
             .spawn()
             .expect("the installed server starts");
         loop {
-            if let Ok(socket) = UnixStream::connect(&path) {
-                return Some(Self { child, client: Client::new(socket), _folder: folder });
+            if let Ok(client) = Client::try_connect_unix(&path) {
+                return Some(Self { child, client, _folder: folder });
             }
             let ended = child.try_wait().expect("the server is our child");
             assert!(ended.is_none(), "redis-server ended: {ended:?}");
@@ -58,12 +57,12 @@ impl Redis {
     /// The names of all its commands. The table has more: those of other releases, and Codis's own.
     pub(crate) fn commands(&mut self) -> BTreeSet<String> {
         let list = self.ask(&["COMMAND", "LIST"]);
-        list.items().iter().map(|name| name.text().to_owned()).collect()
+        list.items().iter().map(|name| name.as_str().to_owned()).collect()
     }
 
     /// Sends one request and reads its reply.
     pub(crate) fn ask<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Value {
-        self.client.ask(args).expect("the server answers")
+        self.client.call(args)
     }
 }
 

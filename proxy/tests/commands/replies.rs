@@ -3,9 +3,9 @@
 
 use crate::Call;
 use crate::redis::Redis;
-use crate::server::Value;
 use codis_proxy::command::{COMMANDS, Command, Local, Route, ids, reply, resolve};
 use codis_proxy::resp::Protocol;
+use codis_testbed::Value;
 use std::collections::BTreeSet;
 
 const PROTOCOLS: [Protocol; 2] = [Protocol::Resp2, Protocol::Resp3];
@@ -33,13 +33,13 @@ fn assert_same(ours: &[u8], theirs: &Value, what: &str) {
 
 /// The names in a reply to COMMAND LIST.
 fn listed(reply: &Value) -> BTreeSet<String> {
-    reply.items().iter().map(|name| name.text().to_owned()).collect()
+    reply.items().iter().map(|name| name.as_str().to_owned()).collect()
 }
 
 /// Parses the proxy's reply, which must be exactly one value.
 fn parsed(bytes: &[u8]) -> Value {
     let mut rest = bytes;
-    let value = crate::server::read(&mut rest).expect("a RESP value");
+    let value = Value::read(&mut rest).expect("a RESP value");
     assert!(rest.is_empty(), "{} bytes after the value", rest.len());
     value
 }
@@ -48,8 +48,8 @@ fn parsed(bytes: &[u8]) -> Value {
 fn nested(entries: &[Value]) -> Vec<Value> {
     let supported = |name: &str| COMMANDS.iter().any(|c| c.name == name && c.supported());
     let mut entries: Vec<Value> =
-        entries.iter().filter(|entry| supported(entry.items()[0].text())).cloned().collect();
-    entries.sort_by(|a, b| a.items()[0].text().cmp(b.items()[0].text()));
+        entries.iter().filter(|entry| supported(entry.items()[0].as_str())).cloned().collect();
+    entries.sort_by(|a, b| a.items()[0].as_str().cmp(b.items()[0].as_str()));
     entries
 }
 
@@ -79,7 +79,7 @@ fn compare_infos(redis: &mut Redis, protocol: Protocol) {
         let (our_nested, their_nested) = (ours.pop(), theirs.pop());
         assert_eq!(ours, theirs, "{}", command.name);
         let mut our_nested = our_nested.expect("ten fields").items().to_vec();
-        our_nested.retain(|entry| known.contains(entry.items()[0].text()));
+        our_nested.retain(|entry| known.contains(entry.items()[0].as_str()));
         let their_nested = nested(their_nested.expect("ten fields").items());
         assert_eq!(our_nested, their_nested, "{}", command.name);
     }
@@ -115,7 +115,7 @@ fn compare_docs(redis: &mut Redis, protocol: Protocol) {
             subcommands.chunks(2).map(|pair| Value::Array(pair.to_vec())).collect()
         };
         let mut ours = pairs(&ours);
-        ours.retain(|pair| known.contains(pair.items()[0].text()));
+        ours.retain(|pair| known.contains(pair.items()[0].as_str()));
         assert_eq!(ours, nested(&pairs(&theirs)), "{}", command.name);
     }
 }
@@ -129,11 +129,11 @@ fn command_without_a_name_gives_every_supported_command() {
 
     for request in [&["COMMAND"][..], &["COMMAND", "INFO"]] {
         let all = parsed(&answer(request));
-        let names = all.items().iter().map(|entry| entry.items()[0].text().to_owned()).collect();
+        let names = all.items().iter().map(|entry| entry.items()[0].as_str().to_owned()).collect();
         assert_eq!(expected, names);
     }
     let docs = parsed(&answer(&["COMMAND", "DOCS"]));
-    let names = docs.items().iter().step_by(2).map(|name| name.text().to_owned()).collect();
+    let names = docs.items().iter().step_by(2).map(|name| name.as_str().to_owned()).collect();
     assert_eq!(expected, names);
     let count = parsed(&answer(&["COMMAND", "COUNT"]));
     assert_eq!(count, Value::Integer(expected.len() as i64));
