@@ -70,9 +70,6 @@ pub struct Follower<C> {
 
 impl<C: Connection> Follower<C> {
     /// Asks a server for its data, on a connection that has logged in.
-    ///
-    /// # Errors
-    /// It refuses, or does not answer.
     pub async fn start(
         connection: C,
         start: Start,
@@ -104,9 +101,6 @@ impl<C: Connection> Follower<C> {
     }
 
     /// Asks for the stream `id` after `offset`. The link then has the id under which it goes on.
-    ///
-    /// # Errors
-    /// As [`Self::start`], or [`FollowError::CannotResume`].
     pub async fn resume(
         connection: C,
         (id, offset): (String, u64),
@@ -122,9 +116,6 @@ impl<C: Connection> Follower<C> {
     }
 
     /// Waits for bytes, and gives them to the link. Returns how many; 0 after `timeout`.
-    ///
-    /// # Errors
-    /// The connection is lost, or the server is silent.
     pub async fn fill(&mut self, timeout: Duration) -> Result<usize, FollowError> {
         let bytes = self.receive(timeout).await?;
         self.link.receive(&bytes);
@@ -132,9 +123,6 @@ impl<C: Connection> Follower<C> {
     }
 
     /// The same for a caller that reads the bytes with a copy of the link.
-    ///
-    /// # Errors
-    /// As [`Self::fill`].
     pub async fn receive(&mut self, timeout: Duration) -> Result<Vec<u8>, FollowError> {
         if !self.unread.is_empty() {
             return Ok(std::mem::take(&mut self.unread));

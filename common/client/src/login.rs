@@ -51,9 +51,6 @@ impl From<ConnectError> for CallError {
 }
 
 /// Connects to a server, and logs in. Each of the two may take `timeout`.
-///
-/// # Errors
-/// The server cannot be reached, or refuses the login.
 pub async fn connect<N: Net>(
     net: &N,
     address: &str,

@@ -32,6 +32,9 @@ pub enum AddressError {
     /// The text as far as it may be shown, and what is wrong with it.
     #[error("\"{0}\" is not an address: {1}")]
     Address(String, String),
+    /// The host, and the setting that can give TLS another name for it.
+    #[error("no certificate can be issued for {0}: set {1}")]
+    NoCertificate(String, &'static str),
     /// The URL has this scheme.
     #[error("'{0}://' is not supported: use redis://HOST:PORT, or rediss:// for TLS")]
     Scheme(String),

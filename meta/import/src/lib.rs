@@ -60,7 +60,7 @@ pub use discover::{check_target, discover};
 pub use error::{ImportError, Result};
 pub use file::{conflicts, import_file, import_own_file};
 pub use progress::{Phase, Progress, Seen, SourceProgress, printable};
-pub use scope::Scope;
+pub use scope::{InvalidPatterns, Scope};
 pub use server::Server;
 pub use verify::{Compared, verify};
 

@@ -12,20 +12,23 @@ pub struct Scope {
     databases: BTreeMap<u64, u64>,
 }
 
+/// The patterns of a scope, of which one is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("one of these is not a valid pattern of KEYS: {0}")]
+pub struct InvalidPatterns(String);
+
 impl Scope {
     /// Selects the keys that match one of the patterns, or all keys if there are no patterns.
     /// `databases` maps databases to other numbers. All others keep their number.
-    ///
-    /// # Errors
-    /// One of the patterns is invalid.
-    pub fn new(patterns: Vec<String>, databases: BTreeMap<u64, u64>) -> Result<Self, String> {
+    pub fn new(
+        patterns: Vec<String>,
+        databases: BTreeMap<u64, u64>,
+    ) -> Result<Self, InvalidPatterns> {
         let matcher = RegexSetBuilder::new(patterns.iter().map(|pattern| expression(pattern)))
             .unicode(false)
             .dot_matches_new_line(true)
             .build()
-            .map_err(|_| {
-                format!("one of these is not a valid pattern of KEYS: {}", patterns.join(" "))
-            })?;
+            .map_err(|_| InvalidPatterns(patterns.join(" ")))?;
         Ok(Self { patterns, matcher, databases })
     }
 

@@ -30,7 +30,7 @@ use tokio::time::{sleep, timeout};
 
 use super::redis::servers::{Kept, RedisServers};
 use super::redis::{CallError, CallResult, Request, Value, request};
-use super::server::{ServerError, Servers};
+use super::server::Servers;
 use crate::leader::member::{Lost, Member};
 use crate::leader::problems::About;
 use crate::{Context, failover};
@@ -55,7 +55,7 @@ pub struct SentinelSeen {
 
 /// A group, as sentinels should watch it.
 #[derive(Debug, Clone)]
-struct Group {
+struct WatchedGroup {
     id: u32,
     /// The addresses of its servers, master first.
     servers: Vec<String>,
@@ -70,7 +70,7 @@ struct Group {
 struct Wanted {
     product: String,
     sentinels: Vec<String>,
-    groups: Vec<Group>,
+    groups: Vec<WatchedGroup>,
     quorum: u64,
     /// The options for SENTINEL SET, except for the password.
     options: Vec<(&'static str, String)>,
@@ -83,7 +83,7 @@ impl Wanted {
         if state.sentinels.is_empty() {
             return None;
         }
-        let group = |group: &pb::Group| Group {
+        let group = |group: &pb::Group| WatchedGroup {
             id: group.id,
             servers: group.servers.iter().map(|server| server.address.clone()).collect(),
             deposed: {
@@ -117,7 +117,7 @@ impl Wanted {
         })
     }
 
-    fn name(&self, group: &Group) -> String {
+    fn name(&self, group: &WatchedGroup) -> String {
         format!("{}-{}", self.product, group.id)
     }
 
@@ -300,15 +300,15 @@ fn show<M>(context: &Context<M, RedisServers>, sentinels: BTreeMap<String, api::
     *context.sentinels.lock() = Arc::new(sentinels);
 }
 
-type Answer = Result<BTreeMap<String, Watched>, Reason>;
+type WatchedMasters = Result<BTreeMap<String, Watched>, Reason>;
 
 /// Makes the group follow its sentinels, if they have made another server the master. Returns
 /// whether they have.
 async fn follow_switch<M: Member>(
     context: &Context<M, RedisServers>,
     wanted: &Wanted,
-    group: &Group,
-    answers: &[Answer],
+    group: &WatchedGroup,
+    answers: &[WatchedMasters],
 ) -> Result<bool, Lost> {
     let name = wanted.name(group);
     let known = answers.iter().filter_map(|answer| answer.as_ref().ok()?.get(&name));
@@ -343,7 +343,7 @@ async fn configure(
     sentinels: &RedisServers,
     (sentinel, watched): (&str, &BTreeMap<String, Watched>),
     wanted: &Wanted,
-    (group, master): (&Group, SocketAddr),
+    (group, master): (&WatchedGroup, SocketAddr),
     password: &str,
 ) -> Result<(), Reason> {
     let name = wanted.name(group);
@@ -370,8 +370,7 @@ async fn configure(
             let (name, quorum) = (name.clone(), wanted.quorum);
             let (port, quorum) = (port.to_string(), quorum.to_string());
             let watch = ["SENTINEL", "MONITOR", &name, &ip, &port, &quorum];
-            let done = command(sentinels, sentinel, "SENTINEL MONITOR", &watch).await;
-            done.map_err(|error| Reason::from(&error))?;
+            command(sentinels, sentinel, "SENTINEL MONITOR", &watch).await?;
             options.insert(0, ("auth-pass", password.to_owned()));
             options.retain(|(_, value)| !value.is_empty());
         }
@@ -390,7 +389,7 @@ async fn configure(
 }
 
 /// The masters that a sentinel watches, by their names.
-async fn masters(sentinels: &RedisServers, address: &str) -> Answer {
+async fn masters(sentinels: &RedisServers, address: &str) -> WatchedMasters {
     let ask = async |mut connection: Kept| -> CallResult<Vec<Watched>> {
         let masters = connection.call(&["SENTINEL", "MASTERS"]).await?;
         let mut masters = all_watched(masters);
@@ -435,7 +434,7 @@ pub async fn masters_named_by(
 }
 
 /// Asks a sentinel for everything that it knows about a product.
-pub(super) async fn look<M: Member>(
+pub(super) async fn observe<M: Member>(
     context: &Context<M, RedisServers>,
     address: &str,
 ) -> Result<SentinelSeen, Reason> {
@@ -462,8 +461,7 @@ pub(super) async fn look<M: Member>(
 
 async fn remove(sentinels: &RedisServers, address: &str, name: &str) -> Result<(), Reason> {
     let forget = ["SENTINEL", "REMOVE", name];
-    let done = command(sentinels, address, "SENTINEL REMOVE", &forget).await;
-    done.map_err(|error| Reason::from(&error))
+    command(sentinels, address, "SENTINEL REMOVE", &forget).await
 }
 
 /// Runs a command on a sentinel.
@@ -472,9 +470,9 @@ async fn command(
     address: &str,
     what: &'static str,
     words: &[&str],
-) -> Result<(), ServerError> {
+) -> Result<(), Reason> {
     let call = async |mut connection: Kept| connection.call(words).await.map(drop);
-    sentinels.call(address, what, call).await
+    sentinels.call(address, what, call).await.map_err(|error| Reason::from(&error))
 }
 
 /// The servers that a sentinel lists.

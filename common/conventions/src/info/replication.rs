@@ -63,7 +63,8 @@ section! {
         former_id: String = "master_replid2",
         /// The first byte of the former stream that it lacks.
         former_end: u64 = "second_repl_offset",
-        /// A master creates it when its first replica connects. Until then, its offset stands still.
+        /// A master creates it when its first replica connects. Until then, its offset stands
+        /// still.
         has_backlog: bool = "repl_backlog_active",
         backlog_first_byte: u64 = "repl_backlog_first_byte_offset",
         /// This includes processes that copy keys.

@@ -13,7 +13,10 @@ macro_rules! choices {
         unknown: $unknown:expr,
     ) => {
         impl $crate::config::Setting for $type {
-            fn take(&mut self, given: &$crate::config::Written) -> Result<(), $crate::config::SettingError> {
+            fn take(
+                &mut self,
+                given: &$crate::config::Written,
+            ) -> Result<(), $crate::config::SettingError> {
                 $crate::config::take_text(self, given, $needs, false)
             }
 

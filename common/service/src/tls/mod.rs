@@ -15,7 +15,7 @@ use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error};
 
-use crate::address::host_port;
+use crate::address::{AddressError, host_port};
 use crate::pem::{self, PemError};
 
 pub use explain::{explain, explain_sources, in_words};
@@ -134,7 +134,7 @@ impl Dialing {
     ///
     /// # Errors
     /// The address has no host name or IP address that a certificate could be issued for.
-    pub fn name_of(&self, address: &str) -> Result<ServerName<'static>, String> {
+    pub fn name_of(&self, address: &str) -> Result<ServerName<'static>, AddressError> {
         if let Some(name) = &self.name {
             return Ok(name.clone());
         }
@@ -143,9 +143,7 @@ impl Dialing {
             Ok(name) => Ok(name),
             // The name is not checked, and an IP address is not sent to the server.
             Err(_) if self.any_name => Ok(ServerName::from(IpAddr::from([0, 0, 0, 0]))),
-            Err(_) => {
-                Err(format!("no certificate can be issued for {host}: set {}", self.name_key))
-            }
+            Err(_) => Err(AddressError::NoCertificate(host.to_owned(), self.name_key)),
         }
     }
 }

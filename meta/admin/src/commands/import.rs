@@ -394,7 +394,8 @@ fn logged_in(mut servers: Vec<Server>, file: Option<&Path>) -> Result<Vec<Server
 
 pub(super) fn which(scope: &Scope) -> Result<codis_import::Scope, Failure> {
     let databases = scope.db.iter().copied().collect();
-    codis_import::Scope::new(scope.filter.clone(), databases).map_err(Failure::Said)
+    codis_import::Scope::new(scope.filter.clone(), databases)
+        .map_err(|error| Failure::Said(error.to_string()))
 }
 
 /// Fails if anything could not be copied.

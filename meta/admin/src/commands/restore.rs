@@ -141,7 +141,8 @@ impl Session {
         &self,
         Export { moment, rdb, filter }: Export,
     ) -> Result<(), Failure> {
-        let scope = codis_import::Scope::new(filter, Default::default()).map_err(Failure::Said)?;
+        let scope = codis_import::Scope::new(filter, Default::default())
+            .map_err(|error| Failure::Said(error.to_string()))?;
         if rdb.exists() {
             return Err(cannot_write(&rdb, "it exists already"));
         }

@@ -11,6 +11,7 @@
 //! healthy, and at once when a proxy loses that master. [`observe`] gathers facts, the pure rules
 //! of [`decide`] turn them into actions, and [`act`] carries these out. A change that takes several
 //! steps becomes a promotion or a sync in the state, so that any leader can continue it.
+//! [`inquiry`] answers the rules' questions, and has servers repaired on the way.
 //!
 //! **Ticks.** Once a second the leader raises a number under a reserved key of each master. It is
 //! replicated and saved like any other write, so it shows how recent a server's data is, also after

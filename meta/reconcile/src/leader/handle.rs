@@ -146,7 +146,7 @@ impl Operations for Reconciler {
     }
 
     async fn observe_sentinel(&self, sentinel: &str) -> Result<SentinelSeen> {
-        Ok(sentinels::look(&self.context, sentinel).await?)
+        Ok(sentinels::observe(&self.context, sentinel).await?)
     }
 
     async fn forget_masters(&self, sentinel: &str) -> Result<()> {

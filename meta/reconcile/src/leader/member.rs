@@ -1,4 +1,4 @@
-//! The member that the driver runs on, as the driver sees it.
+//! The member that the reconciler runs on, as the reconciler sees it.
 //!
 //! It is a trait, so that promotions can be tested with several members that believe they are the
 //! leader at the same time.

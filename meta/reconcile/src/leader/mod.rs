@@ -1,5 +1,5 @@
-//! The driver's loop: while the member is the leader, it runs one task for each group that has
-//! work.
+//! Runs the reconciler's jobs while the member is the leader, with one task for each group that has
+//! work. [`operations`] are the calls that a member makes, and [`member`] those that it answers.
 
 pub(crate) mod error;
 pub(crate) mod handle;

@@ -36,7 +36,7 @@ struct NewGroup {
     epoch: u64,
 }
 
-/// See [`Reconciler::check_new_server`](crate::Reconciler::check_new_server).
+/// See [`crate::Operations::check_new_server`].
 pub(crate) async fn new_server<M: Member>(
     context: &Context<M, RedisServers>,
     gid: u32,
@@ -207,7 +207,7 @@ async fn refuse_fewer_databases<M: Member, S: Servers>(
     }
 }
 
-/// See [`Reconciler::prepare_master`](crate::Reconciler::prepare_master).
+/// See [`crate::Operations::prepare_master`].
 pub(crate) async fn prepare_master<M: Member, S: Servers>(
     context: &Context<M, S>,
     addr: &str,

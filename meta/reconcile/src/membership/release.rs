@@ -54,7 +54,7 @@ struct ReleasingServer {
     rewrites: bool,
 }
 
-/// See [`Reconciler::release`](crate::Reconciler::release).
+/// See [`crate::Operations::release`].
 pub(crate) async fn release(
     context: &Context<Node, RedisServers>,
     request: api::ReleaseServersRequest,

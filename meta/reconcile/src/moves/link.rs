@@ -115,9 +115,8 @@ pub(super) async fn open<N: Net>(
     password: &str,
     term: u64,
 ) -> Result<Link<N::Connection>, Trouble> {
-    let mut link = connect(net, hosts.get(address), (address, password)).await?;
     let name = format!("{NAME}{term}");
-    link.introduce(&name).await?;
+    let mut link = connect(net, hosts.get(address), (address, password), &name).await?;
     if link.id == 0 {
         let number = hosts.numbered.fetch_add(1, Ordering::Relaxed);
         link.find_by_name(&format!("{name}:{number}")).await?;
@@ -133,8 +132,7 @@ pub(super) async fn visit<N: Net>(
     address: &str,
     password: &str,
 ) -> Result<Link<N::Connection>, Trouble> {
-    let mut link = connect(net, Arc::default(), (address, password)).await?;
-    link.introduce(VISITOR).await?;
+    let mut link = connect(net, Arc::default(), (address, password), VISITOR).await?;
     link.abilities = link.abilities().await?;
     Ok(link)
 }
@@ -145,9 +143,7 @@ pub(super) async fn visit_replica<N: Net>(
     address: &str,
     password: &str,
 ) -> Result<Link<N::Connection>, Trouble> {
-    let mut link = connect(net, Arc::default(), (address, password)).await?;
-    link.introduce(REPLICA_VISITOR).await?;
-    Ok(link)
+    connect(net, Arc::default(), (address, password), REPLICA_VISITOR).await
 }
 
 /// Connects to a server, and logs in.
@@ -170,9 +166,10 @@ async fn connect<N: Net>(
     net: &N,
     host: Arc<Host>,
     (address, password): (&str, &str),
+    name: &str,
 ) -> Result<Link<N::Connection>, Trouble> {
     let connection = log_in(net, address, password).await?;
-    Ok(Link {
+    let mut link = Link {
         connection,
         address: address.to_owned(),
         host,
@@ -184,7 +181,8 @@ async fn connect<N: Net>(
         patience: Duration::MAX,
         is_behind: false,
         ahead: 0,
-    })
+    };
+    link.introduce(name).await.map(|()| link)
 }
 
 impl<C: Connection> Link<C> {
@@ -228,7 +226,7 @@ impl<C: Connection> Link<C> {
         Ok(())
     }
 
-    /// Checks that a leader has let the server in for `group` since it was started.
+    /// Checks that a leader has admitted the server for `group` since it was started.
     pub(super) async fn ensure_admitted(
         &mut self,
         group: u32,

@@ -9,7 +9,7 @@
 //!
 //! **Tests simulate exactly this code.** [`Net`] provides the servers, the network and the clock,
 //! [`Member`] the metadata group, and [`Servers`] the fences. There are no other tasks, timers or
-//! sockets. [`Dialer`] is the real implementation.
+//! sockets. [`codis_client::Dialer`] is the real implementation.
 //!
 //! **Only the end of the term interrupts work.** Within a term, no request to a server is
 //! abandoned. Either it is answered, or its connection is lost. A lost connection is killed on the

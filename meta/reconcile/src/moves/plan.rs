@@ -42,7 +42,7 @@ pub(super) struct GroupMaster {
     pub(super) group: u32,
     pub(super) address: String,
     pub(super) has_replicas: bool,
-    /// Its master is used only in runs that a leader has let in.
+    /// Its master is used only in runs that a leader has admitted.
     pub(super) guarded: bool,
     /// How many replicas must have a write before it is acknowledged.
     pub(super) acks: u32,

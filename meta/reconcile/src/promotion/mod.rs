@@ -20,7 +20,7 @@
 //! the target is a master with order E or E+1. Such a target has all data. The order E has existed
 //! only since the promotion was prepared, and reached the target from the previous master. Clients
 //! of that master have been waiting ever since, or the promotion would not be in Prepared. So the
-//! leader continues at step 4. A master *without* that order was not made by the driver, which
+//! leader continues at step 4. A master *without* that order was not made by the reconciler, which
 //! leaves it alone.
 //!
 //! **Rollback** while preparing is to abort. In Prepared, a target that has stopped following is
@@ -37,7 +37,7 @@
 //! **The fence.** The new master must hold every fence that the state mentions. It gets the state's
 //! own epoch S, which is at least as high as all of them, and Finished is proposed only for a
 //! topology at epoch S. So every proxy that knows the new master has a topology newer than S. The
-//! run of the new master's process is let in as well (`let_in.rs`), because the run that it
+//! run of the new master's process is admitted as well (`let_in.rs`), because the run that it
 //! replicated is that of the previous master.
 
 mod donor;

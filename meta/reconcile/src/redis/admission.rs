@@ -1,4 +1,4 @@
-//! Lets replicas and proxies use a master, for one run of its process.
+//! Admits a master: lets replicas and proxies use it, for one run of its process.
 //!
 //! Redis has a trap. A master may restart without its data, or with an old snapshot. Its replicas
 //! reconnect within a second, and replace their data with what it has. So replicas follow as a user
@@ -18,7 +18,7 @@
 //! Proxies and the leader recognize such a server by its own data. It refuses the replicas, whose
 //! password has the id of their group.
 //!
-//! Cluster version 1 has none of this: every master counts as let in.
+//! Cluster version 1 has none of this: every master counts as admitted.
 
 use codis_conventions::info::{Info, Process, Replication};
 use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, TICK_KEY};
@@ -37,8 +37,8 @@ use crate::redis::marks::{FORGET_V1, StoredMarks, numbers, raise_marks, write_ma
 use crate::redis::password::hashed;
 use crate::redis::servers::{RedisServers, in_time};
 use crate::redis::settings::{
-    LOGIN_USER as USER, forget_login_of_master, has_login_user as has_user, set, setting,
-    transact_even_if_full, transact_when_full,
+    LOGIN_USER as USER, forget_login_of_master, has_login_user as has_user, set, setting, transact,
+    transact_even_if_full,
 };
 use crate::redis::{CallError, CallResult, Client, Value, request};
 use crate::server::{HealthCheck, Masters, Observation, Offset, Repair, ServerError};
@@ -108,10 +108,7 @@ async fn try_reconnect(
         }
         None => return connection.call(&["UNWATCH"]).await.map(drop),
     };
-    let ran = match is_full {
-        true => transact_when_full(connection, change).await?,
-        false => connection.transact(change).await?,
-    };
+    let ran = transact(connection, change, is_full).await?;
     ran.map(drop).ok_or_else(|| CallError::Refused("its order has changed just now".to_owned()))
 }
 
@@ -197,7 +194,7 @@ impl RedisServers {
         if copies.get(STARTED_AS_REPLICA) != Some(1) {
             forget_login_of_master(connection, &self.password).await?;
         }
-        // A rewrite would disconnect replicas that are let in already.
+        // A rewrite would disconnect replicas that are admitted already.
         if is_due && has_user(connection).await? != Some(true) {
             let about = (address, "so that it stays a master after a restart");
             config_file::rewrite(connection, self.seal(), about).await?;

@@ -21,7 +21,7 @@ use crate::redis::copies::Copies;
 use crate::redis::marks::{self, COPIED, StoredMarks, TAKE_OVER, raise_marks, write_marks};
 use crate::redis::needed;
 use crate::redis::servers::{CALL_MAX, RedisServers, in_time};
-use crate::redis::settings::{LOGIN_USER, set, setting, transact_when_full};
+use crate::redis::settings::{LOGIN_USER, set, setting, transact};
 use crate::redis::{CallError, CallResult, Client, Request, Value, request};
 use crate::server::{Guard, Marks, Observation, Processes, ServerError, Servers};
 
@@ -99,9 +99,7 @@ impl RedisServers {
         })
         .await
     }
-}
 
-impl RedisServers {
     /// Deletes all keys of the process `run_id`, if the order on it satisfies `guard`.
     pub(crate) async fn flush(
         &self,
@@ -124,12 +122,7 @@ impl RedisServers {
             let held = in_time(address, "WATCH", watch(&mut connection, self)).await?;
             refuse_outranked(address, order_for(guard, &held), guard)?;
             let flush = vec![request(&["FLUSHALL"])];
-            match is_full {
-                true => {
-                    in_time(address, "FLUSHALL", transact_when_full(&mut connection, flush)).await
-                }
-                false => in_time(address, "FLUSHALL", connection.transact(flush)).await,
-            }
+            in_time(address, "FLUSHALL", transact(&mut connection, flush, is_full)).await
         };
         let ran = match attempt(false).await {
             Err(ServerError::Refused { why, .. }) if Condition::OutOfMemory.is_in(&why) => {
@@ -187,10 +180,7 @@ impl Servers for RedisServers {
             let ran = async {
                 rewrites |=
                     has_config && config_file::prepare(&mut connection, &mut held.copies).await?;
-                match is_full {
-                    true => transact_when_full(&mut connection, change).await,
-                    false => connection.transact(change).await,
-                }
+                transact(&mut connection, change, is_full).await
             };
             in_time(address, "REPLICAOF", ran).await
         };
@@ -208,8 +198,8 @@ impl Servers for RedisServers {
             let (Guard::Exactly(order) | Guard::AtMost(order)) = guard;
             return Err(ServerError::Outranked { address: address.to_owned(), held, order });
         }
-        // A new master's file is rewritten when it is let in. The change itself has succeeded, and
-        // later checks of the server finish what fails here.
+        // A new master's file is rewritten when it is admitted. The change itself has succeeded,
+        // and later checks of the server finish what fails here.
         let tidy = async {
             let copies = Copies::read(&mut connection, self.seal()).await?;
             let mut requests = copies.set(ADMITTED, None);

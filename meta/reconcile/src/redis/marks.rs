@@ -19,9 +19,9 @@ use crate::redis::{CallError, CallResult, Client, Request, Value, request};
 /// and the next round of [`crate::poll`] restores its number. With zeros as arguments, the script
 /// only reads.
 ///
-/// What stands behind the fence's seal, see [`crate::redis::admission`], is preserved. The DEL is only
-/// for servers that are out of memory: a script that has written may continue to write. Otherwise
-/// the key keeps its access frequency, which protects it from LFU eviction.
+/// What stands behind the fence's seal, see [`crate::redis::admission`], is preserved. The DEL is
+/// only for servers that are out of memory: a script that has written may continue to write.
+/// Otherwise the key keeps its access frequency, which protects it from LFU eviction.
 const RAISE_SEALED: &str = "\
 local held = {}
 for i, key in ipairs(KEYS) do

@@ -1,12 +1,12 @@
-//! The leader's connections to Redis servers.
+//! The commands that the leader sends to real servers. They decide nothing.
 //!
-//! [`Servers`](servers::RedisServers) keeps a connection to each server, for calls that can be
-//! repeated. Moves of slots use separate connections ([`codis_client::Net`]), which also carry values in
-//! pieces and the replication stream.
+//! [`RedisServers`](servers::RedisServers) keeps a connection to each server, and implements the
+//! traits of [`crate::server`]. [`observe`] only reads. [`repair`], [`admission`] and [`commands`]
+//! change servers. Moves of slots have connections of their own.
 //!
-//! The leader leaves traces on servers: [`copies`] of its marks, a few [`settings`], and in some
-//! cases a rewritten [`config_file`], which can override a [`password`]. [`needed`] lists the
-//! commands that servers must have.
+//! The leader leaves traces on servers: its [`marks`] and their [`copies`], a few [`settings`], and
+//! in some cases a rewritten [`config_file`], which can override a [`password`]. [`needed`] lists
+//! the commands that servers must have.
 
 pub(super) mod admission;
 pub(super) mod commands;

@@ -132,12 +132,16 @@ pub(crate) async fn setting(connection: &mut Client, name: &str) -> CallResult<O
     Ok(pair.and_then(|pair| pair.into_texts().into_iter().nth(1)))
 }
 
-/// Runs a transaction on a server that is out of memory, and so queues no commands. Its limit is
-/// off meanwhile. All requests are sent together, so the limit returns even if the leader dies.
-pub(crate) async fn transact_when_full(
+/// Runs a transaction. A server that `is_full` queues no commands, so its limit is off meanwhile.
+/// All requests are sent together, so the limit returns even if the leader dies.
+pub(crate) async fn transact(
     connection: &mut Client,
     requests: Vec<Request>,
+    is_full: bool,
 ) -> CallResult<Option<Vec<Value>>> {
+    if !is_full {
+        return connection.transact(requests).await;
+    }
     let limit = connection.call(&["CONFIG", "GET", "maxmemory"]).await?.into_texts().pop();
     let set = |value: &str| vec![set("maxmemory", value)];
     connection.transact_between(set("0"), requests, set(&limit.ok_or_else(CallError::odd)?)).await
@@ -151,7 +155,7 @@ pub(crate) async fn transact_even_if_full(
 ) -> CallResult<Option<Vec<Value>>> {
     match connection.transact(requests.clone()).await {
         Err(CallError::Refused(why)) if Condition::OutOfMemory.is_in(&why) => {
-            transact_when_full(connection, requests).await
+            transact(connection, requests, true).await
         }
         ran => ran,
     }

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 
 use codis_conventions::connection;
+use codis_conventions::info::client_field;
 use codis_problems::{Reason, reason};
 
 pub use observation::{Observation, info_of};
@@ -90,14 +91,13 @@ impl Processes {
     /// these processes and was made with a topology older than `epoch`.
     #[must_use]
     pub fn older_connection<'a>(&self, line: &'a str, epoch: u64) -> Option<&'a str> {
-        let field = |name: &str| line.split(' ').find_map(|field| field.strip_prefix(name));
-        let named = connection::parse(field("name=")?)?;
+        let named = connection::parse(client_field(line, "name")?)?;
         let is_meant = match self {
             Self::Only(these) => these.contains(&named.process),
             Self::AllBut(others) => !others.contains(&named.process),
             Self::OfTokens(tokens) => tokens.iter().any(|token| token == named.token),
         };
-        (is_meant && named.epoch < epoch).then(|| field("id="))?
+        (is_meant && named.epoch < epoch).then(|| client_field(line, "id"))?
     }
 }
 
@@ -177,63 +177,44 @@ impl From<&ServerError> for Reason {
     }
 }
 
+/// The result of a call on a server, once it is known.
+pub trait Reply<T>: Future<Output = Result<T, ServerError>> + Send {}
+
+impl<T, F: Future<Output = Result<T, ServerError>> + Send> Reply<T> for F {}
+
 /// The Redis servers of the product, by address.
 ///
 /// Each call ends within about a second. Dropping a call does not cancel it: the server may still
 /// run a command that it has received.
 pub trait Servers: Send + Sync + 'static {
     /// Reads the state of a server, and changes nothing. One that shuts down counts as silent.
-    fn observe(
-        &self,
-        address: &str,
-    ) -> impl Future<Output = Result<Observation, ServerError>> + Send;
+    fn observe(&self, address: &str) -> impl Reply<Observation>;
 
     /// Raises the numbers under a master's reserved keys to at least `marks`. Returns the resulting
     /// numbers.
-    fn raise(
-        &self,
-        address: &str,
-        marks: Marks,
-    ) -> impl Future<Output = Result<Marks, ServerError>> + Send;
+    fn raise(&self, address: &str, marks: Marks) -> impl Reply<Marks>;
 
     /// Makes a server follow `master`, or no one. The order on the server must satisfy `guard`
     /// until the change takes effect.
-    fn follow(
-        &self,
-        address: &str,
-        master: Option<&str>,
-        guard: Guard,
-    ) -> impl Future<Output = Result<(), ServerError>> + Send;
+    fn follow(&self, address: &str, master: Option<&str>, guard: Guard) -> impl Reply<()>;
 
     /// Removes the tick and the confirmations that a server has from another metadata group. They
     /// would make its data look recent if it is copying its first master's data when that dies.
-    fn forget_ticks(&self, address: &str) -> impl Future<Output = Result<(), ServerError>> + Send;
+    fn forget_ticks(&self, address: &str) -> impl Reply<()>;
 
     /// Kills the proxy connections that were made with a topology older than `epoch`. Returns how
     /// many.
-    fn kill_older(
-        &self,
-        address: &str,
-        processes: &Processes,
-        epoch: u64,
-    ) -> impl Future<Output = Result<usize, ServerError>> + Send;
+    fn kill_older(&self, address: &str, processes: &Processes, epoch: u64) -> impl Reply<usize>;
 
     /// Stops the moves of leaders before `term` on a master. Their commands have either run, or
     /// never will.
-    fn keep_movers_off(
-        &self,
-        address: &str,
-        term: u64,
-    ) -> impl Future<Output = Result<(), ServerError>> + Send;
+    fn keep_movers_off(&self, address: &str, term: u64) -> impl Reply<()>;
 
     /// The number of databases on a server; `None` if it does not report it.
-    fn databases(
-        &self,
-        address: &str,
-    ) -> impl Future<Output = Result<Option<u32>, ServerError>> + Send;
+    fn databases(&self, address: &str) -> impl Reply<Option<u32>>;
 }
 
-/// What the supervision of masters needs. See [`super::failover`].
+/// What the supervision of masters needs. See [`crate::failover`].
 pub trait Masters: Servers {
     /// Checks a master, for at most half a second. `raise` is a run id and a number: the master's
     /// tick is raised to that number if the server is in that run.
@@ -244,67 +225,42 @@ pub trait Masters: Servers {
     ) -> impl Future<Output = HealthCheck> + Send;
 
     /// Makes a repair. Returns whether the server has accepted it.
-    fn repair(
-        &self,
-        address: &str,
-        repair: Repair,
-    ) -> impl Future<Output = Result<bool, ServerError>> + Send;
+    fn repair(&self, address: &str, repair: Repair) -> impl Reply<bool>;
 
     /// Reads only a server's INFO. This also works while it shuts down.
-    fn info(&self, address: &str) -> impl Future<Output = Result<Observation, ServerError>> + Send;
+    fn info(&self, address: &str) -> impl Reply<Observation>;
 
     /// Raises the copy of a master's fence, but not its key. This also works while it shuts down.
-    fn raise_fence_copy(
-        &self,
-        address: &str,
-        fence: u64,
-    ) -> impl Future<Output = Result<(), ServerError>> + Send;
+    fn raise_fence_copy(&self, address: &str, fence: u64) -> impl Reply<()>;
 
     /// Whether connections to a server are accepted, even if the server then does not answer.
     fn accepts(&self, address: &str) -> impl Future<Output = bool> + Send;
 
     /// `count` keys of a database, chosen at random. A key may come several times.
-    fn random_keys(
-        &self,
-        address: &str,
-        database: u32,
-        count: usize,
-    ) -> impl Future<Output = Result<Vec<Vec<u8>>, ServerError>> + Send;
+    fn random_keys(&self, address: &str, database: u32, count: usize) -> impl Reply<Vec<Vec<u8>>>;
 
     /// Ends the script or function that a server runs. Fails if it has written something: such a
     /// script ends only with its server.
-    fn end_script(&self, address: &str) -> impl Future<Output = Result<(), ServerError>> + Send;
+    fn end_script(&self, address: &str) -> impl Reply<()>;
 
     /// Lets replicas and proxies use a group's master in this run. It creates the user that
     /// replicas follow as. It also writes the run id and the group beside the fence, which is
     /// raised to at least `fence`. Fails if the server has been restarted since.
-    fn admit(
-        &self,
-        address: &str,
-        run: (&str, u32),
-        fence: u64,
-    ) -> impl Future<Output = Result<(), ServerError>> + Send;
+    fn admit(&self, address: &str, run: (&str, u32), fence: u64) -> impl Reply<()>;
 
     /// Ends a replica's link to its master, and prevents it from reconnecting until it is made to
     /// follow again. The replica keeps its data.
-    fn cut_off(&self, replica: &str) -> impl Future<Output = Result<(), ServerError>> + Send;
+    fn cut_off(&self, replica: &str) -> impl Reply<()>;
 
     /// Makes a replica connect to its master anew.
-    fn reconnect(&self, replica: &str) -> impl Future<Output = Result<(), ServerError>> + Send;
+    fn reconnect(&self, replica: &str) -> impl Reply<()>;
 
     /// Whether a replica is cut off. `None` if that is impossible, as with [`Masters::cut_off`].
-    fn is_cut_off(
-        &self,
-        replica: &str,
-    ) -> impl Future<Output = Result<Option<bool>, ServerError>> + Send;
+    fn is_cut_off(&self, replica: &str) -> impl Reply<Option<bool>>;
 
     /// Makes a replica follow its master as the user that a restarted master lacks. Returns the
     /// reason if that is impossible.
-    fn protect(
-        &self,
-        replica: &str,
-        master: &str,
-    ) -> impl Future<Output = Result<Option<Reason>, ServerError>> + Send;
+    fn protect(&self, replica: &str, master: &str) -> impl Reply<Option<Reason>>;
 }
 
 #[cfg(test)]

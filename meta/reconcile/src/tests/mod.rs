@@ -1,4 +1,4 @@
-//! Tests of the driver with a real member and real servers, and simulations of thousands of
+//! Tests of the reconciler with a real member and real servers, and simulations of thousands of
 //! promotions with models of both.
 
 mod check;

@@ -13,7 +13,7 @@ pub(super) enum Write {
     Tick(u64),
     /// The number that proxies increment to have earlier writes confirmed.
     Acks(u64),
-    /// The run id that was let in.
+    /// The run id that was admitted.
     Run(u64),
 }
 

@@ -134,7 +134,7 @@ async fn reaches_replica(world: &Shared, master: &str, run: u64, last: (usize, u
 }
 
 /// The migrator of a leader. Data that it moves to the master that it has seen is gone from the
-/// source. It relies on that view for as long as it is let in, and may freeze at any point.
+/// source. It relies on that view for as long as it is admitted, and may freeze at any point.
 pub(super) async fn run_mover(member: ModelMember, exclusion: &Exclusion) {
     loop {
         let moment = exclusion.moment();

@@ -133,7 +133,7 @@ async fn a_replica_that_freezes_in_the_middle_rolls_back_and_is_synced_again() {
     meta.register("slow").await;
     let _drive = meta.drive("");
     let epoch = meta.promote(&replica.address()).await;
-    // The driver has checked both, and is now waiting for the proxy.
+    // The reconciler has checked both, and is now waiting for the proxy.
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
     replica.process().freeze();
     let acked = pb::proxy_ack::Acked { process: process_of("slow"), epoch, start_unix_ms: 0 };

@@ -1,7 +1,7 @@
 //! The observer: gathers facts about servers. It decides nothing, and writes only the tick.
 //!
-//! [`poll`] asks every server in rounds, and [`check_health`] checks a master more often. Every other
-//! fact is gathered only when a rule asks for it, so a healthy group costs nothing more.
+//! [`poll`] asks every server in rounds, and [`check_health`] checks a master more often. Every
+//! other fact is gathered only when a rule asks for it, so a healthy group costs nothing more.
 
 mod contents;
 mod facts;

@@ -22,7 +22,7 @@ pub(super) struct ServerProgress {
     /// Whether it was restarted since it was last in step.
     pub(super) restarted: bool,
     /// Its tick, if it has answered. 0 for a replica that is being filled, and for a master that is
-    /// not let in.
+    /// not admitted.
     pub(super) tick: Option<u64>,
     /// For a master, the number of replicas that it reports. For a replica, 1 if it has a link to
     /// its master.
@@ -30,7 +30,7 @@ pub(super) struct ServerProgress {
 }
 
 impl ServerProgress {
-    /// Whether it is a master that is let in, or a replica that follows and is in step.
+    /// Whether it is a master that is admitted, or a replica that follows and is in step.
     pub(super) fn is_settled(&self) -> bool {
         let follows = self.in_step && !self.restarted && self.links > 0;
         self.tick.is_some_and(|tick| tick > 0) && (self.is_master || follows)
@@ -141,7 +141,7 @@ mod tests {
         assert_eq!(change(false, Some(100), Some(0)), None, "it is being filled");
         assert_eq!(change(false, Some(100), Some(70)), Some(true));
         assert_eq!(change(true, Some(101), Some(70)), Some(false));
-        // The master is down, or was restarted without data and is not let in.
+        // The master is down, or was restarted without data and is not admitted.
         assert_eq!(change(true, None, Some(70)), None);
         assert_eq!(change(true, Some(0), Some(70)), None);
         assert_eq!(change(true, Some(101), None), None, "it may be back soon");

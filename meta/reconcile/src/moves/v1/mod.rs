@@ -193,7 +193,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     }
 
     /// Removes the keys that version 1 needs only while slots migrate, because later proxies do not
-    /// hide them. A master that does not answer loses them when it is let in.
+    /// hide them. A master that does not answer loses them when it is admitted.
     async fn forget_v1(&self) {
         let masters = |state: &pb::State| -> Vec<GroupMaster> {
             state.groups.values().filter_map(|group| plan::place(state, group, &[])).collect()

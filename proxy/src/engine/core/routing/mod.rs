@@ -6,7 +6,7 @@
 //! - [`forward`] sends a request to the server of its slot.
 //! - [`split`] and [`lending`] run a request whose keys are on several servers. Transactions use
 //!   them too.
-//! - [`walk`] keeps the cursor of HSCAN, SSCAN and ZSCAN valid when the server changes, by [`tags`].
+//! - [`walk`] and [`tags`] keep cursors of HSCAN, SSCAN and ZSCAN valid when the server changes.
 //! - [`replicas`] moves reads from replicas that cannot answer.
 //! - [`resend`] sends the requests of a lost connection again, where that is safe.
 //! - [`settle`] keeps requests in order while slots change servers.

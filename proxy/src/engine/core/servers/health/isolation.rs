@@ -8,10 +8,11 @@
 //! With `write_acks`, a failover leaves the old master fewer replicas than that, so only such a
 //! master is isolated. Its reads are refused too, because they could miss acknowledged writes.
 
-use super::report::{Listed, Report};
+use super::report::{Replicas, id, is_prompt};
 use crate::engine::core::{Core, Event, Server};
 use crate::slots::SLOT_COUNT;
 use crate::stats::{IsolatedMaster, LostReplica};
+use codis_conventions::info::{ListedReplica, Replication};
 
 /// How long the loss of a replica is remembered, in microseconds. This is longer than the proxy
 /// needs to notice that it is cut off. Otherwise a partition would pass for the usual state.
@@ -28,7 +29,7 @@ pub(crate) struct Isolation {
     /// How many it has now.
     prompt: u8,
     /// Its present and recent replicas as it last listed them, and when that was.
-    known: Vec<(Listed, u64)>,
+    known: Vec<(ListedReplica, u64)>,
     /// When it last reported them.
     reported_us: u64,
     replication_id: Box<str>,
@@ -37,15 +38,16 @@ pub(crate) struct Isolation {
 
 impl Isolation {
     /// Records the replicas in a report. With `forgets`, it drops those that are long gone.
-    fn note(&mut self, report: &Report, now_us: u64, forgets: bool) {
+    fn note(&mut self, report: &Replication, now_us: u64, forgets: bool) {
         self.known.retain(|(old, listed_us)| {
-            let is_same = |new: &Listed| (&new.host, &new.port) == (&old.host, &old.port);
-            !(report.listed.iter().any(is_same) || forgets && now_us >= listed_us + REMEMBERED_US)
+            let is_same = |new: &ListedReplica| (&new.host, &new.port) == (&old.host, &old.port);
+            !(report.online_replicas().any(is_same)
+                || forgets && now_us >= listed_us + REMEMBERED_US)
         });
-        self.known.splice(..0, report.listed.iter().map(|replica| (replica.clone(), now_us)));
+        self.known.splice(..0, report.online_replicas().map(|replica| (replica.clone(), now_us)));
         self.known.truncate(KNOWN_MAX);
-        (self.prompt, self.reported_us) = (report.replicas().prompt, now_us);
-        self.replication_id.clone_from(&report.replication_id);
+        (self.prompt, self.reported_us) = (Replicas::of(report).prompt, now_us);
+        self.replication_id = id(report).into();
     }
 
     /// The replicas that the master at this address has lost; empty unless all of them are known.
@@ -53,10 +55,10 @@ impl Isolation {
         let lost = self
             .known
             .iter()
-            .filter(|(replica, listed_us)| !replica.is_prompt || *listed_us < self.reported_us);
+            .filter(|(replica, listed_us)| !is_prompt(replica) || *listed_us < self.reported_us);
         let lost = lost.map(|(replica, _)| LostReplica {
             address: address_of(replica, master),
-            has_hung: !replica.is_prompt,
+            has_hung: !is_prompt(replica),
         });
         let lost: Vec<LostReplica> = lost.collect();
         let missing = self.usual.map_or(1, |(usual, _)| usual).saturating_sub(self.prompt);
@@ -65,7 +67,7 @@ impl Isolation {
 }
 
 /// Where a replica listens. One that connects from the master's own machine is on that machine.
-fn address_of(Listed { host, port, .. }: &Listed, master: &str) -> String {
+fn address_of(ListedReplica { host, port, .. }: &ListedReplica, master: &str) -> String {
     match master.rsplit_once(':') {
         Some((machine, _)) if matches!(&**host, "127.0.0.1" | "::1") => format!("{machine}:{port}"),
         _ => codis_service::address::join(host, port),
@@ -92,8 +94,9 @@ impl Core {
     }
 
     /// Judges a master that has reported its replicas.
-    pub(super) fn note_isolation(&mut self, server: u16, report: &Report) {
-        let (now_us, is_cut_off, prompt) = (self.now_us, self.is_cut_off, report.replicas().prompt);
+    pub(super) fn note_isolation(&mut self, server: u16, report: &Replication) {
+        let (now_us, is_cut_off, prompt) =
+            (self.now_us, self.is_cut_off, Replicas::of(report).prompt);
         let target = &mut self.routes.servers[usize::from(server)];
         let mut groups = self.routes.topology.groups.iter();
         let has_others = groups.any(|group| group.master == target.address && group.has_replicas);

@@ -5,8 +5,9 @@
 //! advances, and its data ages. The same happens when the master is dead. The replicas can then
 //! answer reads for `replica_lag_max` while a new master is elected.
 
-use super::report::Report;
+use super::report::id;
 use crate::engine::core::Core;
+use codis_conventions::info::Replication;
 use codis_service::lag::Offsets;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use std::time::Duration;
 #[derive(Debug, Default, Clone)]
 pub(super) struct Freshness {
     /// The replica's last report.
-    report: Option<Report>,
+    report: Option<Replication>,
     /// The last time, on the engine's clock, at which it had everything that its master had.
     fresh_us: Option<u64>,
     /// It has data of its master, however old.
@@ -33,21 +34,22 @@ impl Freshness {
 
     fn compare_with(&mut self, master: &Offsets) {
         let Some(report) = &self.report else { return };
-        let wrong = if report.is_master {
+        let wrong = if report.is_master() {
             "it is a master itself"
-        } else if master.is_of_another(&report.replication_id) {
+        } else if master.is_of_another(id(report)) {
             "it follows another master"
-        } else if !report.link_up {
+        } else if !report.is_linked() {
             "its link to its master is down"
         } else {
             (self.wrong, self.has_data) = (None, true);
-            let reached = master.reached(report.offset).map(|at| at.as_micros() as u64);
+            let reached = report.replica_offset.and_then(|offset| master.reached(offset));
+            let reached = reached.map(|at| at.as_micros() as u64);
             self.fresh_us = self.fresh_us.max(reached);
             return;
         };
         self.wrong = Some(wrong.into());
         // A replica without a link to its master keeps the data that it had.
-        if report.is_master || report.link_up {
+        if report.is_master() || report.is_linked() {
             (self.fresh_us, self.has_data) = (None, false);
         }
     }
@@ -77,11 +79,13 @@ impl Core {
     }
 
     /// Records a master's replication offset. `asked_us` is when the request was sent.
-    pub(super) fn note_master(&mut self, master: u16, asked_us: u64, report: &Report) {
+    pub(super) fn note_master(&mut self, master: u16, asked_us: u64, report: &Replication) {
         let keep = Duration::from_micros(self.settings.replica_lag_us);
         let health = &mut self.routes.servers[usize::from(master)].health;
         let asked = Duration::from_micros(asked_us);
-        health.offsets.note(asked, &report.replication_id, report.offset, keep);
+        if let Some(offset) = report.offset {
+            health.offsets.note(asked, id(report), offset, keep);
+        }
         for replica in 0..self.routes.servers.len() as u16 {
             let other = &self.routes.servers[usize::from(replica)];
             if other.replica && other.master == master {
@@ -91,7 +95,7 @@ impl Core {
     }
 
     /// Evaluates a replica after a report from the replica or its master.
-    pub(super) fn judge(&mut self, replica: u16, word: Option<Result<Report, String>>) {
+    pub(super) fn judge(&mut self, replica: u16, word: Option<Result<Replication, String>>) {
         let servers = &mut self.routes.servers;
         let master = usize::from(servers[usize::from(replica)].master);
         let mut freshness = std::mem::take(&mut servers[usize::from(replica)].health.freshness);

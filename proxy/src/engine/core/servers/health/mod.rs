@@ -37,7 +37,6 @@ use codis_service::lag::Offsets;
 use isolation::Isolation;
 use lag::Freshness;
 use renew::Renewal;
-use report::Report;
 
 /// Replicas that are read from, and their masters, are checked at least this often, in
 /// microseconds.
@@ -157,14 +156,14 @@ impl Core {
         }
         let waited_us = since_us(self.now_us).wrapping_sub(entry.since_us);
         let asked_us = self.now_us - u64::from(waited_us);
-        let report = Report::read(reply);
+        let report = report::read(reply);
         if replica {
             return self.judge(server, Some(report));
         }
         match report {
-            Ok(report) if report.is_master => {
+            Ok(report) if report.is_master() => {
                 self.note_master(server, asked_us, &report);
-                self.note_replicas(server, report.replicas());
+                self.note_replicas(server, report::Replicas::of(&report));
                 self.note_isolation(server, &report);
             }
             Ok(_) => self.on_read_only(backend),

@@ -15,67 +15,33 @@ pub(crate) struct Replicas {
     pub(crate) prompt: u8,
 }
 
-/// An online replica, as its master lists it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Listed {
-    pub(super) host: Box<str>,
-    pub(super) port: Box<str>,
-    /// It does not hang.
-    pub(super) is_prompt: bool,
-}
-
-impl Listed {
-    fn of(replica: &ListedReplica) -> Self {
-        Self {
-            host: replica.host.as_str().into(),
-            port: replica.port.to_string().into(),
-            is_prompt: replica.lag_s.is_none_or(|lag| lag <= PROMPT_S),
-        }
-    }
-}
-
-/// The relevant fields.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Report {
-    pub(super) is_master: bool,
-    /// Identifies the history of writes that its data comes from; empty before Redis 4.
-    pub(super) replication_id: Box<str>,
-    /// Its offset in that history, in bytes.
-    pub(super) offset: u64,
-    /// Whether a replica is connected to its master.
-    pub(super) link_up: bool,
-    /// The replicas of a master.
-    pub(super) listed: Vec<Listed>,
-}
-
-impl Report {
+impl Replicas {
     /// Counts the replicas of a master.
-    pub(super) fn replicas(&self) -> Replicas {
+    pub(super) fn of(report: &Replication) -> Self {
         let count = |count: usize| u8::try_from(count).unwrap_or(u8::MAX);
-        let prompt = self.listed.iter().filter(|replica| replica.is_prompt);
-        Replicas { online: count(self.listed.len()), prompt: count(prompt.count()) }
+        let prompt = report.online_replicas().filter(|replica| is_prompt(replica));
+        Self { online: count(report.online_replicas().count()), prompt: count(prompt.count()) }
     }
+}
 
-    /// Parses the reply. Returns an error if it does not describe the server's role.
-    pub(super) fn read(reply: &[u8]) -> Result<Self, String> {
-        let text = String::from_utf8_lossy(reply);
-        if let Some(refusal) = text.strip_prefix('-') {
-            return Err(format!("it refuses INFO replication: {}", refusal.trim_end()));
-        }
-        let info = Replication::parse(&text);
-        if info.role.is_none() {
-            return Err("its INFO replication names no role".into());
-        }
-        let offset = if info.is_master() { info.offset } else { info.replica_offset };
-        Ok(Self {
-            is_master: info.is_master(),
-            replication_id: info.id.as_deref().unwrap_or_default().into(),
-            // A replica without an offset counts as one that lags.
-            offset: offset.unwrap_or(0),
-            link_up: info.is_linked(),
-            listed: info.online_replicas().map(Listed::of).collect(),
-        })
+/// Whether an online replica does not hang.
+pub(super) fn is_prompt(replica: &ListedReplica) -> bool {
+    replica.lag_s.is_none_or(|lag| lag <= PROMPT_S)
+}
+
+/// The replication id; empty before Redis 4.0.
+pub(super) fn id(report: &Replication) -> &str {
+    report.id.as_deref().unwrap_or_default()
+}
+
+/// Parses the reply. Returns an error if it does not describe the server's role.
+pub(super) fn read(reply: &[u8]) -> Result<Replication, String> {
+    let text = String::from_utf8_lossy(reply);
+    if let Some(refusal) = text.strip_prefix('-') {
+        return Err(format!("it refuses INFO replication: {}", refusal.trim_end()));
     }
+    let report = Some(Replication::parse(&text)).filter(|report| report.role.is_some());
+    report.ok_or_else(|| "its INFO replication names no role".into())
 }
 
 #[cfg(test)]
@@ -87,18 +53,12 @@ mod tests {
         let reply = b"$200\r\n# Replication\r\nrole:slave\r\nmaster_host:10.0.0.1\r\nmaster_port:6379\r\n\
             master_link_status:up\r\nslave_read_repl_offset:99\r\nslave_repl_offset:98\r\nmaster_replid:abc\r\n\
             master_repl_offset:97\r\n\r\n";
-        let report = Report::read(reply).expect("it says so");
-        let expected = Report {
-            is_master: false,
-            replication_id: "abc".into(),
-            offset: 98,
-            link_up: true,
-            listed: Vec::new(),
-        };
-        assert_eq!(report, expected);
-        let refused = Report::read(b"-ERR unknown command 'INFO'\r\n").expect_err("it does not");
+        let report = read(reply).expect("it says so");
+        assert!(report.is_replica() && report.is_linked() && report.replicas.is_empty());
+        assert_eq!((id(&report), report.replica_offset), ("abc", Some(98)));
+        let refused = read(b"-ERR unknown command 'INFO'\r\n").expect_err("it does not");
         assert_eq!(refused, "it refuses INFO replication: ERR unknown command 'INFO'");
-        assert!(Report::read(b"$2\r\nhi\r\n").is_err());
+        assert!(read(b"$2\r\nhi\r\n").is_err());
     }
 
     #[test]
@@ -109,7 +69,7 @@ mod tests {
             slave2:ip=10.0.0.4,port=6379,state=wait_bgsave,offset=0,lag=0\r\n\
             slave3:ip=10.0.0.5,port=0,state=online,offset=0,lag=0\r\n\
             slave_expires_tracked_keys:0\r\n\r\n";
-        let report = Report::read(reply).expect("it says so");
-        assert_eq!(report.replicas(), Replicas { online: 2, prompt: 1 });
+        let report = read(reply).expect("it says so");
+        assert_eq!(Replicas::of(&report), Replicas { online: 2, prompt: 1 });
     }
 }
