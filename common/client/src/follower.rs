@@ -129,7 +129,7 @@ impl<C: Connection> Follower<C> {
         }
         let until = self.connection.now().saturating_add(timeout);
         loop {
-            let next_report = self.keep_alive().await?;
+            let next_report = self.keep_alive().await;
             let asked = self.connection.now();
             let wait = until.saturating_sub(asked).min(next_report);
             let bytes =
@@ -147,17 +147,17 @@ impl<C: Connection> Follower<C> {
     }
 
     /// Reports if that is due. Returns the time until the next report.
-    async fn keep_alive(&mut self) -> io::Result<Duration> {
-        let Some(alive_at) = self.alive_at else { return Ok(Duration::MAX) };
+    async fn keep_alive(&mut self) -> Duration {
+        let Some(alive_at) = self.alive_at else { return Duration::MAX };
         let now = self.connection.now();
         if now < alive_at {
-            return Ok(alive_at - now);
+            return alive_at - now;
         }
-        self.alive_at = Some(now + ALIVE_EVERY);
-        self.connection
-            .push(ACKNOWLEDGEMENT, self.timeouts.start.min(self.timeouts.silence))
-            .await?;
-        Ok(ALIVE_EVERY)
+        let Timeouts { start, silence } = self.timeouts;
+        // What a lost connection has brought is still read. The read after that finds the loss.
+        let is_sent = self.connection.push(ACKNOWLEDGEMENT, start.min(silence)).await.is_ok();
+        self.alive_at = is_sent.then_some(now + ALIVE_EVERY);
+        ALIVE_EVERY
     }
 }
 
@@ -166,8 +166,7 @@ impl Follower<Socket> {
     pub async fn alive_during<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
-            // The next read finds a connection that is lost.
-            let pause = self.keep_alive().await.unwrap_or(ALIVE_EVERY);
+            let pause = self.keep_alive().await;
             if let Ok(done) = tokio::time::timeout(pause, &mut work).await {
                 return done;
             }
@@ -219,6 +218,17 @@ mod tests {
         let mut follower = follower.expect("it begins");
         assert_eq!(follower.fill(Duration::from_secs(5)).await.expect("it may be slow"), 0);
         assert_eq!((follower.gets_snapshot(), reports(&mut server).await), (true, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_a_server_has_sent_is_read_after_it_has_gone() {
+        let behind = Start::Behind { id: "a".into(), offset: 7 };
+        let (follower, mut server) = follow(behind, "+OK\r\n+CONTINUE\r\n").await;
+        let mut follower = follower.expect("it continues");
+        server.write_all(b"last").await.expect("it has room");
+        drop(server);
+        assert_eq!(follower.receive(Duration::MAX).await.expect("it has arrived"), b"last");
+        assert!(matches!(follower.fill(Duration::MAX).await, Err(FollowError::Lost(_))));
     }
 
     #[tokio::test]

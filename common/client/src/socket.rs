@@ -3,6 +3,7 @@
 use std::time::Duration;
 use std::{fmt, io};
 
+use codis_conventions::server_errors::NoAnswer;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
@@ -156,6 +157,6 @@ pub(crate) async fn within<T>(
     work: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
     let Some(limit) = limit else { return work.await };
-    let silent = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}"));
+    let silent = |_| io::Error::new(io::ErrorKind::TimedOut, NoAnswer(limit));
     timeout(limit, work).await.map_err(silent)?
 }

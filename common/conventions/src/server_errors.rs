@@ -1,6 +1,9 @@
 //! The errors of Redis servers that describe the server, and not the request. Programs decide by
 //! these classes, never by the text. [`crate::errors`] has the proxy's own errors.
 
+use std::fmt;
+use std::time::Duration;
+
 /// Why a server refuses a request that may be right.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
@@ -85,6 +88,18 @@ impl Condition {
         !matches!(self, Self::Password | Self::NoPermission | Self::UnknownCommand)
     }
 }
+
+/// A server has not answered within this time. It is the cause of an `io::Error`.
+#[derive(Debug, Clone, Copy)]
+pub struct NoAnswer(pub Duration);
+
+impl fmt::Display for NoAnswer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "no answer within {:?}", self.0)
+    }
+}
+
+impl std::error::Error for NoAnswer {}
 
 /// Whether a server has refused AUTH because its default user needs no password.
 #[must_use]

@@ -5,6 +5,8 @@
 //! second. Without it, the master closes the link (`repl-timeout`), and sends no commands after a
 //! snapshot that it made without its disk.
 
+use codis_conventions::server_errors::Condition;
+
 use crate::rdb::{self, RdbError, RdbReader};
 use crate::stream::{Command, CommandStream, StreamError};
 
@@ -313,6 +315,10 @@ impl Link {
                     self.state = State::Alone;
                     self.output = request(&["REPLCONF", "rdb-only", "1"]);
                 }
+                // It would also refuse the acknowledgements, in the middle of the stream.
+                _ if Condition::of_reply(line.as_bytes()) == Some(Condition::UnknownCommand) => {
+                    return Err(self.refused(line.into()));
+                }
                 _ => self.ask_psync(),
             },
             State::Alone => self.ask_psync(),
@@ -568,6 +574,10 @@ mod tests {
     fn a_masters_refusal_is_reported_with_its_error() {
         let link = || Link::new(Start::Snapshot { settings: Vec::new() });
         for (answers, words) in [
+            (
+                &["-ERR unknown command\r\n"][..],
+                "the server refuses REPLCONF: -ERR unknown command",
+            ),
             (&["-NOAUTH needed\r\n"][..], "the server refuses REPLCONF: -NOAUTH needed"),
             (
                 &["+OK\r\n", "-ERR unknown command\r\n"],

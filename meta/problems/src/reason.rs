@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::{fmt, io};
 
+use codis_conventions::server_errors::NoAnswer;
+
 use crate::{Problem, Values, catalogue, fill, reasons, role};
 
 /// The arguments of problems, phrases and reasons that may be the English text of a reason.
@@ -66,6 +68,9 @@ impl From<&io::Error> for Reason {
         use io::ErrorKind as Kind;
         if let Some(reason) = error.get_ref().and_then(|inner| inner.downcast_ref::<Self>()) {
             return reason.clone();
+        }
+        if let Some(NoAnswer(limit)) = error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            return Self::timeout(*limit);
         }
         // An error of our own says more than its kind.
         match error.raw_os_error().map(|_| error.kind()) {

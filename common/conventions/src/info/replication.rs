@@ -10,22 +10,18 @@ pub enum Role {
     Master,
     /// It follows a master, or tries to.
     Replica,
-}
-
-impl Role {
-    /// Its name in INFO.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Master => "master",
-            Self::Replica => "slave",
-        }
-    }
+    /// A role of a fork, such as KeyDB's `active-replica`.
+    Other,
 }
 
 impl Field for Role {
     fn parse(text: &str) -> Option<Self> {
-        (!text.is_empty()).then_some(if text == "master" { Self::Master } else { Self::Replica })
+        match text {
+            "" => None,
+            "master" => Some(Self::Master),
+            "slave" => Some(Self::Replica),
+            _ => Some(Self::Other),
+        }
     }
 }
 

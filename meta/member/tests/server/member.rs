@@ -129,7 +129,7 @@ impl Operations for FakeServers {
         self.troubles.lock().clone()
     }
 
-    async fn observe(&self, addr: &str) -> OperationResult<Observation> {
+    async fn poll(&self, addr: &str) -> OperationResult<Observation> {
         Err(silent(addr))
     }
 

@@ -20,7 +20,7 @@ use super::observe::HURRY;
 use crate::leader::member::{Lost, Member};
 use crate::leader::problems::About;
 use crate::server::identity;
-use crate::server::{Guard, Marks, Masters, Processes, ServerError};
+use crate::server::{Guard, Marks, Masters, Processes, Repair, ServerError};
 use crate::{Context, fence};
 
 /// The minimum time between two occasions on which a member gives up leadership because it alone
@@ -185,6 +185,15 @@ pub(crate) async fn admit<M, S: Masters>(
 ) -> Result<(), ServerError> {
     let run = (admission.seen().stored_run_id(), group);
     context.servers.admit(admission.address(), run, fence).await
+}
+
+/// Corrects a server's setup. Returns whether the server has accepted that.
+pub(super) async fn repair(
+    servers: &impl Masters,
+    address: &str,
+    repair: Repair,
+) -> Result<bool, ServerError> {
+    servers.repair(address, repair).await
 }
 
 /// Makes a server follow a master, which replaces its data.

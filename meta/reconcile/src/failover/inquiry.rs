@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
+use codis_problems::Reason;
 use futures_util::future::join_all;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::act;
 use super::decide::repairs;
 use super::observe::{self, Answer, Decided, Facts, HURRY, Question};
 use crate::Context;
@@ -32,15 +34,26 @@ pub(crate) async fn until<M: Member, S: Masters, T>(
             Question::Servers(addresses) => (addresses.clone(), HURRY),
             _ => (Vec::new(), Duration::ZERO),
         };
+        let deadline = Instant::now() + limit;
         observe::answer(context, question, facts).await?;
-        let asked = facts.answers_mut().filter(|(address, _)| addresses.contains(address));
-        let servers = &context.servers;
-        join_all(asked.map(|(address, it)| timeout(limit, repair(servers, address, it)))).await;
+        let repair = async |(address, answer): (&String, &mut Answer)| {
+            if timeout_at(deadline, repair(&context.servers, address, answer)).await.is_err() {
+                // The rule must not take a hidden fact for one that does not hold.
+                let why = Reason::timeout(limit);
+                *answer = Err(ServerError::Silent { address: address.clone(), why });
+            }
+        };
+        join_all(facts.answers_mut().filter(|(it, _)| addresses.contains(it)).map(repair)).await;
         facts.now = Instant::now();
     }
 }
 
-/// Makes the repairs that an answer calls for. Returns the server's answer after them.
+/// Observes a server, and has it repaired.
+pub(crate) async fn poll(servers: &impl Masters, address: &str) -> Answer {
+    repaired(servers, address, servers.observe(address).await).await
+}
+
+/// Has the repairs made that an answer calls for. Returns the server's answer after them.
 pub(crate) async fn repaired(servers: &impl Masters, address: &str, mut answer: Answer) -> Answer {
     let _ = timeout(REPAIRS_MAX, repair(servers, address, &mut answer)).await;
     answer
@@ -51,7 +64,7 @@ async fn repair(servers: &impl Masters, address: &str, answer: &mut Answer) {
     let (mut tried, mut refuses_users) = (Vec::new(), false);
     while let Some(repair) = repairs::decide(answer).into_iter().find(|it| !tried.contains(it)) {
         tried.push(repair);
-        match servers.repair(address, repair).await {
+        match act::repair(servers, address, repair).await {
             Ok(true) => *answer = servers.observe(address).await,
             Ok(false) => refuses_users |= matches!(repair, Repair::CopyMarks | Repair::NoteStart),
             Err(ServerError::Silent { .. }) => return,

@@ -15,6 +15,7 @@ use super::error::{OperationError, OperationResult as Result};
 use super::member::{Lost, Member};
 use super::operations::Operations;
 use crate::Context;
+use crate::failover::inquiry;
 use crate::failover::observe::poll;
 use crate::membership::join::{self, Fit};
 use crate::membership::spares::{self, Reset};
@@ -59,8 +60,8 @@ impl Operations for Reconciler {
         join::new_server(&self.context, gid, addr).await
     }
 
-    async fn observe(&self, addr: &str) -> Result<Observation> {
-        Ok(self.context.servers.observe(addr).await?)
+    async fn poll(&self, addr: &str) -> Result<Observation> {
+        Ok(inquiry::poll(&self.context.servers, addr).await?)
     }
 
     async fn databases(&self, addr: &str) -> Option<u32> {

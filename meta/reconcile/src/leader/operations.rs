@@ -19,8 +19,8 @@ pub trait Operations: Send + Sync + 'static {
     /// Checks a server that is to be added to a group, in any position.
     async fn check_new_server(&self, gid: u32, addr: &str) -> Result<Fit>;
 
-    /// Reads a server that need not be in a group, and changes nothing.
-    async fn observe(&self, addr: &str) -> Result<Observation>;
+    /// Reads a server that need not be in a group, after the repairs that it needs.
+    async fn poll(&self, addr: &str) -> Result<Observation>;
 
     /// The number of databases on a server; `None` if it does not say.
     async fn databases(&self, addr: &str) -> Option<u32>;

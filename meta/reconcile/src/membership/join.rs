@@ -79,7 +79,7 @@ pub(super) async fn examine(
         }
         Ok(checked) => checked?,
     };
-    let seen = inquiry::repaired(servers, addr, servers.observe(addr).await).await?;
+    let seen = inquiry::poll(servers, addr).await?;
     refuse_unfit(addr, gid, &seen)?;
     Ok((seen, notes))
 }

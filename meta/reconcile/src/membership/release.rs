@@ -14,6 +14,7 @@ use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
+use crate::failover::inquiry;
 use crate::leader::member::Member;
 use crate::membership::take_over;
 use crate::redis::config_file::{DUE, NO_MASTER, REWRITTEN, STARTED_AS_REPLICA, hazard};
@@ -77,7 +78,9 @@ pub(crate) async fn release(
 async fn examine(context: &Context<Node, RedisServers>, addr: String) -> ReleasingServer {
     // A connection from before a restart would fail.
     context.servers.forget(&addr);
-    let answer = context.servers.info(&addr).await;
+    // A repair may be needed to log in.
+    let answer =
+        inquiry::repaired(&context.servers, &addr, context.servers.info(&addr).await).await;
     let error = match &answer {
         Err(error) => error.to_string(),
         Ok(seen) if !seen.is_master() && !seen.is_linked() => format!(

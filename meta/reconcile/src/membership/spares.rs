@@ -45,7 +45,7 @@ pub(crate) async fn reset(
     how: Reset,
 ) -> OperationResult<()> {
     let servers = &context.servers;
-    let seen = inquiry::repaired(servers, address, servers.observe(address).await).await?;
+    let seen = inquiry::poll(servers, address).await?;
     // The address may lead to a server of a group.
     join::refuse_known(context, address, &seen).await?;
     let (own, run) = (address.to_owned(), run_id.to_owned());

@@ -13,7 +13,7 @@ use codis_proto::meta::v1 as pb;
 use crate::failover::inquiry;
 use crate::leader::member::Member;
 use crate::redis::servers::RedisServers;
-use crate::server::{Marks, Servers};
+use crate::server::Marks;
 use crate::{Context, OperationError, OperationResult};
 use codis_conventions::reserved::MOVER_KEY;
 use codis_raft::node::Node;
@@ -53,8 +53,7 @@ pub(crate) async fn take_over(
     address: &str,
     confirm: bool,
 ) -> OperationResult<api::TakenOver> {
-    let servers = &context.servers;
-    let seen = inquiry::repaired(servers, address, servers.observe(address).await).await?;
+    let seen = inquiry::poll(&context.servers, address).await?;
     let (marks, left) = left(context, address).await?;
     let done = confirm && !left.marks.is_empty();
     if done {

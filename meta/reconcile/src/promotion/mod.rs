@@ -37,8 +37,8 @@
 //! **The fence.** The new master must hold every fence that the state mentions. It gets the state's
 //! own epoch S, which is at least as high as all of them, and Finished is proposed only for a
 //! topology at epoch S. So every proxy that knows the new master has a topology newer than S. The
-//! run of the new master's process is admitted as well (`let_in.rs`), because the run that it
-//! replicated is that of the previous master.
+//! run of the new master's process is admitted as well (`redis/admission.rs`), because the run that
+//! it replicated is that of the previous master.
 
 mod donor;
 mod follow;

@@ -69,14 +69,17 @@ pub(crate) const SYNC_FILES: Replaced = Replaced {
 pub(crate) const REPLACED: [Replaced; 4] = [SUBSCRIBERS, STALE_DATA, READ_ONLY, SYNC_FILES];
 
 impl Replaced {
-    /// Sets the wanted value. Returns whether the server has accepted it.
+    /// Replaces the value, if the server still has it. Returns whether it did.
     pub(crate) async fn apply(
         &self,
         connection: &mut Client,
         secret: Option<&str>,
         address: &str,
     ) -> CallResult<bool> {
-        let Self { name, wanted, reason, .. } = self;
+        let Self { name, found, wanted, reason, .. } = self;
+        if setting(connection, name).await?.is_none_or(|value| !value.contains(found)) {
+            return Ok(false);
+        }
         let mut copies = Copies::read(connection, secret).await?;
         match connection.calls(&[set(name, wanted)]).await {
             Ok(_) => tracing::info!("`{name}` was set to `{wanted}` on {address}: {reason}"),

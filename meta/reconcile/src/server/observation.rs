@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use codis_conventions::info::{Info, Replication, fields};
+use codis_conventions::info::{Info, Replication, field, fields};
 use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
@@ -98,7 +98,7 @@ impl Observation {
         ServerFacts {
             unix_ms: self.unix_ms,
             version: self.version().unwrap_or_default().to_owned(),
-            role: replication.role.map(|role| role.name().to_owned()).unwrap_or_default(),
+            role: field(&self.text, "role").unwrap_or_default().to_owned(),
             master_addr: self.master().unwrap_or_default(),
             master_link_up: self.is_linked(),
             replication_offset: replication.data_offset().unwrap_or(0),

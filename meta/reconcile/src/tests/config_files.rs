@@ -217,3 +217,18 @@ async fn a_server_with_a_user_from_an_included_file_still_starts() {
     assert_eq!(replica.config(), file);
     replica.restart();
 }
+
+#[tokio::test]
+async fn a_server_in_no_group_is_repaired_when_it_is_polled() {
+    let (meta, server) = (Meta::start().await, Redis::start());
+    let lines = [
+        "CONFIG SET slave-serve-stale-data no",
+        "REPLICAOF 127.0.0.1 1",
+        "CONFIG SET requirepass secret",
+        "ACL SETUSER default nopass",
+    ];
+    assert!(server.client().pipeline(&lines).iter().all(|reply| reply.error().is_none()));
+    let seen = meta.drive("secret").poll(&server.address()).await.expect("it takes the password");
+    assert!(seen.marks.is_some(), "it shows its data");
+    assert!(server.client().run("PING").error().is_some_and(|why| why.starts_with("NOAUTH")));
+}

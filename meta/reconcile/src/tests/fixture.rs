@@ -327,6 +327,6 @@ pub(super) fn missing(server: &Redis, keys: &[String]) -> Vec<String> {
 impl RedisServers {
     /// Observes a server and repairs it, as a poll does.
     pub(super) async fn poll(&self, address: &str) -> Result<Observation, ServerError> {
-        inquiry::repaired(self, address, self.observe(address).await).await
+        inquiry::poll(self, address).await
     }
 }

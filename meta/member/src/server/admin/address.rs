@@ -29,7 +29,7 @@ pub(super) async fn set(
     let group = group.await?.unwrap_or_default();
     let position = group.servers.iter().position(|server| server.address == address);
     if let Some(position) = position {
-        let old = serving.servers.observe(&address).await.ok();
+        let old = serving.servers.poll(&address).await.ok();
         check_identity((&group, position), old.as_ref(), &seen).map_err(refuse)?;
     }
     let followers = group.servers.iter().skip(1).filter(|it| position == Some(0) && it.in_step);
@@ -41,7 +41,7 @@ pub(super) async fn set(
         // A link through the old address would last until it breaks. The reconciler points a
         // replica that is cut off at its master, and reports one that is not.
         let is_stale = |it: Observation| it.is_linked() && it.master().as_ref() == Some(&address);
-        if serving.servers.observe(&replica.address).await.is_ok_and(is_stale) {
+        if serving.servers.poll(&replica.address).await.is_ok_and(is_stale) {
             let _ = serving.servers.cut_off(group.id, &replica.address).await;
         }
     }

@@ -159,7 +159,7 @@ async fn look(serving: &Serving, data: &pb::State) -> Looks {
     let unsynced = servers.filter(|server| steps::is_unsynced(server)).map(|it| &it.address);
     let addresses: Vec<String> = data.spares.keys().chain(unsynced).cloned().collect();
     let asked = stream::iter(addresses).map(|address| async move {
-        serving.servers.observe(&address).await.ok().map(|seen| (address, seen))
+        serving.servers.poll(&address).await.ok().map(|seen| (address, seen))
     });
     asked.buffer_unordered(LOOKS_MAX).filter_map(std::future::ready).collect().await
 }
@@ -235,7 +235,7 @@ async fn join(serving: &Serving, join: pb::SpareUse) -> Result<(), String> {
     let (address, group) = (join.address.clone(), join.group);
     let checked = serving.servers.check_new_server(group, &address).await;
     checked.map_err(|why| format!("{address} cannot join group {group}: {why}"))?;
-    let seen = serving.servers.observe(&address).await?;
+    let seen = serving.servers.poll(&address).await?;
     let is_empty = Condition::of(&seen) == Condition::Ready;
     if seen.stored_run_id() != join.run_id || (join.syncs && !is_empty) {
         return Err(format!("{address} has changed while it was checked"));
