@@ -2,7 +2,7 @@
 
 use crate::bed::{Bed, key_of};
 use crate::moves::count_moved;
-use codis_testbed::{Ran, eventually};
+use codis_testbed::{Ran, Redis, eventually};
 use std::thread::JoinHandle;
 
 const DRAIN: &str = "group drain --gid 1 --confirm --wait";
@@ -11,6 +11,11 @@ const DRAIN: &str = "group drain --gid 1 --confirm --wait";
 /// the command that waits for that.
 fn handed_over() -> (Bed, JoinHandle<Ran>) {
     let bed = Bed::start(1);
+    let drain = hand_over(&bed);
+    (bed, drain)
+}
+
+fn hand_over(bed: &Bed) -> JoinHandle<Ran> {
     for (group, line) in [
         (0, format!("SET {} value", key_of(7))),
         (0, "CONFIG SET save \"3600 1\"".to_owned()),
@@ -21,8 +26,8 @@ fn handed_over() -> (Bed, JoinHandle<Ran>) {
     }
     let admin = bed.admin.clone();
     let drain = std::thread::spawn(move || admin.try_run(DRAIN));
-    eventually("the slots are handed over", || count_moved(&bed, 2) == 512);
-    (bed, drain)
+    eventually("the slots are handed over", || count_moved(bed, 2) == 512);
+    drain
 }
 
 fn removal(bed: &Bed) -> String {
@@ -57,4 +62,25 @@ fn a_drain_fails_and_its_source_stays_if_the_target_loses_the_keys() {
     }
     assert_eq!(bed.servers[0][0].client().run(&format!("GET {}", key_of(7))).text(), "value");
     bed.admin.run(&format!("{} --force", removal(&bed)));
+}
+
+#[test]
+fn a_replica_that_holds_up_the_restarted_master_of_a_drained_group_can_be_removed() {
+    let mut bed = Bed::start(1);
+    bed.sync();
+    let drain = hand_over(&bed);
+    let [master, replica] = &mut bed.servers[0];
+    // Nothing shows that this snapshot is as recent as the replica's data.
+    let undated = Redis::start();
+    undated.client().pipeline(&[&format!("SET {} value", key_of(7)), "SAVE"]);
+    let folder = undated.client().run("CONFIG GET dir").items()[1].text();
+    replica.kill();
+    master.kill();
+    master.restart_with(std::fs::read(format!("{folder}/dump.rdb")).ok().as_deref());
+    let offer = format!("group del --gid 1 --addr {} --confirm", replica.address());
+    eventually("the removal is offered", || bed.admin.run("status").contains(&offer));
+    assert!(bed.admin.refused(&removal(&bed)).contains("old copies are needed"));
+    bed.admin.run(&offer);
+    bed.servers[1][0].client().run("CONFIG SET appendfsync always");
+    assert_eq!(drain.join().expect("it ends").code, Some(0));
 }

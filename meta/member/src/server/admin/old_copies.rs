@@ -1,9 +1,11 @@
 //! Keeps operators from removing servers whose old copies of moved keys are still needed.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_reconcile::Polled;
 use codis_state::{State, server_address};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
@@ -26,9 +28,13 @@ pub(super) async fn refuse_removal(
     let (group, until) = (removal.group, deadline.min(Instant::now() + PATIENCE));
     loop {
         let (verdicts, server) = (serving.servers.verdicts(), address.clone());
+        let polled = serving.servers.polled();
         let needed = move |state: &State| {
-            let all = is_of_drained(state.data(), group, &server)
-                .then(|| verdicts.unsafe_moves(state.data()))?;
+            let servers = &state.data().groups.get(&group)?.servers;
+            let is_guarded = is_drained(state.data(), group)
+                && servers.iter().any(|it| it.address == server)
+                && !holds_up(&server, &servers[0].address, &polled);
+            let all = is_guarded.then(|| verdicts.unsafe_moves(state.data()))?;
             all.into_iter().filter(|one| one.from == group).max_by_key(|one| one.lost)
         };
         let Some(api::UnsafeMove { to, reason, lost, .. }) = serving.node.read(needed).await?
@@ -48,9 +54,16 @@ pub(super) async fn refuse_removal(
     }
 }
 
-/// Whether the server is in a group without slots. Other groups keep their master anyway.
-fn is_of_drained(data: &pb::State, group: u32, address: &str) -> bool {
-    let servers = data.groups.get(&group).map_or(&[][..], |group| &group.servers);
-    servers.iter().any(|server| server.address == address)
-        && data.slots.iter().all(|slot| slot.group != group)
+/// Whether a group has no slots. Other groups keep their master anyway.
+fn is_drained(data: &pb::State, group: u32) -> bool {
+    data.slots.iter().all(|slot| slot.group != group)
+}
+
+/// Whether a restarted master with keys waits for its replica `server`. `status` then offers to
+/// remove that replica, and no evidence about the old copies can come before.
+fn holds_up(server: &str, master: &str, polled: &BTreeMap<String, Polled>) -> bool {
+    let waits = |it: &Polled| {
+        it.answer().is_some_and(|seen| seen.keys_of_clients() > 0) && !it.is_serving()
+    };
+    server != master && polled.get(master).is_some_and(waits)
 }
