@@ -39,11 +39,12 @@ section! {
         loaded_percent: String = "loading_loaded_perc",
         /// From Redis 7.0 on.
         keys_loaded: u64 = "rdb_last_load_keys_loaded",
-        /// From Redis 7.0 on.
+        /// How many snapshots it has begun, from Redis 7.0 on.
         saves: u64 = "rdb_saves",
         is_saving: bool = "rdb_bgsave_in_progress",
+        /// A snapshot that is cancelled does not change it.
         is_last_save_ok: bool = "rdb_last_bgsave_status",
-        /// It begins as the time of the start.
+        /// When its last snapshot was complete. It begins as the time of the start.
         last_save_unix_s: u64 = "rdb_last_save_time",
         last_save_took_s: u64 = "rdb_last_bgsave_time_sec",
         has_aof: bool = "aof_enabled",

@@ -29,12 +29,13 @@ impl World {
         }
     }
 
-    /// Completes a snapshot whose time has come.
+    /// Completes a snapshot whose time has come. Somebody cancels one in eight.
     pub(crate) fn end_snapshot(&mut self, server: usize) {
         let target = &mut self.servers[server];
-        if let Some((_, image)) = target.run.saving.take_if(|(due, _)| *due <= self.now)
-            && self.plan.bug != Bug::SaveFaked
-        {
+        let ended = target.run.saving.take_if(|(due, _)| *due <= self.now);
+        let Some((_, image)) = ended.filter(|(due, _)| due % 8 != 0) else { return };
+        target.run.saves += 1;
+        if self.plan.bug != Bug::SaveFaked {
             target.snapshot = Some(image);
         }
     }

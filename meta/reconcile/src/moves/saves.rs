@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use codis_conventions::info::Persistence;
+use codis_conventions::info::{Info, Persistence};
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
@@ -27,11 +27,21 @@ const WRITEBACK_MAX: Duration = Duration::from_secs(35);
 #[derive(Debug, Default)]
 pub(super) struct Saves(Mutex<BTreeMap<String, Save>>);
 
-/// When snapshots were asked for: the one that may be running, and the last that succeeded.
+/// The snapshot that may be running, and when the last one that succeeded was asked for.
 #[derive(Debug, Default, Clone, Copy)]
 struct Save {
-    running: Option<Duration>,
+    running: Option<Asked>,
     done: Option<Duration>,
+}
+
+/// A request for a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Asked {
+    at: Duration,
+    /// The server's `rdb_last_save_time` just before, while it wrote no snapshot. Only a complete
+    /// snapshot changes that. `rdb_saves` also counts those that are cancelled or fail, and a
+    /// cancelled one leaves `rdb_last_bgsave_status` as it was.
+    last_save_unix_s: u64,
 }
 
 impl Saves {
@@ -51,10 +61,6 @@ pub(super) enum Disk {
     Saved,
 }
 
-async fn persistence<C: Connection>(link: &mut Link<C>) -> Result<Persistence, Trouble> {
-    Ok(link.info(&["persistence"]).await?.persistence)
-}
-
 /// A setting of a server; `None` if it does not tell.
 async fn setting<C: Connection>(link: &mut Link<C>, name: &str) -> Result<Option<String>, Trouble> {
     let answer = link.ask(vec![(0, request(&["CONFIG", "GET", name]))], CALL_MAX).await?.pop();
@@ -64,7 +70,7 @@ async fn setting<C: Connection>(link: &mut Link<C>, name: &str) -> Result<Option
 
 /// Whether a server may keep its data on disk. One that does not tell its settings may.
 async fn persists<C: Connection>(link: &mut Link<C>) -> Result<bool, Trouble> {
-    Ok(persistence(link).await?.has_aof == Some(true)
+    Ok(link.info(&["persistence"]).await?.persistence.has_aof == Some(true)
         || setting(link, "save").await?.is_none_or(|points| !points.is_empty()))
 }
 
@@ -102,36 +108,39 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     ) -> Result<Disk, Trouble> {
         // Before INFO, which says nothing about a snapshot that another task starts meanwhile.
         let running = self.saves.with(&link.run_id, |save| save.running);
-        let waited = self.net.now().saturating_sub(since);
-        let info = persistence(link).await?;
+        let at = self.net.now();
+        let Info { process, persistence: info, .. } = link.info(&["server", "persistence"]).await?;
         if info.has_aof == Some(true) {
             // Such a server does not load snapshots.
-            return appended(link, &info, waited).await;
+            return appended(link, &info, at.saturating_sub(since)).await;
         }
         let is_busy = info.is_saving != Some(false);
-        let has_failed = info.is_last_save_ok != Some(true);
-        let has_ended = running.is_some() && !is_busy;
+        let last_save_unix_s = info.last_save_unix_s.ok_or_else(|| link.unlike_redis("INFO"))?;
+        let saved = running.filter(|asked| asked.last_save_unix_s != last_save_unix_s);
+        let has_ended = saved.is_some() || running.is_some() && !is_busy;
         let done = self.saves.with(&link.run_id, |save| {
             if has_ended {
                 save.running.take_if(|now| Some(*now) == running);
-                save.done = save.done.max(running.filter(|_| !has_failed));
+                save.done = save.done.max(saved.map(|asked| asked.at));
             }
             save.done
         });
         if done >= Some(since) {
             return Ok(Disk::Saved);
         }
-        if has_ended && has_failed {
+        if has_ended && saved.is_none() && info.is_last_save_ok != Some(true) {
             return Err(unfit!(link, CannotSave { reason: reason!(SnapshotFails {}) }));
         }
-        if !is_busy {
-            let now = self.net.now();
+        // A snapshot that ends in the same second as the last one would not show.
+        let is_too_soon = process.unix_us.is_some_and(|us| us / 1_000_000 == last_save_unix_s);
+        if !is_busy && !is_too_soon {
+            let asked = Asked { at, last_save_unix_s };
             match link.ask(vec![(0, request(&["BGSAVE"]))], FORK_MAX).await?.pop() {
                 // Another child process is running.
                 Some(Value::Error(why))
                     if why.contains("in progress") || why.contains("BGSAVE SCHEDULE") => {}
                 Some(Value::Error(why)) => return Err(unfit!(link, CannotSave { reason: why })),
-                _ => self.saves.with(&link.run_id, |save| save.running = Some(now)),
+                _ => self.saves.with(&link.run_id, |save| save.running = Some(asked)),
             }
         }
         Ok(Disk::Saving)
@@ -147,8 +156,9 @@ async fn appended<C: Connection>(
     if info.is_last_append_ok != Some(true) {
         return Err(unfit!(link, CannotSave { reason: reason!(AofFails {}) }));
     }
-    // The first rewrite creates the file, and any may suspend syncs.
-    let is_quiet = [info.is_rewriting, info.is_rewrite_due] == [Some(false); 2]
+    // The first rewrite creates the file. With `no-appendfsync-on-rewrite`, any rewrite or
+    // snapshot suspends syncs.
+    let is_quiet = [info.is_rewriting, info.is_rewrite_due, info.is_saving] == [Some(false); 3]
         && info.pending_fsyncs == Some(0);
     let needs = match setting(link, "appendfsync").await?.as_deref() {
         Some("always") => Duration::ZERO,

@@ -26,6 +26,8 @@ section! {
         /// Otherwise a master writes the snapshot for a sync to its disk.
         syncs_diskless: bool = "repl-diskless-sync",
         is_read_only_as_replica: bool = "slave-read-only",
+        /// INFO has it only while the server follows a master.
+        priority: u64 = "slave-priority",
         min_replicas: u64 = "min-replicas-to-write",
         replies_max: String = "client-output-buffer-limit",
         clients_max: String = "maxmemory-clients";
@@ -44,6 +46,7 @@ impl Settings {
             ("rdb-del-sync-files", lacks_aof),
             ("repl-diskless-sync", lacks_aof),
             ("slave-read-only", replication.is_master()),
+            ("slave-priority", replication.priority.is_none()),
             ("min-replicas-to-write", replication.good_replicas.is_some()),
             (REPLIES_MAX, true),
             (CLIENTS_MAX, true),

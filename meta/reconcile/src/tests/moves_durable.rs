@@ -111,6 +111,29 @@ async fn saved_keys_survive_a_power_cut_right_after_the_handover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_that_is_cancelled_is_no_evidence() {
+    let (from, mut to) = (saving(), saving());
+    let meta = handed_over(&from, &[&to]).await;
+    run_all(&to, &["CONFIG SET rdb-key-save-delay 100000"]);
+    let _drive = meta.drive("");
+    let children = format!("/proc/{0}/task/{0}/children", info(&to, "process_id"));
+    for _ in 0..2 {
+        until("it saves", async || info(&to, "rdb_bgsave_in_progress") == "1").await;
+        assert_eq!(count(&from), KEYS as usize);
+        let child = std::fs::read_to_string(&children).expect("Linux lists them");
+        // Redis ends a snapshot by this signal, which it does not count as a failure.
+        let kill = format!("kill -USR1 {child}");
+        assert!(std::process::Command::new("sh").args(["-c", &kill]).status().is_ok());
+        let is_gone = async || std::fs::read_to_string(&children).is_ok_and(|now| now != child);
+        until("the snapshot has ended", is_gone).await;
+        assert_eq!(info(&to, "rdb_last_bgsave_status"), "ok");
+    }
+    until("it saves again", async || info(&to, "rdb_bgsave_in_progress") == "1").await;
+    assert_eq!(count(&from), KEYS as usize);
+    to.kill();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_has_the_owner_save_before_it_deletes_old_copies() {
     let (from, mut to) = (saving(), saving());
     let meta = handed_over(&from, &[&to]).await;

@@ -35,8 +35,12 @@ impl World {
     }
 
     fn persistence_info(&self, server: usize) -> String {
-        let is_saving = u8::from(self.servers[server].run.saving.is_some());
-        format!("rdb_bgsave_in_progress:{is_saving}\r\nrdb_last_bgsave_status:ok\r\n")
+        let run = &self.servers[server].run;
+        format!(
+            "rdb_bgsave_in_progress:{}\r\nrdb_last_bgsave_status:ok\r\nrdb_last_save_time:{}\r\n",
+            u8::from(run.saving.is_some()),
+            run.saves,
+        )
     }
 
     fn stats_info(&self, server: usize) -> String {

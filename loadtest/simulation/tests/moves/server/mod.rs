@@ -60,6 +60,8 @@ pub(crate) struct Run {
     pub(crate) tracked: Tracked,
     /// The snapshot that is being written, and when it is complete.
     pub(crate) saving: Option<(u64, Data)>,
+    /// How many snapshots it has completed. This stands for the time of the last one.
+    pub(crate) saves: u64,
     /// The replication history that its data came from, and the offset at which it left that.
     pub(crate) former: Option<(String, usize)>,
     pub(crate) evicted: u64,

@@ -326,5 +326,5 @@ impl Candidate {
 
 /// A server's `replica-priority`. The lowest one is preferred, except for 0.
 pub(crate) fn priority(seen: &Observation) -> u64 {
-    seen.info.replication.priority.unwrap_or(PRIORITY)
+    seen.info.replication.priority.or(seen.settings.priority).unwrap_or(PRIORITY)
 }

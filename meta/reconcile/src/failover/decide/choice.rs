@@ -122,7 +122,9 @@ impl<'a> Election<'a> {
                     && !known.into_iter().any(|(_, other)| has_more(other))
             }
         };
-        (has_newest && one.sound().is_ok()).then_some((one, seen))
+        // Its priority does not matter, because somebody has chosen it.
+        let is_sound = !seen.has_failing_aof() && !one.is_incomplete;
+        (has_newest && is_sound).then_some((one, seen))
     }
 
     /// The entry that wins by step 3. If nothing distinguishes two, the first one wins.

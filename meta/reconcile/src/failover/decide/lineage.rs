@@ -263,7 +263,9 @@ pub(crate) fn saved_tick(master: &Observation, tick: u64) -> u64 {
     let age_s = || {
         disk.saves.filter(|saves| *saves > 0 && disk.has_aof == Some(false))?;
         let since = (process.unix_us? / 1_000_000).checked_sub(disk.last_save_unix_s?)?;
-        Some(since + disk.last_save_took_s.unwrap_or(0) + SLACK_S)
+        // The count includes snapshots that were cancelled. The time is then that of its start.
+        let is_of_this_run = since + 1 < process.uptime_s?;
+        is_of_this_run.then(|| since + disk.last_save_took_s.unwrap_or(0) + SLACK_S)
     };
     let has_saved = disk.is_last_save_ok == Some(true) && disk.is_saving == Some(false);
     age_s().filter(|_| has_saved).map_or(0, |age_s| tick.saturating_sub(age_s))
@@ -291,6 +293,18 @@ mod tests {
              second_repl_offset:{end2}\r\n"
         );
         Observation::of_info(&info)
+    }
+
+    #[test]
+    fn a_snapshot_that_was_cancelled_says_nothing_about_the_file() {
+        let tick = |saved_s: u64| {
+            let info = format!(
+                "server_time_usec:1000000000 uptime_in_seconds:100 rdb_saves:1 aof_enabled:0 \
+                 rdb_bgsave_in_progress:0 rdb_last_bgsave_status:ok rdb_last_save_time:{saved_s}"
+            );
+            saved_tick(&Observation::with_fields(&info), 500)
+        };
+        assert_eq!([tick(990), tick(900)], [486, 0]);
     }
 
     #[test]

@@ -98,6 +98,15 @@ fn from_snapshot(offset: u64) -> String {
 const DAY_S: u64 = 86_400;
 
 #[test]
+fn priority_0_counts_after_a_restart_but_not_against_somebody_elses_choice() {
+    let never = || with(&master(7, "slave-priority:0 aof_enabled:1"), "never");
+    let good = restarted(with(&master(7, "slave-priority:100 aof_enabled:1"), "good"));
+    assert_eq!(fate(&master(0, ""), &[restarted(never()), good], (0, 7), 0), "good");
+    assert_eq!(fate(&master(0, ""), &[restarted(never())], (0, 7), DAY_S), "wait");
+    assert_eq!(chosen(&[never()]), "never");
+}
+
+#[test]
 fn the_replica_with_most_of_the_writes_is_chosen_then_the_nearest_then_the_preferred() {
     let plain = |address| at(address, 7, 50, "");
     let near = |address| Candidate { datacenter: "here".to_owned(), ..plain(address) };
