@@ -69,6 +69,9 @@ table! { (Severity, Effect, Remedy);
          the master's, run `codis-admin group sync --addr {quoted} --confirm`"
         "组 {group} 的从节点 {server} 正在跟随 {follows}，但应当跟随 {master}。若要用主节点的数据替换它的数据，\
          请运行 `codis-admin group sync --addr {quoted} --confirm`";
+    ReplicaAwaitsMaster { server, group, follows, master } Risk None CheckServer
+        "replica {server} of group {group} follows {follows}, but should follow {master}. The leader is correcting that"
+        "组 {group} 的从节点 {server} 正在跟随 {follows}，但应当跟随 {master}。领导者正在纠正";
     ReplicaStraysWhileMasterWaits { server, group, follows, master } Risk None CheckServer
         "replica {server} of group {group} follows {follows}, but should follow {master}, which serves no clients yet"
         "组 {group} 的从节点 {server} 正在跟随 {follows}，但应当跟随 {master}，而后者尚未为客户端服务";

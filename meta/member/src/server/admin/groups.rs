@@ -20,7 +20,8 @@ pub(super) async fn list(
     _: Request<api::ListGroupsRequest>,
 ) -> Result<api::Groups, Status> {
     let facts = facts(serving).await?;
-    let groups = serving.node.read(move |state| view::groups(state.data(), &facts)).await?;
+    let troubles = serving.servers.problems();
+    let groups = serving.node.read(move |it| view::groups(it.data(), &facts, &troubles)).await?;
     Ok(api::Groups { groups })
 }
 

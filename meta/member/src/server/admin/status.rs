@@ -47,7 +47,8 @@ async fn of(
     let backups = Arc::clone(&serving.backups);
     let cross_slots = serving.links.cross_slots();
     let (shape, sentinels) = (serving.shape.lock().clone(), serving.servers.sentinels());
-    let (mut status, data, found) = serving
+    let troubles = serving.servers.problems();
+    let (mut status, data, found, troubles) = serving
         .node
         .read(move |state| {
             let data = state.data();
@@ -55,7 +56,7 @@ async fn of(
                 product: data.product.clone(),
                 cluster: data.cluster,
                 epoch: data.epoch,
-                groups: Some(api::Groups { groups: view::groups(data, &facts) }),
+                groups: Some(api::Groups { groups: view::groups(data, &facts, &troubles) }),
                 slots: Some(view::slots(data)),
                 proxies: Some(view::proxies(data, seen)),
                 sentinels: data.sentinels.keys().cloned().collect(),
@@ -76,14 +77,14 @@ async fn of(
             let mut found = [problems::of_state(state), strays, shape.problems].concat();
             found.extend(super::shape::unfinished(data, shape.waits));
             found.extend(super::sentinels::too_few(data, &sentinels));
-            (status, rest, found)
+            (status, rest, found, troubles)
         })
         .await?;
     let member = serving.node.status().await?;
     status.members = Some(members::members(&member, &members::versions(&data)));
     let of_backups = super::data_backups::problems(&status);
     let found = [serving.counters.news(), serving.servers.news(), found, of_backups].concat();
-    let problems = problems::of(&status, found, serving.servers.problems());
+    let problems = problems::of(&status, found, troubles);
     Ok(with_problems(status, problems))
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use codis_problems::Problem;
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::Stats;
 use codis_proto::meta::v1 as pb;
@@ -13,8 +14,9 @@ use codis_reconcile::moves::Verdicts;
 /// The facts that servers reported about themselves, by address.
 pub(super) type Facts = BTreeMap<String, api::ServerFacts>;
 
-/// Every group, with the facts reported by its servers.
-pub(super) fn groups(data: &pb::State, facts: &Facts) -> Vec<api::Group> {
+/// Every group, with the facts reported by its servers. `troubles` are the leader's problems.
+pub(super) fn groups(data: &pb::State, facts: &Facts, troubles: &[Problem]) -> Vec<api::Group> {
+    let syncs = problems::Syncs { version: data.version, troubles };
     let mut slots = BTreeMap::<u32, u32>::new();
     for slot in &data.slots {
         *slots.entry(slot.group).or_default() += 1;
@@ -22,12 +24,12 @@ pub(super) fn groups(data: &pb::State, facts: &Facts) -> Vec<api::Group> {
     let count = |id| slots.get(&id).copied().unwrap_or(0);
     let one = |one: &pb::Group| {
         let write_acks = settings::write_acks(data, one);
-        api::Group { write_acks, ..group(one, count(one.id), facts) }
+        api::Group { write_acks, ..group(one, count(one.id), facts, &syncs) }
     };
     data.groups.values().map(one).collect()
 }
 
-fn group(group: &pb::Group, slots: u32, facts: &Facts) -> api::Group {
+fn group(group: &pb::Group, slots: u32, facts: &Facts, syncs: &problems::Syncs<'_>) -> api::Group {
     let servers: Vec<api::Server> =
         group.servers.iter().map(|server| self::server(server, facts)).collect();
     let mut shown = api::Group {
@@ -39,7 +41,7 @@ fn group(group: &pb::Group, slots: u32, facts: &Facts) -> api::Group {
         servers,
         ..api::Group::default()
     };
-    problems::diagnose(&mut shown);
+    problems::diagnose(&mut shown, syncs);
     shown
 }
 

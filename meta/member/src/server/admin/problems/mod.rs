@@ -5,6 +5,7 @@ mod choice;
 mod losses;
 mod outage;
 mod parts;
+mod syncs;
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -18,6 +19,7 @@ use pb::Presence;
 
 use crate::clock::time_text;
 pub(super) use parts::with_parts;
+pub(super) use syncs::Syncs;
 
 /// How many names a problem lists at most.
 const SHOWN_MAX: usize = 5;
@@ -64,10 +66,10 @@ pub(super) fn of(
     };
     troubles.retain(is_open);
     troubles.extend(refused_connections(status));
-    let declined: Vec<_> = troubles.extract_if(.., |it| Code::ReplicaIsMaster.is_of(it)).collect();
-    let advised = diagnosed.clone().map(|one| unless_automatic(status, one, &declined));
+    // The server's own problem says so, for as long as that is true.
+    troubles.retain(|it| !Code::ReplicaIsMaster.is_of(it));
     let (mut of_servers, mut of_groups) =
-        (advised.chain(remarks.flatten().filter(is_open)).collect(), Vec::new());
+        (diagnosed.clone().cloned().chain(remarks.flatten().filter(is_open)).collect(), Vec::new());
     groups(status).for_each(|one| group(one, &mut of_groups));
 
     // This finding is from the time when the master still answered the leader.
@@ -102,21 +104,6 @@ pub(super) fn of(
     // The sort is stable: within one severity, the order above remains.
     found.sort_by_key(Problem::severity);
     found
-}
-
-/// The leader syncs a replica that is a master by itself, if nothing would be lost. So a sync is
-/// advised only once it has `declined`. Under cluster version 1, it never does.
-fn unless_automatic(status: &api::Status, found: &Problem, declined: &[Problem]) -> Problem {
-    let is_v1 = status.upgrade.as_ref().is_some_and(|it| it.cluster_version == version::V1);
-    let server = server_of(found);
-    if !Code::ReplicaIsMaster.is_of(found)
-        || is_v1
-        || declined.iter().any(|it| server_of(it) == server)
-    {
-        return found.clone();
-    }
-    let [group, master] = ["group", "master"].map(|name| &found.arguments[name]);
-    problem!(ReplicaAwaitsSync { server, group, master })
 }
 
 /// The masters that refuse new connections of proxies which still reach others.
@@ -188,10 +175,11 @@ fn shortened(mut all: Vec<Problem>) -> Vec<Problem> {
 }
 
 /// Sets the problem of each server of a group that is not as it should be.
-pub(super) fn diagnose(group: &mut api::Group) {
+pub(super) fn diagnose(group: &mut api::Group, syncs: &Syncs<'_>) {
     for place in 0..group.servers.len() {
-        let master = (place > 0).then(|| &group.servers[0]);
-        let mut problem = server(group.gid, &group.servers[place], master);
+        let (it, master) = (&group.servers[place], (place > 0).then(|| &group.servers[0]));
+        let found = server(group.gid, it, master);
+        let mut problem = found.map(|found| syncs.unless_automatic(group, it, found));
         problem.iter_mut().for_each(|problem| weigh(problem, place == 0 && group.slots > 0));
         group.out_of_sync |= problem.is_some();
         group.servers[place].problem = problem;

@@ -22,13 +22,14 @@ pub(in crate::server::admin) fn with_parts(mut problems: Vec<Problem>) -> Vec<Pr
 fn general(special: &Problem) -> Option<Problem> {
     let argument = |name: &str| special.arguments.get(name).map_or("", String::as_str);
     let [role, server, group, master] = ["role", "server", "group", "master"].map(argument);
-    let reason = &special.text;
+    let (reason, quoted) = (&special.text, codis_conventions::shell::word(server));
     let is = |code: Code| code.is_of(special);
     let general = if is(Code::ServerBusy) || is(Code::ServerAtMaxclients) {
         problem!(ServerRefuses { role, server, group, command: "a poll", reason })
     } else if is(Code::ReplicaAwaitsSync) {
-        let quoted = codis_conventions::shell::word(server);
         problem!(ReplicaIsMaster { server, group, master, quoted })
+    } else if is(Code::ReplicaAwaitsMaster) {
+        problem!(ReplicaStrays { server, group, follows: argument("follows"), master, quoted })
     } else if is(Code::ReplicaReplaced) {
         problem!(ServerSilent { role: codis_problems::role(false), server, group, reason })
     } else if is(Code::FailoverWaits) {

@@ -4,7 +4,8 @@ use super::*;
 
 /// The problems of a status whose servers have not been diagnosed yet.
 fn of(mut status: api::Status, found: Vec<Problem>, troubles: Vec<Problem>) -> Vec<Problem> {
-    status.groups.iter_mut().flat_map(|all| &mut all.groups).for_each(diagnose);
+    let syncs = Syncs { version: codis_state::VERSION, troubles: &troubles };
+    status.groups.iter_mut().flat_map(|all| &mut all.groups).for_each(|it| diagnose(it, &syncs));
     super::of(&status, found, troubles)
 }
 
@@ -323,6 +324,21 @@ fn a_sync_is_advised_only_once_the_leader_has_declined_it() {
         problem!(ReplicaIsMaster { server: "b:1", group: 1, master: "a:1", quoted: "b:1" });
     assert_eq!(codes(vec![declined.clone()]), ["ReplicaIsMaster"]);
     assert_eq!(of(sound(), Vec::new(), vec![declined]), [], "it has been synced since");
+}
+
+#[test]
+fn a_server_has_no_advice_of_its_own_to_run_a_sync_that_the_leader_does() {
+    let remedy = |facts, sync| {
+        let mut group = sound().groups.expect("it has one").groups.remove(0);
+        group.servers.push(api::Server { addr: "b:1".into(), sync, ..server(Some(facts)) });
+        diagnose(&mut group, &Syncs { version: codis_state::VERSION, troubles: &[] });
+        group.servers.pop().and_then(|it| it.problem).expect("it has a problem").remedy()
+    };
+    let queued = Some(pb::Sync::default());
+    assert_eq!(remedy(facts("master", "", false), None), Remedy::CheckServer);
+    assert_eq!(remedy(facts("slave", "a:0", false), None), Remedy::CheckServer);
+    assert_eq!(remedy(facts("slave", "x:1", true), queued), Remedy::CheckServer);
+    assert_eq!(remedy(facts("slave", "x:1", true), None), Remedy::SyncServer);
 }
 
 #[test]
