@@ -126,6 +126,8 @@ pub enum ShardMessage {
         /// The address, or why there is none.
         result: Result<SocketAddr, String>,
     },
+    /// The host name in this address has other IP addresses now.
+    NameMoved(Address),
     /// The reply to an earlier [`ControlMessage::Ask`].
     Answer {
         /// The session that asked.

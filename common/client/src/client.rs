@@ -1,6 +1,7 @@
 //! A connection for one call at a time.
 
 use std::io;
+use std::net::SocketAddr;
 
 use crate::resp;
 use crate::socket::{Farewell, Socket};
@@ -52,6 +53,11 @@ impl Client {
     /// Whether it can be used: nobody has stopped waiting for a reply.
     pub fn is_usable(&self) -> bool {
         !self.is_awaited
+    }
+
+    /// The IP address and port that it is connected to; `None` for a unix socket.
+    pub fn peer(&self) -> Option<SocketAddr> {
+        self.socket.peer
     }
 
     /// Sends requests together. Returns their replies, errors included.

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use codis_service::names::Names;
 use codis_service::tls::{Dialing, ServerTls, TlsError, TlsKeys, Written, explain, written};
 use parking_lot::Mutex;
 use tokio::net::{TcpStream, UnixStream};
@@ -11,12 +12,13 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use crate::net::Net;
-use crate::socket::{Socket, Stream, within};
+use crate::socket::{Socket, within};
 
-/// Real servers, and the real clock. Clones share their certificates.
+/// Real servers, and the real clock. Clones share their certificates and the addresses of names.
 #[derive(Debug, Clone)]
 pub struct Dialer {
     tls: Tls,
+    names: Arc<Names>,
     began: Instant,
 }
 
@@ -89,7 +91,19 @@ impl Dialer {
     /// Uses TLS if there are certificates.
     #[must_use]
     pub fn new(certificates: Option<Dialing>) -> Self {
-        Self { tls: Tls::Fixed(certificates), began: Instant::now() }
+        Self { tls: Tls::Fixed(certificates), names: Arc::default(), began: Instant::now() }
+    }
+
+    /// The same, with another resolver.
+    #[must_use]
+    pub fn with_names(self, names: Names) -> Self {
+        Self { names: Arc::new(names), ..self }
+    }
+
+    /// The host names that it has resolved.
+    #[must_use]
+    pub fn names(&self) -> &Arc<Names> {
+        &self.names
     }
 
     /// Uses TLS, and reads the files again when they change.
@@ -113,7 +127,7 @@ impl Net for Dialer {
             Tls::Fixed(certificates) => certificates.clone(),
             Tls::Reloaded(files) => Some(files.newest()),
         };
-        within(Some(timeout), open(address, certificates.as_ref())).await.map(Socket::new)
+        within(Some(timeout), open(address, &self.names, certificates.as_ref())).await
     }
 
     async fn sleep(&self, length: Duration) {
@@ -125,18 +139,20 @@ impl Net for Dialer {
     }
 }
 
-async fn open(address: &str, tls: Option<&Dialing>) -> io::Result<Box<dyn Stream>> {
+async fn open(address: &str, names: &Arc<Names>, tls: Option<&Dialing>) -> io::Result<Socket> {
     if address.starts_with('/') {
-        return Ok(Box::new(UnixStream::connect(address).await?));
+        return Ok(Socket::new(Box::new(UnixStream::connect(address).await?), None));
     }
-    let stream = TcpStream::connect(address).await?;
+    let addresses = names.resolve(address).await.map_err(io::Error::other)?;
+    let stream = TcpStream::connect(&addresses[..]).await?;
+    let peer = Some(stream.peer_addr()?);
     stream.set_nodelay(true)?;
-    let Some(dialing) = tls else { return Ok(Box::new(stream)) };
+    let Some(dialing) = tls else { return Ok(Socket::new(Box::new(stream), peer)) };
     let name = dialing.name_of(address).map_err(io::Error::other)?;
     let connector = TlsConnector::from(Arc::clone(&dialing.config));
     let explained = |error: io::Error| match explain(&error) {
         Some(why) => io::Error::new(error.kind(), format!("TLS: {why}")),
         None => error,
     };
-    Ok(Box::new(connector.connect(name, stream).await.map_err(explained)?))
+    Ok(Socket::new(Box::new(connector.connect(name, stream).await.map_err(explained)?), peer))
 }

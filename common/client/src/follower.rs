@@ -188,7 +188,10 @@ mod tests {
     ) -> (Result<Follower<Socket>, FollowError>, DuplexStream) {
         let (ours, mut server) = duplex(4096);
         server.write_all(sent.as_bytes()).await.expect("it has room");
-        (Follower::start(Socket::new(Box::new(ours)), start, Timeouts::default()).await, server)
+        (
+            Follower::start(Socket::new(Box::new(ours), None), start, Timeouts::default()).await,
+            server,
+        )
     }
 
     async fn reports(server: &mut DuplexStream) -> usize {

@@ -1,5 +1,6 @@
 //! A connection to a server.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -33,6 +34,8 @@ pub(crate) struct Farewell(pub(crate) String);
 /// A connection that carries requests and replies. It cannot be used after an error.
 pub struct Socket {
     stream: Box<dyn Stream>,
+    /// `None` for a unix socket.
+    pub(crate) peer: Option<SocketAddr>,
     input: Vec<u8>,
     /// How much of `input` has been parsed.
     at: usize,
@@ -49,9 +52,9 @@ impl fmt::Debug for Socket {
 
 impl Socket {
     /// A socket that waits for as long as its caller does.
-    pub(crate) fn new(stream: Box<dyn Stream>) -> Self {
+    pub(crate) fn new(stream: Box<dyn Stream>, peer: Option<SocketAddr>) -> Self {
         let (reader, opened) = (Reader::default(), Instant::now());
-        Self { stream, input: Vec::new(), at: 0, reader, silence_max: None, opened }
+        Self { stream, peer, input: Vec::new(), at: 0, reader, silence_max: None, opened }
     }
 
     /// Makes a call fail if the server sends or accepts nothing for this long.

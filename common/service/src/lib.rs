@@ -1,7 +1,7 @@
 //! Code shared by `codis-proxy` and `codis-meta` as long-running programs: settings files, the log,
-//! addresses, flags, cores, data directories, backoff, an HTTP client, pages for Prometheus, the
-//! formats of Codis's HTTP interfaces, and the measurement of replica lag. Nothing here knows about
-//! Raft, Redis's protocol or the other crates.
+//! addresses, host names, flags, cores, data directories, backoff, an HTTP client, pages for
+//! Prometheus, the formats of Codis's HTTP interfaces, and the measurement of replica lag. Nothing
+//! here knows about Raft, Redis's protocol or the other crates.
 
 pub mod address;
 pub mod backoff;
@@ -16,6 +16,7 @@ pub mod http;
 pub mod lag;
 pub mod latency;
 pub mod logging;
+pub mod names;
 pub mod pages;
 pub mod panics;
 pub mod pem;

@@ -189,6 +189,14 @@ table! { (Severity, Effect, Remedy);
         "{server} 上的屏障版本为 {fence}、指令版本为 {order}，而本元数据组的版本为 {epoch}：它们属于另一个元数据组，\
          会拒绝本组的代理和变更。如果那个组已不再使用此服务器，\
          `codis-admin group take-over --addr {quoted}` 可查看并清除其遗留内容";
+    NamesUnresolved { names, reason } Risk None None
+        "the leader cannot resolve {names} ({reason}), and keeps the last addresses that it knows. Check the name \
+         server: no server can be found at a new address"
+        "领导者无法解析 {names}（{reason}），仍在使用已知的最后地址。请检查域名服务器：目前无法在新地址上找到服务器";
+    NamesUnresolvedAtProxies { names, proxies, reason } Risk None None
+        "{names} cannot be resolved at {proxies} ({reason}), where the last known addresses stay in use. Check the \
+         name server: no server can be found at a new address"
+        "{proxies} 无法解析 {names}（{reason}），仍在使用已知的最后地址。请检查域名服务器：目前无法在新地址上找到服务器";
     ServerTwice { server, group, other, other_group } Risk None CheckServer
         "{server} of group {group} and {other} of group {other_group} lead to one server: slots cannot move, and no \
          server can be synced or promoted there. Correct the host names, or remove the wrong address from its group"

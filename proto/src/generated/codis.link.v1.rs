@@ -187,6 +187,13 @@ pub struct Stats {
     /// The proxy checks the cursors of release 0.5.
     #[prost(bool, tag = "39")]
     pub knows_short_cursors: bool,
+    /// The servers whose host names it has been unable to resolve for seconds, at most 64, each with
+    /// the reason.
+    #[prost(btree_map = "string, string", tag = "40")]
+    pub unresolved_names: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RefusedConnection {
@@ -263,6 +270,13 @@ pub struct Peers {
     /// which it has never connected.
     #[prost(fixed32, repeated, tag = "5")]
     pub replica_processes: ::prost::alloc::vec::Vec<u32>,
+    /// The IP address and port of each server with a host name, as the leader has resolved it. A proxy
+    /// uses it only for a name that it cannot resolve, and has not resolved before.
+    #[prost(btree_map = "string, string", tag = "6")]
+    pub server_addresses: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// A key with many requests, estimated from samples of the last minute.
 #[derive(Clone, PartialEq, ::prost::Message)]

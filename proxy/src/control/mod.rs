@@ -56,8 +56,8 @@ use crate::messages::{Arrival, Ask, ControlMessage, ShardMessage};
 use crate::successor::Handover;
 use crate::topology::{Address, Topology};
 use aside::Aside;
+use codis_service::names::LOOKUPS_AT_A_TIME;
 use life::Life;
-use resolve::Lookups;
 use state::State;
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
@@ -71,9 +71,6 @@ use tracing::{error, info, warn};
 /// The most questions that are processed at a time; more wait. Each has a copy of every shard's
 /// reply, so this limits memory when clients pipeline thousands of them.
 const QUESTIONS_AT_A_TIME: usize = 64;
-
-/// The most host names that are looked up at a time. Each lookup blocks a thread.
-const LOOKUPS_AT_A_TIME: usize = 16;
 
 /// Threads in addition to those for lookups, for work that must not wait for them: saving the
 /// topology, and the link's own lookups. While no name server answers, the link starts one every 1
@@ -275,6 +272,7 @@ async fn serve(
     if let Some(link) = &mut link {
         link.attach(&state);
     }
+    tokio::spawn(resolve::follow(Arc::clone(&state)));
     let relocation = link.as_ref().map(Link::relocation);
     let mut life = Life::new(&state, (pages, aside.clone()), relocation, handover);
     let answering = QuestionTasks::new(&state, aside);
@@ -425,7 +423,6 @@ async fn evict_clients(state: &State) {
 struct QuestionTasks {
     aside: Handle,
     permits: Arc<Semaphore>,
-    lookups: Arc<Lookups>,
     /// Only one check of the clients' memory runs at a time.
     weighing: Arc<Semaphore>,
     state: Arc<State>,
@@ -436,7 +433,6 @@ impl QuestionTasks {
         Self {
             aside,
             permits: Arc::new(Semaphore::new(QUESTIONS_AT_A_TIME)),
-            lookups: Arc::default(),
             weighing: Arc::new(Semaphore::new(1)),
             state: Arc::clone(state),
         }
@@ -501,9 +497,9 @@ impl QuestionTasks {
 
     /// Resolves `address` for a backend of `shard`.
     fn resolve(&self, shard: usize, backend: BackendId, address: String) {
-        let (state, lookups) = (Arc::clone(&self.state), Arc::clone(&self.lookups));
+        let state = Arc::clone(&self.state);
         tokio::spawn(async move {
-            let result = lookups.resolve(&address, state.config().proto_type).await;
+            let result = resolve::resolve(&state, &address).await;
             let _ = state.shards.tell(shard, ShardMessage::Resolved { backend, result });
         });
     }

@@ -80,6 +80,7 @@ pub(super) async fn follow(state: Arc<State>, mut lists: watch::Receiver<Listed>
     let shows_others = !me.cluster_addr.is_empty() || !me.sentinel_addr.is_empty();
     loop {
         let listed = lists.borrow_and_update().clone();
+        state.names.set_fallbacks(&listed.list.server_addresses);
         {
             let mut known = state.peers.lock();
             if listed.is_current {

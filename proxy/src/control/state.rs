@@ -18,6 +18,7 @@ use crate::stats::ShardStats;
 use crate::successor::Successor;
 use crate::tls::Tls;
 use crate::topology::{SlotState, Topology};
+use codis_service::names::Names;
 use codis_service::process::Process;
 use codis_service::rounds::Rounds;
 use codis_service::tls::TlsError;
@@ -58,6 +59,8 @@ pub(crate) struct State {
     pub(super) unreached: Mutex<Option<Instant>>,
     /// The other proxies.
     pub(super) peers: Mutex<Known>,
+    /// The host names of the servers.
+    pub(super) names: Arc<Names>,
     config: watch::Sender<Arc<ProxyConfig>>,
     topology: watch::Sender<Arc<Topology>>,
     /// Requests to stop or restart go here, as if they were signals.
@@ -123,6 +126,7 @@ impl State {
             replaced: Rounds::default(),
             master_lost: tokio::sync::Notify::new(),
             peers: Mutex::default(),
+            names: Arc::default(),
             unreached: Mutex::default(),
             config: watch::Sender::new(config),
             topology: watch::Sender::new(topology),

@@ -53,7 +53,7 @@ impl Engine {
             Event::FencedOut(server) => self.fans.on_fenced_out(&server),
             Event::FencePassed(server) => self.fans.on_fence_passed(&server),
             Event::ServerBack => self.learned.mark_stale(),
-            Event::Demoted(server) => self.on_demoted(server),
+            Event::Demoted(server) => self.renew(server, "its server has become a replica"),
             Event::SlotsLeft(slots) => self.trackers.on_slots_left(&mut self.core, &slots),
         }
     }
@@ -124,11 +124,18 @@ impl Engine {
         }
     }
 
-    /// Makes all connections to a server again.
-    fn on_demoted(&mut self, server: u16) {
+    /// The host name of a server has other IP addresses now.
+    pub fn on_name_moved(&mut self, address: &str) {
+        if let Some(server) = self.core.server_to_follow(address) {
+            self.renew(server, "its host name has moved");
+        }
+    }
+
+    /// Makes all connections to a server again, and keeps the order of its requests.
+    fn renew(&mut self, server: u16, reason: &str) {
         let leaves = self.core.drain_server(server);
         self.on_slots_leave(&leaves, None);
-        self.core.renew(server);
+        self.core.renew(server, reason);
         self.handle_events();
         self.trackers.on_topology(&mut self.core);
     }
@@ -150,6 +157,9 @@ impl Engine {
         let before = self.core.routes.topology.epoch;
         if topology.epoch <= before {
             return;
+        }
+        for server in self.core.servers_replaced_by(topology) {
+            self.renew(server, "its address belongs to another process now");
         }
         let leaves = self.core.begin_drains(topology);
         self.on_slots_leave(&leaves, Some(topology));

@@ -48,6 +48,7 @@ impl Shard {
                     }
                 }
             }
+            ShardMessage::NameMoved(name) => self.insist(|engine| engine.on_name_moved(&name)),
             ShardMessage::Answer { session, sequence, reply } => {
                 self.work(Some(session), |engine| engine.on_answer(session, sequence, &reply));
             }

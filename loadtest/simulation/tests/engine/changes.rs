@@ -3,6 +3,8 @@
 //!
 //! Clients of two proxies write, wait for replicas, share their walks as in a pool, and leave.
 
+use codis_conventions::fence::{Fence, secret_of};
+use codis_conventions::reserved::FENCE_KEY;
 use codis_proxy::config::ProxyConfig;
 use codis_proxy::engine::{Effect, Engine, Settings};
 use codis_proxy::ids::{BackendId, SessionId};
@@ -67,6 +69,7 @@ struct World {
     masters: [Master; 2],
     owners: [usize; 3],
     is_moving: bool,
+    has_names: bool,
     /// The address of each open connection.
     connections: BTreeMap<(usize, BackendId), String>,
     clients: Vec<Client>,
@@ -99,7 +102,9 @@ impl World {
         let master = &mut self.masters[group];
         (master.run, master.is_down, master.is_locked) = (run, false, false);
         if at_new_address {
-            master.address = format!("server{run}:1");
+            // A process behind a host name is used only when a topology names it.
+            master.address =
+                if self.has_names { format!("server{run}:1") } else { format!("/{run}") };
         }
     }
 
@@ -177,7 +182,10 @@ impl World {
         let run = group.map_or(0, |group| self.masters[group].run);
         match words {
             ["INFO", "server"] => bulk(&format!("\r\nrun_id:{run}\r\n")),
-            ["GET", _] => "$-1\r\n".into(),
+            ["GET", _] => {
+                let fence = Fence { epoch: 1, run: &run.to_string(), group: 0 };
+                bulk(&fence.sealed(FENCE_KEY, &secret_of("")))
+            }
             ["INCR", _] => ":1\r\n".into(),
             ["SET", key, number] => {
                 let number = number.parse().expect("a number");
@@ -357,7 +365,8 @@ fn run(seed: u64) -> [u64; 4] {
     settings.failover_wait_us = 600_000_000;
     let engine = |shard| Engine::new(settings.clone(), shard, 0, seed);
     let (rng, proxies) = (fastrand::Rng::with_seed(seed), vec![engine(0), engine(1)]);
-    let mut world = World { rng, proxies, owners: [0, 1, 0], ..World::default() };
+    let mut world =
+        World { rng, proxies, has_names: seed % 4 > 1, owners: [0, 1, 0], ..World::default() };
     for group in 0..2 {
         world.new_process(group, true);
         world.masters[group].tenure.failover_epoch = Some(0);

@@ -173,6 +173,10 @@ impl Operations for FakeServers {
         Verdicts::default()
     }
 
+    fn names(&self) -> Arc<codis_service::names::Names> {
+        Arc::default()
+    }
+
     fn heard(&self, _proxy: &str, _silences: Vec<codis_proto::link::v1::Silence>) {}
 
     fn news(&self) -> Vec<Problem> {

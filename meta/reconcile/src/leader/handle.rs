@@ -7,7 +7,9 @@ use codis_client::{Dialer, Net};
 use codis_problems::{Problem, Reason};
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
+use codis_proto::meta::v1 as pb;
 use codis_raft::node::Node;
+use codis_service::names::Names;
 use codis_state::placement::Placement;
 use tokio::task::JoinHandle;
 
@@ -50,8 +52,26 @@ pub fn start(node: Node, product_auth: String, dialer: Dialer) -> Reconciler {
     };
     let (servers, settings) = (servers(), Arc::new(ServerSettings::new(servers())));
     let context = Arc::new(Context::new(node, servers, dialer));
-    let task = tokio::spawn(super::run(Arc::clone(&context), Arc::clone(&settings), product_auth));
+    let leads = super::run(Arc::clone(&context), Arc::clone(&settings), product_auth);
+    let own = Arc::clone(&context);
+    let task = tokio::spawn(async move {
+        // Also on a follower, which may have to lead while the name server is down.
+        let in_use = || addresses(&own.member);
+        tokio::select! {
+            () = leads => {}
+            () = own.dialer.names().follow(in_use) => {}
+        }
+    });
     Reconciler { context, settings, task }
+}
+
+/// The addresses of all servers, also of those in the pool.
+pub(crate) async fn addresses(member: &impl Member) -> Vec<String> {
+    let all = |state: &pb::State| {
+        let servers = state.groups.values().flat_map(|group| &group.servers);
+        servers.map(|server| &server.address).chain(state.spares.keys()).cloned().collect()
+    };
+    member.read_stale(all).await.unwrap_or_default()
 }
 
 #[async_trait::async_trait]
@@ -110,6 +130,10 @@ impl Operations for Reconciler {
 
     fn facts(&self) -> Arc<BTreeMap<String, ServerFacts>> {
         Arc::clone(&self.context.facts.lock())
+    }
+
+    fn names(&self) -> Arc<Names> {
+        Arc::clone(self.context.dialer.names())
     }
 
     fn moves(&self) -> api::Moves {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use codis_problems::Problem;
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
+use codis_service::names::Names;
 
 use super::error::OperationResult as Result;
 use super::member::Lost;
@@ -58,6 +59,9 @@ pub trait Operations: Send + Sync + 'static {
 
     /// The same for operators.
     fn facts(&self) -> Arc<BTreeMap<String, ServerFacts>>;
+
+    /// The host names of the servers, as this member has resolved them.
+    fn names(&self) -> Arc<Names>;
 
     /// The progress of slot moves. Its list `moves` is empty, because the queue is in the state.
     fn moves(&self) -> api::Moves;

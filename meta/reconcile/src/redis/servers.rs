@@ -1,7 +1,7 @@
 //! A connection to each server, for calls that can be repeated.
 //!
-//! It is kept between calls, and dropped at the first failure. Calls to one server wait for each
-//! other.
+//! It is kept between calls. It is dropped at the first failure, and when its server's name moves.
+//! Calls to one server wait for each other.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -91,7 +91,8 @@ impl RedisServers {
         let known = self.connections.lock().get(address).cloned();
         if let Some(known) = known {
             let client = known.lock_owned().await;
-            if client.is_usable() {
+            let has_left = |peer| self.dialer.names().has_left(address, peer);
+            if client.is_usable() && !client.peer().is_some_and(has_left) {
                 return Ok(client);
             }
         }

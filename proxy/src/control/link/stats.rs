@@ -34,6 +34,9 @@ const SLOW_CHARS_MAX: usize = 256;
 /// How many hot keys, big keys and busy clients are reported.
 const BUSIEST_MAX: usize = 16;
 
+/// How many host names that cannot be resolved are reported.
+const UNRESOLVED_MAX: usize = 64;
+
 /// Collects counters every second while the stream is open. While it is closed, nobody would see
 /// them.
 pub(super) async fn report(state: Arc<State>, shared: Arc<Shared>) {
@@ -95,6 +98,7 @@ async fn count(state: &State) -> wire::Stats {
         reaches_no_master: http::unreached_masters(&snapshot) > 0,
         failing: false,
         refused_connections: refused_connections(&snapshot.shards),
+        unresolved_names: state.names.failures().into_iter().take(UNRESOLVED_MAX).collect(),
         kept_authentication: state.source.kept(),
         slot_loads: slot_loads(&snapshot.shards),
         commands: snapshot.totals.commands.iter().map(command).collect(),

@@ -83,7 +83,8 @@ async fn of(
     let member = serving.node.status().await?;
     status.members = Some(members::members(&member, &members::versions(&data)));
     let of_backups = super::data_backups::problems(&status);
-    let found = [serving.counters.news(), serving.servers.news(), found, of_backups].concat();
+    let mut found = [serving.counters.news(), serving.servers.news(), found, of_backups].concat();
+    found.extend(problems::unresolved(&status, serving.servers.names().failures()));
     let problems = problems::of(&status, found, troubles);
     Ok(with_problems(status, problems))
 }

@@ -48,6 +48,8 @@ pub(super) struct Roster {
     list: watch::Sender<Option<Peers>>,
     /// See `Peers.replica_processes`.
     replicas: Mutex<Vec<u32>>,
+    /// See `Peers.server_addresses`.
+    addresses: Mutex<BTreeMap<String, String>>,
 }
 
 struct Entry {
@@ -145,6 +147,7 @@ impl Roster {
                 needs_long_cursors,
                 knows_short_cursors: true,
                 replica_processes: self.replicas.lock().clone(),
+                server_addresses: self.addresses.lock().clone(),
             };
             if list.as_ref() == Some(&new) {
                 return false;
@@ -207,6 +210,7 @@ impl Links {
             if let Ok(replicas) = self.node.read_stale(|it| replica_processes(it.data())).await {
                 *self.roster.replicas.lock() = replicas;
             }
+            *self.roster.addresses.lock() = self.servers.names().to_fallbacks();
             let due = self.roster.update(Instant::now()).min(Instant::now() + REPLICAS_PERIOD);
             sleep(PAUSE).await;
             // The list is updated in both cases.

@@ -252,6 +252,10 @@ pub(crate) struct Greeted {
     pub(crate) run: bool,
     /// It is the master of a guarded group, so its run must be admitted.
     pub(crate) guarded: bool,
+    /// The process that it must be, if it is a master with a host name and there is a leader.
+    pub(crate) expected: Option<Process>,
+    /// When the server was last heard before this handshake.
+    pub(crate) heard_us: u64,
     /// It is asked for its users, after its run id and before its fence.
     pub(crate) users: bool,
     /// What those users say about the fence.

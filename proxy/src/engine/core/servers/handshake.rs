@@ -17,7 +17,8 @@
 //! the fence, see [`codis_conventions::fence`]. A restarted master may have less data than its
 //! replicas, so it serves no requests until the leader has compared them. A run id that was
 //! accepted once stays accepted, because the fence may be flushed. A server whose data belongs to
-//! another group is not used: the address may have been given to another machine.
+//! another group is not used: the address may have been given to another machine. A host name may
+//! lead to any process, so it must be the one that the topology names, unless there is no leader.
 //!
 //! A server that runs a script refuses most of this. The connection on which scripts are killed
 //! only sends AUTH, which is always accepted.
@@ -28,12 +29,14 @@ use crate::engine::core::{Backend, Core, Event, Role, State};
 use crate::ids::BackendId;
 use crate::resp::request::strict_integer;
 use crate::resp::{Protocol, write};
+use crate::topology::Process;
 use codis_conventions::copies::FenceCopy;
 use codis_conventions::fence::{self, Fence};
 use codis_conventions::reserved::{FENCE_KEY, PREFIX};
 use codis_conventions::server_errors::Condition;
 use codis_conventions::text::without_arguments;
 use codis_conventions::{connection, info};
+use codis_service::names::is_name;
 use std::sync::Arc;
 
 /// How the error begins when a server's fence refuses a connection.
@@ -197,7 +200,9 @@ impl Core {
             return;
         }
         let asks_run = target.role != Role::Controller;
-        let guarded = topology.groups.iter().any(|it| it.guarded && it.master == target.address);
+        let group = topology.groups.iter().find(|it| it.master == target.address);
+        let guarded = group.is_some_and(|it| it.guarded);
+        let process = group.and_then(|it| it.tenure.process).filter(|_| !self.is_cut_off);
         let asks_users = self.settings.follows_group && target.role != Role::Controller;
         let missing = greet(target, auth, name.as_bytes(), (asks_run, asks_users));
         target.handshake.greeted_run = Box::default();
@@ -207,6 +212,8 @@ impl Core {
             fence: fence_place(target),
             run: asks_run,
             guarded,
+            expected: process.filter(|_| is_name(&target.address)),
+            heard_us: target.times.heard_us,
             users: asks_users,
             copy: FenceCopy::default(),
             hello: if target.protocol == Protocol::Resp3 { to_hello } else { 0 },
@@ -319,6 +326,7 @@ impl Core {
         let Fence { epoch: fence, run, group } = greeted.copy.with_key(known, &present);
         let own = self.backends[backend].group;
         if self.settings.follows_group && ![0, own].contains(&group) {
+            self.note_wrong_server(backend);
             return Err(format!(
                 "the address leads to a server of group {group}, but belongs to group {own}: \
                  correct the host name, or remove the address from group {own}"
@@ -351,23 +359,39 @@ impl Core {
                  epoch {routed_by}"
             ));
         }
-        self.pass_run(backend, run)
+        self.pass_run(backend, run, group).inspect_err(|_| self.note_wrong_server(backend))
     }
 
-    /// Checks the run id of the master of a guarded group. Returns an error if the master may not
-    /// be used in its present run.
-    fn pass_run(&mut self, backend: BackendId, beside: &str) -> Result<(), String> {
+    /// The replies of another process are no sign of life of the server.
+    fn note_wrong_server(&mut self, backend: BackendId) {
+        let target = &mut self.backends[backend];
+        target.times.heard_us = target.handshake.greeted.heard_us;
+    }
+
+    /// Checks the run id of a master, whose fence has admitted the run `beside` for `group`.
+    /// Returns an error if the master may not be used in its present run.
+    fn pass_run(&mut self, backend: BackendId, beside: &str, group: u32) -> Result<(), String> {
         let target = &self.backends[backend];
-        let run = &target.handshake.greeted_run;
+        let Handshake { greeted, greeted_run: run, .. } = &target.handshake;
         // A server that does not report its run id has none stored with its fence either.
-        if !target.handshake.greeted.guarded || run.is_empty() || target.retired {
+        if !greeted.guarded && greeted.expected.is_none() || run.is_empty() {
             return Ok(());
         }
-        let known = &mut self.routes.servers[usize::from(target.server)].health.run;
-        if **run == *beside {
-            known.clone_from(run);
+        if greeted.expected.is_some_and(|expected| Process::of(run) != Some(expected)) {
+            return Err("the server was restarted, or its name leads to another one: it is not \
+                        used until the metadata group has checked it"
+                .to_owned());
         }
-        if known == run {
+        let mut is_right = **run == *beside || !greeted.guarded && group == target.group;
+        // A retired connection has no server.
+        if !target.retired {
+            let known = &mut self.routes.servers[usize::from(target.server)].health.run;
+            if is_right {
+                known.clone_from(run);
+            }
+            is_right = known == run;
+        }
+        if is_right {
             return Ok(());
         }
         Err("the server was restarted: it is not used until the metadata group has compared its \

@@ -5,6 +5,7 @@
 //! - [`abandoned`] kills lost connections on their server, so that no write arrives late.
 //! - [`failover`] lets requests wait while a master is replaced.
 //! - [`processes`] finds out when a server has another process, and which writes may be lost.
+//! - [`identity`] gives up connections whose address may belong to another server now.
 //! - [`requests`] writes requests to connections, and [`scripts`] loads their scripts first.
 //! - [`dedicated`] lends connections to one session at a time. [`apart`] uses them for requests
 //!   that would harm others on a shared one.
@@ -25,6 +26,7 @@ pub(crate) mod flush;
 pub(crate) mod handshake;
 pub(crate) mod health;
 pub(crate) mod heavy;
+mod identity;
 pub(crate) mod lookout;
 pub(crate) mod notes;
 pub(crate) mod processes;

@@ -3,6 +3,7 @@
 
 mod choice;
 mod losses;
+mod names;
 mod outage;
 mod parts;
 mod syncs;
@@ -18,6 +19,7 @@ use codis_state::{State, UndoneMove, actions, identity, ranges, version};
 use pb::Presence;
 
 use crate::clock::time_text;
+pub(super) use names::unresolved;
 pub(super) use parts::with_parts;
 pub(super) use syncs::Syncs;
 

@@ -78,7 +78,7 @@ impl Core {
     }
 
     /// Makes all connections to a server again. Everything in flight is answered first.
-    pub(crate) fn renew(&mut self, server: u16) {
+    pub(crate) fn renew(&mut self, server: u16, reason: &str) {
         let target = &mut self.routes.servers[usize::from(server)];
         let shared = target.take_shared();
         let own: Vec<BackendId> = target.dedicated.all.iter().copied().collect();
@@ -92,7 +92,7 @@ impl Core {
             }
         }
         if let Some(subscriber) = subscriber {
-            self.fail_backend(subscriber, "its server has become a replica");
+            self.fail_backend(subscriber, reason);
         }
         self.connect_masters();
     }
