@@ -31,6 +31,7 @@ x-server: &server
       exec docker-entrypoint.sh valkey-server - <<END
       requirepass "$$password"
       masterauth "$$password"
+      replica-announce-ip "$${HOSTNAME:-}"
       END
   restart: unless-stopped
 
@@ -66,9 +67,9 @@ services:
     healthcheck: {disable: true}
     security_opt: ["no-new-privileges:true"]
 
-  server-1: {<<: *server, volumes: ["server-1:/data"]}
-  server-2: {<<: *server, volumes: ["server-2:/data"]}
-  server-3: {<<: *server, volumes: ["server-3:/data"]}
-  server-4: {<<: *server, volumes: ["server-4:/data"]}
+  server-1: {<<: *server, hostname: server-1, volumes: ["server-1:/data"]}
+  server-2: {<<: *server, hostname: server-2, volumes: ["server-2:/data"]}
+  server-3: {<<: *server, hostname: server-3, volumes: ["server-3:/data"]}
+  server-4: {<<: *server, hostname: server-4, volumes: ["server-4:/data"]}
 
 volumes: {proxy: , meta: , server-1: , server-2: , server-3: , server-4: }

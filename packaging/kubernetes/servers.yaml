@@ -103,7 +103,9 @@ data:
         both="user default on #$(hashed "$REDISCLI_AUTH") #$(hashed "$AUTH_ALSO") ~* &* +@all"
     fi
   
+    # By its announced name, the leader tells a restarted server from one that has got its address.
     exec "$SERVER_PROGRAM-server" - <<END
+    replica-announce-ip "${SERVER_NAME:-}"
     include /etc/codis/server.conf
     requirepass "$password"
     masterauth "$password"
@@ -137,7 +139,7 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: codis-server, codis/group: "1"}
-      annotations: {checksum/config: "4b2d7cdeb8dc6c66"}
+      annotations: {checksum/config: "17943557a1f2390d"}
     spec:
       # A master waits for its replicas before it exits, and saves its data.
       terminationGracePeriodSeconds: 120
@@ -186,6 +188,9 @@ spec:
             - name: AUTH_ALSO
               valueFrom:
                 secretKeyRef: {name: codis, key: auth-also, optional: true}
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: SERVER_NAME, value: "$(POD).codis-server"}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:
@@ -236,7 +241,7 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: codis-server, codis/group: "2"}
-      annotations: {checksum/config: "4b2d7cdeb8dc6c66"}
+      annotations: {checksum/config: "17943557a1f2390d"}
     spec:
       # A master waits for its replicas before it exits, and saves its data.
       terminationGracePeriodSeconds: 120
@@ -285,6 +290,9 @@ spec:
             - name: AUTH_ALSO
               valueFrom:
                 secretKeyRef: {name: codis, key: auth-also, optional: true}
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: SERVER_NAME, value: "$(POD).codis-server"}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:

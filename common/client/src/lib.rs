@@ -17,7 +17,7 @@ mod value;
 pub use client::{CallError, CallResult, Client, good};
 pub use dial::{Dialer, TlsSettings};
 pub use follower::{FollowError, Follower, Timeouts};
-pub use login::{ConnectError, Login, connect};
+pub use login::{ConnectError, Login, connect, connect_and_ask};
 pub use net::{Connection, Net};
 pub use socket::Socket;
 pub use value::{Request, Value, request};

@@ -7,7 +7,8 @@ use codis_conventions::text::without_arguments;
 
 use crate::CallError;
 use crate::net::{Connection, Net};
-use crate::value::{Value, request};
+use crate::socket::Farewell;
+use crate::value::{Request, Value, request};
 
 /// The credentials for a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,16 +58,37 @@ pub async fn connect<N: Net>(
     login: &Login,
     timeout: Duration,
 ) -> Result<N::Connection, ConnectError> {
+    Ok(connect_and_ask(net, address, (login, Vec::new()), timeout).await?.0)
+}
+
+/// The same, and sends `requests` in one round trip with the login. Also returns their replies.
+pub async fn connect_and_ask<N: Net>(
+    net: &N,
+    address: &str,
+    (login, requests): (&Login, Vec<Request>),
+    timeout: Duration,
+) -> Result<(N::Connection, Vec<Value>), ConnectError> {
     let mut connection = net.dial(address, timeout).await.map_err(|error| match error.kind() {
         io::ErrorKind::TimedOut => ConnectError::Timeout,
         _ => ConnectError::Lost(error),
     })?;
-    let Some(password) = &login.password else { return Ok(connection) };
-    let words = ["AUTH"].into_iter().chain(login.user.as_deref()).chain([password.as_str()]);
-    let auth = vec![request(&Vec::from_iter(words))];
-    match connection.ask(auth, timeout).await.map_err(ConnectError::Lost)?.pop() {
-        Some(Value::Error(why)) => Err(ConnectError::Refused(without_arguments(&why).to_owned())),
-        _ => Ok(connection),
+    let auth = login.password.as_deref().map(|password| {
+        let words = ["AUTH"].into_iter().chain(login.user.as_deref()).chain([password]);
+        request(&Vec::from_iter(words))
+    });
+    let (has_auth, all) = (auth.is_some(), Vec::from_iter(auth.into_iter().chain(requests)));
+    if all.is_empty() {
+        return Ok((connection, Vec::new()));
+    }
+    let refused = |why: &str| ConnectError::Refused(without_arguments(why).to_owned());
+    let replies = connection.ask(all, timeout).await.map_err(|error| match error.downcast() {
+        Ok(Farewell(why)) => refused(&why),
+        Err(error) => ConnectError::Lost(error),
+    });
+    let mut replies = replies?.into_iter();
+    match has_auth.then(|| replies.next()) {
+        Some(Some(Value::Error(why))) => Err(refused(&why)),
+        _ => Ok((connection, replies.collect())),
     }
 }
 

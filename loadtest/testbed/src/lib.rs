@@ -5,7 +5,7 @@
 //! [`Cluster`] puts these together to a whole product; each of its processes is a [`Node`].
 //! [`CodisServer`] emulates the Redis of Codis 3.2. [`Relay`] sits between two programs, and cuts,
 //! delays or swallows their traffic. A [`Sandbox`] can have machines ([`Host`]) whose cables can be
-//! cut, and disks ([`SmallDisk`]) that can be filled. [`Seeds`] runs simulations.
+//! cut, disks ([`SmallDisk`]) that can be filled, and a [`NameServer`]. [`Seeds`] runs simulations.
 //!
 //! This is test equipment: it panics with a clear message if something cannot be set up. Only
 //! [`Cluster`] and [`Node`] also return errors, because `codis-loadtest cluster` reports them. It
@@ -19,6 +19,7 @@ mod extent;
 mod http;
 mod limits;
 mod member;
+mod names;
 mod network;
 mod node;
 mod ports;
@@ -41,6 +42,7 @@ pub use extent::{not_applicable, not_tested, sized};
 pub use http::{HttpAnswer, http_get, http_request, metric_by_label, metric_sum};
 pub use limits::{cores, need_open_files, try_open_files};
 pub use member::{Member, MemberGroup, MemberOptions};
+pub use names::NameServer;
 pub use network::{Host, Network};
 pub use node::{Node, NodeFolder, Site};
 pub use ports::free_port;

@@ -81,8 +81,14 @@ impl Redis {
     /// It does not start. The message has its output.
     #[must_use]
     pub fn start_with(options: RedisOptions) -> Self {
-        let folder = TempDir::with_prefix("codis-redis-").expect("a temporary folder can be made");
         let port = if options.is_clustered() { free_cluster_port() } else { free_port() };
+        Self::start_on(port, options)
+    }
+
+    /// The same on this port, which must be free.
+    #[must_use]
+    pub fn start_on(port: u16, options: RedisOptions) -> Self {
+        let folder = TempDir::with_prefix("codis-redis-").expect("a temporary folder can be made");
         let process = launch(&options, port, folder.path());
         let mut redis = Self { options, port, folder, process };
         redis.wait_until_ready();
@@ -153,6 +159,12 @@ impl Redis {
         }
         self.process = launch(&self.options, self.port, self.folder.path());
         self.wait_until_ready();
+    }
+
+    /// Like [`Redis::restart_with`], but at another IP address.
+    pub fn restart_at(&mut self, host: &'static str, snapshot: Option<&[u8]>) {
+        self.options.host = host;
+        self.restart_with(snapshot);
     }
 
     /// Its configuration file, if it has one.

@@ -254,6 +254,38 @@ table! { (Severity, Effect, Remedy);
         "{server} is the master of group {group}, but leads to a server of group {other_group}: correct the host \
          name, or remove the address from group {group}"
         "{server} 是组 {group} 的主节点，却指向组 {other_group} 的服务器：请更正主机名，或将此地址移出组 {group}";
+    ReplicaOfAnotherGroup { server, group, other_group } Risk None CheckServer
+        "replica {server} of group {group} leads to a server of group {other_group}, and is not used: correct the \
+         host name, or remove the address from group {group}"
+        "组 {group} 的从节点 {server} 指向组 {other_group} 的服务器，因此不会被使用：\
+         请更正主机名，或将此地址移出组 {group}";
+    ServerIsAnother { role, server, group, other, other_group } Risk Errors CheckServer
+        "{role} {server} of group {group} leads to the server {other} of group {other_group}, and is not used: \
+         correct the host name, or start the server"
+        "组 {group} 的{role} {server} 指向组 {other_group} 的服务器 {other}，因此不会被使用：\
+         请更正主机名，或启动该服务器";
+    ServerIsForeign { role, server, group } Risk Errors CheckServer
+        "{role} {server} of group {group} leads to a server that neither has the group's data nor announces this \
+         name, and is not used: correct the host name, or the server's replica-announce-ip"
+        "组 {group} 的{role} {server} 指向的服务器既没有该组的数据，也没有通告此名称，因此不会被使用：\
+         请更正主机名，或该服务器的 replica-announce-ip";
+    MasterUnidentified { server, group, seconds } Risk Errors CheckGroup
+        "the master {server} of group {group} was restarted empty, together with servers of other groups. It serves \
+         in {seconds} s at the latest, because their names may be outdated. With its name as replica-announce-ip, \
+         it would not wait"
+        "组 {group} 的主节点 {server} 与其他组的服务器同时重启，且没有数据。它们的名称可能已过时，\
+         因此它最迟 {seconds} 秒后才提供服务。若将其名称设为 replica-announce-ip，则无需等待";
+    ServersExchanged { server, group, other, other_group } Note None ListGroups
+        "{server} is now in group {group}, and {other} in group {other_group}: their names had led to each other's \
+         servers, and the data stays where it is. Check the placement of the groups. With its name as \
+         replica-announce-ip, no server is taken for another"
+        "{server} 现属于组 {group}，{other} 现属于组 {other_group}：它们的名称曾指向对方的服务器，而数据保持原位。\
+         请检查各组的分布。若将名称设为 replica-announce-ip，服务器就不会被认错";
+    ReplicaLinkedElsewhere { server, group, master } Risk None CheckServer
+        "replica {server} of group {group} has a link to another server than its master {master}. The leader makes \
+         it reconnect. If this lasts, check how its machine resolves that name"
+        "组 {group} 的从节点 {server} 连接的不是它的主节点 {master}。领导者会让它重新连接。\
+         若此情况持续，请检查其所在机器如何解析该名称";
     MasterDemoted { server, group, follows } Risk Errors CheckServer
         "{server} is the master of group {group}, but follows {follows}: make it a master again with REPLICAOF NO ONE"
         "{server} 是组 {group} 的主节点，却在跟随 {follows}：请用 REPLICAOF NO ONE 使其重新成为主节点";

@@ -90,6 +90,11 @@ table! { ();
         "备用服务器 {server} 在组 {group} 中接替 {dead}";
     SpareReturned { server } "the replaced server {server} is back" "被替换的服务器 {server} 已恢复";
     ServerRetired { server } "{server} leaves its group" "{server} 已离开所在的组";
+    AddressesExchanged { server, address }
+        "{server} and {address} exchange places, because the process of the first now answers as the second"
+        "{server} 与 {address} 互换位置，因为前者的进程现在以后者的地址响应";
+    ProcessReturned { server, address }
+        "the process that was taken for {server} is {address}" "曾被当作 {server} 的进程实际是 {address}";
     AddressChanged { server, address } "{server} is now at {address}" "{server} 的地址已改为 {address}";
     MemberStarted { member } "member {member} has started" "成员 {member} 已启动";
     MemberRemoved { member } "member {member} is removed" "成员 {member} 已移除";

@@ -71,6 +71,9 @@ table! { ();
         "it was restarted with less data than {holder} has: it has the writes up to tick {tick}, {holder} up to \
          {holder_tick}"
         "它重启后数据少于 {holder}：它的写入到 {tick} 为止，{holder} 到 {holder_tick}";
+    LeadsToOther { other } "its address leads to the server {other}" "其地址指向服务器 {other}";
+    LeadsOutside {}
+        "its address leads to a server that does not announce its name" "其地址指向的服务器没有通告它的名称";
     LeadsElsewhere { group } "its address leads to a server of group {group}" "其地址指向组 {group} 的服务器";
     FollowsWithoutLink { master } "it follows {master}, and has no link to it" "它跟随 {master}，但与其没有连接";
     FollowsPoorer { master }
@@ -161,6 +164,8 @@ table! { ();
         "{reason}：请用 `codis-admin group sync --addr {quoted}` 重试";
     Loading { server } "{server} is loading its data" "{server} 正在加载数据";
     RestartedMeanwhile { server } "{server} has been restarted just now: try again" "{server} 刚刚重启：请重试";
+    OtherProcess { server }
+        "{server} has been restarted since its data was compared" "{server} 在数据比较之后已重启";
     OfAnotherGroup { server, group }
         "{server} has the data of group {group}: correct the address, or remove the server and add it again"
         "{server} 拥有组 {group} 的数据：请更正地址，或移除该服务器后重新添加";

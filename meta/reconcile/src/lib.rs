@@ -62,8 +62,8 @@ pub use server::findings::FINDINGS;
 pub use server::problems::{is_serving, remarks};
 pub use server::versions::{can_follow, can_restore};
 pub use server::{
-    Guard, HealthCheck, Lag, Marks, Masters, Observation, Offset, Polled, Processes, Repair, Reply,
-    ServerError, Servers, info_of,
+    Guard, HealthCheck, Lag, Marks, Masters, Mismatch, Observation, Offset, Polled, ProcessAt,
+    Processes, Repair, Reply, ServerError, Servers, info_of,
 };
 
 /// State that all parts of the reconciler share.

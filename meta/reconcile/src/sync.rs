@@ -171,9 +171,8 @@ async fn turn<M: Member, S: Masters>(
             attempt.told |= followed.is_ok();
             followed.err()
         }
-        (Ok(SyncStep::Detach), _) => {
-            let detached =
-                context.servers.follow(&server.address, None, Guard::AtMost(group.epoch));
+        (Ok(SyncStep::Detach(it)), _) => {
+            let detached = context.servers.follow(it.process(), None, Guard::AtMost(group.epoch));
             detached.await.as_ref().err().map(Objection::from)
         }
         (step, _) => step.err(),

@@ -75,6 +75,7 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::MemberChange(_) | Change::VersionRaise(_) => Ok(()),
         Change::StateRestore(change) => restore::restore(data, change, now),
         Change::ServersSeen(change) => identity::seen(data, change),
+        Change::ServerFound(change) => identity::found(data, change),
     }?;
     Ok(0)
 }
@@ -249,6 +250,10 @@ pub fn describe(change: &Change) -> Phrase {
         Change::ServerSetAddress(it) => {
             phrase!(AddressChanged { server: it.address, address: it.new_address })
         }
+        Change::ServerFound(it) => match it.keeps_place {
+            true => phrase!(AddressesExchanged { server: it.known_as, address: it.address }),
+            false => phrase!(ProcessReturned { server: it.known_as, address: it.address }),
+        },
         Change::MemberStarted(it) => phrase!(MemberStarted { member: it.id }),
         Change::MemberChange(it) => match it.address.as_str() {
             "" => phrase!(MemberRemoved { member: it.id }),
@@ -282,6 +287,7 @@ fn seen(it: &pb::ServersSeen) -> String {
         ("new run id", it.run_ids.keys().collect::<Vec<_>>()),
         ("in sync with its master", in_step(true).map(|(server, _)| server).collect()),
         ("far behind its master", in_step(false).map(|(server, _)| server).collect()),
+        ("new announced name", it.announces.keys().collect()),
         ("back, and left unchanged", it.kept.keys().collect()),
     ];
     let said = lists.iter().filter(|(_, servers)| !servers.is_empty());

@@ -198,9 +198,9 @@ pub(super) fn set_address(
         };
         let replicas = group.servers[1..].iter().filter(follows).map(|it| it.address.clone());
         let replicas: Vec<String> = replicas.collect();
-        replicas
-            .into_iter()
-            .try_for_each(|address| sync::begin(data, &pb::GroupSyncBegin { address }))
+        replicas.into_iter().try_for_each(|address| {
+            sync::begin(data, &pb::GroupSyncBegin { address, run_id: String::new() })
+        })
     })
 }
 

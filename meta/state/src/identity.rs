@@ -1,17 +1,20 @@
-//! Detects addresses that lead to the same server.
+//! Keeps track of which process is which server.
 //!
-//! A server is identified by its address, but several addresses may lead to it: `localhost` and
+//! A server is named by its address, but several addresses may lead to one process: `localhost` and
 //! 127.0.0.1, two names of a host, a forwarded port, or a name that now belongs to another host.
 //! Removing a group's leftover keys under one address would then delete live keys of the other
 //! group. So the leader records the run id of each server's process, which is unique. If two
 //! servers have the same run id, no operation starts in their groups that could delete keys.
+//!
+//! What the state knows about a server is about that process. If the process turns up under the
+//! address of another server, its record follows it, see [`found`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::limits::NAME_BYTES_MAX;
 use super::refusal::Refusal;
-use super::version::V4;
-use super::{groups, text};
+use super::version::{FINISH_UPGRADE, V4, V5};
+use super::{groups, sync, text};
 use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -98,7 +101,7 @@ pub fn refuse_known(data: &pb::State, address: &str, run_id: &str) -> Result<(),
     }
 }
 
-fn check_run(address: &str, run_id: &str) -> Result<(), Refusal> {
+pub(super) fn check_run(address: &str, run_id: &str) -> Result<(), Refusal> {
     text::check_text(&format!("run id of {address}"), run_id, NAME_BYTES_MAX)
 }
 
@@ -115,7 +118,11 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
     for (address, run_id) in &change.run_ids {
         // A server that was removed meanwhile is ignored.
         if let Some((group, place)) = groups::find(data, address) {
+            let keeps_former = data.version >= V5;
             let server = &mut groups::get_mut(data, group).servers[place];
+            if keeps_former && ![run_id, ""].contains(&server.run_id.as_str()) {
+                server.former_run_id.clone_from(&server.run_id);
+            }
             server.restarted |= !server.run_id.is_empty() && server.run_id != *run_id;
             if server.run_id != *run_id {
                 server.errors = 0;
@@ -129,6 +136,11 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
             if let Some(group) = data.groups.get_mut(id) {
                 group.stranded = *stranded && group.promotion.is_none();
             }
+        }
+    }
+    for (address, announces) in &change.announces {
+        if let Some((group, place)) = groups::find(data, address).filter(|_| data.version >= V5) {
+            groups::get_mut(data, group).servers[place].announces = *announces;
         }
     }
     for (address, in_step) in &change.in_step {
@@ -147,6 +159,39 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
             deposed.kept = true;
             server.sync_failure = text::reason(reason);
         }
+    }
+    Ok(())
+}
+
+/// Records that a process has turned up under the address of another server.
+pub(super) fn found(data: &mut pb::State, change: &pb::ServerFound) -> Result<(), Refusal> {
+    Refusal::unless(data.version >= V5, Code::UnsupportedVersion, || {
+        format!("servers cannot follow their processes yet: {FINISH_UPGRADE}")
+    })?;
+    let pb::ServerFound { address, run_id, known_as, keeps_place } = change;
+    let (own, other) = (sync::place(data, known_as)?, sync::place(data, address)?);
+    let server = &data.groups[&own.0].servers[own.1];
+    let is_its = server.run_id == *run_id || !keeps_place && server.former_run_id == *run_id;
+    Refusal::unless(is_its && !run_id.is_empty() && own != other, Code::ServerUnknown, || {
+        format!("{known_as} is not known as the process that answers at {address}")
+    })?;
+    groups::refuse_promoting(&data.groups[&own.0])?;
+    groups::refuse_promoting(&data.groups[&other.0])?;
+    let mut place_of_other = {
+        let other = &data.groups[&other.0].servers[other.1];
+        (other.address.clone(), other.datacenter.clone())
+    };
+    let server = &mut groups::get_mut(data, own.0).servers[own.1];
+    if *keeps_place {
+        // The data center is that of the name's machine.
+        std::mem::swap(&mut server.address, &mut place_of_other.0);
+        std::mem::swap(&mut server.datacenter, &mut place_of_other.1);
+        let other = &mut groups::get_mut(data, other.0).servers[other.1];
+        (other.address, other.datacenter) = place_of_other;
+    } else if server.run_id == *run_id {
+        (server.run_id, server.restarted, server.errors) = (String::new(), true, 0);
+    } else {
+        server.former_run_id.clear();
     }
     Ok(())
 }

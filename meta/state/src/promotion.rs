@@ -102,6 +102,7 @@ pub(super) fn begin_failover(
         sync.running = false;
     }
     group.servers[position].sync = None;
+    group.servers[position].expendable_run.clear();
     group.stranded = false;
     group.promotion = Some(pb::Promotion {
         target,

@@ -106,7 +106,10 @@ pub(super) fn take(data: &mut pb::State, change: &pb::SpareUse) -> Result<(), Re
         let add = pb::ServerAdd { group, address, datacenter, replica_reads, run_id };
         groups::add_server(data, &add)?;
         match change.syncs {
-            true => sync::begin(data, &pb::GroupSyncBegin { address: add.address }),
+            true => sync::begin(
+                data,
+                &pb::GroupSyncBegin { address: add.address, run_id: String::new() },
+            ),
             false => Ok(()),
         }
     })

@@ -6,6 +6,7 @@
 
 use super::address::{self, Kind};
 use super::refusal::Refusal;
+use super::version::V5;
 use super::{groups, identity, text};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -53,9 +54,12 @@ pub(super) fn begin(data: &mut pb::State, change: &pb::GroupSyncBegin) -> Result
         format!("{} is being synced already: wait for it to finish", change.address)
     })?;
     identity::refuse_twins(data, &[at.0].into())?;
+    let run_id = if data.version >= V5 { change.run_id.as_str() } else { "" };
+    identity::check_run(&change.address, run_id)?;
     data.order_last += 1;
     let order = data.order_last;
     let server = server_mut(data, at);
+    run_id.clone_into(&mut server.expendable_run);
     server.sync = Some(pb::Sync { order, running: false });
     if let Some(deposed) = &mut server.deposed {
         deposed.kept = false;
@@ -98,7 +102,7 @@ pub(super) fn finish(data: &mut pb::State, change: &pb::GroupSyncFinish) -> Resu
         at => at?,
     };
     let server = server_mut(data, at);
-    server.sync = None;
+    (server.sync, server.expendable_run) = (None, String::new());
     if change.failure.is_empty() {
         // Whether it still lacks data that it had before a restart shows later.
         (server.deposed, server.in_step, server.has_followed) = (None, true, true);

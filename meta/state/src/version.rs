@@ -25,8 +25,10 @@ pub const V2: u32 = 2;
 pub const V3: u32 = 3;
 /// The rules of release 0.4.
 pub const V4: u32 = 4;
-/// The highest cluster version that this release supports. It is released, so a new rule needs 5.
-pub const VERSION: u32 = 4;
+/// The rules of release 0.5.
+pub const V5: u32 = 5;
+/// The highest cluster version that this release supports. It is not released yet.
+pub const VERSION: u32 = 5;
 
 /// What to do about a change that needs a higher cluster version.
 pub(crate) const FINISH_UPGRADE: &str =

@@ -623,6 +623,17 @@ pub struct Server {
     /// the master is down. Otherwise 0.
     #[prost(uint64, tag = "16")]
     pub awaited_tick: u64,
+    /// The following exist since cluster version 5.
+    ///
+    /// The run id before `run_id`. That process may still run, and turn up under another name.
+    #[prost(string, tag = "17")]
+    pub former_run_id: ::prost::alloc::string::String,
+    /// Its process has its host name as `replica-announce-ip`, so a later one is expected to have too.
+    #[prost(bool, tag = "18")]
+    pub announces: bool,
+    /// The only process whose data its sync may replace, if the leader has begun that sync.
+    #[prost(string, tag = "19")]
+    pub expendable_run: ::prost::alloc::string::String,
 }
 /// A master that was replaced while it did not answer. When it answers again, it is fenced and then
 /// synced.
@@ -1102,7 +1113,7 @@ pub struct Command {
     pub proposer_version: u32,
     #[prost(
         oneof = "command::Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68"
     )]
     pub change: ::core::option::Option<command::Change>,
 }
@@ -1221,6 +1232,8 @@ pub mod command {
         ServerAcknowledge(super::ServerAcknowledge),
         #[prost(message, tag = "67")]
         SweepsUndone(super::SweepsUndone),
+        #[prost(message, tag = "68")]
+        ServerFound(super::ServerFound),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1316,6 +1329,29 @@ pub struct ServersSeen {
     /// As in Group, by its id. Since cluster version 4.
     #[prost(btree_map = "uint32, bool", tag = "9")]
     pub stranded: ::prost::alloc::collections::BTreeMap<u32, bool>,
+    /// As in Server, by address. Since cluster version 5.
+    #[prost(btree_map = "string, bool", tag = "10")]
+    pub announces: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        bool,
+    >,
+}
+/// The process of one server now answers under the address of another server, and no longer under
+/// its own. Since cluster version 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServerFound {
+    /// Where it answers.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub run_id: ::prost::alloc::string::String,
+    /// The server that it was known as.
+    #[prost(string, tag = "3")]
+    pub known_as: ::prost::alloc::string::String,
+    /// It keeps its place in its group, and the two servers exchange their addresses. Otherwise it is
+    /// empty, and `known_as` only forgets it.
+    #[prost(bool, tag = "4")]
+    pub keeps_place: bool,
 }
 /// Sets `Server.acknowledged`. Since cluster version 4.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1712,6 +1748,9 @@ pub struct GroupPromoteFinish {
 pub struct GroupSyncBegin {
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
+    /// See `Server.expendable_run`. Empty for an operator's sync. Since cluster version 5.
+    #[prost(string, tag = "2")]
+    pub run_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupSyncAdvance {

@@ -23,6 +23,7 @@ mod imports;
 mod members;
 mod modes;
 mod moves;
+mod names;
 mod notifications;
 mod old_copies;
 mod placement;

@@ -66,6 +66,8 @@ pub struct View {
     layout: Layout,
     /// The groups whose masters count only after the leader has admitted their process.
     guarded: BTreeSet<u32>,
+    /// The run id of each group's master, if the leader knows it.
+    runs: BTreeMap<u32, String>,
     /// A move of cluster version 1 is running, whose keys are on either group.
     is_migrating: bool,
     backups: pb::Backups,
@@ -76,10 +78,15 @@ impl View {
     #[must_use]
     pub fn of(state: &pb::State) -> Self {
         let mut phases = state.slots.iter().filter_map(|slot| slot.action.as_ref()?.phase.as_ref());
+        let run = |group: &pb::Group| {
+            let master = group.servers.first().filter(|it| !it.run_id.is_empty())?;
+            Some((group.id, master.run_id.clone()))
+        };
         Self {
             owner: Owner::new(&state.product, state.cluster),
             layout: Layout::of(state),
             guarded: state.groups.values().filter(|it| it.guarded).map(|it| it.id).collect(),
+            runs: state.groups.values().filter_map(run).collect(),
             is_migrating: phases.any(|phase| matches!(phase, pb::slot_action::Phase::Migrating(_))),
             backups: state.backups.clone().unwrap_or_default(),
         }

@@ -49,9 +49,12 @@ impl ServerConnection {
     pub(super) async fn master(product: &dyn Product, view: &View, group: u32) -> Result<Self> {
         let address = view.layout.master(group).ok_or(format!("group {group} has no server"))?;
         let mut server = Self::connect(product, address).await?;
+        let info = server.call(&["INFO", "server"]).await?.into_text();
+        let run = &Info::parse(&info).process.run_id.unwrap_or_default();
+        if view.runs.get(&group).is_some_and(|known| known != run) {
+            return Err(server.failed("it was restarted, or its address leads to another server"));
+        }
         if view.guarded.contains(&group) {
-            let info = server.call(&["INFO", "server"]).await?.into_text();
-            let run = &Info::parse(&info).process.run_id.unwrap_or_default();
             let secret = secret_of(product.password());
             let key = server.call(&["GET", FENCE_KEY]).await?.into_text();
             let users = server.ask(&[request(&["ACL", "USERS"])]).await?.pop();

@@ -33,7 +33,11 @@ pub(super) async fn keep(run: &Run, group: u32) -> Result<()> {
             run.troubled(group, None);
             return Ok(());
         };
-        let replaced = run.shared.until(|view| view.layout.master(group) != Some(&master));
+        let process = run.shared.view().runs.get(&group).cloned();
+        let replaced = run.shared.until(|view| {
+            let is_other = process.is_some() && view.runs.get(&group) != process.as_ref();
+            is_other || view.layout.master(group) != Some(&master)
+        });
         let error = tokio::select! {
             Err(error) = keeper.follow() => error,
             _ = replaced => continue,

@@ -20,7 +20,7 @@ use super::observe::HURRY;
 use crate::leader::member::{Lost, Member};
 use crate::leader::problems::About;
 use crate::server::identity;
-use crate::server::{Guard, Marks, Masters, Processes, Repair, ServerError};
+use crate::server::{Guard, Marks, Masters, ProcessAt, Processes, Repair, ServerError};
 use crate::{Context, fence};
 
 /// The minimum time between two occasions on which a member gives up leadership because it alone
@@ -51,7 +51,9 @@ pub(crate) enum Action {
     /// Begins a failover that loses no write, because the master shuts down and still answers.
     HandOver(Successor),
     /// Stops a restarted master from following another server. Its data is compared next.
-    Detach,
+    Detach {
+        run_id: String,
+    },
     /// Lets another member lead.
     StepDown,
     /// Makes proxies check that the master's run is admitted.
@@ -64,8 +66,8 @@ pub(crate) enum Action {
         then: Vec<Action>,
     },
     Sync(Superseded),
-    /// Makes a replica give up its connection to a former run of its master.
-    Reconnect(String),
+    /// Makes a replica give up a connection that does not lead to its master's process.
+    Reconnect(Superseded),
     /// Records that a former master keeps its data until an operator decides.
     Keep {
         address: String,
@@ -128,7 +130,7 @@ pub(crate) async fn run<M: Member, S: Masters>(
                 let how = pb::GroupFailover { reason, shutdown: true, ..Default::default() };
                 fail_over(context, group, successor, how).await?;
             }
-            Action::Detach => detach(context, group).await?,
+            Action::Detach { run_id } => detach(context, group, &run_id).await?,
             Action::StepDown => step_down(context).await,
             Action::Guard => {
                 let seen = pb::ServersSeen { guarded: vec![group.id], ..Default::default() };
@@ -149,11 +151,12 @@ pub(crate) async fn run<M: Member, S: Masters>(
                 }
             }
             Action::Sync(superseded) => {
-                outcome.notes.push(Note::Synced(superseded.address().to_owned()));
+                let ProcessAt { address, run_id } = superseded.process();
+                outcome.notes.push(Note::Synced { address: address.into(), run_id: run_id.into() });
                 begin_sync(context, &superseded).await?;
             }
-            Action::Reconnect(address) => match context.servers.reconnect(&address).await {
-                Ok(()) => tracing::info!("{address} waited for a snapshot that cannot arrive"),
+            Action::Reconnect(it) => match context.servers.reconnect(it.process()).await {
+                Ok(()) => tracing::info!("{} connects to its master again", it.process().address),
                 Err(error) => tracing::debug!("a replica cannot be reconnected: {error}"),
             },
             Action::Keep { address, why } => {
@@ -202,7 +205,7 @@ pub(crate) async fn follow<M, S: Masters>(
     server: &Expendable,
     guard: Guard,
 ) -> Result<(), ServerError> {
-    context.servers.follow(server.address(), Some(server.link()), guard).await
+    context.servers.follow(server.process(), Some(server.master()), guard).await
 }
 
 /// Begins a sync, unless an operator has already started one.
@@ -210,8 +213,11 @@ pub(crate) async fn begin_sync<M: Member, S>(
     context: &Context<M, S>,
     server: &Superseded,
 ) -> Result<(), Lost> {
-    let address = server.address().to_owned();
-    record(context, Change::GroupSyncBegin(pb::GroupSyncBegin { address })).await
+    let begin = pb::GroupSyncBegin {
+        address: server.process().address.into(),
+        run_id: server.process().run_id.into(),
+    };
+    record(context, Change::GroupSyncBegin(begin)).await
 }
 
 /// Cuts the replicas of a group off from their master, so that they confirm no more writes there.
@@ -256,10 +262,15 @@ async fn admit_master<M: Member, S: Masters>(
     Ok(admitted.ok().map(|()| Note::Admitted(Box::new(admission.seen().clone()))))
 }
 
-async fn detach<M: Member, S: Masters>(context: &Context<M, S>, group: &Group) -> Result<(), Lost> {
+async fn detach<M: Member, S: Masters>(
+    context: &Context<M, S>,
+    group: &Group,
+    run_id: &str,
+) -> Result<(), Lost> {
     let Some(now) = unchanged(context, group).await? else { return Ok(()) };
     let (server, group) = (&group.master.address, group.id);
-    let error = context.servers.follow(server, None, Guard::AtMost(now.epoch)).await.err();
+    let process = ProcessAt { address: server, run_id };
+    let error = context.servers.follow(process, None, Guard::AtMost(now.epoch)).await.err();
     let problem = error.map(|reason| problem!(MasterNotAdmitted { server, group, reason }));
     context.problems.set(About::Master(group), problem);
     Ok(())

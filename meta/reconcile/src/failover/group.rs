@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
+use codis_service::names::is_name;
 use codis_state::settings::{self, Setting};
+use codis_state::version::V5;
 
 use crate::server::Observation;
 
@@ -43,6 +45,8 @@ pub(crate) struct Group {
     /// See `Group.sync_steps`.
     pub(crate) sync_steps: u64,
     pub(crate) has_sentinels: bool,
+    /// Some of its servers have host names, which may move. Only from cluster version 5 on.
+    pub(crate) has_names: bool,
     /// The number of proxies that may be running.
     pub(crate) proxies: usize,
 }
@@ -71,6 +75,7 @@ impl Group {
             acks: settings::write_acks(state, group),
             sync_steps: group.sync_steps,
             has_sentinels: !state.sentinels.is_empty(),
+            has_names: state.version >= V5 && group.servers.iter().any(|it| is_name(&it.address)),
             proxies: state.proxies.values().filter(runs).count(),
         })
     }
@@ -92,12 +97,6 @@ impl Group {
     pub(crate) fn has_restarted(&self, master: &Observation) -> bool {
         self.master.restarted
             || !self.master.run_id.is_empty() && !master.is_run(&self.master.run_id)
-    }
-
-    /// Whether a server follows one of the group's replicas instead of its master.
-    pub(crate) fn is_chained(&self, server: &Observation) -> bool {
-        let Some(master) = server.master() else { return false };
-        self.replicas.iter().any(|other| other.address.eq_ignore_ascii_case(&master))
     }
 
     pub(crate) fn replica(&self, address: &str) -> Option<&pb::Server> {

@@ -47,8 +47,8 @@ pub(crate) struct Master {
 /// One server of the group.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ServerMemory {
-    /// When the leader last began a sync of it.
-    pub(crate) synced: Option<Instant>,
+    /// When the leader last began a sync of it, and the run id that it had then.
+    pub(crate) synced: Option<(Instant, String)>,
     /// The run in which it was to be protected, and when that failed.
     pub(crate) protected: Option<(String, Option<Instant>)>,
     /// Since when it has been a master, although it is a replica in the state.
@@ -67,7 +67,10 @@ pub(crate) enum Note {
     Waits,
     /// A replica has this tick, which the master lacks. The replica may stop answering.
     Outdated(u64),
-    Synced(String),
+    Synced {
+        address: String,
+        run_id: String,
+    },
     Protected {
         address: String,
         run_id: String,
@@ -138,8 +141,10 @@ impl Memory {
             master.saved_tick = master.saved_tick.max(saved_tick(polled, tick));
         }
         for replica in &group.replicas {
-            let Some(polled) = facts.polled(&replica.address) else { continue };
             let server = self.servers.entry(replica.address.clone()).or_default();
+            // Its sync has failed only because of its name.
+            server.synced.take_if(|_| facts.found_at(&replica.address).is_some());
+            let Some(polled) = facts.polled(&replica.address) else { continue };
             let is_master = polled.is_master();
             server.promoted = is_master.then(|| server.promoted.unwrap_or(facts.now));
             if polled.is_linked() {
@@ -158,13 +163,17 @@ impl Memory {
                     master.tick_min = master.tick_min.max(first_tick(&seen));
                 }
                 (master.changed, master.waits, master.served) = (None, None, now);
+                // Syncs may have failed only for want of a master.
+                self.servers.values_mut().for_each(|server| server.synced = None);
             }
             Note::Readmitted => master.readmitted = Some(now),
             Note::Waits => master.waits = master.waits.or(Some(now)),
             Note::Outdated(tick) => {
                 (master.last.tick, master.waits) = (master.last.tick.max(tick), None);
             }
-            Note::Synced(address) => self.servers.entry(address).or_default().synced = Some(now),
+            Note::Synced { address, run_id } => {
+                self.servers.entry(address).or_default().synced = Some((now, run_id));
+            }
             Note::Protected { address, run_id, failed } => {
                 let server = self.servers.entry(address).or_default();
                 server.protected = Some((run_id, failed.then_some(now)));

@@ -149,7 +149,7 @@ async fn pass<M: Member, S: Masters>(
                 let has_slots =
                     move |state: &pb::State| state.slots.iter().any(|it| it.group == id);
                 if context.member.read_stale(has_slots).await.unwrap_or(true) {
-                    context.problems.announce(id, loss);
+                    context.problems.announce(About::Master(id), loss);
                 }
             }
             memory.note(note, Instant::now());

@@ -11,7 +11,7 @@ use codis_proto::meta::v1 as pb;
 use codis_raft::node::Node;
 use codis_service::names::Names;
 use codis_state::placement::Placement;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
 use super::error::{OperationError, OperationResult as Result};
 use super::member::{Lost, Member};
@@ -32,13 +32,7 @@ use crate::server_settings::ServerSettings;
 pub struct Reconciler {
     context: Arc<Context<Node, RedisServers>>,
     settings: Arc<ServerSettings>,
-    task: JoinHandle<()>,
-}
-
-impl Drop for Reconciler {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    _tasks: JoinSet<()>,
 }
 
 /// Starts the reconciler of a member. It is idle while the member is not the leader.
@@ -47,22 +41,15 @@ impl Drop for Reconciler {
 /// connections to them. Must be called within a tokio runtime.
 #[must_use]
 pub fn start(node: Node, product_auth: String, dialer: Dialer) -> Reconciler {
-    let servers = || {
-        RedisServers::new(product_auth.clone()).through(dialer.clone()).of_member(node.standing())
-    };
+    let servers =
+        || RedisServers::new(product_auth.clone()).through(dialer.clone()).of_member(node.clone());
     let (servers, settings) = (servers(), Arc::new(ServerSettings::new(servers())));
     let context = Arc::new(Context::new(node, servers, dialer));
-    let leads = super::run(Arc::clone(&context), Arc::clone(&settings), product_auth);
-    let own = Arc::clone(&context);
-    let task = tokio::spawn(async move {
-        // Also on a follower, which may have to lead while the name server is down.
-        let in_use = || addresses(&own.member);
-        tokio::select! {
-            () = leads => {}
-            () = own.dialer.names().follow(in_use) => {}
-        }
-    });
-    Reconciler { context, settings, task }
+    let (own, mut tasks) = (Arc::clone(&context), JoinSet::new());
+    tasks.spawn(super::run(Arc::clone(&context), Arc::clone(&settings), product_auth));
+    // Also on a follower, which may have to lead while the name server is down.
+    tasks.spawn(async move { own.dialer.names().follow(|| addresses(&own.member)).await });
+    Reconciler { context, settings, _tasks: tasks }
 }
 
 /// The addresses of all servers, also of those in the pool.

@@ -15,10 +15,12 @@ use std::time::Duration;
 use codis_proto::meta::v1 as pb;
 use codis_state::version::{V1, V2};
 use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::leader::member::Member;
+use crate::membership::misplaced;
 use crate::moves::Mover;
 use crate::redis::servers::RedisServers;
 use crate::server::Masters;
@@ -56,27 +58,26 @@ pub(crate) async fn run(
             // Terms on the servers include the terms before a backup was restored.
             let term = era.terms_before + term;
             let mover = Mover::new((member, servers, dialer), exclusion, board, &password, term);
-            let all = async {
-                if era.version == V1 {
-                    // This version has no failovers, and its moves are only completed.
-                    let (fences, groups) = (fence::run(&context), drive_groups(&context, term));
-                    let mover = mover.under_v1();
-                    tokio::join!(poll::run(&context), fences, groups, mover.finish_v1(is_upgraded));
-                } else {
-                    let (sentinels, hours) =
-                        (sentinels::run(&context, &password), hour_counter::run(member));
-                    tokio::join!(
-                        lead(&context, term),
-                        mover.run(),
-                        mover.finish_v1(is_upgraded),
-                        sentinels,
-                        settings.run(&context),
-                        hours
-                    );
-                }
-            };
+            let mover = if era.version == V1 { mover.under_v1() } else { mover };
+            let mut jobs = vec![job(|| mover.finish_v1(is_upgraded))];
+            // Version 1 has no failovers, and its moves are only completed.
+            jobs.extend(match era.version {
+                V1 => vec![
+                    job(|| poll::run(&context)),
+                    job(|| fence::run(&context)),
+                    job(|| drive_groups(&context, term)),
+                ],
+                _ => vec![
+                    job(|| lead(&context, term)),
+                    job(|| mover.run()),
+                    job(|| sentinels::run(&context, &password)),
+                    job(|| settings.run(&context)),
+                    job(|| misplaced::run(&context)),
+                    job(|| hour_counter::run(member)),
+                ],
+            });
             tokio::select! {
-                () = all => {}
+                _ = join_all(jobs) => {}
                 () = era.ended(member) => {}
             }
         };
@@ -90,6 +91,12 @@ pub(crate) async fn run(
         context.publish(std::collections::BTreeMap::new());
         context.problems.clear();
     }
+}
+
+/// Puts a job on the heap. In an unoptimised build, each function that holds a job's future keeps
+/// room for it on the stack, and these add up to megabytes.
+fn job<'a, F: Future<Output = ()> + Send + 'a>(begin: impl FnOnce() -> F) -> BoxFuture<'a, ()> {
+    Box::pin(begin())
 }
 
 /// The leader starts its work again when these facts change.

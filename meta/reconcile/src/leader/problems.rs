@@ -26,6 +26,8 @@ pub(crate) enum About {
     /// A replica that the leader does not sync, because it may have data of its own, by its
     /// address.
     Unsynced(String),
+    /// A replica whose link leads to another server than its master, by its address.
+    Link(String),
     /// A server, by its address.
     Server(String),
     /// A server that refuses a setting for all servers, by its address.
@@ -40,8 +42,8 @@ pub(crate) enum About {
 #[derive(Debug, Default)]
 pub(crate) struct ProblemList {
     problems: Mutex<BTreeMap<About, Problem>>,
-    /// The latest event of each group that is over, but that operators must hear of.
-    news: Mutex<BTreeMap<u32, (Instant, Problem)>>,
+    /// The latest event of each subject that is over, but that operators must hear of.
+    news: Mutex<BTreeMap<About, (Instant, Problem)>>,
 }
 
 impl ProblemList {
@@ -72,11 +74,11 @@ impl ProblemList {
         self.problems.lock().contains_key(about)
     }
 
-    /// Logs an event of a group, and keeps it for [`NEWS_FOR`].
-    pub(crate) fn announce(&self, group: u32, problem: Problem) {
+    /// Logs an event, and keeps it for [`NEWS_FOR`].
+    pub(crate) fn announce(&self, about: About, problem: Problem) {
         tracing::warn!("{}", problem.text);
         let mut news = self.news.lock();
-        news.insert(group, (Instant::now(), Problem { since_unix_ms: unix_ms(), ..problem }));
+        news.insert(about, (Instant::now(), Problem { since_unix_ms: unix_ms(), ..problem }));
     }
 
     pub(crate) fn news(&self) -> Vec<Problem> {
@@ -91,6 +93,7 @@ impl ProblemList {
         problems.retain(|about, _| match about {
             About::Server(address)
             | About::Condition(address)
+            | About::Link(address)
             | About::Script(address)
             | About::Settings(address)
             | About::Unsynced(address)

@@ -4,6 +4,7 @@
 //! removes the marks of another metadata group, and [`release`] those of this one.
 
 pub(crate) mod join;
+pub(crate) mod misplaced;
 pub(crate) mod release;
 pub(crate) mod spares;
 pub(crate) mod take_over;

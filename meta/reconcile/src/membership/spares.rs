@@ -11,7 +11,7 @@ use crate::membership::join;
 use crate::membership::release;
 use crate::membership::take_over;
 use crate::redis::servers::RedisServers;
-use crate::server::{Guard, Marks, Observation, Servers};
+use crate::server::{Guard, Marks, Observation, ProcessAt, Servers};
 use crate::{Context, OperationError, OperationResult, Unfit};
 
 /// What is done to a server in the pool. Each begins by removing what its last group has left.
@@ -66,7 +66,7 @@ pub(crate) async fn reset(
     // A server that has become a master of a group since holds a higher order.
     let guard = Guard::AtMost(marks.order);
     if !seen.is_master() && how != Reset::Clean {
-        servers.follow(address, None, guard).await?;
+        servers.follow(ProcessAt { address, run_id }, None, guard).await?;
     }
     if how == Reset::Empty {
         servers.flush(address, run_id, guard).await?;

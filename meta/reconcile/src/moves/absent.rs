@@ -73,6 +73,7 @@ mod tests {
         let to = GroupMaster {
             group: 2,
             address: "10.0.0.2:1".into(),
+            run_id: String::new(),
             has_replicas: false,
             guarded: false,
             acks: 0,

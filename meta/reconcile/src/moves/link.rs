@@ -18,12 +18,14 @@ use std::time::Duration;
 
 use codis_conventions::fence::{Fence, secret_of};
 use codis_conventions::reserved::{FENCE_KEY, MOVER_KEY};
+use codis_proto::meta::v1 as pb;
 use parking_lot::Mutex;
 
 use super::abilities::Abilities;
 use super::trouble::{Trouble, unfit};
 use crate::redis::copies::Copies;
 use crate::redis::marks::raise_marks;
+use crate::server::ProcessAt;
 use crate::server::versions;
 use codis_client::{ConnectError, Connection, Login, Net, Request, Value, request, resp};
 
@@ -137,13 +139,15 @@ pub(super) async fn visit<N: Net>(
     Ok(link)
 }
 
-/// Connects to a replica, only to read its settings.
+/// Connects to the process that the state knows as a replica, only to read its settings.
 pub(super) async fn visit_replica<N: Net>(
     net: &N,
-    address: &str,
+    pb::Server { address, run_id, .. }: &pb::Server,
     password: &str,
 ) -> Result<Link<N::Connection>, Trouble> {
-    connect(net, Arc::default(), (address, password), REPLICA_VISITOR).await
+    let link = connect(net, Arc::default(), (address, password), REPLICA_VISITOR).await?;
+    ProcessAt { address, run_id }.ensure(&link.run_id)?;
+    Ok(link)
 }
 
 /// Connects to a server, and logs in.

@@ -69,6 +69,7 @@ use parking_lot::Mutex;
 
 use super::server::Servers;
 use crate::leader::member::{Lost, Member};
+use crate::server::ProcessAt;
 use absent::Absent;
 use admission::Admission;
 use backoff::Backoffs;
@@ -279,6 +280,7 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
         if place.guarded {
             link.ensure_admitted(place.group, self.password).await?;
         }
+        ProcessAt { address: &place.address, run_id: &place.run_id }.ensure(&link.run_id)?;
         Ok(link)
     }
 }

@@ -41,6 +41,8 @@ pub(super) struct SlotMove {
 pub(super) struct GroupMaster {
     pub(super) group: u32,
     pub(super) address: String,
+    /// The process that the leader knows as its master; empty if it knows none.
+    pub(super) run_id: String,
     pub(super) has_replicas: bool,
     /// Its master is used only in runs that a leader has admitted.
     pub(super) guarded: bool,
@@ -417,6 +419,7 @@ pub(super) fn place(
     Some(GroupMaster {
         group: group.id,
         address: master.address.clone(),
+        run_id: master.run_id.clone(),
         has_replicas: group.servers.len() > 1,
         guarded: group.guarded && group.servers.len() > 1,
         acks: settings::write_acks(state, group),

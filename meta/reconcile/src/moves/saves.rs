@@ -88,8 +88,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             self.member.read_stale(move |state| plan::replica_records(state, group)).await?;
         let may_persist = async |server: &pb::Server| {
             let asked = async {
-                persists(&mut link::visit_replica(self.net, &server.address, self.password).await?)
-                    .await
+                persists(&mut link::visit_replica(self.net, server, self.password).await?).await
             };
             // A replica that does not answer now applies the deletions later.
             asked

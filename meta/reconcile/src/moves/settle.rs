@@ -88,7 +88,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let servers =
             self.member.read_stale(move |state| plan::replica_records(state, group)).await?;
         let has_all = async |server: &pb::Server| {
-            let mut link = visit_replica(self.net, &server.address, self.password).await?;
+            let mut link = visit_replica(self.net, server, self.password).await?;
             let info = link.info(&["replication", "stats"]).await?;
             let replication = &info.replication;
             // Before Redis 4.0 there is no replication id.

@@ -94,6 +94,9 @@ impl From<ServerError> for Trouble {
     fn from(error: ServerError) -> Self {
         match error {
             ServerError::Silent { address, why } => Self::Away { address, why },
+            ServerError::Wrong { address, mismatch, .. } => {
+                Self::Away { address, why: Reason::from(&mismatch) }
+            }
             error => Self::Unfit(Reason::from(&error)),
         }
     }

@@ -61,7 +61,7 @@ pub(super) async fn connect<M: Member, S: Masters>(
         if let Some(target) = expendable {
             return act::follow(context, &target, guard).await;
         }
-        context.servers.follow(donor, None, guard).await?;
+        context.servers.follow(admission.process(), None, guard).await?;
         act::admit(context, &admission, view.group, view.state_epoch).await
     };
     attempt.in_time(step).await?;

@@ -107,9 +107,10 @@ async fn try_one<M: Member, S: Masters>(
     match act::follow(context, &expendable, Guard::AtMost(view.final_order())).await {
         Ok(()) => {}
         // The new master was restarted, and accepts no replicas yet.
-        Err(ServerError::Silent { address, why }) if address == expendable.link() => {
+        Err(ServerError::Silent { address, why }) if address == expendable.master().address => {
             return Ok(Err(Objection::Wait(why)));
         }
+        Err(error @ ServerError::Wrong { .. }) => return Ok(Err((&error).into())),
         Err(error) => {
             let again = reason!(SyncAgain { reason: error, quoted: word(address) });
             return Ok(Err(Objection::Refuse(again)));

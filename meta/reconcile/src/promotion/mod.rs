@@ -301,9 +301,11 @@ async fn hand_over<M: Member, S: Masters>(
                 Guard::AtMost(view.epoch)
             }
         };
-        let Some(view) = still_prepared(context, view).await? else { return Ok(()) };
+        if still_prepared(context, view).await?.is_none() {
+            return Ok(());
+        }
         attempt.told = true;
-        attempt.in_time(context.servers.follow(&view.target, None, guard)).await?;
+        attempt.in_time(context.servers.follow(admission.process(), None, guard)).await?;
     }
     name_target(context, view, attempt, &admission).await
 }
@@ -390,10 +392,11 @@ async fn name_target<M: Member, S: Masters>(
     if advance(context, &view, pb::PromoteStep::Finished, view.state_epoch, tick).await? {
         let View { group, target, previous, .. } = view;
         context.problems.set(About::Unprotected(target.clone()), None);
+        context.problems.set(About::Link(target.clone()), None);
         let keys = context.polled().get(&previous).map_or(0, |it| it.last.keys_of_clients());
         if is_unchecked && keys > 0 && admission.seen().keys_of_clients() == 0 {
             let loss = problem!(PromotedEmpty { server: target, group, previous, keys });
-            context.problems.announce(group, loss);
+            context.problems.announce(About::Master(group), loss);
         }
         let ms = attempt.began.elapsed().as_millis();
         tracing::info!("{target} serves group {group} in place of {previous}, after {ms} ms");
@@ -446,7 +449,9 @@ async fn abort<M: Member, S: Servers>(
     if let Err(error) = context.servers.raise(previous, marks).await {
         tracing::warn!("after the promotion of {target} was aborted: {error}");
     }
-    if let Some(target) = Superseded::of_aborted(&view.promotion).filter(|_| attempt.told) {
+    if let Some(target) =
+        Superseded::of_aborted(&view.promotion, &view.target_run).filter(|_| attempt.told)
+    {
         act::begin_sync(context, &target).await?;
     }
     Ok(())

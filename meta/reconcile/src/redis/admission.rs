@@ -41,7 +41,7 @@ use crate::redis::settings::{
     transact_even_if_full,
 };
 use crate::redis::{CallError, CallResult, Client, Value, request};
-use crate::server::{HealthCheck, Masters, Observation, Offset, Repair, ServerError};
+use crate::server::{HealthCheck, Masters, Observation, Offset, ProcessAt, Repair, ServerError};
 
 /// The password of a replica that must not reconnect to its master.
 const CUT_OFF: &str = "cut off by codis: a replica of its group is to be the master";
@@ -142,8 +142,9 @@ impl RedisServers {
     }
 
     /// How the server at `master` accepts replicas.
-    async fn access(&self, master: &str) -> Result<Access, ServerError> {
-        self.call(master, "ACL GETUSER", async |mut connection| {
+    async fn access(&self, master: ProcessAt<'_>) -> Result<Access, ServerError> {
+        self.call(master.address, "ACL GETUSER", async |mut connection| {
+            connection.ensure(master)?;
             match has_user(&mut connection).await? {
                 None => return Ok(Access::NoUsers),
                 Some(false) => return Ok(Access::Closed),
@@ -166,16 +167,16 @@ impl RedisServers {
     pub(crate) async fn credentials(
         &self,
         replica: &mut Client,
-        master: &str,
+        master: ProcessAt<'_>,
     ) -> Result<Option<(&'static str, String)>, ServerError> {
-        let user = in_time(master, "CONFIG GET", master_user(replica)).await?;
+        let user = in_time(master.address, "CONFIG GET", master_user(replica)).await?;
         let Some(user) = user.filter(|_| !self.is_v1()) else { return Ok(None) };
         match self.access(master).await? {
             Access::Password(password) => Ok(Some((USER, password))),
             // It would refuse the user that the replica had at its last master.
             Access::NoUsers => Ok((user == USER).then(|| ("", self.password.clone()))),
             Access::Closed => Err(ServerError::Silent {
-                address: master.to_owned(),
+                address: master.address.to_owned(),
                 why: reason!(ReplicasNotAdmitted {}),
             }),
         }
@@ -285,6 +286,10 @@ impl Masters for RedisServers {
         check
     }
 
+    async fn resolve_again(&self, addresses: &[String]) {
+        self.dialer.names().refresh(addresses).await;
+    }
+
     async fn repair(&self, address: &str, repair: Repair) -> Result<bool, ServerError> {
         self.try_repair(address, repair).await
     }
@@ -332,7 +337,8 @@ impl Masters for RedisServers {
     }
 
     async fn end_script(&self, address: &str) -> Result<(), ServerError> {
-        self.call(address, "SCRIPT KILL", async |mut connection| {
+        in_time(address, "SCRIPT KILL", async {
+            let mut connection = self.connect_unproven(address).await?;
             match connection.call(&["SCRIPT", "KILL"]).await {
                 Err(CallError::Refused(why)) if why.contains("FUNCTION KILL") => {
                     connection.call(&["FUNCTION", "KILL"]).await.map(drop)
@@ -350,12 +356,10 @@ impl Masters for RedisServers {
         fence: u64,
     ) -> Result<(), ServerError> {
         let what = "EVAL";
-        let done = self.call(address, what, async |mut connection| {
-            if process_of(&mut connection).await?.run_id.as_deref() != Some(run_id) {
-                return Ok(false);
-            }
+        self.call(address, what, async |mut connection| {
+            connection.ensure(ProcessAt { address, run_id })?;
             if self.is_v1() {
-                return Ok(true);
+                return Ok(());
             }
             self.stop_being_replica(&mut connection, address).await?;
             // The user comes first, because a master may refuse writes until it has replicas.
@@ -363,15 +367,9 @@ impl Masters for RedisServers {
             let mut held = StoredMarks::read(&mut connection, self).await?;
             held.admit(&mut connection, (group, fence), &self.secret).await?;
             // If the server refuses, the keys only take up space.
-            connection.ask(&[request(&["EVAL", FORGET_V1, "0"])]).await.map(|_| true)
-        });
-        match done.await? {
-            true => Ok(()),
-            false => Err(ServerError::Silent {
-                address: address.to_owned(),
-                why: reason!(JustRestarted {}),
-            }),
-        }
+            connection.ask(&[request(&["EVAL", FORGET_V1, "0"])]).await.map(drop)
+        })
+        .await
     }
 
     async fn cut_off(&self, replica: &str) -> Result<(), ServerError> {
@@ -398,8 +396,12 @@ impl Masters for RedisServers {
         .await
     }
 
-    async fn reconnect(&self, replica: &str) -> Result<(), ServerError> {
-        self.call(replica, "REPLICAOF", async |mut it| reconnect(&mut it, None).await).await
+    async fn reconnect(&self, replica: ProcessAt<'_>) -> Result<(), ServerError> {
+        self.call(replica.address, "REPLICAOF", async |mut connection| {
+            connection.ensure(replica)?;
+            reconnect(&mut connection, None).await
+        })
+        .await
     }
 
     async fn is_cut_off(&self, replica: &str) -> Result<Option<bool>, ServerError> {
@@ -425,7 +427,9 @@ impl Masters for RedisServers {
     }
 
     async fn protect(&self, replica: &str, master: &str) -> Result<Option<Reason>, ServerError> {
-        let Access::Password(password) = self.access(master).await? else {
+        let Access::Password(password) =
+            self.access(ProcessAt { address: master, run_id: "" }).await?
+        else {
             return Ok(Some(reason!(MasterLacksUsers { server: master })));
         };
         let user = self.call(replica, "CONFIG SET masteruser", async |mut connection| {

@@ -15,7 +15,6 @@ use tokio::time::Instant;
 
 use crate::Unfit;
 use crate::moves::older_mover;
-use crate::redis::admission::process_of;
 use crate::redis::config_file;
 use crate::redis::copies::Copies;
 use crate::redis::marks::{self, COPIED, StoredMarks, TAKE_OVER, raise_marks, write_marks};
@@ -23,7 +22,7 @@ use crate::redis::needed;
 use crate::redis::servers::{CALL_MAX, RedisServers, in_time};
 use crate::redis::settings::{LOGIN_USER, set, setting, transact};
 use crate::redis::{CallError, CallResult, Client, Request, Value, request};
-use crate::server::{Guard, Marks, Observation, Processes, ServerError, Servers};
+use crate::server::{Guard, Marks, Observation, ProcessAt, Processes, ServerError, Servers};
 
 /// What other groups have left on a server, and their proxies that still use it.
 #[derive(Debug, Default)]
@@ -59,7 +58,7 @@ impl RedisServers {
         address: &str,
     ) -> Result<Result<Vec<Problem>, Unfit>, ServerError> {
         let checked = async {
-            let mut connection = self.connect(address).await?;
+            let mut connection = self.connect_unproven(address).await?;
             let word = replicaof(&mut connection).await?;
             needed::check(connection, address, word).await
         };
@@ -108,14 +107,12 @@ impl RedisServers {
         guard: Guard,
     ) -> Result<(), ServerError> {
         let mut connection = in_time(address, "AUTH", self.connect(address)).await?;
-        // A restart would end this connection, so the run stays the same.
-        let process = in_time(address, "INFO", process_of(&mut connection)).await?;
         let refused = |why: &str| ServerError::Refused {
             address: address.into(),
             what: "FLUSHALL",
             why: why.into(),
         };
-        if process.run_id.as_deref() != Some(run_id) {
+        if connection.run_id != run_id {
             return Err(refused("it was restarted"));
         }
         let mut attempt = async |is_full: bool| {
@@ -158,11 +155,13 @@ impl Servers for RedisServers {
 
     async fn follow(
         &self,
-        address: &str,
-        master: Option<&str>,
+        server: ProcessAt<'_>,
+        master: Option<ProcessAt<'_>>,
         guard: Guard,
     ) -> Result<(), ServerError> {
+        let address = server.address;
         let mut connection = in_time(address, "AUTH", self.connect(address)).await?;
+        server.ensure(&connection.run_id)?;
         let word = in_time(address, "COMMAND", replicaof(&mut connection)).await?;
         let limit = in_time(address, "CONFIG GET", setting(&mut connection, "maxmemory")).await?;
         let has_config = limit.is_some();
@@ -176,6 +175,7 @@ impl Servers for RedisServers {
             };
             // Without CONFIG, a server follows with the login of its configuration file.
             let login = has_config.then(|| login_requests(login, &self.password));
+            let master = master.map(|master| master.address);
             let change = change_of_master(word, login.unwrap_or_default(), master, address)?;
             let ran = async {
                 rewrites |=

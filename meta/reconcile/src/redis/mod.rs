@@ -1,8 +1,9 @@
 //! The commands that the leader sends to real servers. They decide nothing.
 //!
 //! [`RedisServers`](servers::RedisServers) keeps a connection to each server, and implements the
-//! traits of [`crate::server`]. [`observe`] only reads. [`repair`], [`admission`] and [`commands`]
-//! change servers. Moves of slots have connections of their own.
+//! traits of [`crate::server`]. A connection is [`proven`] before it is used. [`observe`] only
+//! reads. [`repair`], [`admission`] and [`commands`] change servers. Moves of slots have
+//! connections of their own.
 //!
 //! The leader leaves traces on servers: its [`marks`] and their [`copies`], a few [`settings`], and
 //! in some cases a rewritten [`config_file`], which can override a [`password`]. [`needed`] lists
@@ -16,6 +17,7 @@ pub(super) mod marks;
 pub(super) mod needed;
 mod observe;
 pub(super) mod password;
+mod proven;
 mod repair;
 pub(super) mod servers;
 pub(super) mod settings;

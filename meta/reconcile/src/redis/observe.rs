@@ -23,7 +23,12 @@ const REWRITE_SHOWN_S: u64 = 3600;
 
 impl RedisServers {
     pub(super) async fn observe_once(&self, address: &str) -> Result<Observation, ServerError> {
-        self.call(address, "INFO", async |mut connection| self.read(&mut connection).await).await
+        self.call(address, "INFO", async |mut connection| {
+            let seen = self.read(&mut connection).await?;
+            // It may just have loaded its data.
+            self.prove(address, &mut connection).await.map(|()| seen)
+        })
+        .await
     }
 
     async fn read(&self, connection: &mut Client) -> CallResult<Observation> {
@@ -70,6 +75,7 @@ impl RedisServers {
         seen.findings.extend(self.findings(&held, &logins, marks.is_some()));
         let count = |reply: Value| reply.integer().and_then(|count| u64::try_from(count).ok());
         Ok(Observation {
+            peer: connection.peer(),
             dump_format: dump.and_then(Value::into_bytes).as_deref().and_then(payload::version),
             marks: marks.map(|_| Marks { fence, order }),
             tick,

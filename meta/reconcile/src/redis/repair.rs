@@ -28,8 +28,8 @@ impl RedisServers {
         }
         // Such a server refuses AUTH.
         let open = async {
-            self.run_repair(&mut self.without_password().connect(address).await?, address, repair)
-                .await
+            let mut connection = self.without_password().connect(address).await?;
+            self.run_repair(&mut connection, address, repair).await
         };
         let is_done = in_time(address, "ACL SETUSER", open).await?;
         if is_done {

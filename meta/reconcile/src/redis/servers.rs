@@ -5,11 +5,10 @@
 
 use std::collections::HashMap;
 use std::future::Future;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use codis_client::{ConnectError, Dialer, Login};
+use codis_client::Dialer;
 use codis_conventions::fence::secret_of;
 use codis_conventions::server_errors::Condition;
 use codis_problems::{Reason, reason};
@@ -18,15 +17,26 @@ use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
 use tokio::time::timeout;
 
-use super::{CallError, CallResult, Client};
+use super::proven::Proven;
+use super::{CallError, CallResult};
 use crate::server::ServerError;
-use codis_raft::node::Standing;
+use codis_raft::node::{Node, Standing};
 
 /// The time limit for one call, including the time to connect.
 pub(crate) const CALL_MAX: Duration = Duration::from_secs(1);
 
 /// The kept connection to a server, for the duration of a call.
-pub(crate) type Kept = OwnedMutexGuard<Client>;
+pub(crate) type Kept = OwnedMutexGuard<Proven>;
+
+/// Which process a connection must have reached.
+#[derive(Clone)]
+pub(super) enum Expected {
+    Any,
+    /// The server that a member's state has at that address.
+    ByState(Node),
+    /// The one with this run id.
+    Run(String),
+}
 
 /// See the module documentation.
 pub(crate) struct RedisServers {
@@ -35,8 +45,9 @@ pub(crate) struct RedisServers {
     pub(crate) secret: String,
     /// Has the cluster version. Without it, that is the newest one.
     standing: Option<watch::Receiver<Standing>>,
-    dialer: Dialer,
-    connections: Mutex<HashMap<String, Arc<AsyncMutex<Client>>>>,
+    pub(super) expected: Expected,
+    pub(super) dialer: Dialer,
+    connections: Mutex<HashMap<String, Arc<AsyncMutex<Proven>>>>,
 }
 
 impl RedisServers {
@@ -44,12 +55,18 @@ impl RedisServers {
     pub(crate) fn new(password: String) -> Self {
         let secret = secret_of(&password);
         let (dialer, connections) = Default::default();
-        Self { password, secret, standing: None, dialer, connections }
+        Self { password, secret, standing: None, expected: Expected::Any, dialer, connections }
     }
 
-    /// The same servers, marked in the format of the cluster version of a member.
-    pub(crate) fn of_member(self, standing: watch::Receiver<Standing>) -> Self {
-        Self { standing: Some(standing), ..self }
+    /// The same servers, as the state of a member knows them.
+    pub(crate) fn of_member(self, node: Node) -> Self {
+        Self { standing: Some(node.standing()), expected: Expected::ByState(node), ..self }
+    }
+
+    /// The same kind of connections, but only to one process, whatever the state says about it.
+    pub(crate) fn only(&self, run_id: &str) -> Self {
+        let (standing, expected) = (self.standing.clone(), Expected::Run(run_id.to_owned()));
+        Self { standing, expected, ..Self::new(self.password.clone()).through(self.dialer.clone()) }
     }
 
     /// The cluster version.
@@ -74,26 +91,18 @@ impl RedisServers {
 
     /// The same kind of connections, but without a password.
     pub(crate) fn without_password(&self) -> Self {
-        Self::new(String::new()).through(self.dialer.clone())
-    }
-
-    /// Makes a connection that is not kept.
-    pub(crate) async fn connect(&self, address: &str) -> CallResult<Client> {
-        let login = Login::with_password(&self.password);
-        match codis_client::connect(&self.dialer, address, &login, CALL_MAX).await {
-            Err(ConnectError::Timeout) => Err(io::Error::other(reason!(ConnectTimeout {})).into()),
-            connected => Ok(Client::new(connected?)),
-        }
+        let (expected, secret) = (self.expected.clone(), self.secret.clone());
+        Self { expected, secret, ..Self::new(String::new()).through(self.dialer.clone()) }
     }
 
     /// Returns the kept connection to a server, or makes a new one.
     pub(crate) async fn kept(&self, address: &str) -> CallResult<Kept> {
         let known = self.connections.lock().get(address).cloned();
         if let Some(known) = known {
-            let client = known.lock_owned().await;
+            let mut client = known.lock_owned().await;
             let has_left = |peer| self.dialer.names().has_left(address, peer);
             if client.is_usable() && !client.peer().is_some_and(has_left) {
-                return Ok(client);
+                return self.prove(address, &mut client).await.map(|()| client);
             }
         }
         let client = Arc::new(AsyncMutex::new(self.connect(address).await?));
@@ -148,9 +157,9 @@ pub(crate) async fn in_time<T>(
             let why = with_advice(words);
             Err(ServerError::Refused { address, what, why })
         }
-        Ok(Err(CallError::Lost(error))) => {
-            Err(ServerError::Silent { address, why: Reason::from(&error) })
-        }
+        Ok(Err(CallError::Lost(error))) => Err(error
+            .downcast()
+            .unwrap_or_else(|error| ServerError::Silent { address, why: Reason::from(&error) })),
         Err(_) => Err(ServerError::Silent { address, why: Reason::timeout(CALL_MAX) }),
     }
 }

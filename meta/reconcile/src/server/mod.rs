@@ -9,6 +9,7 @@ pub(crate) mod identity;
 mod observation;
 mod polled;
 pub(crate) mod problems;
+pub(crate) mod proof;
 pub(crate) mod recency;
 pub(crate) mod settings;
 pub(crate) mod versions;
@@ -23,6 +24,38 @@ use codis_problems::{Reason, reason};
 pub use observation::{Observation, info_of};
 pub(crate) use observation::{is_incomplete, master_address};
 pub use polled::{Lag, Polled};
+pub use proof::Mismatch;
+
+/// The process at an address on which the evidence for a change was taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ProcessAt<'a> {
+    /// The server's address.
+    pub address: &'a str,
+    /// Empty if it is unknown. Any process of that server is then meant.
+    pub run_id: &'a str,
+}
+
+impl<'a> ProcessAt<'a> {
+    /// The process that has given the answer `seen`.
+    #[must_use]
+    pub fn of(address: &'a str, seen: &'a Observation) -> Self {
+        Self { address, run_id: seen.stored_run_id() }
+    }
+
+    /// Whichever process the server has.
+    #[cfg(test)]
+    pub(crate) fn any(address: &'a str) -> Self {
+        Self { address, run_id: "" }
+    }
+
+    /// Fails unless `run_id` is this process.
+    pub(crate) fn ensure(self, run_id: &str) -> Result<(), ServerError> {
+        if ["", run_id].contains(&self.run_id) {
+            return Ok(());
+        }
+        Err(ServerError::Silent { address: self.address.into(), why: reason!(JustRestarted {}) })
+    }
+}
 
 /// The numbers under the reserved keys of a server. They never decrease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -126,7 +159,7 @@ pub enum HealthCheck {
     ShutsDown,
     /// Nothing listens at its address: the process is gone.
     Refused,
-    /// No answer arrived in time.
+    /// No answer arrived in time, or only that of another server.
     Silent,
 }
 
@@ -140,6 +173,15 @@ pub enum ServerError {
         address: String,
         /// The error of the socket, or the timeout.
         why: Reason,
+    },
+    /// The address leads to another server, which was not used.
+    Wrong {
+        /// The server's address.
+        address: String,
+        /// The process that has answered.
+        run_id: String,
+        /// Why it is another one.
+        mismatch: Mismatch,
     },
     /// The server answered with an error.
     Refused {
@@ -167,6 +209,9 @@ impl From<&ServerError> for Reason {
             ServerError::Silent { address: server, why: reason } => {
                 reason!(Silent { server, reason })
             }
+            ServerError::Wrong { address: server, mismatch, .. } => {
+                reason!(Silent { server, reason: Reason::from(mismatch) })
+            }
             ServerError::Refused { address: server, what: command, why: reason } => {
                 reason!(Refused { server, command, reason })
             }
@@ -185,7 +230,7 @@ impl<T, F: Future<Output = Result<T, ServerError>> + Send> Reply<T> for F {}
 /// The Redis servers of the product, by address.
 ///
 /// Each call ends within about a second. Dropping a call does not cancel it: the server may still
-/// run a command that it has received.
+/// run a command that it has received. No call uses a process that fails the [`proof`].
 pub trait Servers: Send + Sync + 'static {
     /// Reads the state of a server, and changes nothing. One that shuts down counts as silent.
     fn observe(&self, address: &str) -> impl Reply<Observation>;
@@ -195,8 +240,13 @@ pub trait Servers: Send + Sync + 'static {
     fn raise(&self, address: &str, marks: Marks) -> impl Reply<Marks>;
 
     /// Makes a server follow `master`, or no one. The order on the server must satisfy `guard`
-    /// until the change takes effect.
-    fn follow(&self, address: &str, master: Option<&str>, guard: Guard) -> impl Reply<()>;
+    /// until the change takes effect. Fails if either address has another process.
+    fn follow(
+        &self,
+        server: ProcessAt<'_>,
+        master: Option<ProcessAt<'_>>,
+        guard: Guard,
+    ) -> impl Reply<()>;
 
     /// Removes the tick and the confirmations that a server has from another metadata group. They
     /// would make its data look recent if it is copying its first master's data when that dies.
@@ -223,6 +273,11 @@ pub trait Masters: Servers {
         address: &str,
         raise: Option<(&str, u64)>,
     ) -> impl Future<Output = HealthCheck> + Send;
+
+    /// Resolves the host names among these addresses again.
+    fn resolve_again(&self, _addresses: &[String]) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
 
     /// Makes a repair. Returns whether the server has accepted it.
     fn repair(&self, address: &str, repair: Repair) -> impl Reply<bool>;
@@ -253,7 +308,7 @@ pub trait Masters: Servers {
     fn cut_off(&self, replica: &str) -> impl Reply<()>;
 
     /// Makes a replica connect to its master anew.
-    fn reconnect(&self, replica: &str) -> impl Reply<()>;
+    fn reconnect(&self, replica: ProcessAt<'_>) -> impl Reply<()>;
 
     /// Whether a replica is cut off. `None` if that is impossible, as with [`Masters::cut_off`].
     fn is_cut_off(&self, replica: &str) -> impl Reply<Option<bool>>;

@@ -1,5 +1,6 @@
 //! What is known about a server at one moment.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use codis_conventions::info::{Info, Replication, field, fields};
@@ -13,7 +14,7 @@ use codis_state::identity::is_new_error;
 use super::Marks;
 use super::findings::{FINDINGS, Finding, Findings};
 use super::settings::Settings;
-use super::versions;
+use super::{proof, versions};
 
 /// The name of [`Observation::dump_format`] in `ServerFacts.info`.
 const DUMP_FORMAT: &str = "dump_rdb_version";
@@ -23,6 +24,8 @@ const DUMP_FORMAT: &str = "dump_rdb_version";
 pub struct Observation {
     /// When it answered.
     pub unix_ms: u64,
+    /// The IP address and port at which it answered.
+    pub(crate) peer: Option<SocketAddr>,
     /// Its role, process, replication, persistence and memory.
     pub info: Info,
     /// The text of its INFO. It is only shown to operators.
@@ -175,6 +178,17 @@ impl Observation {
     /// address now leads to another server.
     pub(crate) fn is_of_another(&self, group: u32) -> bool {
         ![0, group].contains(&self.group)
+    }
+
+    /// Whether it announces the host name in `address`; `None` if it does not tell.
+    pub(crate) fn announces(&self, address: &str) -> Option<bool> {
+        self.settings.announced.as_ref().map(|name| proof::is_announced(address, name))
+    }
+
+    /// Whether it is a master that is as it would be after a start without data.
+    pub(crate) fn is_blank(&self) -> bool {
+        let has_data = self.keys_of_clients() > 0 || self.group != 0 || self.is_admitted;
+        self.is_master() && self.marks.is_some() && !has_data
     }
 
     /// Whether it waits for its replicas before it exits. Until then, it runs no write and no

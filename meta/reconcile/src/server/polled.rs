@@ -43,6 +43,14 @@ impl Polled {
         self.error.is_none().then_some(&self.last)
     }
 
+    /// The run id of the process that has answered in place of this server, if any.
+    pub(crate) fn wrong_process(&self) -> Option<&str> {
+        match &self.error {
+            Some(ServerError::Wrong { run_id, .. }) => Some(run_id),
+            _ => None,
+        }
+    }
+
     /// Like [`super::problems::is_serving`].
     #[must_use]
     pub fn is_serving(&self) -> bool {

@@ -9,7 +9,7 @@ use codis_proto::admin::v1::ServerFacts;
 
 use super::findings::{Finding, Findings};
 use super::settings::{CLIENTS_MAX, REPLIES_MAX, SUBSCRIBERS_MAX};
-use super::{Lag, Observation, Polled, ServerError};
+use super::{Lag, Mismatch, Observation, Polled, ServerError};
 
 /// A replica with a higher lag than this is reported, in milliseconds. The proxies'
 /// `replica_lag_max` has the same default.
@@ -89,6 +89,18 @@ pub(crate) fn failure(role: &str, server: &str, group: u32, error: &ServerError)
             let details = Vec::from_iter(may_run.then(|| problem!(MasterMayRun { server })));
             Problem { details, ..problem!(ServerSilent { role, server, group, reason: why }) }
         }
+        ServerError::Wrong { mismatch, .. } => match mismatch {
+            Mismatch::Other(other, other_group) => {
+                problem!(ServerIsAnother { role, server, group, other, other_group })
+            }
+            Mismatch::Group(other_group) if role == codis_problems::role(true) => {
+                problem!(MasterOfAnotherGroup { server, group, other_group })
+            }
+            Mismatch::Group(other_group) => {
+                problem!(ReplicaOfAnotherGroup { server, group, other_group })
+            }
+            Mismatch::Foreign => problem!(ServerIsForeign { role, server, group }),
+        },
         ServerError::Refused { why, .. } if Condition::Busy.is_in(why) => {
             problem!(ServerBusy { role, server, group })
         }

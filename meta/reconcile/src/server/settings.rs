@@ -7,6 +7,9 @@ use codis_conventions::section;
 pub(crate) const REPLIES_MAX: &str = "client-output-buffer-limit";
 pub(crate) const CLIENTS_MAX: &str = "maxmemory-clients";
 
+/// The old name of `replica-announce-ip`, which all releases know.
+pub(crate) const ANNOUNCED: &str = "slave-announce-ip";
+
 /// The limit for subscribers that every server has by default. The leader removes it by itself, so
 /// it is not reported.
 pub(crate) const SUBSCRIBERS_DEFAULT: &str = "pubsub 33554432 8388608 60";
@@ -28,6 +31,7 @@ section! {
         is_read_only_as_replica: bool = "slave-read-only",
         /// INFO has it only while the server follows a master.
         priority: u64 = "slave-priority",
+        announced: String = "slave-announce-ip",
         min_replicas: u64 = "min-replicas-to-write",
         replies_max: String = "client-output-buffer-limit",
         clients_max: String = "maxmemory-clients";
@@ -48,6 +52,7 @@ impl Settings {
             ("slave-read-only", replication.is_master()),
             ("slave-priority", replication.priority.is_none()),
             ("min-replicas-to-write", replication.good_replicas.is_some()),
+            (ANNOUNCED, true),
             (REPLIES_MAX, true),
             (CLIENTS_MAX, true),
         ];

@@ -6,6 +6,7 @@ use codis_testbed::{Client, Redis, RedisOptions, Value};
 use super::fixture::{Meta, is_linked, is_master, until};
 use super::sync::sync;
 use crate::Operations;
+use crate::ProcessAt;
 use crate::redis::servers::RedisServers;
 use crate::redis::settings::forget_login_of_master;
 use crate::server::{Masters, Servers};
@@ -154,7 +155,7 @@ async fn a_new_master_loses_replicaof_even_if_the_leader_changes_in_between() {
     let replica = following(&master);
     let address = replica.address();
     let first = RedisServers::new(String::new());
-    first.follow(&address, None, crate::Guard::AtMost(1)).await.expect("it may");
+    first.follow(ProcessAt::any(&address), None, crate::Guard::AtMost(1)).await.expect("it may");
     let second = RedisServers::new(String::new());
     let seen = second.poll(&address).await.expect("it answers");
     second.admit(&address, (seen.stored_run_id(), 1), 1).await.expect("it is in that run");

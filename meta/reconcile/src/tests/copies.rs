@@ -6,6 +6,7 @@ use codis_testbed::{Redis, RedisOptions, Value, eventually};
 
 use super::fixture::{is_master, number_at, redis, replicate};
 use super::moves_fixture::run_all;
+use crate::ProcessAt;
 use crate::failover::decide::lineage::first_tick;
 use crate::redis::servers::RedisServers;
 use crate::remarks;
@@ -45,7 +46,7 @@ async fn a_flushed_master_keeps_its_marks_and_refuses_a_former_leader() {
     let seen = look(&server).await;
     assert_eq!((seen.marks, seen.is_admitted, seen.group), (Some(MARKS), true, 3));
     assert_eq!(seen.keys_of_clients(), 1);
-    let told = servers.follow(&address, None, Guard::AtMost(6)).await;
+    let told = servers.follow(ProcessAt::any(&address), None, Guard::AtMost(6)).await;
     assert!(matches!(told, Err(ServerError::Outranked { held: 7, .. })), "{told:?}");
     assert_eq!(servers.raise(&address, Marks { fence: 2, order: 2 }).await, Ok(MARKS));
     assert!(servers.keep_movers_off(&address, 4).await.is_err());
@@ -101,7 +102,7 @@ async fn a_replica_whose_order_was_evicted_refuses_a_former_leader() {
     eventually("the replica has no order", || number_at(&replica, ORDER_KEY) == 0);
     // The copy is no evidence either that the replica has the data up to its order.
     for guard in [Guard::AtMost(6), Guard::Exactly(7)] {
-        let told = servers.follow(&replica.address(), None, guard).await;
+        let told = servers.follow(ProcessAt::any(&replica.address()), None, guard).await;
         assert!(matches!(told, Err(ServerError::Outranked { .. })), "{told:?}");
     }
     assert!(!is_master(&replica));
@@ -119,7 +120,10 @@ async fn a_takeover_lowers_the_copies_on_a_master_and_on_its_replica() {
     assert_eq!((seen.marks, seen.is_admitted), (Some(own), false));
     eventually("the replica has the new order", || number_at(&replica, ORDER_KEY) == 2);
     look(&replica).await;
-    servers.follow(&replica.address(), None, Guard::AtMost(2)).await.expect("it may");
+    servers
+        .follow(ProcessAt::any(&replica.address()), None, Guard::AtMost(2))
+        .await
+        .expect("it may");
     assert_eq!(look(&replica).await.marks, Some(own));
 }
 

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::fixture::{Meta, is_linked, is_master, missing, number_at, redis, replicate, until};
 use super::sync::sync;
 use crate::Operations;
+use crate::ProcessAt;
 use crate::Reconciler;
 use crate::redis::servers::RedisServers;
 use crate::server::{HealthCheck, Masters, Servers};
@@ -245,7 +246,11 @@ async fn a_frozen_master_is_replaced_and_then_left_alone_if_so_configured() {
     sleep(Duration::from_secs(3)).await;
     assert!(is_master(&master));
     assert_eq!(master.client().run("GET late").text(), "write");
-    meta.ok(Change::GroupSyncBegin(pb::GroupSyncBegin { address: master.address() })).await;
+    meta.ok(Change::GroupSyncBegin(pb::GroupSyncBegin {
+        address: master.address(),
+        run_id: String::new(),
+    }))
+    .await;
     until("it is synced", async || is_linked(&master, &replica)).await;
     assert!(meta.settled().await.servers[1].deposed.is_none());
 }
@@ -524,7 +529,10 @@ async fn a_master_that_is_out_of_memory_becomes_a_replica_and_keeps_its_limit() 
     let run_id = servers.observe(&master).await.expect("it answers").stored_run_id().to_owned();
     servers.admit(&master, (&run_id, 1), 1).await.expect("it is let in");
     let guard = crate::Guard::AtMost(1);
-    servers.follow(&full.address(), Some(&master), guard).await.expect("it follows");
+    servers
+        .follow(ProcessAt::any(&full.address()), Some(ProcessAt::any(&master)), guard)
+        .await
+        .expect("it follows");
     until("it has a link", async || is_linked(&full, &other)).await;
     let Value::Array(limit) = full.client().run("CONFIG GET maxmemory") else { panic!("no pair") };
     assert_eq!(limit[1].text(), "1000");

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::model_history::Write;
 use super::model_server::{Kept, ModelServer};
+use crate::ProcessAt;
 use crate::server::{
     Guard, HealthCheck, Marks, Masters, Observation, Processes, Repair, ServerError, Servers,
 };
@@ -435,11 +436,12 @@ impl Servers for ModelServers {
 
     async fn follow(
         &self,
-        address: &str,
-        master: Option<&str>,
+        server: ProcessAt<'_>,
+        master: Option<ProcessAt<'_>>,
         guard: Guard,
     ) -> Result<(), ServerError> {
-        let (to, master) = (address.to_owned(), master.map(str::to_owned));
+        let address = server.address;
+        let (to, master) = (address.to_owned(), master.map(|it| it.address.to_owned()));
         let obeys = self.world.lock().broken == Broken::Orders;
         let refuse = move |held: u64| {
             let (Guard::Exactly(order) | Guard::AtMost(order)) = guard;
@@ -450,6 +452,7 @@ impl Servers for ModelServers {
         let (watched, process) = self
             .send(address, |server, _| Ok((server.history.reserved().marks.order, server.run)))
             .await?;
+        server.ensure(&process.to_string())?;
         refuse(watched)?;
         let run = move |server: &mut ModelServer, number: &mut u64| {
             if !obeys && server.history.reserved().marks.order != watched {
@@ -616,7 +619,10 @@ impl Masters for ModelServers {
         .await
     }
 
-    async fn reconnect(&self, _: &str) -> Result<(), ServerError> {
+    async fn reconnect(
+        &self,
+        ProcessAt { address: _, .. }: ProcessAt<'_>,
+    ) -> Result<(), ServerError> {
         Ok(())
     }
 

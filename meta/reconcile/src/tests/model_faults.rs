@@ -330,7 +330,10 @@ fn sync_kept(world: &mut World) {
     let is_kept =
         |it: &&pb::Server| it.deposed.as_ref().is_some_and(|it| it.kept && it.loss.is_some());
     if let Some(address) = world.group().servers.iter().find(is_kept).map(|it| it.address.clone()) {
-        world.apply(Change::GroupSyncBegin(pb::GroupSyncBegin { address }), 0);
+        world.apply(
+            Change::GroupSyncBegin(pb::GroupSyncBegin { address, run_id: String::new() }),
+            0,
+        );
     }
 }
 

@@ -12,6 +12,7 @@ use super::fixture::{
 };
 use super::sync::sync;
 use crate::Operations;
+use crate::ProcessAt;
 use crate::redis::servers::RedisServers;
 use crate::server::{Guard, Marks, ServerError, Servers};
 
@@ -231,7 +232,8 @@ async fn another_leader_continues_with_a_target_that_has_stopped_following() {
         let marks = Marks { fence: 0, order: epoch };
         servers.raise(&master.address(), marks).await.expect("the master answers");
         until("the order comes", async || number_at(&replica, ORDER_KEY) == epoch).await;
-        let told = servers.follow(&replica.address(), None, Guard::Exactly(epoch)).await;
+        let told =
+            servers.follow(ProcessAt::any(&replica.address()), None, Guard::Exactly(epoch)).await;
         told.expect("the replica stops following");
         if sealed {
             let marks = Marks { fence: 0, order: epoch + 1 };
@@ -307,9 +309,15 @@ async fn a_former_leader_is_refused_by_the_servers() {
     let zombie = RedisServers::new(String::new());
     for guard in [Guard::Exactly(epoch), Guard::AtMost(epoch)] {
         // It would restore the old master, and lose what has been written to the new one since.
-        let told = zombie.follow(&replica.address(), Some(&master.address()), guard).await;
+        let told = zombie
+            .follow(
+                ProcessAt::any(&replica.address()),
+                Some(ProcessAt::any(&master.address())),
+                guard,
+            )
+            .await;
         assert!(matches!(told, Err(ServerError::Outranked { .. })), "{told:?}");
-        let told = zombie.follow(&master.address(), None, guard).await;
+        let told = zombie.follow(ProcessAt::any(&master.address()), None, guard).await;
         assert!(matches!(told, Err(ServerError::Outranked { .. })), "{told:?}");
     }
     assert!(is_master(&replica) && is_linked(&master, &replica));

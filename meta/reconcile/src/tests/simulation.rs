@@ -98,7 +98,7 @@ fn operate(world: &Shared) {
     let change = if chance <= 2 || world.servers[&address].follows.is_some() {
         Change::GroupPromoteBegin(pb::GroupPromoteBegin { group: 1, target: address })
     } else {
-        Change::GroupSyncBegin(pb::GroupSyncBegin { address })
+        Change::GroupSyncBegin(pb::GroupSyncBegin { address, run_id: String::new() })
     };
     world.apply(change, 0);
 }
@@ -159,7 +159,8 @@ async fn calm_down(world: &Shared, seed: u64) {
             replicas.filter(stray).cloned().collect()
         };
         for address in strays {
-            let change = Change::GroupSyncBegin(pb::GroupSyncBegin { address });
+            let change =
+                Change::GroupSyncBegin(pb::GroupSyncBegin { address, run_id: String::new() });
             world.lock().apply(change, 0);
         }
         sleep(Duration::from_secs(1)).await;

@@ -4,6 +4,7 @@ use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, RESERVED_KEYS, TICK_KEY}
 use codis_testbed::{Redis, RedisOptions};
 
 use super::fixture::{is_linked, is_master, number_at, redis, replicate};
+use crate::ProcessAt;
 use crate::redis::marks::V1_KEYS;
 use crate::redis::servers::RedisServers;
 use crate::server::{Guard, Marks, Masters, ServerError, Servers};
@@ -79,17 +80,44 @@ async fn a_replica_takes_no_marks_but_those_of_its_master() {
 }
 
 #[tokio::test]
+async fn a_server_follows_only_if_both_are_the_processes_that_gave_the_evidence() {
+    let (mut master, mut server) = (redis(), redis());
+    let (servers, addresses) =
+        (RedisServers::new(String::new()), [&server, &master].map(|it| it.address()));
+    for restarted in [&mut server, &mut master] {
+        let own = servers.observe(&addresses[0]).await.expect("it answers");
+        let of_master = servers.observe(&addresses[1]).await.expect("it answers");
+        restarted.restart();
+        addresses.iter().for_each(|address| servers.forget(address));
+        let both = (ProcessAt::of(&addresses[0], &own), ProcessAt::of(&addresses[1], &of_master));
+        let told = servers.follow(both.0, Some(both.1), Guard::AtMost(1)).await;
+        assert!(told.expect_err("one is new").to_string().contains("restarted just now"));
+    }
+    assert!(is_master(&server));
+}
+
+#[tokio::test]
 async fn a_server_follows_only_as_its_order_allows() {
     let (master, server) = (redis(), redis());
     let servers = RedisServers::new(String::new());
     let address = server.address();
     servers.raise(&address, Marks { fence: 0, order: 5 }).await.expect("it answers");
     for guard in [Guard::AtMost(4), Guard::Exactly(4), Guard::Exactly(6)] {
-        let told = servers.follow(&address, Some(&master.address()), guard).await;
+        let told = servers
+            .follow(ProcessAt::any(&address), Some(ProcessAt::any(&master.address())), guard)
+            .await;
         assert!(matches!(told, Err(ServerError::Outranked { held: 5, .. })), "{told:?}");
     }
     assert!(is_master(&server));
-    let follow = async || servers.follow(&address, Some(&master.address()), Guard::AtMost(5)).await;
+    let follow = async || {
+        servers
+            .follow(
+                ProcessAt::any(&address),
+                Some(ProcessAt::any(&master.address())),
+                Guard::AtMost(5),
+            )
+            .await
+    };
     let early = follow().await;
     assert!(matches!(early, Err(ServerError::Silent { .. })), "nobody was let in: {early:?}");
     let run_id =
@@ -97,7 +125,10 @@ async fn a_server_follows_only_as_its_order_allows() {
     servers.admit(&master.address(), (&run_id, 1), 1).await.expect("it is in that run");
     follow().await.expect("it may");
     codis_testbed::eventually("it follows", || is_linked(&server, &master));
-    servers.follow(&address, None, Guard::Exactly(0)).await.expect("its order went with its data");
+    servers
+        .follow(ProcessAt::any(&address), None, Guard::Exactly(0))
+        .await
+        .expect("its order went with its data");
     assert!(is_master(&server));
 }
 

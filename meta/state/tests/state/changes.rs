@@ -142,7 +142,7 @@ pub(crate) fn promote_finish(group: u32, epoch: u64, not_following: &[(&str, &st
 }
 
 pub(crate) fn sync(address: &str) -> Change {
-    Change::GroupSyncBegin(pb::GroupSyncBegin { address: address.into() })
+    Change::GroupSyncBegin(pb::GroupSyncBegin { address: address.into(), run_id: String::new() })
 }
 
 pub(crate) fn sync_run(address: &str, order: u64) -> Change {

@@ -1,6 +1,8 @@
 use crate::changes::*;
 use crate::cluster::{Cluster, address};
+use codis_proto::meta::v1 as pb;
 use codis_proto::meta::v1::{RefusalCode as Code, SlotStep};
+use pb::command::Change;
 
 #[test]
 fn nothing_changes_before_there_is_a_product() {
@@ -70,6 +72,40 @@ fn one_server_is_in_one_group_whatever_names_lead_to_it() {
     cluster.refused(Code::ServerTwice, server_in_run(1, "localhost:7001", "a"));
     cluster.ok(server_in_run(2, "localhost:7001", "b"));
     cluster.refused(Code::InvalidValue, server_in_run(2, "10.8.0.2:7001", &"a".repeat(200)));
+}
+
+fn found(address: &str, run_id: &str, known_as: &str, keeps_place: bool) -> Change {
+    let (address, run_id, known_as) = (address.into(), run_id.into(), known_as.into());
+    Change::ServerFound(pb::ServerFound { address, run_id, known_as, keeps_place })
+}
+
+#[test]
+fn a_record_follows_its_process_to_the_address_of_another_server() {
+    let mut cluster = Cluster::with_groups(2);
+    let (master, other) = (address(1, 1), address(2, 2));
+    cluster.ok(seen(&[(&master, "a"), (&other, "b")]));
+    cluster.refused(Code::ServerUnknown, found(&other, "b", &master, true));
+    cluster.refused(Code::ServerUnknown, found(&master, "a", &master, true));
+    cluster.ok(found(&other, "a", &master, true));
+    let servers = [&cluster.group(1).servers[0], &cluster.group(2).servers[1]];
+    let shown = servers.map(|it| (&it.address, it.run_id.as_str(), it.restarted));
+    assert_eq!(shown, [(&other, "a", false), (&master, "b", false)]);
+    cluster.ok(promote(2, &address(2, 3)));
+    cluster.refused(Code::PromotionUnderWay, found(&master, "a", &other, true));
+}
+
+#[test]
+fn a_server_forgets_a_process_that_was_another_ones_even_after_it_has_a_new_one() {
+    let mut cluster = Cluster::with_groups(2);
+    let (own, other) = (address(1, 2), address(2, 2));
+    cluster.ok(seen(&[(&own, "a")]));
+    cluster.ok(seen(&[(&own, "b")]));
+    cluster.refused(Code::ServerUnknown, found(&other, "a", &own, true));
+    for (run_id, left) in [("a", "b"), ("b", "")] {
+        cluster.ok(found(&other, run_id, &own, false));
+        let server = &cluster.group(1).servers[1];
+        assert_eq!((&server.address, &*server.run_id, &*server.former_run_id), (&own, left, ""));
+    }
 }
 
 #[test]

@@ -94,6 +94,10 @@ fn raising_the_version_changes_no_route_and_no_setting() {
             assert_eq!(after.version(), VERSION);
             assert_eq!(invariants::check(after.data()), Ok(()));
             assert_eq!(*after.topology(), topology::of(after.data()));
+            assert_eq!(settings(&after), settings(before));
+            if before.version() == codis_state::version::V4 {
+                return assert_eq!(after.topology(), before.topology());
+            }
             // The only news for proxies are the rules and run ids, for which one epoch begins.
             let report = pb::ScriptKeys::Report.into();
             let rules = (!before.topology().groups.is_empty())
@@ -108,7 +112,6 @@ fn raising_the_version_changes_no_route_and_no_setting() {
                 *after.topology(),
                 pb::Topology { epoch, moves: None, rules, groups, ..before.topology().clone() }
             );
-            assert_eq!(settings(&after), settings(before));
         });
         assert!(
             raised > codis_testbed::sized(30, 100) || !is_older,

@@ -12,7 +12,9 @@ if [ -n "${AUTH_ALSO:-}" ]; then
     both="user default on #$(hashed "$REDISCLI_AUTH") #$(hashed "$AUTH_ALSO") ~* &* +@all"
 fi
 
+# By its announced name, the leader tells a restarted server from one that has got its address.
 exec "$SERVER_PROGRAM-server" - <<END
+replica-announce-ip "${SERVER_NAME:-}"
 include /etc/codis/server.conf
 requirepass "$password"
 masterauth "$password"

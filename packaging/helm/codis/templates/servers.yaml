@@ -71,6 +71,9 @@ spec:
           command: [sh, /etc/codis/start-server.sh]
           workingDir: /data
           env: {{- include "codis.serverEnv" $ | nindent 12 }}
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: SERVER_NAME, value: "$(POD).{{ $name }}"}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:

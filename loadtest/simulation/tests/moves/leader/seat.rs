@@ -8,7 +8,9 @@ use codis_client::{Connection, Net, Request, Value, request};
 use codis_conventions::reserved::FENCE_KEY;
 use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::{Guard, Lost, Marks, Member, Observation, Processes, ServerError, Servers};
+use codis_reconcile::{
+    Guard, Lost, Marks, Member, Observation, ProcessAt, Processes, ServerError, Servers,
+};
 use pb::RefusalCode;
 use pb::command::Change;
 use std::io;
@@ -186,8 +188,13 @@ impl Servers for Seat {
         Err(not_asked(address))
     }
 
-    async fn follow(&self, address: &str, _: Option<&str>, _: Guard) -> Result<(), ServerError> {
-        Err(not_asked(address))
+    async fn follow(
+        &self,
+        server: ProcessAt<'_>,
+        _: Option<ProcessAt<'_>>,
+        _: Guard,
+    ) -> Result<(), ServerError> {
+        Err(not_asked(server.address))
     }
 
     async fn forget_ticks(&self, address: &str) -> Result<(), ServerError> {

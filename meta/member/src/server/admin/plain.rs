@@ -18,7 +18,8 @@ macro_rules! plain {
     ($($request:ident => $change:ident { $($field:ident: $from:ident),* };)+) => { $(
         impl OneChange for api::$request {
             fn take_apart(self) -> (Option<api::Call>, Change) {
-                let change = pb::$change { $($field: self.$from),* };
+                #[allow(clippy::needless_update, reason = "some have fields for the leader")]
+                let change = pb::$change { $($field: self.$from,)* ..Default::default() };
                 (self.call, Change::$change(change))
             }
         }

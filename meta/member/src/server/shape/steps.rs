@@ -174,7 +174,10 @@ fn await_replica(
         .is_some_and(|(master, seen)| seen.keys_of_clients() <= 2 * master.keys_of_clients())
         && syncs.take(world, group.id)
     {
-        next.change(Change::GroupSyncBegin(pb::GroupSyncBegin { address: server.address.clone() }));
+        next.change(Change::GroupSyncBegin(pb::GroupSyncBegin {
+            address: server.address.clone(),
+            run_id: String::new(),
+        }));
     }
     next.problems.push(match server.sync_failure.as_str() {
         "" => problem!(AwaitsReplica { server: server.address, group: group.id }),

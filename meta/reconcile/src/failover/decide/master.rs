@@ -12,7 +12,7 @@ use super::choice::{Election, Successor};
 use super::flaw::details;
 use super::judge::{Liveness, SilentMaster, judge};
 use super::lineage::Age;
-use super::{Inputs, loss, replicas};
+use super::{Inputs, loss, names, replicas};
 use crate::failover::act::Action;
 use crate::failover::gate::{self, Admission, Restart};
 use crate::failover::group::{Authority, Group};
@@ -38,7 +38,7 @@ pub(crate) fn decide(inputs: Inputs<'_>, health: Health) -> Decided<Vec<Action>>
         Health::Ticked => {
             Ok([answers(inputs)?].into_iter().chain(replicas::decide(inputs)?).collect())
         }
-        Health::Changed => changed(inputs),
+        Health::Changed => names::once_settled(inputs, changed(inputs)?),
         Health::ShutsDown => shuts_down(inputs),
         Health::Refused => unreachable(inputs, true),
         Health::Silent => unreachable(inputs, false),
@@ -363,7 +363,8 @@ fn demoted(inputs: Inputs<'_>, master: &Observation) -> Decided<Vec<Action>> {
     if is_misled && elect(inputs, &others, |it| it.promoted_outside().is_none()) {
         let (address, of) = (&inputs.group.master.address, master.master().unwrap_or_default());
         let log = format!("the master {address} was started as a replica of {of}: detaching it");
-        return Ok(vec![Action::Log(log), Action::Detach]);
+        let run_id = master.stored_run_id().to_owned();
+        return Ok(vec![Action::Log(log), Action::Detach { run_id }]);
     }
     let leads =
         |one: &Candidate| one.seen().is_some_and(|it| it.is_master() && master.is_linked_to(it));

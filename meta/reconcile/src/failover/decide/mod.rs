@@ -10,7 +10,9 @@
 //! | [`choice`] | which [`candidate`] replaces it |
 //! | [`flaw`] | nothing: it has the reasons why a candidate does not |
 //! | [`lineage`] | which of two servers has more data |
+//! | [`links`] | which replicas have a connection that does not lead to their master |
 //! | [`loss`] | what a failover would lose, and whether it waits for a server with more |
+//! | [`names`] | whether a decision about a restarted master waits for outdated host names |
 //! | [`repairs`] | which settings and users of a server are to be corrected |
 //! | [`replicas`] | what to do about the other servers while the master is healthy |
 //! | [`roles`] | what is wrong with a polled server, and which marks a master lacks |
@@ -21,8 +23,10 @@ pub(crate) mod choice;
 pub(crate) mod flaw;
 mod judge;
 pub(crate) mod lineage;
+mod links;
 pub(crate) mod loss;
 pub(crate) mod master;
+mod names;
 pub(crate) mod repairs;
 mod replicas;
 pub(crate) mod roles;

@@ -13,10 +13,10 @@ use codis_problems::{Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::limits::REASON_BYTES_MAX;
 
-use super::Inputs;
+use super::{Inputs, links};
 use crate::failover::act::Action;
-use crate::failover::gate::{self, Admission, Return, Snapshot};
-use crate::failover::memory::{Note, is_within};
+use crate::failover::gate::{self, Return, Snapshot};
+use crate::failover::memory::is_within;
 use crate::failover::observe::Decided;
 use crate::leader::problems::About;
 use crate::redis::commands::host_and_port;
@@ -36,40 +36,20 @@ const ANNOUNCED_WITHIN: Duration = Duration::from_secs(15);
 /// The maintenance that is due.
 pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     let Inputs { group, memory, facts } = inputs;
-    let mut actions = Vec::new();
-    let is_disconnected = |server: &pb::Server| {
-        facts
-            .polled(&server.address)
-            .is_some_and(|it| it.info.replication.is_replica() && !it.is_linked())
-    };
     let retries = !is_within(memory.master.readmitted, RETRY_EVERY, facts.now);
-    if retries && group.replicas.iter().any(is_disconnected) {
-        // `ACL LOAD` removes the user that replicas follow as.
-        let master = facts.server(&group.master.address)?.as_ref().ok();
-        let admission = master.and_then(|seen| Admission::of_same_run(&memory.master, seen));
-        actions.push(Action::Remember(Note::Readmitted));
-        actions.extend(admission.map(Action::Readmit));
-        for server in &group.replicas {
-            let both = facts.polled(&server.address).zip(master);
-            if both.is_some_and(|(polled, master)| awaits_former_run(inputs, polled, master)) {
-                actions.push(Action::Reconnect(server.address.clone()));
-            }
-        }
-    }
+    let mut actions = links::decide(inputs, retries)?;
     if !group.guarded && !group.replicas.is_empty() {
         actions.push(Action::Guard);
     }
     for server in group.replicas.iter().filter(|server| server.sync.is_none()) {
         let remembered = memory.server(&server.address);
         let polled = facts.polled(&server.address);
-        let uptime = polled.and_then(|it| it.info.process.uptime_s);
         // Someone has probably repaired a server that was restarted after the failure.
-        let is_repaired = uptime.is_some_and(|seconds| {
-            !is_within(remembered.synced, Duration::from_secs(seconds) + RETRY_EVERY, facts.now)
+        let backs_off = remembered.synced.as_ref().is_some_and(|(at, run_id)| {
+            let is_repaired = polled.is_some_and(|it| !it.is_run(run_id));
+            let pause = if is_repaired { RETRY_EVERY } else { BACKOFF };
+            !server.sync_failure.is_empty() && is_within(Some(*at), pause, facts.now)
         });
-        let backs_off = !server.sync_failure.is_empty()
-            && is_within(remembered.synced, BACKOFF, facts.now)
-            && !is_repaired;
         let may_be_promoted = group.has_sentinels
             && !server.restarted
             && is_within(remembered.promoted, ANNOUNCED_WITHIN, facts.now);
@@ -91,9 +71,10 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
             (None, None) => Vec::new(),
             (None, Some(_)) if may_be_promoted => Vec::new(),
             (None, Some(polled)) if polled.is_master() => sync(inputs, server, "no master")?,
-            // Its configuration names a former master.
+            // Its configuration names a former master, or that name is another server's now.
             (None, Some(polled))
-                if group.is_chained(polled) && polled.has(Finding::StartedAsReplica) =>
+                if facts.is_misdirected(group, polled)
+                    && (group.has_names || polled.has(Finding::StartedAsReplica)) =>
             {
                 sync(inputs, server, "another replica")?
             }
@@ -105,17 +86,6 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     Ok(actions)
 }
 
-/// Whether a replica has received nothing of its snapshot since its master started. A power cut
-/// closes no connection, so it would wait for its `repl-timeout`.
-fn awaits_former_run(inputs: Inputs<'_>, replica: &Observation, master: &Observation) -> bool {
-    let silent = replica.info.replication.sync_idle_s;
-    // A master sends a line per second even while it prepares the snapshot. The poll is older than
-    // the master's answer.
-    let both = silent.filter(|silent| *silent > 2).zip(master.info.process.uptime_s);
-    both.is_some_and(|(silent, uptime)| silent + 2 >= uptime)
-        && replica.master().is_some_and(|it| it.eq_ignore_ascii_case(&inputs.group.master.address))
-}
-
 /// Syncs a server that follows `whom`, if it has no data of its own.
 fn sync(inputs: Inputs<'_>, server: &pb::Server, whom: &str) -> Decided<Vec<Action>> {
     let Inputs { group, facts, .. } = inputs;
@@ -123,7 +93,7 @@ fn sync(inputs: Inputs<'_>, server: &pb::Server, whom: &str) -> Decided<Vec<Acti
     let Ok(master) = facts.server(&group.master.address)? else { return Ok(Vec::new()) };
     // The poll may be older than a sync that has just ended.
     let superseded = gate::superseded(group, server, seen, master);
-    let follows = seen.is_linked_to(master) && !group.is_chained(seen);
+    let follows = seen.is_linked_to(master) && !facts.is_misdirected(group, seen);
     let (address, id) = (&server.address, group.id);
     let about = About::Unsynced(address.clone());
     let Some(superseded) = superseded.filter(|_| !follows) else {
@@ -145,7 +115,7 @@ fn reconnect(
     server: &pb::Server,
     polled: &Observation,
 ) -> Decided<Vec<Action>> {
-    if inputs.group.is_chained(polled) {
+    if inputs.facts.is_misdirected(inputs.group, polled) {
         return sync(inputs, server, "another replica");
     }
     match inputs.facts.is_cut_off(&server.address)? {

@@ -15,7 +15,7 @@ pub(crate) enum SyncStep {
     Copying,
     /// It lacks writes that its offset includes. It must leave its history, or it would resume
     /// there.
-    Detach,
+    Detach(Expendable),
     /// It must be told to follow.
     Follow(Expendable),
 }
@@ -35,9 +35,9 @@ pub(crate) fn decide(
         let link = gate::replication_address(master, of);
         if server.incomplete && !told && !seen.is_master() {
             let allowed = gate::expendable(group, server, master, Ground::Sync, facts)?;
-            return Ok(allowed.map(|_| SyncStep::Detach));
+            return Ok(allowed.map(SyncStep::Detach));
         }
-        if seen.is_linked_to(of) && !group.is_chained(seen) {
+        if seen.is_linked_to(of) && !facts.is_misdirected(group, seen) {
             return Ok(Ok(SyncStep::Done));
         }
         if told

@@ -17,8 +17,8 @@ use crate::failover::decide::lineage::{
     Age, BEHIND_MAX, compare, has_started_empty, has_sync_file, is_close_call, lead,
 };
 use crate::failover::memory::Master;
-use crate::server::Observation;
 use crate::server::recency::Recency;
+use crate::server::{Observation, ProcessAt};
 
 /// The shortest wait for a replica that does not answer.
 const WAIT_MIN: Duration = Duration::from_secs(1);
@@ -60,6 +60,10 @@ impl Admission {
 
     pub(crate) fn address(&self) -> &str {
         &self.address
+    }
+
+    pub(crate) fn process(&self) -> ProcessAt<'_> {
+        ProcessAt::of(&self.address, &self.seen)
     }
 
     /// The master's answer on which the evidence rests.

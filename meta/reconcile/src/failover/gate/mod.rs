@@ -1,12 +1,14 @@
 //! The gate: nothing is destroyed without evidence that the data survives elsewhere.
 //!
 //! Each destructive action takes a value that only the gate can make. Missing evidence means that
-//! the leader waits, and `status` tells the operator why.
+//! the leader waits, and `status` tells the operator why. The value names the processes that gave
+//! the evidence, and the connection that acts checks that it has reached them.
 //!
 //! | Action | Destroys | Needs |
 //! |---|---|---|
 //! | admit a master | the data of its replicas, which then copy it | [`Admission`] |
 //! | begin a sync without an operator | the data of that server | [`Superseded`] |
+//! | empty a process that has served a group under a wrong name | the same | the same |
 //! | make a server follow another | the same | [`Expendable`] |
 //! | delete the old copies of moved keys | these copies | `Evidence`, in `moves/evidence.rs` |
 //!
@@ -21,6 +23,6 @@ mod replica;
 pub(crate) use admission::{Admission, Restart, has_most, restart};
 pub(crate) use diverged::Snapshot;
 pub(crate) use replica::{
-    Expendable, Ground, Objection, Return, Superseded, expendable, replication_address, returned,
-    superseded,
+    Expendable, Ground, Objection, Return, Superseded, expendable, misplaced, replication_address,
+    returned, superseded,
 };

@@ -1,5 +1,6 @@
 //! Evidence that the data of a server may be replaced by that of a master.
 
+use codis_conventions::info::Position;
 use codis_conventions::shell::word;
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
@@ -12,23 +13,53 @@ use crate::failover::group::Group;
 use crate::failover::observe::{Decided, Facts};
 use crate::server::identity::Doubt;
 use crate::server::versions;
-use crate::server::{Observation, ServerError};
+use crate::server::{Observation, ProcessAt, ServerError};
 
-/// Permission to begin a sync without an operator: the master has the server's data, or newer data.
+/// Permission to replace the data of one process without an operator: the master has that data, or
+/// newer data.
 #[derive(Debug, Clone)]
 pub(crate) struct Superseded {
     address: String,
+    run_id: String,
 }
 
 impl Superseded {
-    /// The target of a planned promotion that was aborted. No client has written to it.
-    pub(crate) fn of_aborted(promotion: &pb::Promotion) -> Option<Superseded> {
-        promotion.failover.is_none().then(|| Superseded { address: promotion.target.clone() })
+    fn new(address: &str, run_id: &str) -> Superseded {
+        Superseded { address: address.to_owned(), run_id: run_id.to_owned() }
     }
 
-    pub(crate) fn address(&self) -> &str {
-        &self.address
+    /// The target of a planned promotion that was aborted. No client has written to it.
+    pub(crate) fn of_aborted(promotion: &pb::Promotion, run_id: &str) -> Option<Superseded> {
+        promotion.failover.is_none().then(|| Superseded::new(&promotion.target, run_id))
     }
+
+    pub(crate) fn process(&self) -> ProcessAt<'_> {
+        ProcessAt { address: &self.address, run_id: &self.run_id }
+    }
+}
+
+/// Decides about a process that has served a group under a wrong name. `master` is the master of
+/// that group, if it has answered after the process.
+pub(crate) fn misplaced(
+    address: &str,
+    seen: &Observation,
+    master: Option<&Observation>,
+) -> Option<Superseded> {
+    let has_it = |master: &Observation| {
+        let own = seen.info.replication.position();
+        let places =
+            [master.info.replication.position(), master.info.replication.former_position()];
+        let has_passed =
+            |it: Position<'_>| own.is_some_and(|own| own.id == it.id && own.offset <= it.offset);
+        let is_other = master.stored_run_id() != seen.stored_run_id();
+        let serves = is_other && master.is_master() && master.is_admitted;
+        serves && (places.into_iter().flatten().any(has_passed) || is_spare(seen, master))
+    };
+    // A flush would reach its replicas.
+    let is_alone = seen.marks.is_some() && seen.info.replication.replicas.is_empty();
+    let is_empty = seen.keys_of_clients() == 0 && !seen.is_admitted;
+    let is_superseded = is_alone && (is_empty || master.is_some_and(has_it));
+    is_superseded.then(|| Superseded::new(address, seen.stored_run_id()))
 }
 
 /// Decides about a server that does not follow its master, and had no part in a change of master.
@@ -56,7 +87,7 @@ pub(crate) fn superseded(
     } else {
         seen.tick <= master.tick
     };
-    is_superseded.then(|| Superseded { address: server.address.clone() })
+    is_superseded.then(|| Superseded::new(&server.address, seen.stored_run_id()))
 }
 
 /// A server that is back after a change of master.
@@ -89,7 +120,7 @@ pub(crate) fn returned(
         .or_else(|| extra(seen, master, deposed, snapshot))
         .filter(|_| may_have_more);
     let is_kept = extra.is_some_and(|extra| extra.is_kept(group.keep_diverged));
-    let superseded = (!is_kept).then(|| Superseded { address: address.to_owned() });
+    let superseded = (!is_kept).then(|| Superseded::new(address, seen.stored_run_id()));
     Some(Return { extra, superseded })
 }
 
@@ -104,21 +135,23 @@ pub(crate) enum Ground<'a> {
     CatchUp,
 }
 
-/// Permission to make one run of a server follow a master, which replaces its data.
+/// Permission to make one run of a server follow one run of a master, which replaces its data.
 #[derive(Debug, Clone)]
 pub(crate) struct Expendable {
     address: String,
+    run_id: String,
     link: String,
+    master_run_id: String,
 }
 
 impl Expendable {
-    pub(crate) fn address(&self) -> &str {
-        &self.address
+    pub(crate) fn process(&self) -> ProcessAt<'_> {
+        ProcessAt { address: &self.address, run_id: &self.run_id }
     }
 
-    /// The address by which it reaches the master.
-    pub(crate) fn link(&self) -> &str {
-        &self.link
+    /// The master, at the address by which the server reaches it.
+    pub(crate) fn master(&self) -> ProcessAt<'_> {
+        ProcessAt { address: &self.link, run_id: &self.master_run_id }
     }
 }
 
@@ -134,7 +167,7 @@ pub(crate) enum Objection {
 impl From<&ServerError> for Objection {
     fn from(error: &ServerError) -> Objection {
         match error {
-            ServerError::Silent { .. } => Objection::Wait(error.into()),
+            ServerError::Silent { .. } | ServerError::Wrong { .. } => Objection::Wait(error.into()),
             _ => Objection::Refuse(error.into()),
         }
     }
@@ -155,15 +188,18 @@ pub(crate) fn expendable(
     };
     let link = facts.server(master)?.as_ref().map_err(Objection::from).and_then(|of| {
         may_lose_data(group, (server, seen), of, ground)?;
-        can_replace((address, seen), (master, of), ground)
+        Ok((can_replace((address, seen), (master, of), ground)?, of.stored_run_id().to_owned()))
     });
-    let link = match link {
+    let (link, master_run_id) = match link {
         Ok(link) => link,
         Err(objection) => return Ok(Err(objection)),
     };
     // Last, because it polls every server. The data may be live under another address.
     Ok(match facts.identity(address, seen)? {
-        Ok(_) => Ok(Expendable { address: address.clone(), link }),
+        Ok(_) => {
+            let run_id = seen.stored_run_id().to_owned();
+            Ok(Expendable { address: address.clone(), run_id, link, master_run_id })
+        }
         Err(Doubt::Twin(why)) => Err(Objection::Refuse(why.clone())),
         Err(doubt) => Err(Objection::Wait(doubt.into())),
     })
@@ -179,6 +215,10 @@ fn may_lose_data(
     let (address, keys) = (&server.address, seen.keys_of_clients());
     if seen.is_loading() {
         return Err(Objection::Wait(reason!(Loading { server: address })));
+    }
+    let is_meant = server.expendable_run.is_empty() || seen.is_run(&server.expendable_run);
+    if matches!(ground, Ground::Sync) && !is_meant {
+        return Err(Objection::Refuse(reason!(OtherProcess { server: address })));
     }
     let was_own = server.has_followed || server.deposed.is_some();
     let is_other_run = server.restarted || !seen.is_run(&server.run_id);

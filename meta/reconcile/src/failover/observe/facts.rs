@@ -33,6 +33,8 @@ pub(crate) enum Question {
     CutOff(String),
     /// About how many keys of a server are old copies of keys that have left its group.
     MovedKeys { group: u32, address: String },
+    /// A new poll of all servers, after their names have been resolved again.
+    Names,
     /// The epoch of the state, by a linearizable read.
     Epoch,
 }
@@ -70,6 +72,8 @@ pub(crate) struct Facts {
     pub(super) cut_off: BTreeMap<String, Option<bool>>,
     pub(super) moved_keys: BTreeMap<String, u64>,
     pub(super) epoch: Option<u64>,
+    /// [`Question::Names`] has been answered.
+    pub(super) has_names: bool,
     /// Once the replicas have been cut off in this pass: those that could not be, with the reason.
     uncut: Option<BTreeMap<String, Reason>>,
 }
@@ -89,6 +93,7 @@ impl Facts {
             cut_off: BTreeMap::new(),
             moved_keys: BTreeMap::new(),
             epoch: None,
+            has_names: false,
             uncut: None,
         }
     }
@@ -117,6 +122,34 @@ impl Facts {
     /// What a server reported when it last answered a poll.
     pub(crate) fn last_polled(&self, address: &str) -> Option<&Observation> {
         self.poll.get(address).map(|polled| &polled.last)
+    }
+
+    /// The last poll of every server.
+    pub(crate) fn poll(&self) -> &BTreeMap<String, Polled> {
+        &self.poll
+    }
+
+    /// The same, but made in this pass, with the addresses that the names have now.
+    pub(crate) fn newest_poll(&self) -> Decided<&BTreeMap<String, Polled>> {
+        if self.has_names { Ok(&self.poll) } else { Err(Question::Names) }
+    }
+
+    /// The run id of another server's process, if the last poll has found one at this address.
+    pub(crate) fn found_at(&self, address: &str) -> Option<&str> {
+        self.poll.get(address)?.wrong_process()
+    }
+
+    /// Whether a server is told to follow an address that is known to be wrong. That is one of its
+    /// group's replicas. With host names, it is any other server, or the master's IP address.
+    pub(crate) fn is_misdirected(&self, group: &Group, server: &Observation) -> bool {
+        let Some(told) = server.master() else { return false };
+        let peer = self.polled(&group.master.address).and_then(|master| master.peer);
+        // Sentinels insist on IP addresses.
+        let is_by_ip = !group.has_sentinels && peer.is_some_and(|it| it.to_string() == told);
+        let is_elsewhere =
+            told != group.master.address && (is_by_ip || self.poll.contains_key(&told));
+        group.replicas.iter().any(|other| other.address.eq_ignore_ascii_case(&told))
+            || group.has_names && is_elsewhere
     }
 
     pub(crate) fn server(&self, address: &str) -> Decided<&Answer> {

@@ -145,6 +145,12 @@ pub(super) async fn answer<M: Member, S: Masters>(
             let keys = moved::estimate(context, (group, &address)).await?;
             facts.moved_keys.insert(address, keys);
         }
+        Question::Names => {
+            poll::with_names(context).await?;
+            // The answers so far may be of processes that the names have left.
+            (facts.poll, facts.has_names) = (context.polled(), true);
+            facts.servers.clear();
+        }
         Question::Epoch => facts.epoch = Some(member.read_linearizable(|state| state.epoch).await?),
     }
     Ok(())

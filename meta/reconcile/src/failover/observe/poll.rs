@@ -22,6 +22,7 @@ use crate::failover::act::{self, Outcome};
 use crate::failover::decide::roles;
 use crate::failover::group::Group;
 use crate::failover::inquiry;
+use crate::leader::handle::addresses;
 use crate::leader::member::{Lost, Member};
 use crate::leader::problems::About;
 use crate::server::findings::Finding;
@@ -96,6 +97,12 @@ pub(crate) async fn now<M: Member, S: Masters>(context: &Context<M, S>) -> Resul
     Ok(())
 }
 
+/// The same, after all names have been resolved again.
+pub(crate) async fn with_names<M: Member, S: Masters>(context: &Context<M, S>) -> Result<(), Lost> {
+    context.servers.resolve_again(&addresses(&context.member).await).await;
+    now(context).await
+}
+
 /// Polls every server, unless a round that began after `called` has done so.
 async fn share_round<M: Member, S: Masters>(
     context: &Context<M, S>,
@@ -163,7 +170,21 @@ async fn round<M: Member, S: Masters>(
         Some((address.clone(), polls.get(address)?.answer()?.info.process.run_id.clone()?))
     };
     let is_new = |(address, run): &(String, String)| known.get(address) != Some(run);
-    let run_ids = polls.keys().filter_map(run).filter(is_new).collect();
+    // A process that loads its data has yet to show whose they are. And a record that is about to
+    // follow its process to another address must not forget it.
+    let elsewhere: BTreeSet<&str> = polls.values().filter_map(Polled::wrong_process).collect();
+    let is_settled = |(address, _): &(String, String)| {
+        polls[address].last.marks.is_some() && !elsewhere.contains(known[address].as_str())
+    };
+    let run_ids = polls.keys().filter_map(run).filter(is_new).filter(is_settled).collect();
+    let announces = |server: &pb::Server| {
+        let seen = polls.get(&server.address)?.answer().filter(|it| it.is_run(&server.run_id))?;
+        let announces = seen.announces(&server.address).filter(|it| *it != server.announces)?;
+        Some((server.address.clone(), announces))
+    };
+    let named = groups.iter().filter(|group| group.has_names);
+    let named = named.flat_map(|group| [&group.master].into_iter().chain(&group.replicas));
+    let announces = named.filter_map(announces).collect();
     let in_step = rounds.steps.changes(&steps);
     let in_step_runs = in_step.keys().filter_map(run).collect();
     let is_well = |it: &Polled| it.problem.is_none() && it.error.is_none();
@@ -171,7 +192,7 @@ async fn round<M: Member, S: Masters>(
         rounds.calm = polls.len();
     }
     let news = contents::news(&groups, &polls, &steps);
-    let change = pb::ServersSeen { run_ids, in_step, in_step_runs, ..news };
+    let change = pb::ServersSeen { run_ids, in_step, in_step_runs, announces, ..news };
     context.publish(polls);
     if change != pb::ServersSeen::default() {
         // Refused only if a run id is malformed.
@@ -189,7 +210,8 @@ async fn poll<M: Member, S: Masters>(
 ) -> ((String, Polled), ServerProgress) {
     let (address, mut facts) = (&server.address, super::begin(context));
     let is_replaced = |it: &pb::Promotion| it.failover.is_some() && it.previous == *address;
-    let is_gone = facts.poll.get(address).is_some_and(|before| before.error.is_some())
+    let was_silent = |before: &Polled| before.error.is_some() && before.wrong_process().is_none();
+    let is_gone = facts.poll.get(address).is_some_and(was_silent)
         || group.promotion.as_ref().is_some_and(is_replaced);
     let answer = match is_gone && !is_patient {
         true => observe_within(context, address, GONE_MAX).await,

@@ -311,6 +311,7 @@ mod tests {
         let place = GroupMaster {
             group: 2,
             address: server.address(),
+            run_id: String::new(),
             has_replicas: false,
             guarded: false,
             acks: 0,

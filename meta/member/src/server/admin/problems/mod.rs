@@ -46,6 +46,14 @@ const REDUNDANT: [Code; 11] = [
     Code::ReplicaUnprotected,
 ];
 
+/// The problems of an address that leads to another server. They explain whatever else is wrong.
+const WRONG_SERVER: [Code; 4] = [
+    Code::MasterOfAnotherGroup,
+    Code::ReplicaOfAnotherGroup,
+    Code::ServerIsAnother,
+    Code::ServerIsForeign,
+];
+
 /// The problems of a server that `group acknowledge` ends.
 const OF_RESTARTS: [Code; 4] =
     [Code::StartsAsReplica, Code::MayStartAsReplica, Code::FileOutdated, Code::ReplicaUnprotected];
@@ -81,7 +89,8 @@ pub(super) fn of(
         .retain(|it| !(Code::MasterCutOffFromProxies.is_of(it) && silent.contains(server_of(it))));
     let diagnosed: HashSet<&str> = diagnosed.map(server_of).collect();
     troubles.retain(|one| {
-        !(diagnosed.contains(server_of(one)) && REDUNDANT.iter().any(|code| code.is_of(one)))
+        let is_repeated = REDUNDANT.iter().any(|code| code.is_of(one));
+        !(diagnosed.contains(server_of(one)) && (is_repeated || is_wrong_server(one)))
     });
     let masters = groups(status).filter(|it| it.slots > 0).filter_map(|it| it.servers.first());
     let masters: HashSet<&str> = masters.map(|master| master.addr.as_str()).collect();
@@ -152,6 +161,10 @@ fn server_of(problem: &Problem) -> &str {
     problem.subject.as_ref().map_or("", |subject| &subject.server)
 }
 
+fn is_wrong_server(problem: &Problem) -> bool {
+    WRONG_SERVER.iter().any(|code| code.is_of(problem))
+}
+
 /// A server that fails requests is an outage if it is a master with slots, and else has no effect.
 fn weigh(problem: &mut Problem, is_master_with_slots: bool) {
     let fails = matches!(problem.effect(), Effect::Errors | Effect::WriteErrors | Effect::Unknown);
@@ -191,6 +204,10 @@ pub(super) fn diagnose(group: &mut api::Group, syncs: &Syncs<'_>) {
 /// The problem of a server that should follow `wanted`, or be the master.
 fn server(group: u32, it: &api::Server, wanted: Option<&api::Server>) -> Option<Problem> {
     let (role, server) = (role(wanted.is_none()), &it.addr);
+    let polled = it.facts.as_ref().and_then(|facts| facts.problem.as_ref());
+    if let Some(wrong) = polled.filter(|it| is_wrong_server(it)) {
+        return Some(wrong.clone());
+    }
     if it.replaced && wanted.is_some() && it.facts.as_ref().is_some_and(|it| !it.error.is_empty()) {
         return Some(problem!(ReplicaReplaced { server, group }));
     }

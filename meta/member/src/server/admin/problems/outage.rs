@@ -20,8 +20,12 @@ const UNCERTAIN: [Code; 4] = [
 const LOCKED_OUT: [Code; 2] = [Code::ServerRefuses, Code::ServerAtMaxclients];
 
 /// Problems with a master that need no summary.
-const COMPLETE: [Code; 3] =
-    [Code::MasterOutdated, Code::FailoverWaits, Code::RestartedMasterResumes];
+const COMPLETE: [Code; 4] = [
+    Code::MasterOutdated,
+    Code::FailoverWaits,
+    Code::RestartedMasterResumes,
+    Code::MasterUnidentified,
+];
 
 /// Summaries that say already why the data of the replicas is unknown.
 const ALL_DOWN: [Code; 2] = [Code::BothServersDown, Code::AllServersDown];

@@ -30,6 +30,9 @@ fn general(special: &Problem) -> Option<Problem> {
         problem!(ReplicaIsMaster { server, group, master, quoted })
     } else if is(Code::ReplicaAwaitsMaster) {
         problem!(ReplicaStrays { server, group, follows: argument("follows"), master, quoted })
+    } else if is(Code::ServerIsAnother) {
+        let [other, other_group] = ["other", "other_group"].map(argument);
+        problem!(ServerTwice { server, group, other, other_group })
     } else if is(Code::ReplicaReplaced) {
         problem!(ServerSilent { role: codis_problems::role(false), server, group, reason })
     } else if is(Code::FailoverWaits) {

@@ -1,0 +1,131 @@
+//! Finds out which process a new connection has reached, before anything else uses it.
+//!
+//! The question for the run id goes with the login. That is all for a process that the state knows.
+//! Any other one is asked for its [`Credentials`].
+
+use std::io;
+use std::ops::{Deref, DerefMut};
+
+use codis_client::{ConnectError, Login, good};
+use codis_conventions::fence::Fence;
+use codis_conventions::info::Info;
+use codis_conventions::reserved::FENCE_KEY;
+use codis_problems::reason;
+
+use super::copies::Copies;
+use super::servers::{CALL_MAX, Expected, RedisServers};
+use super::{CallError, CallResult, Client, Request, Value, request};
+use crate::leader::member::Member;
+use crate::server::proof::{self, Credentials};
+use crate::server::settings::ANNOUNCED;
+use crate::server::{ProcessAt, ServerError};
+
+/// A connection to one process, which is not known to be another server.
+#[derive(Debug)]
+pub(crate) struct Proven {
+    client: Client,
+    /// Empty if the server reports none.
+    pub(crate) run_id: String,
+    /// The process has not shown its data yet, because it is loading.
+    is_provisional: bool,
+}
+
+impl Deref for Proven {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl DerefMut for Proven {
+    fn deref_mut(&mut self) -> &mut Client {
+        &mut self.client
+    }
+}
+
+impl Proven {
+    /// Fails unless it has reached this process.
+    pub(super) fn ensure(&self, process: ProcessAt<'_>) -> CallResult<()> {
+        process.ensure(&self.run_id).map_err(carrying)
+    }
+}
+
+/// An error for which [`super::servers::in_time`] returns `error`.
+fn carrying(error: ServerError) -> CallError {
+    io::Error::other(error).into()
+}
+
+impl RedisServers {
+    /// Makes a connection that is not kept.
+    pub(crate) async fn connect(&self, address: &str) -> CallResult<Proven> {
+        let (client, mut replies) =
+            self.log_in(address, vec![request(&["INFO", "server"])]).await?;
+        let info = good(replies.pop().ok_or_else(CallError::odd)?)?.into_text();
+        let run_id = Info::parse(&info).process.run_id.unwrap_or_default();
+        let mut connection = Proven { client, run_id, is_provisional: true };
+        self.prove(address, &mut connection).await.map(|()| connection)
+    }
+
+    /// Makes a connection to whichever process answers, for a server that may refuse INFO.
+    pub(super) async fn connect_unproven(&self, address: &str) -> CallResult<Client> {
+        Ok(self.log_in(address, Vec::new()).await?.0)
+    }
+
+    async fn log_in(&self, address: &str, first: Vec<Request>) -> CallResult<(Client, Vec<Value>)> {
+        let login = Login::with_password(&self.password);
+        match codis_client::connect_and_ask(&self.dialer, address, (&login, first), CALL_MAX).await
+        {
+            Err(ConnectError::Timeout) => Err(io::Error::other(reason!(ConnectTimeout {})).into()),
+            connected => Ok(connected.map(|(socket, replies)| (Client::new(socket), replies))?),
+        }
+    }
+
+    /// Completes the proof of a connection, as far as that is possible now.
+    pub(super) async fn prove(&self, address: &str, connection: &mut Proven) -> CallResult<()> {
+        let node = match &self.expected {
+            Expected::ByState(node) if connection.is_provisional => node,
+            Expected::Run(run_id) => return connection.ensure(ProcessAt { address, run_id }),
+            Expected::ByState(_) | Expected::Any => return Ok(()),
+        };
+        let (own, run_id) = (address.to_owned(), connection.run_id.clone());
+        let is_known = Member::read_stale(node, move |it| proof::is_known(it, &own, &run_id));
+        if connection.run_id.is_empty() || is_known.await.map_err(io::Error::other)? {
+            connection.is_provisional = false;
+            return Ok(());
+        }
+        let (own, credentials) = (address.to_owned(), self.credentials_of(connection).await?);
+        let is_provisional = credentials.group.is_none();
+        let checked = Member::read_stale(node, move |it| proof::check(it, &own, &credentials));
+        checked.await.map_err(io::Error::other)?.map_err(|mismatch| {
+            let (address, run_id) = (address.to_owned(), connection.run_id.clone());
+            carrying(ServerError::Wrong { address, run_id, mismatch })
+        })?;
+        connection.is_provisional = is_provisional;
+        Ok(())
+    }
+
+    async fn credentials_of(&self, connection: &mut Proven) -> CallResult<Credentials> {
+        let questions = [
+            Copies::question(),
+            request(&["GET", FENCE_KEY]),
+            request(&["INFO"]),
+            request(&["CONFIG", "GET", ANNOUNCED]),
+        ];
+        let replies = connection.ask(&questions).await?.try_into();
+        let [users, key, info, announced]: [Value; 4] = replies.map_err(|_| CallError::odd())?;
+        let (info, run_id) = (Info::parse(&good(info)?.into_text()), connection.run_id.clone());
+        // A client's script can write anything there.
+        let is_hidden = matches!(&key, Value::Error(why) if !why.starts_with("WRONGTYPE"));
+        let key = key.into_text();
+        let key = Fence::parse(FENCE_KEY, &key, &self.secret);
+        let group = Copies::of(users, &info, self.seal()).fence().with_key(key, &run_id).group;
+        Ok(Credentials {
+            run_id,
+            port: info.process.port,
+            announced: announced.into_items().and_then(|mut it| it.pop()).map(Value::into_text),
+            group: (!is_hidden).then_some(group),
+            has_keys: info.keys() > 0,
+        })
+    }
+}

@@ -1,0 +1,143 @@
+//! Decides whether the process that a connection has reached is the server that was meant.
+//!
+//! A server is one process, known by its run id. Stock Redis has no identity that outlives a
+//! process. So a new process takes a server's place on its address alone, unless something shows
+//! that it is another one. That is the name which it announces, or the group in its data.
+
+use codis_problems::{Reason, reason};
+use codis_proto::meta::v1 as pb;
+use codis_service::address::host_port;
+use codis_service::names::is_name;
+use codis_state::version::V5;
+
+/// What a process that is not in the state says about itself.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Credentials {
+    pub(crate) run_id: String,
+    pub(crate) port: Option<u16>,
+    /// Its `replica-announce-ip`, which may be empty. `None` if it does not tell.
+    pub(crate) announced: Option<String>,
+    /// The group that its data belongs to, or 0 for none. `None` while it does not show its data.
+    pub(crate) group: Option<u32>,
+    pub(crate) has_keys: bool,
+}
+
+/// Why a process is not the server that was meant.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Mismatch {
+    /// It is the process of the server with this address and group, or announces its name.
+    Other(String, u32),
+    /// It has the data of this group.
+    Group(u32),
+    /// The server has announced its name. This process does not, and has none of its data.
+    Foreign,
+}
+
+impl From<&Mismatch> for Reason {
+    fn from(mismatch: &Mismatch) -> Reason {
+        match mismatch {
+            Mismatch::Other(other, _) => reason!(LeadsToOther { other }),
+            Mismatch::Group(group) => reason!(LeadsElsewhere { group }),
+            Mismatch::Foreign => reason!(LeadsOutside {}),
+        }
+    }
+}
+
+/// Whether `announced` is the host name in `address`. Either may lack the domain of the other.
+pub(crate) fn is_announced(address: &str, announced: &str) -> bool {
+    let host = host_port(address).map_or("", |(host, _)| host);
+    let mut labels = host.split('.').zip(announced.split('.'));
+    is_name(address) && labels.all(|(one, other)| one.eq_ignore_ascii_case(other))
+}
+
+/// Each server of the groups, with its group and whether it is the master.
+fn servers(state: &pb::State) -> impl Iterator<Item = (&pb::Server, u32, bool)> + Clone {
+    state.groups.values().flat_map(|group| {
+        group.servers.iter().enumerate().map(|(place, server)| (server, group.id, place == 0))
+    })
+}
+
+/// Whether the process `run_id` may be used at `address` without [`check`]. An address outside the
+/// groups stands for no process, so its users make checks of their own.
+pub(crate) fn is_known(state: &pb::State, address: &str, run_id: &str) -> bool {
+    let own = servers(state).find(|(server, ..)| server.address == address);
+    own.is_none_or(|(server, ..)| server.run_id == run_id)
+}
+
+/// Checks a process that has taken the place of the known one at `address`.
+pub(crate) fn check(state: &pb::State, address: &str, it: &Credentials) -> Result<(), Mismatch> {
+    let own = servers(state).find(|(server, ..)| server.address == address);
+    let Some((own, group, is_master)) = own else { return Ok(()) };
+    let announces = |server: &pb::Server| {
+        it.announced.as_ref().is_some_and(|name| is_announced(&server.address, name))
+    };
+    let is_other = |(other, ..): &(&pb::Server, u32, bool)| {
+        let port = host_port(&other.address).ok().map(|(_, port)| port);
+        // Under older versions, a record could not follow its process to the right address.
+        let is_its_process = state.version >= V5 && other.run_id == it.run_id;
+        let has_its_name = announces(other) && port == it.port && !announces(own);
+        other.address != address && (is_its_process || has_its_name)
+    };
+    if let Some((other, group, _)) = servers(state).find(is_other) {
+        return Err(Mismatch::Other(other.address.clone(), group));
+    }
+    let Some(of_data) = it.group.filter(|of_data| *of_data != group) else { return Ok(()) };
+    // A server that an operator has moved here keeps its former data until it is synced.
+    let had_process = own.restarted || !own.run_id.is_empty();
+    if of_data != 0 && (own.has_followed || own.deposed.is_some() || is_master && had_process) {
+        return Err(Mismatch::Group(of_data));
+    }
+    // An empty server without a name may only have lost that setting.
+    let is_somebodys = it.announced.as_ref().is_some_and(|name| it.has_keys || !name.is_empty());
+    match own.announces && !announces(own) && is_somebodys {
+        true => Err(Mismatch::Foreign),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Groups 1 and 2 of the servers a, b and c, d. Their run ids are their names.
+    fn state(announces: bool) -> pb::State {
+        let server = |name: &str| pb::Server {
+            address: format!("{name}.redis:1"),
+            run_id: name.to_owned(),
+            has_followed: name == "b",
+            announces,
+            ..pb::Server::default()
+        };
+        let group = |(id, names): (u32, [&str; 2])| {
+            (id, pb::Group { id, servers: names.map(server).into(), ..pb::Group::default() })
+        };
+        let groups = [(1, ["a", "b"]), (2, ["c", "d"])].map(group).into();
+        pb::State { version: V5, groups, ..pb::State::default() }
+    }
+
+    #[test]
+    fn a_new_process_is_the_server_unless_its_run_its_name_or_its_data_say_otherwise() {
+        let other = |name: &str, group| Err(Mismatch::Other(format!("{name}.redis:1"), group));
+        for (name, has_announced, (run, announced, group, has_keys), wanted) in [
+            ("a", false, ("new", "", Some(1), true), Ok(())),
+            ("a", false, ("new", "", Some(0), false), Ok(())),
+            ("a", false, ("new", "", None, true), Ok(())),
+            ("a", false, ("new", "10.0.0.1", Some(0), true), Ok(())),
+            ("a", false, ("b", "", Some(1), true), other("b", 1)),
+            ("a", false, ("new", "C.redis.svc", Some(0), false), other("c", 2)),
+            ("a", false, ("new", "", Some(2), true), Err(Mismatch::Group(2))),
+            ("b", false, ("new", "b.redis", Some(2), true), Err(Mismatch::Group(2))),
+            ("d", false, ("new", "", Some(1), true), Ok(())),
+            ("a", true, ("new", "a.redis", Some(0), true), Ok(())),
+            ("a", true, ("new", "", Some(1), true), Ok(())),
+            ("a", true, ("new", "", Some(0), false), Ok(())),
+            ("a", true, ("new", "", Some(0), true), Err(Mismatch::Foreign)),
+            ("a", true, ("new", "a.other", Some(0), false), Err(Mismatch::Foreign)),
+        ] {
+            let (run_id, announced) = (run.to_owned(), Some(announced.to_owned()));
+            let it = Credentials { run_id, port: Some(1), announced, group, has_keys };
+            let found = check(&state(has_announced), &format!("{name}.redis:1"), &it);
+            assert_eq!(found, wanted, "{name}: {it:?}");
+        }
+    }
+}
