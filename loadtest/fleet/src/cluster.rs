@@ -1,11 +1,11 @@
 //! The servers, members and proxies of one seed, each on its own host.
 
-use crate::draw::{Place, Replication, Setup};
+use crate::draw::{Naming, Place, Replication, Setup};
 use crate::releases::{Installed, Release};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::{PASSWORD, Server};
 use crate::status::Status;
-use codis_testbed::{Admin, ClusterError, Host, MemberOptions, Network, Node, Process};
+use codis_testbed::{Admin, ClusterError, Host, MemberOptions, NameServer, Network, Node, Process};
 use codis_testbed::{ProxyOptions, Ran, Site, even_slots};
 use parking_lot::Mutex;
 use std::fs;
@@ -30,7 +30,8 @@ pub(crate) struct Cluster {
     pub(crate) folder: PathBuf,
     /// The groups in which the operator has given up a server's data since the last check.
     pub(crate) discarded: Mutex<Vec<u64>>,
-    network: Network,
+    pub(crate) network: Network,
+    pub(crate) names: NameServer,
 }
 
 /// Adds a line to the history, with the time of day in UTC as in the programs' logs.
@@ -88,6 +89,7 @@ impl Cluster {
             folder: folder.to_owned(),
             discarded: Mutex::default(),
             network,
+            names: NameServer::start(),
         };
         for (gid, releases) in (1..).zip(&setup.groups) {
             let master = cluster.start_server(gid, releases[0]).replace(':', " ");
@@ -127,6 +129,7 @@ impl Cluster {
     }
 
     fn launch(&mut self, mut server: Server) -> String {
+        self.names.set(server.name.clone().zip(Some(server.host.ip())));
         server.start();
         let address = server.address();
         say(&format!("{address} is {}, for group {}", server.release, server.gid));
@@ -137,7 +140,8 @@ impl Cluster {
     /// Starts a server that is not part of the product.
     pub(crate) fn start_outside(&mut self, setup: &Setup, release: Release) -> Server {
         let program = (release, self.installed.program(release));
-        let setup = Setup { replication: Replication::default(), ..setup.clone() };
+        let setup =
+            Setup { replication: Replication::default(), naming: Naming::Ip, ..setup.clone() };
         let mut server = Server::new(&setup, 0, program, self.network.host(), &self.folder);
         server.start();
         server

@@ -17,6 +17,48 @@ pub(crate) struct Plan {
     /// Seeds the choices of a continuous backup after the episodes, if there is one.
     pub(crate) backups: Option<u64>,
     pub(crate) changes_password: bool,
+    /// After the import. Empty unless the servers have host names.
+    pub(crate) name_faults: Vec<NameFault>,
+}
+
+/// How the product addresses its servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Naming {
+    Ip,
+    Names,
+    /// Each server also has its name as `replica-announce-ip`.
+    Announced,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum NameFault {
+    /// Servers restart at other addresses, and their names follow.
+    Move(Move),
+    /// No name can be resolved for some seconds. A master may die meanwhile.
+    ServerDown { kills_master: bool },
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Move {
+    /// All servers restart, or else two.
+    pub(crate) is_of_all: bool,
+    pub(crate) addresses: Addresses,
+    pub(crate) disk: Disk,
+    /// When the last name is right.
+    pub(crate) late: Duration,
+    /// Each name follows at a moment of its own.
+    pub(crate) is_staggered: bool,
+    pub(crate) choices: u64,
+}
+
+/// The addresses that restarted servers get.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Addresses {
+    New,
+    /// Each gets that of another.
+    Swapped,
+    /// The same, but one gets a new address, and one of the old ones is gone.
+    Reused,
 }
 
 /// A change of the product's shape after the episodes, with a fault or without.
@@ -84,6 +126,7 @@ pub(crate) struct Setup {
     pub(crate) migration_snapshot: &'static str,
     pub(crate) migration_durability: &'static str,
     pub(crate) replication: Replication,
+    pub(crate) naming: Naming,
 }
 
 /// What the servers' own configuration says about replication.
@@ -212,6 +255,17 @@ impl Setup {
         replicaof.is_some_and(|place| place == Place::Argument || includes_user)
     }
 
+    /// Whether restarts never leave a choice to the operator. Ticks and offsets must show whose
+    /// data is newer, and any server must be able to become the master of any other.
+    pub(crate) fn restarts_unattended(&self, how: Move) -> bool {
+        let Replication { replicaof, priorities, .. } = self.replication;
+        let has_one_release = self.groups.iter().flatten().all(|it| *it == self.groups[0][0]);
+        let is_dated = how.disk == Disk::Lost
+            || self.persistence != Persistence::Snapshots && !self.may_evict(false);
+        let is_free = has_one_release && replicaof.is_none() && !priorities && !self.config_renamed;
+        is_free && is_dated && !self.keep_diverged && !self.may_run_out_of_memory()
+    }
+
     /// Whether a server may refuse a write for lack of memory.
     pub(crate) fn may_run_out_of_memory(&self) -> bool {
         self.memory != Memory::Roomy && !self.may_evict(false)
@@ -253,7 +307,28 @@ pub(crate) fn plan(seed: u64, installed: &[Release]) -> Plan {
     // No write may fail for another reason.
     let is_calm = !setup.may_run_out_of_memory() && setup.replica_megabits.is_none();
     let changes_password = setup.password && is_calm && !setup.config_renamed;
-    Plan { seed, setup, episodes, rounds, import, backups, changes_password }
+    let name_faults = name_faults(&mut Rng::with_seed(seed.rotate_left(32) ^ 1), &mut setup);
+    Plan { seed, setup, episodes, rounds, import, backups, changes_password, name_faults }
+}
+
+/// Decides whether the servers have host names, and what then happens to these.
+fn name_faults(rng: &mut Rng, setup: &mut Setup) -> Vec<NameFault> {
+    use Addresses::{New, Reused, Swapped};
+    setup.naming = weighted(rng, &[(3, Naming::Ip), (5, Naming::Names), (2, Naming::Announced)]);
+    // Without CONFIG, or with `replicaof`, a replica copies whichever server a name leads to.
+    let is_protected = !setup.config_renamed && setup.replication.replicaof.is_none();
+    let addresses =
+        [(1, New), (3 * u32::from(is_protected), Swapped), (2 * u32::from(is_protected), Reused)];
+    let moved = NameFault::Move(Move {
+        is_of_all: percent(rng, 60),
+        addresses: weighted(rng, &addresses),
+        disk: if percent(rng, 75) { Disk::Kept } else { Disk::Lost },
+        late: Duration::from_secs(weighted(rng, &[(1, 0), (3, 5), (3, 10)])),
+        is_staggered: percent(rng, 30),
+        choices: rng.u64(..),
+    });
+    let down = percent(rng, 35).then(|| NameFault::ServerDown { kills_master: rng.bool() });
+    down.into_iter().chain([moved]).filter(|_| setup.naming != Naming::Ip).collect()
 }
 
 /// Only faults after which nobody has to choose a master.
@@ -332,6 +407,7 @@ fn setup(rng: &mut Rng) -> Setup {
         migration_snapshot: weighted(rng, &[(2, "auto"), (1, "always")]),
         migration_durability: "replica",
         replication: Replication::default(),
+        naming: Naming::Ip,
     }
 }
 
@@ -466,7 +542,8 @@ impl fmt::Display for Plan {
         self.episodes.iter().try_for_each(|episode| write!(f, "\n  {episode}"))?;
         self.rounds.iter().try_for_each(|round| write!(f, "\n  {round:?}"))?;
         self.backups.iter().try_for_each(|_| write!(f, "\n  a continuous backup"))?;
-        self.import.iter().try_for_each(|import| write!(f, "\n  {import:?}"))
+        self.import.iter().try_for_each(|import| write!(f, "\n  {import:?}"))?;
+        self.name_faults.iter().try_for_each(|fault| write!(f, "\n  {fault:?}"))
     }
 }
 

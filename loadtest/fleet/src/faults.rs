@@ -2,7 +2,7 @@
 
 use crate::clients::Session;
 use crate::cluster::{Cluster, PROXY_ADMIN_PORT, kill, relaunch, say};
-use crate::draw::{Disk, Fault, Persistence, Victim};
+use crate::draw::{Disk, Fault, Persistence, Setup, Victim};
 use crate::operator::{POLL_INTERVAL, follows};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::status::Status;
@@ -50,6 +50,17 @@ pub(crate) enum Survives {
     /// Those that were replicated, and acknowledged before this moment.
     Appended(Instant),
     Nothing,
+}
+
+/// Which writes are on a server's disk.
+pub(crate) fn on_disk(setup: &Setup, disk: Disk) -> Survives {
+    match (disk, setup.persistence) {
+        (Disk::Lost, _) | (_, Persistence::None) => Survives::Nothing,
+        // Moved keys may be in no snapshot of their new group.
+        (_, Persistence::Snapshots) if setup.migration_durability == "none" => Survives::Nothing,
+        (_, Persistence::Snapshots) => Survives::Saved,
+        (_, Persistence::AppendOnly) => Survives::Appended(Instant::now() - APPEND_DELAY_MAX),
+    }
 }
 
 /// One fault, from its start to its repair.
@@ -154,7 +165,7 @@ impl Strike<'_> {
         sleep(Duration::from_millis(300));
         let offset = |address: &String| {
             let info = self.cluster.server(address).info().ok()?;
-            let is_unchanged = info.text("master_host") == self.cluster.server(master).host.ip();
+            let is_unchanged = info.text("master_host") == self.cluster.server(master).host_name();
             (is_unchanged && info.number("slave_priority") > 0)
                 .then(|| (address.clone(), info.number("master_repl_offset")))
         };
@@ -192,23 +203,10 @@ impl Strike<'_> {
         })
     }
 
-    /// Which writes are on a server's disk.
-    fn on_disk(&self, disk: Disk) -> Survives {
-        match (disk, self.cluster.setup.persistence) {
-            (Disk::Lost, _) | (_, Persistence::None) => Survives::Nothing,
-            // Moved keys may be in no snapshot of their new group.
-            (_, Persistence::Snapshots) if self.cluster.setup.migration_durability == "none" => {
-                Survives::Nothing
-            }
-            (_, Persistence::Snapshots) => Survives::Saved,
-            (_, Persistence::AppendOnly) => Survives::Appended(Instant::now() - APPEND_DELAY_MAX),
-        }
-    }
-
     fn crash(mut self, victim: Victim, disk: Disk, how: Crash) -> Checked<Vec<Damage>> {
         let (address, stays_down) = (self.address(victim), how != Crash::Restart);
         let must_fail_over = stays_down && self.must_fail_over(&address);
-        let on_disk = self.on_disk(disk);
+        let on_disk = on_disk(&self.cluster.setup, disk);
         if let Some(program) = self.program(&address) {
             kill(program);
         } else {
@@ -254,7 +252,7 @@ impl Strike<'_> {
     }
 
     fn cut_power(self) -> Vec<Damage> {
-        let survives = self.on_disk(Disk::Kept);
+        let survives = on_disk(&self.cluster.setup, Disk::Kept);
         let Self { cluster, status, rng, .. } = self;
         cluster.servers_in_use().for_each(|server| server.note_evictions());
         // Nothing may react to the death of another process.

@@ -3,11 +3,12 @@
 use crate::backups;
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, kill, say};
-use crate::draw::{Episode, Operation, Persistence, Plan, Reshape, Round};
+use crate::draw::{Episode, NameFault, Operation, Persistence, Plan, Reshape, Round};
 use crate::faults::{Damage, Strike, Survives};
 use crate::imports;
 use crate::ledger::{Allowance, Exposure};
 use crate::losses::Loss;
+use crate::names;
 use crate::operations::{self, Groups};
 use crate::operator::{self, Healed};
 use crate::password;
@@ -79,6 +80,12 @@ pub(crate) fn run(
     let backed_up = backed_up.transpose()?.map(|it| format!("; {it}")).unwrap_or_default();
     let imported = plan.import.map(|import| imports::run(&mut history.cluster, import));
     let imported = imported.transpose()?.map(|summary| format!("; {summary}")).unwrap_or_default();
+    let mut named = String::new();
+    for fault in &plan.name_faults {
+        say(&format!("NAMES: {fault:?}"));
+        let result = history.strike_names(*fault);
+        named += &history.watchdog.check().and(result)?;
+    }
     if plan.changes_password {
         history.change_password()?;
     }
@@ -86,7 +93,7 @@ pub(crate) fn run(
     let History { items_checked, remedies, .. } = history;
     let checked = format!("{items_checked} values checked, remedies by the operator: {remedies}");
     let changed = if plan.changes_password { "; the password was changed" } else { "" };
-    Ok(format!("{checked}{backed_up}{imported}{changed}"))
+    Ok(format!("{checked}{backed_up}{imported}{named}{changed}"))
 }
 
 impl History {
@@ -179,6 +186,25 @@ impl History {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Causes a fault of host names. Returns its part of the summary.
+    fn strike_names(&mut self, fault: NameFault) -> Checked<String> {
+        // A backup or an import may have changed masters, and has written keys of its own.
+        self.settle(&Events::default(), &mut Rng::with_seed(0))?;
+        let (cluster, status) = (&mut self.cluster, &self.healed.status);
+        self.clients.resume();
+        let (damages, summary) = match fault {
+            NameFault::ServerDown { kills_master } => {
+                (names::stop_name_server(cluster, status, kills_master)?, String::new())
+            }
+            NameFault::Move(how) => match names::move_servers(cluster, status, how)? {
+                (damages, Some(took)) => (damages, format!("; healthy {took:.1?} after the names")),
+                (damages, None) => (damages, "; not healthy 15 s after the names".to_owned()),
+            },
+        };
+        self.settle(&Events { damages, ..Events::default() }, &mut Rng::with_seed(0))?;
+        Ok(summary)
     }
 
     /// Changes the password, which no client may notice.

@@ -18,6 +18,7 @@ mod history;
 mod imports;
 mod ledger;
 mod losses;
+mod names;
 mod operations;
 mod operator;
 mod password;

@@ -2,7 +2,7 @@
 
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, last_lines, say};
-use crate::draw::Operation;
+use crate::draw::{Naming, Operation};
 use crate::operator::{self, POLL_INTERVAL};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::status::Status;
@@ -88,7 +88,11 @@ pub(crate) fn begin(
             return Ok(None);
         }
         (Operation::RedisFailover, Some(address)) => {
-            let ip = cluster.server(&address).host.ip();
+            // A master knows its replicas by what they announce.
+            let ip = match cluster.setup.naming {
+                Naming::Announced => cluster.server(&address).host_name(),
+                Naming::Ip | Naming::Names => cluster.server(&address).host.ip(),
+            };
             let command = ["FAILOVER", "TO", &ip, "6379", "TIMEOUT", "5000"];
             let reply = cluster.server(&servers[0]).call(&command);
             say(&format!("{} gets FAILOVER TO {ip}: {reply:?}", servers[0]));
@@ -176,7 +180,7 @@ impl Running {
             Promise::Master(gid, address) => status.master(*gid) == address,
             Promise::Replica(gid, address) => {
                 let info = cluster.server(address).info();
-                let master = cluster.server(before.master(*gid)).host.ip();
+                let master = cluster.server(before.master(*gid)).host_name();
                 info.is_ok_and(|info| info.text("master_host") == master)
             }
         };

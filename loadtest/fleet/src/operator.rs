@@ -77,7 +77,7 @@ pub(crate) fn heal(cluster: &mut Cluster, clients: &Clients) -> Checked<Healed> 
 }
 
 /// The first thing that is wrong.
-fn health(cluster: &Cluster, status: &Status) -> Result<(), String> {
+pub(crate) fn health(cluster: &Cluster, status: &Status) -> Result<(), String> {
     for group in &status.groups {
         replicates(cluster, group)?;
     }
@@ -104,7 +104,7 @@ fn health(cluster: &Cluster, status: &Status) -> Result<(), String> {
 }
 
 pub(crate) fn follows(replica: &Info, master: &Server) -> bool {
-    replica.text("master_host") == master.host.ip() && replica.text("master_link_status") == "up"
+    replica.text("master_host") == master.host_name() && replica.text("master_link_status") == "up"
 }
 
 /// Whether all servers of a group have what its master has now, also in their append-only files.
@@ -245,7 +245,7 @@ fn run_offered(cluster: &Cluster, line: &str) {
 pub(crate) fn sync_left_alone(cluster: &Cluster, status: &Status, group: &Group) -> bool {
     let master = cluster.server(&group.servers[0]);
     let is_left_alone = |address: &&String| {
-        let strays = |info: Info| info.text("master_host") != master.host.ip();
+        let strays = |info: Info| info.text("master_host") != master.host_name();
         let is_asked = status.offered("sync", address).is_some()
             || status.reports(&[address, "synced"])
             || status.reports(&[address, "sync it"]);

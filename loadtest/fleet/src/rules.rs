@@ -24,6 +24,7 @@ pub(crate) enum Rule {
     Passwords,
     Backups,
     Shapes,
+    Names,
 }
 
 impl Rule {
@@ -43,6 +44,7 @@ impl Rule {
             Self::NoStaleProxy => "a proxy that is cut off with a replaced master notices",
             Self::Backups => "a restore gives the data of its moment",
             Self::Shapes => "the product takes its declared shape, and clients get no error",
+            Self::Names => "outdated or failing names need no operator, and status reports them",
             Self::Passwords => "passwords stay secret and in force, and change without an error",
         }
     }

@@ -1,7 +1,7 @@
 //! A Redis server on its own host, with files that outlive its process.
 
 use crate::cluster::last_lines;
-use crate::draw::{Memory, Persistence, Place, Setup};
+use crate::draw::{Memory, Naming, Persistence, Place, Setup};
 use crate::releases::Release;
 use codis_testbed::{Client, Host, Process, Value, encode, eventually};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -24,6 +24,8 @@ pub(crate) struct Server {
     pub(crate) gid: u64,
     pub(crate) release: Release,
     pub(crate) host: Host,
+    /// Its host name, if the product knows it by one.
+    pub(crate) name: Option<String>,
     /// It was taken out of its group, and is stopped.
     pub(crate) removed: bool,
     password: Option<&'static str>,
@@ -93,7 +95,11 @@ impl Server {
         fs::create_dir(&folder).expect("the folder of the seed can be written");
         let user = "user exporter on >metrics +info +ping\n";
         fs::write(folder.join("users.conf"), user).expect("its folder can be written");
-        let settings = settings(setup, &folder);
+        let name = format!("s{}.fleet", host.ip().rsplit('.').next().unwrap_or_default());
+        let name = (setup.naming != Naming::Ip).then_some(name);
+        let mut settings = settings(setup, &folder);
+        let announced = name.as_ref().filter(|_| setup.naming == Naming::Announced);
+        settings.extend(announced.map(|name| format!("replica-announce-ip {name}")));
         let args = if setup.config_files {
             let file = folder.join("redis.conf");
             fs::write(&file, settings.join("\n") + "\n").expect("its folder can be written");
@@ -106,6 +112,7 @@ impl Server {
             gid,
             release,
             host,
+            name,
             removed: false,
             program: program.to_owned(),
             folder,
@@ -151,8 +158,19 @@ impl Server {
         value.text().split(':').next()?.parse().ok()
     }
 
+    /// The host in its address.
+    pub(crate) fn host_name(&self) -> String {
+        self.name.clone().unwrap_or_else(|| self.host.ip())
+    }
+
+    /// The address by which the product knows it.
     pub(crate) fn address(&self) -> String {
-        format!("{}:6379", self.host.ip())
+        format!("{}:6379", self.host_name())
+    }
+
+    /// Connects to it, wherever its name leads.
+    fn connect(&self) -> std::io::Result<Client> {
+        Client::try_connect(format!("{}:6379", self.host.ip()))
     }
 
     pub(crate) fn file(&self, name: &str) -> PathBuf {
@@ -173,7 +191,7 @@ impl Server {
                 self.address(),
                 last_lines(&process.printed())
             );
-            Client::try_connect(self.address()).is_ok()
+            self.connect().is_ok()
         });
         self.process = Some(process);
     }
@@ -196,7 +214,7 @@ impl Server {
         self.signal(Signal::KILL);
         self.process = None;
         // A child that is dying may still hold the port.
-        eventually("the port is closed", || Client::try_connect(self.address()).is_err());
+        eventually("the port is closed", || self.connect().is_err());
     }
 
     /// Ends it without closing a connection. Its host must be powered on before it starts again.
@@ -226,7 +244,7 @@ impl Server {
     /// Sends one command on a new connection.
     pub(crate) fn call(&self, args: &[&str]) -> Result<Value, String> {
         let call = || {
-            let mut client = Client::try_connect(self.address())?;
+            let mut client = self.connect()?;
             client.set_patience(Duration::from_secs(10));
             if let Some(password) = self.password {
                 client.try_send(encode(&["AUTH", password]))?;
