@@ -10,7 +10,10 @@ settings=$scripts/languages
 tools=$(realpath -m "${CARGO_TARGET_DIR:-$scripts/../target}/languages")
 mkdir -p "$tools"
 
-checked() { git ls-files "$@" | grep -vxFf "$settings/unchecked.txt" || true; }
+checked() {
+    git ls-files --cached --others --exclude-standard "$@" |
+        grep -vxFf "$settings/unchecked.txt" || true
+}
 sources() { checked "$@" | grep -vE '(^|/)tests/|^loadtest/clients/|^scripts/languages/' || true; }
 
 javascript() {

@@ -11,17 +11,19 @@ checks() {
     rustc --edition 2024 -D warnings --out-dir "$built" "scripts/$1.rs"
     "$built/$1" "${@:2}"
 }
+# Also the files that are not yet added to git: they are part of the next commit.
+listed() { git ls-files --cached --others --exclude-standard "$@"; }
 kinds=('*.md' '*.rs' '*.sh' .ci/run '*.proto' '*.lua' '*.py' '*.js' '*.mjs' '*.css')
-mapfile -t sources < <(git ls-files "${kinds[@]}" | grep -v -e generated/ -e command/table.rs)
+mapfile -t sources < <(listed "${kinds[@]}" | grep -v -e generated/ -e command/table.rs)
 checks line-width "${sources[@]}"
-mapfile -t files < <(git ls-files)
+mapfile -t files < <(listed)
 checks links "${files[@]}"
 
 scripts/lint-languages.sh
 
 cargo clippy --locked --workspace --all-targets -- -D warnings
 if command -v shellcheck >/dev/null; then
-    git ls-files -z -- '*.sh' .ci/run | xargs -0 shellcheck
+    listed -z -- '*.sh' .ci/run | xargs -0 shellcheck
 else
     echo "shellcheck is not installed, so the scripts were not checked" >&2
 fi

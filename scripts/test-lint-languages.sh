@@ -17,7 +17,7 @@ expect() {
         mkdir -p "$(dirname "${!at}")"
         printf '%b\n' "${@:at+1:1}" >"${!at}"
     done
-    git init --quiet && git add .
+    git init --quiet
     output=$("$lint" 2>&1) || code=$?
     if [ "$code" != "$wanted" ] || ! grep -qE "$pattern" <<<"$output"; then
         printf 'FAILED: the lint of %s ended with %s, and printed:\n%s\n' "$3" "$code" "$output" >&2

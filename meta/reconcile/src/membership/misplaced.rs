@@ -4,10 +4,9 @@
 //! was meant. It gets that server's record, and may serve. When the names are right, it answers
 //! under its own name, and fails the proof there.
 //!
-//! | The process | What happens |
-//! |---|---|
-//! | is empty, or has only data that the master of another group than its name's has too | It is emptied, and is then a restarted server of its name's group. |
-//! | any other | It keeps its data and its role. The two servers exchange their addresses. |
+//! - If it is empty, or has only data that the master of another group than its name's has too, it
+//!   is emptied. It is then a restarted server of its name's group.
+//! - Any other keeps its data and its role. The two servers exchange their addresses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
