@@ -60,8 +60,10 @@ pub struct Names {
 struct Entry {
     /// The last good answer. Addresses that were in the one before come first.
     addresses: Vec<SocketAddr>,
-    /// When the running lookup began. The channel closes at its end.
-    running: Option<(Instant, watch::Receiver<()>)>,
+    /// When the running lookup began.
+    running: Option<Instant>,
+    /// Changes at the end of a lookup. Callers keep a receiver until they have read the result.
+    ended: watch::Sender<()>,
     /// Since when the lookups have failed, and why.
     failure: Option<(Instant, String)>,
     /// The number of its last move.
@@ -185,7 +187,8 @@ impl Names {
             names.retain(|address| is_name(address));
             names.sort();
             let is_used = |name: &String| names.binary_search(name).is_ok();
-            self.entries.lock().retain(|name, it| is_used(name) || it.running.is_some());
+            let is_awaited = |it: &Entry| it.running.is_some() || it.ended.receiver_count() > 0;
+            self.entries.lock().retain(|name, it| is_used(name) || is_awaited(it));
             self.refresh(&names).await;
             let count = u32::try_from(names.len()).unwrap_or(u32::MAX);
             let period = PERIOD_PER_NAME.saturating_mul(count).clamp(PERIOD_MIN, PERIOD_MAX);
@@ -195,19 +198,19 @@ impl Names {
         }
     }
 
-    /// Starts a lookup, unless one is running. Returns [`Entry::running`].
+    /// Starts a lookup, unless one is running. Returns when it began, and [`Entry::ended`].
     fn begin(self: &Arc<Self>, address: &str) -> (Instant, watch::Receiver<()>) {
         let mut entries = self.entries.lock();
-        let running = &mut entries.entry(address.to_owned()).or_default().running;
+        let entry = entries.entry(address.to_owned()).or_default();
         let start = || {
-            let ((sender, ended), began) = (watch::channel(()), Instant::now());
-            tokio::spawn(Arc::clone(self).run(address.to_owned(), began, sender));
-            (began, ended)
+            let began = Instant::now();
+            tokio::spawn(Arc::clone(self).run(address.to_owned(), began));
+            began
         };
-        running.get_or_insert_with(start).clone()
+        (*entry.running.get_or_insert_with(start), entry.ended.subscribe())
     }
 
-    async fn run(self: Arc<Self>, address: String, began: Instant, _ended: watch::Sender<()>) {
+    async fn run(self: Arc<Self>, address: String, began: Instant) {
         let (names, name) = (Arc::clone(&self), address.clone());
         let mut found = std::pin::pin!(async {
             // The semaphore is never closed.
@@ -232,7 +235,10 @@ impl Names {
             Ok(_) => self.fail(&address, began, "it has no address".to_owned()),
             Err(error) => self.fail(&address, began, error.to_string()),
         }
-        self.entries.lock().entry(address).or_default().running = None;
+        let mut entries = self.entries.lock();
+        let entry = entries.entry(address).or_default();
+        entry.running = None;
+        entry.ended.send_replace(());
     }
 
     fn fail(&self, address: &str, began: Instant, why: String) {

@@ -100,3 +100,20 @@ async fn a_lookup_that_hangs_keeps_its_permit_and_is_not_repeated() {
     assert_eq!(names.resolve(NAME).await, Ok(addresses(&[1])));
     assert_eq!(begun.load(Ordering::Relaxed), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_name_that_is_not_in_use_is_forgotten_only_after_its_caller_has_the_answer() {
+    let (names, answer) = resolver();
+    let none_in_use = || timeout(2 * PERIOD_MIN, names.follow(async || Vec::new()));
+    answer(&[1]);
+    let mut caller = std::pin::pin!(names.resolve(NAME));
+    tokio::select! {
+        biased;
+        _ = &mut caller => panic!("the lookup has not run yet"),
+        () = std::future::ready(()) => {}
+    }
+    none_in_use().await.expect_err("it never returns");
+    assert_eq!(caller.await, Ok(addresses(&[1])));
+    none_in_use().await.expect_err("it never returns");
+    assert_eq!(names.known(NAME), []);
+}
