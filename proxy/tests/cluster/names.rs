@@ -114,8 +114,15 @@ impl Named {
 
     /// Restarts these servers, each at an address.
     fn restart(&mut self, at: &[(usize, usize)], keeps_data: bool) {
-        let snapshot = |(it, _): &(usize, usize)| keeps_data.then(|| self.servers[*it].snapshot());
-        let snapshots: Vec<_> = at.iter().map(snapshot).collect();
+        let last_snapshot = |server: &Redis| {
+            // A snapshot that lacks the leader's last tick is too old for a failover.
+            assert_eq!(server.client().run("CLIENT PAUSE 60000 WRITE"), Value::ok());
+            server.snapshot()
+        };
+        let snapshots: Vec<_> = at
+            .iter()
+            .map(|(it, _)| keeps_data.then(|| last_snapshot(&self.servers[*it])))
+            .collect();
         at.iter().for_each(|(server, _)| self.servers[*server].kill());
         for ((server, ip), snapshot) in at.iter().zip(snapshots) {
             self.servers[*server].restart_at(IPS[*ip], snapshot.as_deref());
@@ -140,7 +147,7 @@ fn servers_that_get_each_others_addresses_keep_their_data_and_their_groups() {
     expect_failovers(&named.cluster.admin);
     named.restart(&ROTATED, true);
     named.until_status_has("ReplicaOfAnotherGroup");
-    // The names of both masters lead to the replicas' data, which is recent enough.
+    // The names of both replicas lead to their masters' data, which is recent enough.
     named.write("early");
     point(&mut named.names, &ROTATED);
     named.until_it_replicates();

@@ -137,7 +137,9 @@ async fn a_replica_takes_over_though_it_has_too_few_replicas_for_writes() {
 async fn a_replica_takes_over_though_its_last_snapshot_has_failed() {
     let folder = tempfile::tempdir().expect("a folder can be made");
     let dir = folder.path().display().to_string();
-    let args = ["--save", "3600 1", "--dir", &dir].map(str::to_owned).to_vec();
+    // By default, the replica would crash at the next tick of its master.
+    let args = ["--save", "3600 1", "--dir", &dir, "--replica-ignore-disk-write-errors", "yes"];
+    let args = args.map(str::to_owned).to_vec();
     let mut master = redis();
     let replica = Redis::start_with(RedisOptions { args, ..RedisOptions::default() });
     let (meta, _drive) = group(&master, &replica).await;
