@@ -190,6 +190,8 @@ pub(super) fn found(data: &mut pb::State, change: &pb::ServerFound) -> Result<()
         (other.address, other.datacenter) = place_of_other;
     } else if server.run_id == *run_id {
         (server.run_id, server.restarted, server.errors) = (String::new(), true, 0);
+        // The topology now names no master process, so proxies must wait for an admitted one.
+        groups::get_mut(data, own.0).guarded |= own.1 == 0;
     } else {
         server.former_run_id.clear();
     }

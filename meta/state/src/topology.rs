@@ -50,6 +50,9 @@ fn group(data: &pb::State, group: &pb::Group) -> Option<pb::TopologyGroup> {
     let others = if group.promotion.is_some() { &[] } else { others };
     let write_acks = settings::write_acks(data, group);
     let timeout_us = settings::number(data, Setting::WriteAcksTimeout);
+    // Its process has turned out to be another server, and its name may lead to a third one.
+    let has_no_process =
+        data.version >= version::V5 && master.restarted && master.run_id.is_empty();
     Some(pb::TopologyGroup {
         id: group.id,
         master: master.address.clone(),
@@ -57,7 +60,7 @@ fn group(data: &pb::State, group: &pb::Group) -> Option<pb::TopologyGroup> {
         promoting: promotion::parks(group),
         has_replicas: group.servers.len() > 1,
         // If no other server can have more data than the master, clients may use it in any run.
-        guarded: group.guarded && group.servers.len() > 1,
+        guarded: group.guarded && (group.servers.len() > 1 || has_no_process),
         write_acks,
         write_acks_timeout_us: if write_acks > 0 { timeout_us } else { 0 },
         run_id: if data.version >= version::V4 { master.run_id.clone() } else { String::new() },

@@ -109,6 +109,22 @@ fn a_server_forgets_a_process_that_was_another_ones_even_after_it_has_a_new_one(
 }
 
 #[test]
+fn proxies_use_only_an_admitted_process_for_a_master_that_has_lost_its_own() {
+    let mut cluster = Cluster::with_groups(1);
+    cluster.ok(group(2));
+    cluster.ok(server_in_run(2, "alone:6379", "a"));
+    let check = |cluster: &Cluster| {
+        let group = &cluster.state.topology().groups[1];
+        (group.run_id.clone(), group.guarded)
+    };
+    assert_eq!(check(&cluster), ("a".to_owned(), false));
+    cluster.ok(found(&address(1, 1), "a", "alone:6379", false));
+    assert_eq!(check(&cluster), (String::new(), true));
+    cluster.ok(seen(&[("alone:6379", "b")]));
+    assert_eq!(check(&cluster), ("b".to_owned(), false));
+}
+
+#[test]
 fn nothing_that_could_delete_keys_begins_where_two_addresses_lead_to_one_server() {
     let mut cluster = Cluster::with_groups(3);
     cluster.ok(assign(0, 9, 1));
