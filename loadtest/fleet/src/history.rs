@@ -232,6 +232,10 @@ impl History {
         let uncounted = if events.damages.is_empty() { 0 } else { 100 };
         self.check(exposures, uncounted, rng.usize(..2))?;
         self.check_losses(events, &before)?;
+        // Otherwise `status --check` would fail whatever happens next. Release 0.4 has no list.
+        if self.healed.status.reports(&["loss acknowledge"]) {
+            self.cluster.must("loss acknowledge --all")?;
+        }
         self.release_old_copies()
     }
 

@@ -1,8 +1,9 @@
 //! The command line. Each group of commands is defined beside its implementation, in `commands`.
 
 use crate::commands::{
-    Apply, BackupCommand, ConfigCommand, Create, GroupCommand, Import, KeysCommand, MetaCommand,
-    PlacementCommand, ProxyCommand, Scale, SentinelCommand, SlotsCommand, SpareCommand, Verify,
+    Apply, BackupCommand, ConfigCommand, Create, GroupCommand, Import, KeysCommand, LossCommand,
+    MetaCommand, PlacementCommand, ProxyCommand, Scale, SentinelCommand, SlotsCommand,
+    SpareCommand, Verify,
 };
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
@@ -127,6 +128,9 @@ pub(crate) enum Command {
     /// Empty servers that take the place of replicas which stay down
     #[command(subcommand, after_help = "Example:\n  codis-admin spare list")]
     Spare(SpareCommand),
+    /// Writes that groups have lost, or may have lost
+    #[command(subcommand, after_help = "Example:\n  codis-admin loss list")]
+    Loss(LossCommand),
     /// Groups of Redis servers: each has a master and its replicas
     #[command(subcommand, after_help = "Example:\n  codis-admin group list")]
     Group(GroupCommand),

@@ -544,11 +544,11 @@ table! { (Severity, Effect, Remedy);
     Failover { group, successor, time, steps, reason } Note Unknown CheckGroup
         "the failover of group {group} to {successor} began at {time} ({steps}). Why its master was replaced: {reason}"
         "组 {group} 于 {time} 开始故障切换到 {successor}（{steps}）。替换主节点的原因：{reason}";
-    FailoverLostSeconds { server, group, time, seconds } Note DataLoss CheckGroup
+    FailoverLostSeconds { server, group, time, seconds } Risk DataLoss CheckGroup
         "the failover of group {group} at {time} lost any writes of about {seconds} s, because the replica was that \
          far behind {server}"
         "组 {group} 于 {time} 的故障转移丢失了约 {seconds} 秒的写入，因为从节点落后于 {server}";
-    FailoverLostCommands { server, group, time } Note DataLoss CheckGroup
+    FailoverLostCommands { server, group, time } Risk DataLoss CheckGroup
         "the failover of group {group} at {time} lost the commands of {server} that the replica could not run"
         "组 {group} 于 {time} 的故障转移丢失了从节点未能执行的、来自 {server} 的命令";
     FailoverLeftProxy { server, group, time } Note DataLoss CheckGroup
@@ -558,27 +558,41 @@ table! { (Severity, Effect, Remedy);
         "the failover of group {group} at {time} may have lost writes: it is unknown how far the replica was behind \
          {server}"
         "组 {group} 于 {time} 的故障转移可能丢失了写入：无法得知从节点落后 {server} 多少";
-    PromotedEmpty { server, group, previous, keys } Risk DataLoss CheckGroup
-        "{server} became the master of group {group} without any of the {keys} keys of {previous}. Restore a backup if \
-         you need them"
-        "{server} 成为组 {group} 的主节点时，没有 {previous} 的 {keys} 个键中的任何一个。如果需要这些键，请从备份恢复";
-    RestartLostAll { server, group } Risk DataLoss CheckServer
-        "{server} was restarted as the master of group {group}, and no replica was known to have more data: \
-         all of the group's data is lost. Restore a backup if you need it"
-        "{server} 作为组 {group} 的主节点重启，且未发现数据更多的从节点：该组的数据已全部丢失。如果需要，请从备份恢复";
-    RestartLostSeconds { server, group, seconds } Note DataLoss CheckServer
-        "{server} was restarted as the master of group {group}, and no replica was known to have more data: \
-         the writes of its last {seconds} s or more are lost"
-        "{server} 作为组 {group} 的主节点重启，且未发现数据更多的从节点：\
+    PromotedEmpty { server, group, time, previous, keys } Risk DataLoss CheckGroup
+        "{server} became the master of group {group} at {time} without any of the {keys} keys of {previous}. Restore \
+         a backup if you need them"
+        "{server} 于 {time} 成为组 {group} 的主节点时，没有 {previous} 的 {keys} 个键中的任何一个。\
+         如果需要这些键，请从备份恢复";
+    RestartLostAll { server, group, time } Risk DataLoss CheckServer
+        "{server} was restarted as the master of group {group} at {time}, and no replica was known to have more \
+         data: all of the group's data is lost. Restore a backup if you need it"
+        "{server} 于 {time} 作为组 {group} 的主节点重启，且未发现数据更多的从节点：该组的数据已全部丢失。\
+         如果需要，请从备份恢复";
+    RestartLostSeconds { server, group, time, seconds } Risk DataLoss CheckServer
+        "{server} was restarted as the master of group {group} at {time}, and no replica was known to have more \
+         data: the writes of its last {seconds} s or more are lost"
+        "{server} 于 {time} 作为组 {group} 的主节点重启，且未发现数据更多的从节点：\
          最后至少 {seconds} 秒的写入已丢失";
-    RestartLostLastSecond { server, group } Note DataLoss CheckServer
-        "{server} was restarted as the master of group {group}, and no replica was known to have more data: \
-         the writes of its last second may be lost"
-        "{server} 作为组 {group} 的主节点重启，且未发现数据更多的从节点：最后一秒的写入可能已丢失";
-    RestartLossUnknown { server, group } Note DataLoss CheckServer
-        "{server} was restarted as the master of group {group}, and no replica was known to have more data: \
-         the age of its data is unknown"
-        "{server} 作为组 {group} 的主节点重启，且未发现数据更多的从节点：其数据的新旧未知";
+    RestartLostLastSecond { server, group, time } Note DataLoss CheckServer
+        "{server} was restarted as the master of group {group} at {time}, and no replica was known to have more \
+         data: the writes of its last second may be lost"
+        "{server} 于 {time} 作为组 {group} 的主节点重启，且未发现数据更多的从节点：最后一秒的写入可能已丢失";
+    RestartLossUnknown { server, group, time } Note DataLoss CheckServer
+        "{server} was restarted as the master of group {group} at {time}, and no replica was known to have more \
+         data: the age of its data is unknown"
+        "{server} 于 {time} 作为组 {group} 的主节点重启，且未发现数据更多的从节点：其数据的新旧未知";
+    LossOfKeys { before, after } Note None None
+        "the master had {before} keys before, and {after} afterwards"
+        "主节点此前有 {before} 个键，此后有 {after} 个";
+    LossesOmitted { group, count } Note None None
+        "group {group} has had {count} more losses, which were smaller and are not listed"
+        "组 {group} 还发生过 {count} 次较小的数据丢失，未予列出";
+    LossUnacknowledged { loss } Note None AcknowledgeLoss
+        "this report stays until you run `codis-admin loss acknowledge --id {loss}`"
+        "此报告将一直保留，直到运行 `codis-admin loss acknowledge --id {loss}`";
+    LossExpires { loss } Note None AcknowledgeLoss
+        "this report ends after a day, or when you run `codis-admin loss acknowledge --id {loss}`"
+        "此报告将在一天后消失，也可运行 `codis-admin loss acknowledge --id {loss}` 将其关闭";
 
     // Slots and their moves.
     SlotsOffline { count, first } Outage Errors AssignSlots

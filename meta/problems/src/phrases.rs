@@ -11,6 +11,10 @@ table! { ();
     ReadsForbidden { server } "{server} may not serve reads as a replica" "{server} 不响应读请求";
     RiskAcknowledged { server } "the risk of a restart of {server} is acknowledged" "已确认 {server} 的重启风险";
     RiskReported { server } "the risk of a restart of {server} is reported again" "恢复报告 {server} 的重启风险";
+    MasterRestarted { server, group }
+        "the master {server} of group {group} was restarted, and may have lost writes"
+        "组 {group} 的主节点 {server} 已重启，可能丢失了写入";
+    LossesAcknowledged { ids } "the loss {ids} is acknowledged" "已确认数据丢失 {ids}";
     AcksOff { group }
         "writes to group {group} are acknowledged as soon as the master has them"
         "组 {group} 的写入在主节点收到后即确认";

@@ -48,7 +48,7 @@ impl<'a> Location<'a> {
 }
 
 fn check_version(data: &pb::State) -> Result<(), Refusal> {
-    version::need_v4(data, "the data cannot be backed up")
+    version::need(data, version::V4, "the data cannot be backed up")
 }
 
 fn check_url(url: &str) -> Result<(), Refusal> {

@@ -6,8 +6,9 @@ use super::placement::shown;
 use super::refusal::Refusal;
 use super::text::ranges;
 use super::{
-    actions, backups, barrier, goal, groups, hours, identity, members, placement_rules, product,
-    promotion, proxies, restore, sentinels, server_settings, settings, slots, spares, sweeps, sync,
+    actions, backups, barrier, goal, groups, hours, identity, losses, members, placement_rules,
+    product, promotion, proxies, restore, sentinels, server_settings, settings, slots, spares,
+    sweeps, sync,
 };
 use codis_problems::{Phrase, phrase};
 use codis_proto::meta::v1 as pb;
@@ -76,6 +77,8 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::StateRestore(change) => restore::restore(data, change, now),
         Change::ServersSeen(change) => identity::seen(data, change),
         Change::ServerFound(change) => identity::found(data, change),
+        Change::MasterRestarted(change) => losses::of_restart(data, change, now),
+        Change::LossesAcknowledge(change) => losses::acknowledge(data, change),
     }?;
     Ok(0)
 }
@@ -111,6 +114,7 @@ pub fn is_for_operators(change: &Change) -> bool {
             | Change::GroupRemove(_)
             | Change::ServerRemove(_)
             | Change::ServerAcknowledge(_)
+            | Change::LossesAcknowledge(_)
             | Change::ServerSetReplicaReads(_)
             | Change::GroupSetWriteAcks(_)
             | Change::SlotsOffline(_)
@@ -254,6 +258,11 @@ pub fn describe(change: &Change) -> Phrase {
             true => phrase!(AddressesExchanged { server: it.known_as, address: it.address }),
             false => phrase!(ProcessReturned { server: it.known_as, address: it.address }),
         },
+        Change::MasterRestarted(it) => {
+            let pb::DataLoss { server, group, .. } = it.loss.clone().unwrap_or_default();
+            phrase!(MasterRestarted { server, group })
+        }
+        Change::LossesAcknowledge(it) => phrase!(LossesAcknowledged { ids: listed(&it.ids) }),
         Change::MemberStarted(it) => phrase!(MemberStarted { member: it.id }),
         Change::MemberChange(it) => match it.address.as_str() {
             "" => phrase!(MemberRemoved { member: it.id }),

@@ -21,7 +21,7 @@ pub fn next_number(data: &pb::State) -> u64 {
 }
 
 pub(super) fn set(data: &mut pb::State, change: &pb::GoalSet) -> Result<(), Refusal> {
-    version::need_v4(data, "the shape of the product cannot be declared")?;
+    version::need(data, version::V4, "the shape of the product cannot be declared")?;
     let goal = change.goal.clone().unwrap_or_default();
     let number = next_number(data);
     Refusal::unless([0, number].contains(&goal.number), Code::EpochConflict, || {
@@ -87,7 +87,7 @@ fn check(data: &pb::State, goal: &pb::Goal) -> Result<(), Refusal> {
 }
 
 pub(super) fn cancel(data: &mut pb::State) -> Result<(), Refusal> {
-    version::need_v4(data, "the shape of the product cannot be declared")?;
+    version::need(data, version::V4, "the shape of the product cannot be declared")?;
     give_up(data);
     Ok(())
 }
@@ -101,7 +101,7 @@ pub(super) fn give_up(data: &mut pb::State) {
 }
 
 pub(super) fn reached(data: &mut pb::State, change: &pb::GoalReached) -> Result<(), Refusal> {
-    version::need_v4(data, "the shape of the product cannot be declared")?;
+    version::need(data, version::V4, "the shape of the product cannot be declared")?;
     if running(data).is_some_and(|goal| goal.number == change.number) {
         end(data, Phase::Reached);
     }

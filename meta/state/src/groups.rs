@@ -170,7 +170,7 @@ pub(super) fn set_address(
     data: &mut pb::State,
     change: &pb::ServerSetAddress,
 ) -> Result<(), Refusal> {
-    version::need_v4(data, "the address of a server cannot be changed")?;
+    version::need(data, version::V4, "the address of a server cannot be changed")?;
     let (id, position) = sync::place(data, &change.address)?;
     let new = address::canonical(&change.new_address, Kind::TcpOrPath)?;
     refuse_promoting(get(data, id)?)?;
@@ -221,7 +221,7 @@ pub(super) fn acknowledge(
     data: &mut pb::State,
     change: &pb::ServerAcknowledge,
 ) -> Result<(), Refusal> {
-    version::need_v4(data, "a risk cannot be acknowledged")?;
+    version::need(data, version::V4, "a risk cannot be acknowledged")?;
     let (group, position) = sync::place(data, &change.address)?;
     get_mut(data, group).servers[position].acknowledged = change.acknowledged;
     Ok(())

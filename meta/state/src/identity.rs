@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::limits::NAME_BYTES_MAX;
 use super::refusal::Refusal;
-use super::version::{FINISH_UPGRADE, V4, V5};
+use super::version::{self, V4, V5};
 use super::{groups, sync, text};
 use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
@@ -165,9 +165,7 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
 
 /// Records that a process has turned up under the address of another server.
 pub(super) fn found(data: &mut pb::State, change: &pb::ServerFound) -> Result<(), Refusal> {
-    Refusal::unless(data.version >= V5, Code::UnsupportedVersion, || {
-        format!("servers cannot follow their processes yet: {FINISH_UPGRADE}")
-    })?;
+    version::need(data, V5, "servers cannot follow their processes")?;
     let pb::ServerFound { address, run_id, known_as, keeps_place } = change;
     let (own, other) = (sync::place(data, known_as)?, sync::place(data, address)?);
     let server = &data.groups[&own.0].servers[own.1];

@@ -28,6 +28,7 @@ pub fn check(data: &pb::State) -> Result<(), String> {
     check_proxies(data)?;
     placement_rules::check(data)?;
     spares::check(data)?;
+    check_losses(data)?;
     check_sentinels(data)?;
     check_members(data)?;
     check_settings(data)?;
@@ -49,13 +50,20 @@ fn check_header(data: &pb::State) -> Result<(), String> {
     }
     ensure(text::check_name("product", &data.product).is_ok(), || "its product's name".into())?;
     ensure(data.cluster != 0, || "its product has no cluster id".into())?;
-    let counts =
-        [data.epoch, data.order_last, data.proxy_id_last, data.removals, data.terms_before];
+    let ids = [data.order_last, data.proxy_id_last, data.loss_id_last];
+    let counts = [&ids[..], &[data.epoch, data.removals, data.terms_before]].concat();
     ensure(counts.iter().all(|count| *count < COUNT_MAX), || "a counter is out of range".into())?;
     let has_removal = (1..=data.epoch).contains(&data.retired_epoch);
     let is_counted = data.version > version::V1 || has_removal == (data.removals > 0);
     ensure(is_counted, || "its count of removals".into())?;
     ensure(data.fence_epoch <= data.epoch, || "its fence is ahead of its epoch".into())
+}
+
+/// Ids rise, and none is above the last one given.
+fn check_losses(data: &pb::State) -> Result<(), String> {
+    let ids = data.losses.iter().map(|loss| loss.id);
+    let ids = [0].into_iter().chain(ids).chain([data.loss_id_last + 1]);
+    ensure(ids.is_sorted_by(|one, next| one < next), || "the ids of its losses".into())
 }
 
 /// Every order is used only once, and is not above the last one given.

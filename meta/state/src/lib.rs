@@ -26,7 +26,7 @@ mod hours;
 pub mod identity;
 pub mod invariants;
 pub mod limits;
-mod losses;
+pub mod losses;
 mod members;
 mod old_versions;
 pub mod placement;

@@ -1,21 +1,99 @@
-//! The failovers that may have lost more than a second of writes. They are in the state, so that
-//! `status` names them under any leader.
+//! The list of writes that groups have lost, or may have lost. It is in the state, so that `status`
+//! names each loss under any leader until an operator acknowledges it.
 
 use super::groups;
+use super::refusal::Refusal;
+use super::version::{self, V5};
 use codis_proto::meta::v1 as pb;
+use pb::RefusalCode as Code;
+use pb::data_loss::{Cause, Extent};
 
-/// How many of them a group remembers, and for how many hours.
-const COUNT_MAX: usize = 4;
+/// How many losses of one group are listed. Beyond that, the smallest are only counted.
+pub const LISTED_MAX: usize = 8;
+
+/// The same before cluster version 5, where the oldest is forgotten.
+const PAST_MAX: usize = 4;
+
+/// For how many hours a loss that expires is listed.
 const HOURS_MAX: u64 = 24;
 
+/// A failover may lose this much without breaking its promise.
+const PROMISED_MS: u64 = 1000;
+
+/// All losses. Those of a cluster version before 5 have no id.
+#[must_use]
+pub fn all(data: &pb::State) -> Vec<pb::DataLoss> {
+    let past = data.groups.values().flat_map(|it| it.losses.iter().map(|one| of_past(it.id, one)));
+    past.chain(data.losses.iter().cloned()).collect()
+}
+
+/// Whether more than the last second of writes is known to be gone.
+#[must_use]
+pub fn is_certain(loss: &pb::DataLoss) -> bool {
+    match loss.extent() {
+        Extent::All | Extent::SkippedCommands => true,
+        Extent::Seconds => loss.lag_ms > PROMISED_MS,
+        Extent::Unknown => loss.keys.is_some_and(|keys| keys.after < keys.before / 2),
+        Extent::LastSecond | Extent::WritesOfProxy => false,
+    }
+}
+
+fn of_past(group: u32, past: &pb::PastLoss) -> pb::DataLoss {
+    let loss = past.loss.unwrap_or_default();
+    let extent = match loss {
+        pb::Loss { skipped: true, .. } => Extent::SkippedCommands,
+        pb::Loss { lag_ms: None, .. } => Extent::Unknown,
+        pb::Loss { lag_ms: Some(..=PROMISED_MS), in_use: true, .. } => Extent::WritesOfProxy,
+        pb::Loss { lag_ms: Some(_), .. } => Extent::Seconds,
+    };
+    pb::DataLoss {
+        group,
+        unix_ms: past.unix_ms,
+        hour: past.hour,
+        cause: Cause::Failover.into(),
+        server: past.previous.clone(),
+        extent: extent.into(),
+        lag_ms: loss.lag_ms.unwrap_or(0),
+        expires: true,
+        ..pb::DataLoss::default()
+    }
+}
+
+/// Moves the losses of cluster version 4 to the list. They still expire, because an operator may
+/// have dealt with them.
+pub(super) fn convert(data: &mut pb::State) {
+    let past = all(data);
+    data.groups.values_mut().for_each(|group| group.losses.clear());
+    data.losses.clear();
+    past.into_iter().for_each(|loss| add(data, loss));
+}
+
+fn add(data: &mut pb::State, loss: pb::DataLoss) {
+    data.loss_id_last += 1;
+    let group = loss.group;
+    data.losses.push(pb::DataLoss { id: data.loss_id_last, ..loss });
+    let own = || data.losses.iter().enumerate().filter(|(_, loss)| loss.group == group);
+    let size = |loss: &pb::DataLoss| {
+        let keys = loss.keys.map_or(0, |keys| keys.before.saturating_sub(keys.after));
+        (!loss.expires, is_certain(loss), keys, loss.lag_ms)
+    };
+    let smallest = own().min_by_key(|(_, loss)| size(loss)).filter(|_| own().count() > LISTED_MAX);
+    let Some((place, _)) = smallest else { return };
+    let omitted = data.losses.remove(place).omitted.saturating_add(1);
+    if let Some(newest) = data.losses.iter_mut().rfind(|loss| loss.group == group) {
+        newest.omitted = newest.omitted.saturating_add(omitted);
+    }
+}
+
 /// Records the loss of a promotion that has just named the new master.
-pub(super) fn record(data: &mut pb::State, change: &pb::GroupPromoteAdvance, unix_ms: u64) {
-    let hour = data.hours;
+pub(super) fn of_promotion(data: &mut pb::State, change: &pb::GroupPromoteAdvance, unix_ms: u64) {
+    let (hour, has_list) = (data.hours, data.version >= V5);
     let group = groups::get_mut(data, change.group);
     // Whatever the new master lacks, the group lacks from now on.
     let has_skipped = std::mem::take(&mut group.servers[0].incomplete);
     group.servers.iter_mut().for_each(|server| server.awaited_tick = 0);
-    let Some(pb::Promotion { failover: Some(failover), previous, epoch, .. }) = &group.promotion
+    let Some(pb::Promotion { failover: Some(failover), previous, target, epoch, .. }) =
+        &group.promotion
     else {
         return;
     };
@@ -31,14 +109,60 @@ pub(super) fn record(data: &mut pb::State, change: &pb::GroupPromoteAdvance, uni
         (deposed.loss, deposed.successor_tick) =
             (loss, change.unchecked_tick.unwrap_or(failover.tick));
     }
-    if loss.is_some() {
-        group.losses.push(pb::PastLoss { loss, previous: previous.clone(), unix_ms, hour });
-        group.losses.drain(..group.losses.len().saturating_sub(COUNT_MAX));
+    if loss.is_none() {
+        return;
     }
+    let past = pb::PastLoss { loss, previous: previous.clone(), unix_ms, hour };
+    if !has_list {
+        group.losses.push(past);
+        group.losses.drain(..group.losses.len().saturating_sub(PAST_MAX));
+        return;
+    }
+    let (successor, keys, expires) = (target.clone(), change.keys, change.is_cache);
+    let mut loss = pb::DataLoss { successor, keys, expires, ..of_past(group.id, &past) };
+    if loss.extent() == Extent::Unknown && keys.is_some_and(|it| it.before > 0 && it.after == 0) {
+        loss.set_extent(Extent::All);
+    }
+    add(data, loss);
+}
+
+/// Records the loss of a restarted master, once for each of its processes.
+pub(super) fn of_restart(
+    data: &mut pb::State,
+    change: &pb::MasterRestarted,
+    unix_ms: u64,
+) -> Result<(), Refusal> {
+    version::need(data, V5, "a loss cannot be stored")?;
+    let loss = change.loss.clone().unwrap_or_default();
+    super::identity::check_run(&loss.server, &change.run_id)?;
+    let group = groups::get(data, loss.group)?;
+    Refusal::unless(groups::position(group, &loss.server)? == 0, Code::EpochConflict, || {
+        format!("{} is not the master of group {}: check its state", loss.server, group.id)
+    })?;
+    if group.restarted_run_id != change.run_id {
+        groups::get_mut(data, loss.group).restarted_run_id.clone_from(&change.run_id);
+        let (hour, cause, successor) = (data.hours, Cause::Restart.into(), String::new());
+        add(data, pb::DataLoss { unix_ms, hour, cause, successor, omitted: 0, ..loss });
+    }
+    Ok(())
+}
+
+/// Removes losses from the list. One that is gone already is no error.
+pub(super) fn acknowledge(
+    data: &mut pb::State,
+    change: &pb::LossesAcknowledge,
+) -> Result<(), Refusal> {
+    version::need(data, V5, "a loss cannot be acknowledged")?;
+    if let Some(id) = change.ids.iter().find(|id| !(1..=data.loss_id_last).contains(id)) {
+        let message = format!("there is no loss {id}: see `codis-admin loss list`");
+        return Err(Refusal::new(Code::InvalidValue, message));
+    }
+    data.losses.retain(|loss| !change.ids.contains(&loss.id));
+    Ok(())
 }
 
 pub(super) fn forget_old(data: &mut pb::State) {
-    for group in data.groups.values_mut() {
-        group.losses.retain(|loss| data.hours.saturating_sub(loss.hour) <= HOURS_MAX);
-    }
+    let is_recent = |hour: u64| data.hours.saturating_sub(hour) <= HOURS_MAX;
+    data.groups.values_mut().for_each(|group| group.losses.retain(|loss| is_recent(loss.hour)));
+    data.losses.retain(|loss| !loss.expires || is_recent(loss.hour));
 }

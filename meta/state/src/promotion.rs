@@ -159,7 +159,7 @@ pub(super) fn advance(
         (pb::PromoteStep::Finished, Phase::Prepared(_)) => {
             name_new_master(groups::get_mut(data, id), now);
             if data.version >= V4 {
-                losses::record(data, change, now);
+                losses::of_promotion(data, change, now);
             }
             set_phase(data, id, Phase::Finished(Finished {}));
             Ok(())

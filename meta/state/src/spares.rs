@@ -31,7 +31,7 @@ pub fn members(group: &pb::Group) -> impl Iterator<Item = &pb::Server> + Clone {
 }
 
 fn check_version(data: &pb::State) -> Result<(), Refusal> {
-    version::need_v4(data, "spares cannot be used")
+    version::need(data, version::V4, "spares cannot be used")
 }
 
 fn get<'a>(data: &'a pb::State, address: &str) -> Result<(String, &'a pb::Spare), Refusal> {

@@ -80,7 +80,7 @@ pub fn undone(
 
 /// Makes the keys of sweeps that were undone leftovers again.
 pub(super) fn undo(data: &mut pb::State, change: &pb::SweepsUndone) -> Result<(), Refusal> {
-    version::need_v4(data, "old copies cannot be removed again")?;
+    version::need(data, version::V4, "old copies cannot be removed again")?;
     groups::get(data, change.group)?;
     placement_rules::refuse_busy(data)?;
     let handed = |(slot, receipt): (u32, Option<&pb::Receipt>)| {

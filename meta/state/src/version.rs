@@ -15,7 +15,7 @@ use pb::command::Change;
 use prost::Message;
 
 use crate::refusal::Refusal;
-use crate::{State, old_versions};
+use crate::{State, losses, old_versions};
 
 /// The rules of release 0.1.
 pub const V1: u32 = 1;
@@ -34,9 +34,9 @@ pub const VERSION: u32 = 5;
 pub(crate) const FINISH_UPGRADE: &str =
     "finish the upgrade of all members and proxies first (`codis-admin status` lists them)";
 
-/// Refuses a change of version 4 under an older one. `what` says what cannot be done.
-pub(crate) fn need_v4(data: &pb::State, what: &str) -> Result<(), Refusal> {
-    Refusal::unless(data.version >= V4, Code::UnsupportedVersion, || {
+/// Refuses a change of this version under an older one. `what` says what cannot be done.
+pub(crate) fn need(data: &pb::State, version: u32, what: &str) -> Result<(), Refusal> {
+    Refusal::unless(data.version >= version, Code::UnsupportedVersion, || {
         format!("{what} yet: {FINISH_UPGRADE}")
     })
 }
@@ -124,6 +124,9 @@ fn raise(data: &mut pb::State, version: u32) -> Result<(), Refusal> {
 pub(crate) fn convert(data: &mut pb::State, version: u32) {
     if data.version == V1 && version > V1 {
         old_versions::v1::convert(data);
+    }
+    if data.version < V5 && version >= V5 {
+        losses::convert(data);
     }
     data.version = version;
 }

@@ -106,6 +106,15 @@ pub struct Status {
     /// Whether only operators replace a master that is down.
     #[prost(bool, tag = "17")]
     pub manual_failover: bool,
+    /// Not set by leaders before release 0.5.
+    #[prost(message, optional, tag = "18")]
+    pub losses: ::core::option::Option<Losses>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Losses {
+    /// Oldest first. `problems` has each of them too.
+    #[prost(message, repeated, tag = "1")]
+    pub losses: ::prost::alloc::vec::Vec<super::super::meta::v1::DataLoss>,
 }
 /// What a product should be like.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1528,8 +1537,8 @@ pub mod admin_client {
         }
         /// Makes a change that needs nothing but the rules of the replicated state: creates or removes a
         /// group, removes a server, allows reads from a replica, sets how many replicas must confirm a
-        /// write, takes slots offline, cancels moves, sets or cancels the goal, or removes a spare. Other
-        /// changes have calls of their own.
+        /// write, takes slots offline, cancels moves, sets or cancels the goal, removes a spare, or
+        /// acknowledges a risk or a loss. Other changes have calls of their own.
         pub async fn change(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeRequest>,
@@ -2723,8 +2732,8 @@ pub mod admin_server {
         ) -> std::result::Result<tonic::Response<super::History>, tonic::Status>;
         /// Makes a change that needs nothing but the rules of the replicated state: creates or removes a
         /// group, removes a server, allows reads from a replica, sets how many replicas must confirm a
-        /// write, takes slots offline, cancels moves, sets or cancels the goal, or removes a spare. Other
-        /// changes have calls of their own.
+        /// write, takes slots offline, cancels moves, sets or cancels the goal, removes a spare, or
+        /// acknowledges a risk or a loss. Other changes have calls of their own.
         async fn change(
             &self,
             request: tonic::Request<super::ChangeRequest>,

@@ -104,6 +104,150 @@ pub struct State {
     /// The last change of shape that an operator has ordered. Since cluster version 4.
     #[prost(message, optional, tag = "29")]
     pub goal: ::core::option::Option<Goal>,
+    /// The losses that no operator has acknowledged, oldest first, and the last id given to one. Since
+    /// cluster version 5.
+    #[prost(message, repeated, tag = "30")]
+    pub losses: ::prost::alloc::vec::Vec<DataLoss>,
+    #[prost(uint64, tag = "31")]
+    pub loss_id_last: u64,
+}
+/// Acknowledged writes that a group has lost, or may have lost.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DataLoss {
+    /// 0 before cluster version 5.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// It may have been removed since.
+    #[prost(uint32, tag = "2")]
+    pub group: u32,
+    /// When the leader noticed it, by that leader's clock, and as `State.hours`.
+    #[prost(uint64, tag = "3")]
+    pub unix_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub hour: u64,
+    #[prost(enumeration = "data_loss::Cause", tag = "5")]
+    pub cause: i32,
+    /// The master that was restarted or replaced, and the one that replaced it, if that is known.
+    #[prost(string, tag = "6")]
+    pub server: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub successor: ::prost::alloc::string::String,
+    #[prost(enumeration = "data_loss::Extent", tag = "8")]
+    pub extent: i32,
+    #[prost(uint64, tag = "9")]
+    pub lag_ms: u64,
+    /// Not set if the leader had not seen the master before.
+    #[prost(message, optional, tag = "10")]
+    pub keys: ::core::option::Option<KeyCounts>,
+    /// It leaves the list after a day, because the group is a cache.
+    #[prost(bool, tag = "11")]
+    pub expires: bool,
+    /// How many smaller losses of the group were left out of the list for lack of room.
+    #[prost(uint32, tag = "12")]
+    pub omitted: u32,
+}
+/// Nested message and enum types in `DataLoss`.
+pub mod data_loss {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Cause {
+        Unspecified = 0,
+        Failover = 1,
+        /// The master was restarted, and no replica was known to have more data.
+        Restart = 2,
+    }
+    impl Cause {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "CAUSE_UNSPECIFIED",
+                Self::Failover => "CAUSE_FAILOVER",
+                Self::Restart => "CAUSE_RESTART",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
+                "CAUSE_FAILOVER" => Some(Self::Failover),
+                "CAUSE_RESTART" => Some(Self::Restart),
+                _ => None,
+            }
+        }
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Extent {
+        Unknown = 0,
+        /// At most the last second of writes.
+        LastSecond = 1,
+        /// Any writes of the last `lag_ms`.
+        Seconds = 2,
+        All = 3,
+        /// The commands that the new master could not run as a replica.
+        SkippedCommands = 4,
+        /// Any writes of a proxy that still reached the old master.
+        WritesOfProxy = 5,
+    }
+    impl Extent {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unknown => "EXTENT_UNKNOWN",
+                Self::LastSecond => "EXTENT_LAST_SECOND",
+                Self::Seconds => "EXTENT_SECONDS",
+                Self::All => "EXTENT_ALL",
+                Self::SkippedCommands => "EXTENT_SKIPPED_COMMANDS",
+                Self::WritesOfProxy => "EXTENT_WRITES_OF_PROXY",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "EXTENT_UNKNOWN" => Some(Self::Unknown),
+                "EXTENT_LAST_SECOND" => Some(Self::LastSecond),
+                "EXTENT_SECONDS" => Some(Self::Seconds),
+                "EXTENT_ALL" => Some(Self::All),
+                "EXTENT_SKIPPED_COMMANDS" => Some(Self::SkippedCommands),
+                "EXTENT_WRITES_OF_PROXY" => Some(Self::WritesOfProxy),
+                _ => None,
+            }
+        }
+    }
+}
+/// The keys of a group's master when the leader last saw it, and after a restart or a failover.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyCounts {
+    #[prost(uint64, tag = "1")]
+    pub before: u64,
+    #[prost(uint64, tag = "2")]
+    pub after: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Spare {
@@ -506,7 +650,8 @@ pub struct Group {
     /// How often a sync of one of its servers has begun, was started or has ended.
     #[prost(uint64, tag = "10")]
     pub sync_steps: u64,
-    /// The latest failovers of about a day that may have lost writes. Since cluster version 4.
+    /// The latest failovers of about a day that may have lost writes. Cluster version 4 only: see
+    /// `State.losses`.
     #[prost(message, repeated, tag = "11")]
     pub losses: ::prost::alloc::vec::Vec<PastLoss>,
     /// The epoch of the last change of its master that may have lost a write; 0 if there was none.
@@ -519,6 +664,10 @@ pub struct Group {
     /// The latest removals of old copies from its master, oldest first. Since cluster version 4.
     #[prost(message, repeated, tag = "14")]
     pub sweeps: ::prost::alloc::vec::Vec<Sweep>,
+    /// The last process of its master whose restart has been recorded as a loss. Since cluster version
+    /// 5.
+    #[prost(string, tag = "15")]
+    pub restarted_run_id: ::prost::alloc::string::String,
 }
 /// A removal of old copies. It is undone if the group goes back to older data.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1113,7 +1262,7 @@ pub struct Command {
     pub proposer_version: u32,
     #[prost(
         oneof = "command::Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70"
     )]
     pub change: ::core::option::Option<command::Change>,
 }
@@ -1234,6 +1383,10 @@ pub mod command {
         SweepsUndone(super::SweepsUndone),
         #[prost(message, tag = "68")]
         ServerFound(super::ServerFound),
+        #[prost(message, tag = "69")]
+        MasterRestarted(super::MasterRestarted),
+        #[prost(message, tag = "70")]
+        LossesAcknowledge(super::LossesAcknowledge),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1352,6 +1505,21 @@ pub struct ServerFound {
     /// empty, and `known_as` only forgets it.
     #[prost(bool, tag = "4")]
     pub keeps_place: bool,
+}
+/// The leader is about to admit a restarted master. Since cluster version 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MasterRestarted {
+    #[prost(string, tag = "1")]
+    pub run_id: ::prost::alloc::string::String,
+    /// The state fills in its id, its time and its cause.
+    #[prost(message, optional, tag = "2")]
+    pub loss: ::core::option::Option<DataLoss>,
+}
+/// Removes losses from `State.losses`. Since cluster version 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LossesAcknowledge {
+    #[prost(uint64, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<u64>,
 }
 /// Sets `Server.acknowledged`. Since cluster version 4.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1718,6 +1886,11 @@ pub struct GroupPromoteAdvance {
     /// previous master: the tick of the target. Since cluster version 4.
     #[prost(uint64, optional, tag = "4")]
     pub unchecked_tick: ::core::option::Option<u64>,
+    /// With the last step, for `DataLoss.keys` and `DataLoss.expires`. Since cluster version 5.
+    #[prost(message, optional, tag = "5")]
+    pub keys: ::core::option::Option<KeyCounts>,
+    #[prost(bool, tag = "6")]
+    pub is_cache: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupPromoteAbort {

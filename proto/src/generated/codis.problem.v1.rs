@@ -176,6 +176,8 @@ pub enum Remedy {
     WipeServer = 18,
     /// Remove the server of the subject from its group.
     RemoveServer = 19,
+    /// Acknowledge the loss whose id is the argument `loss`.
+    AcknowledgeLoss = 20,
 }
 impl Remedy {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -204,6 +206,7 @@ impl Remedy {
             Self::ListBackups => "REMEDY_LIST_BACKUPS",
             Self::WipeServer => "REMEDY_WIPE_SERVER",
             Self::RemoveServer => "REMEDY_REMOVE_SERVER",
+            Self::AcknowledgeLoss => "REMEDY_ACKNOWLEDGE_LOSS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -229,6 +232,7 @@ impl Remedy {
             "REMEDY_LIST_BACKUPS" => Some(Self::ListBackups),
             "REMEDY_WIPE_SERVER" => Some(Self::WipeServer),
             "REMEDY_REMOVE_SERVER" => Some(Self::RemoveServer),
+            "REMEDY_ACKNOWLEDGE_LOSS" => Some(Self::AcknowledgeLoss),
             _ => None,
         }
     }

@@ -41,6 +41,7 @@ section! {
         keys_loaded: u64 = "rdb_last_load_keys_loaded",
         /// How many snapshots it has begun, from Redis 7.0 on.
         saves: u64 = "rdb_saves",
+        changes_since_save: u64 = "rdb_changes_since_last_save",
         is_saving: bool = "rdb_bgsave_in_progress",
         /// A snapshot that is cancelled does not change it.
         is_last_save_ok: bool = "rdb_last_bgsave_status",

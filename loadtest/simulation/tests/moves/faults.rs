@@ -156,7 +156,7 @@ impl World {
                 group,
                 epoch,
                 step,
-                unchecked_tick: None,
+                ..Default::default()
             })
         };
         self.must_apply(advance(pb::PromoteStep::Prepared));

@@ -6,6 +6,7 @@ mod config;
 mod group;
 mod import;
 mod keys;
+mod loss;
 mod meta;
 mod moves;
 mod placement;
@@ -24,6 +25,7 @@ pub(crate) use config::ConfigCommand;
 pub(crate) use group::GroupCommand;
 pub(crate) use import::{Import, Verify};
 pub(crate) use keys::KeysCommand;
+pub(crate) use loss::LossCommand;
 pub(crate) use meta::MetaCommand;
 pub(crate) use placement::PlacementCommand;
 pub(crate) use proxy::ProxyCommand;
@@ -73,6 +75,7 @@ pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Export => session.export_shape().await,
         Command::Adopt { dashboard, consent } => session.adopt(&dashboard, consent).await,
         Command::Spare(command) => session.spare(command).await,
+        Command::Loss(command) => session.loss(command).await,
         Command::Group(command) => session.group(command).await,
         Command::Slots(command) => session.slots(command).await,
         Command::Placement(command) => session.placement(command).await,

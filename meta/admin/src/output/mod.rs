@@ -2,13 +2,14 @@
 //!
 //! `tables` prints the state as tables, `moves` the moves of slots, and `cross_slot` the requests
 //! whose keys must be together. `words` describes changes as sentences. `progress` shows the
-//! progress of a sync, `waiting` that of moves, and `import` that of an import. `backups` shows
-//! backups. JSON is generated from the messages themselves, with the field names of the .proto
-//! files.
+//! progress of a sync, `waiting` that of moves, and `import` that of an import. `backups` and
+//! `losses` show those. JSON is generated from the messages themselves, with the field names of the
+//! .proto files.
 
 pub(crate) mod backups;
 mod cross_slot;
 mod import;
+mod losses;
 mod moves;
 mod progress;
 pub(crate) mod shape;
@@ -25,6 +26,7 @@ use std::io::{IsTerminal as _, Write as _};
 
 pub(crate) use cross_slot::{parted, suggestions};
 pub(crate) use import::ImportBar;
+pub(crate) use losses::losses;
 pub(crate) use moves::{moves, plan, unsafe_move};
 pub(crate) use progress::SyncBar;
 pub(crate) use tables::{

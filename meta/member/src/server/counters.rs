@@ -148,7 +148,7 @@ mod tests {
                 group: 7,
                 step,
                 epoch: 1,
-                unchecked_tick: None,
+                ..Default::default()
             })
         };
         happens(500, step(pb::PromoteStep::Prepared));

@@ -353,6 +353,10 @@ async function pressRemedies(page, cluster) {
   await press(promotion, 'Promote');
   await told(page, `${replica} is the master of group 1.`);
   await press(dialog(replica), 'Close');
+  await go(page, 'Overview');
+  await press(warning('may have lost writes'), 'Acknowledge…');
+  await press(page.getByRole('dialog', { name: 'Acknowledge the loss' }), 'Acknowledge');
+  await warning('may have lost writes').waitFor({ state: 'detached' });
   await callMember(page, 'EditPlacement', {});
   await callMember(page, 'SetSettings', { values: { failover_after: '2s' } });
 

@@ -277,7 +277,7 @@ async fn a_promotion_call_returns_when_the_promotion_is_over() {
             member.make(Change::FenceAdvance(fence)).await;
             for step in [pb::PromoteStep::Prepared, pb::PromoteStep::Finished] {
                 let step = step.into();
-                let advance = pb::GroupPromoteAdvance { group, epoch, step, unchecked_tick: None };
+                let advance = pb::GroupPromoteAdvance { group, epoch, step, ..Default::default() };
                 member.make(Change::GroupPromoteAdvance(advance)).await;
             }
             let finish = pb::GroupPromoteFinish { group, epoch, ..Default::default() };

@@ -179,6 +179,10 @@ impl Operations for FakeServers {
 
     fn heard(&self, _proxy: &str, _silences: Vec<codis_proto::link::v1::Silence>) {}
 
+    fn unstored_losses(&self) -> Vec<pb::DataLoss> {
+        Vec::new()
+    }
+
     fn news(&self) -> Vec<Problem> {
         Vec::new()
     }

@@ -36,7 +36,7 @@ async fn a_promotion_is_answered_when_it_is_over() {
     member.make(Change::FenceAdvance(fence)).await;
     for step in [PromoteStep::Prepared, PromoteStep::Finished] {
         let step = step.into();
-        let advance = pb::GroupPromoteAdvance { group: 1, epoch, step, unchecked_tick: None };
+        let advance = pb::GroupPromoteAdvance { group: 1, epoch, step, ..Default::default() };
         member.make(Change::GroupPromoteAdvance(advance)).await;
     }
     assert!(!waiting.is_finished(), "the others do not follow yet");

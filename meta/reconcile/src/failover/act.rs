@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use codis_problems::{Problem, Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
+use codis_state::version::V5;
 use futures_util::future::join_all;
 use pb::command::Change;
 use tokio::time::{Instant, timeout};
@@ -34,6 +35,8 @@ pub(crate) enum Action {
     Report(About, Option<Problem>),
     Log(String),
     Remember(Note),
+    /// Adds what a restarted master has lost to the list of losses.
+    RecordLoss(pb::MasterRestarted),
     /// Lets replicas and proxies use the master in its current run.
     Admit(Admission),
     /// The same for a master that serves clients already.
@@ -104,6 +107,7 @@ pub(crate) async fn run<M: Member, S: Masters>(
             Action::Report(about, problem) => context.problems.set(about, problem),
             Action::Log(sentence) => tracing::warn!("{sentence}"),
             Action::Remember(note) => outcome.notes.push(note),
+            Action::RecordLoss(restart) => record_loss(context, group, restart).await?,
             Action::Admit(admission) => {
                 outcome.notes.extend(admit_master(context, group, &admission).await?);
             }
@@ -176,6 +180,27 @@ pub(crate) async fn run<M: Member, S: Masters>(
 /// Proposes a change. If it is refused, the state has moved on, and the next pass sees that.
 async fn record<M: Member, S>(context: &Context<M, S>, change: Change) -> Result<(), Lost> {
     context.member.step(change, 0).await.map(drop)
+}
+
+async fn record_loss<M: Member, S>(
+    context: &Context<M, S>,
+    group: &Group,
+    restart: pb::MasterRestarted,
+) -> Result<(), Lost> {
+    // A group without slots has no data to lose.
+    let id = group.id;
+    let has_slots = move |state: &pb::State| state.slots.iter().any(|it| it.group == id);
+    let (Some(loss), true) = (&restart.loss, context.member.read_stale(has_slots).await?) else {
+        return Ok(());
+    };
+    let pb::DataLoss { server, lag_ms, keys, .. } = loss;
+    let extent = loss.extent().as_str_name();
+    tracing::warn!(extent, lag_ms, ?keys, "the master {server} of group {id} was restarted");
+    if group.version < V5 {
+        context.problems.note_unstored(loss.clone());
+        return Ok(());
+    }
+    record(context, Change::MasterRestarted(restart)).await
 }
 
 /// Lets replicas and proxies use a master, with a fence of at least `fence`. Fails if the server

@@ -1,5 +1,6 @@
 //! A group as the replicated state has it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
@@ -7,7 +8,7 @@ use codis_service::names::is_name;
 use codis_state::settings::{self, Setting};
 use codis_state::version::V5;
 
-use crate::server::Observation;
+use crate::server::{Observation, Polled};
 
 /// Who replaces a master that is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +45,8 @@ pub(crate) struct Group {
     pub(crate) acks: u32,
     /// See `Group.sync_steps`.
     pub(crate) sync_steps: u64,
+    /// See `Group.restarted_run_id`.
+    pub(crate) restarted_run_id: String,
     pub(crate) has_sentinels: bool,
     /// Some of its servers have host names, which may move. Only from cluster version 5 on.
     pub(crate) has_names: bool,
@@ -74,6 +77,7 @@ impl Group {
             keep_diverged: settings::flag(state, Setting::FailoverKeepDiverged),
             acks: settings::write_acks(state, group),
             sync_steps: group.sync_steps,
+            restarted_run_id: group.restarted_run_id.clone(),
             has_sentinels: !state.sentinels.is_empty(),
             has_names: state.version >= V5 && group.servers.iter().any(|it| is_name(&it.address)),
             proxies: state.proxies.values().filter(runs).count(),
@@ -97,6 +101,15 @@ impl Group {
     pub(crate) fn has_restarted(&self, master: &Observation) -> bool {
         self.master.restarted
             || !self.master.run_id.is_empty() && !master.is_run(&self.master.run_id)
+    }
+
+    /// Whether it is set up to lose its data: no server that the leader has seen has persistence,
+    /// and no replica confirms writes.
+    pub(crate) fn is_cache(&self, poll: &BTreeMap<String, Polled>) -> bool {
+        let polled =
+            self.replicas.iter().chain([&self.master]).filter_map(|it| poll.get(&it.address));
+        let mut seen = polled.map(|polled| &polled.last).filter(|seen| seen.unix_ms > 0);
+        self.acks == 0 && !seen.any(Observation::may_persist)
     }
 
     pub(crate) fn replica(&self, address: &str) -> Option<&pb::Server> {

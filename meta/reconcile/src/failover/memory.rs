@@ -159,6 +159,8 @@ impl Memory {
             Note::Admitted(seen) => {
                 seen.stored_run_id().clone_into(&mut master.run_id);
                 master.last.tick = master.last.tick.max(seen.tick);
+                master.last.keys = Some(seen.keys_of_clients());
+                master.last.may_persist = seen.may_persist();
                 if master.last.tick == 0 {
                     master.tick_min = master.tick_min.max(first_tick(&seen));
                 }

@@ -60,7 +60,7 @@ use act::{Action, Outcome};
 use decide::Inputs;
 use decide::choice::Successor;
 use group::Group;
-use memory::{Memory, Note};
+use memory::Memory;
 use observe::Health;
 
 /// The pause between two passes while the master is healthy, and while it is not.
@@ -140,20 +140,7 @@ async fn pass<M: Member, S: Masters>(
         });
         let mut outcome = Outcome::default();
         let acted = act::run(context, group, actions.await?, &mut outcome).await;
-        for note in outcome.notes {
-            if let Note::Admitted(seen) = &note
-                && let Some(loss) = decide::master::describe_restart(group, &memory.master, seen)
-            {
-                // A group without slots has no data to lose.
-                let id = group.id;
-                let has_slots =
-                    move |state: &pb::State| state.slots.iter().any(|it| it.group == id);
-                if context.member.read_stale(has_slots).await.unwrap_or(true) {
-                    context.problems.announce(About::Master(id), loss);
-                }
-            }
-            memory.note(note, Instant::now());
-        }
+        outcome.notes.into_iter().for_each(|note| memory.note(note, Instant::now()));
         acted?;
         let Some(uncut) = outcome.uncut else { break };
         facts.add_cut(group, uncut);

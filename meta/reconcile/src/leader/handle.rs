@@ -172,4 +172,8 @@ impl Operations for Reconciler {
     fn news(&self) -> Vec<Problem> {
         self.context.problems.news()
     }
+
+    fn unstored_losses(&self) -> Vec<pb::DataLoss> {
+        self.context.problems.unstored()
+    }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use codis_problems::Problem;
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
+use codis_proto::meta::v1::DataLoss;
 use codis_service::names::Names;
 
 use super::error::OperationResult as Result;
@@ -97,4 +98,7 @@ pub trait Operations: Send + Sync + 'static {
 
     /// Events of the last hour that need no remedy, such as the restart of a master.
     fn news(&self) -> Vec<Problem>;
+
+    /// The losses of the last hour that a cluster version before 5 has kept out of the state.
+    fn unstored_losses(&self) -> Vec<DataLoss>;
 }

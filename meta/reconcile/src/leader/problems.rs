@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use codis_problems::Problem;
+use codis_proto::meta::v1 as pb;
 use codis_raft::node::unix_ms;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -44,6 +45,8 @@ pub(crate) struct ProblemList {
     problems: Mutex<BTreeMap<About, Problem>>,
     /// The latest event of each subject that is over, but that operators must hear of.
     news: Mutex<BTreeMap<About, (Instant, Problem)>>,
+    /// The latest loss of each group that a cluster version before 5 cannot store.
+    unstored: Mutex<BTreeMap<u32, (Instant, pb::DataLoss)>>,
 }
 
 impl ProblemList {
@@ -85,6 +88,17 @@ impl ProblemList {
         let mut news = self.news.lock();
         news.retain(|_, (at, _)| at.elapsed() < NEWS_FOR);
         news.values().map(|(_, problem)| problem.clone()).collect()
+    }
+
+    pub(crate) fn note_unstored(&self, loss: pb::DataLoss) {
+        self.unstored.lock().insert(loss.group, (Instant::now(), loss));
+    }
+
+    /// The losses of the last [`NEWS_FOR`] that are not in the state.
+    pub(crate) fn unstored(&self) -> Vec<pb::DataLoss> {
+        let mut unstored = self.unstored.lock();
+        unstored.retain(|_, (at, _)| at.elapsed() < NEWS_FOR);
+        unstored.values().map(|(_, loss)| loss.clone()).collect()
     }
 
     /// Removes the servers that are not `known`.

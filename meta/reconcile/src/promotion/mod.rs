@@ -48,9 +48,12 @@ mod view;
 
 use std::time::Duration;
 
-use codis_problems::{Reason, problem, reason};
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
+use codis_raft::node::unix_ms;
+use codis_state::version::V5;
 use pb::command::Change;
+use pb::data_loss::{Cause, Extent};
 use pb::promotion::Phase;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -188,7 +191,7 @@ async fn preparing<M: Member, S: Masters>(
         attempt.checked = true;
     }
     if view.barrier.is_over() {
-        advance(context, view, pb::PromoteStep::Prepared, 0, None).await?;
+        advance(context, step(view, pb::PromoteStep::Prepared), 0).await?;
         return Ok(None);
     }
     let left = attempt.deadline.saturating_duration_since(Instant::now());
@@ -282,7 +285,10 @@ async fn hand_over<M: Member, S: Masters>(
         return Err(reason!(CatchingUp { server: view.target }).into());
     }
     let admission = Admission::of_chosen(&view.target, &seen, (&view.target_run, view.data))?;
-    if !view.is_detached(&seen) {
+    if view.is_detached(&seen) {
+        // It had stopped following by itself, so the last write has not reached it.
+        attempt.has_previous &= !view.is_failover || attempt.told || seen.order() == view.epoch;
+    } else {
         keep_movers_off(context, view, attempt, shut).await?;
         let caught_up = match view.donor {
             Some(_) => {
@@ -388,15 +394,30 @@ async fn name_target<M: Member, S: Masters>(
     raise_order(context, attempt, &view.target, marks).await?;
     // An operator or a sentinel has chosen it, and nobody knows what the previous master had.
     let is_unchecked = view.data == Recency::Empty && !attempt.has_previous;
-    let tick = is_unchecked.then_some(admission.seen().tick);
-    if advance(context, &view, pb::PromoteStep::Finished, view.state_epoch, tick).await? {
-        let View { group, target, previous, .. } = view;
+    let (poll, after) = (context.polled(), admission.seen().keys_of_clients());
+    // The keys of a restarted master do not show what the group had.
+    let before = poll.get(&view.previous).filter(|it| it.last.unix_ms > 0);
+    let before = before.filter(|it| it.last.is_admitted || is_unchecked);
+    let keys = before.map(|it| pb::KeyCounts { before: it.last.keys_of_clients(), after });
+    let last = pb::GroupPromoteAdvance {
+        unchecked_tick: is_unchecked.then_some(admission.seen().tick),
+        keys,
+        is_cache: !admission.seen().may_persist() && view.servers.is_cache(&poll),
+        ..step(&view, pb::PromoteStep::Finished)
+    };
+    if advance(context, last, view.state_epoch).await? {
+        let View { group, target, previous, servers, .. } = view;
         context.problems.set(About::Unprotected(target.clone()), None);
         context.problems.set(About::Link(target.clone()), None);
-        let keys = context.polled().get(&previous).map_or(0, |it| it.last.keys_of_clients());
-        if is_unchecked && keys > 0 && admission.seen().keys_of_clients() == 0 {
-            let loss = problem!(PromotedEmpty { server: target, group, previous, keys });
-            context.problems.announce(About::Master(group), loss);
+        if servers.version < V5
+            && is_unchecked
+            && after == 0
+            && keys.is_some_and(|it| it.before > 0)
+        {
+            let (cause, extent) = (Cause::Failover.into(), Extent::All.into());
+            let (server, successor, unix_ms) = (previous.clone(), target.clone(), unix_ms());
+            let loss = pb::DataLoss { group, unix_ms, cause, extent, keys, ..Default::default() };
+            context.problems.note_unstored(pb::DataLoss { server, successor, ..loss });
         }
         let ms = attempt.began.elapsed().as_millis();
         tracing::info!("{target} serves group {group} in place of {previous}, after {ms} ms");
@@ -404,21 +425,18 @@ async fn name_target<M: Member, S: Masters>(
     Ok(())
 }
 
+fn step(view: &View, step: pb::PromoteStep) -> pb::GroupPromoteAdvance {
+    let (group, epoch, step) = (view.group, view.epoch, step.into());
+    pb::GroupPromoteAdvance { group, epoch, step, ..Default::default() }
+}
+
 /// Proposes a step of the promotion, for a topology at `expect_epoch` (0 for any). Returns whether
 /// it was made.
 async fn advance<M: Member, S: Servers>(
     context: &Context<M, S>,
-    view: &View,
-    step: pb::PromoteStep,
+    change: pb::GroupPromoteAdvance,
     expect_epoch: u64,
-    unchecked_tick: Option<u64>,
 ) -> Result<bool, Lost> {
-    let change = pb::GroupPromoteAdvance {
-        group: view.group,
-        epoch: view.epoch,
-        step: step.into(),
-        unchecked_tick,
-    };
     // Refused if the state has moved on meanwhile: the caller checks again.
     Ok(context.member.step(Change::GroupPromoteAdvance(change), expect_epoch).await?.is_ok())
 }

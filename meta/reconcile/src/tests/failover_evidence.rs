@@ -37,13 +37,8 @@ async fn a_master_that_lost_its_data_waits_for_a_silent_replica_until_that_is_re
     until("no sync is advised", async || !serves()).await;
     meta.ok(Change::ServerRemove(pb::ServerRemove { group: 1, address: replica.address() })).await;
     until("it is admitted", is_admitted).await;
-    until("the loss is announced", async || {
-        serves()
-            && codis_problems::texts(&drive.news())
-                .concat()
-                .contains("all of the group's data is lost")
-    })
-    .await;
+    assert_eq!(meta.state().await.losses[0].extent(), pb::data_loss::Extent::All);
+    until("it serves", async || serves()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

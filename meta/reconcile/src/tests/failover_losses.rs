@@ -2,6 +2,7 @@
 
 use codis_conventions::reserved::TICK_KEY;
 use codis_problems::Code;
+use codis_proto::meta::v1 as pb;
 use codis_testbed::{Redis, RedisOptions, Value, split_words};
 
 use super::failover_servers::{group, is_replaced, whole, write};
@@ -39,7 +40,7 @@ async fn a_lagging_replica_waits_for_a_master_that_persists_whose_data_is_then_k
     until("it waits", async || drive.problems().iter().any(|it| Code::FailoverWaits.is_of(it)))
         .await;
     meta.set("failover_lag_wait", "0").await;
-    until("the loss is named", async || !meta.group_1().await.losses.is_empty()).await;
+    until("the loss is named", async || !meta.state().await.losses.is_empty()).await;
     master.restart_with(Some(&snapshot));
     until("it is kept", async || {
         meta.group_1().await.servers[1]
@@ -50,6 +51,19 @@ async fn a_lagging_replica_waits_for_a_master_that_persists_whose_data_is_then_k
     assert_eq!(missing(&master, &keys), Vec::<String>::new());
     sync(&meta, &master.address()).await;
     is_replaced(&meta, (&master, &replica), &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forced_promotion_of_a_server_that_follows_nobody_is_a_possible_loss() {
+    let (master, other) = (redis(), redis());
+    run_all(&master, &["MSET a 1 b 2"]);
+    run_all(&other, &["SET a 1"]);
+    let meta = Meta::with_group(&[&master.address(), &other.address()]).await;
+    let _drive = meta.drive("");
+    let forced = pb::GroupFailover { group: 1, target: other.address(), ..Default::default() };
+    meta.ok(pb::command::Change::GroupFailover(forced)).await;
+    meta.settled().await;
+    assert_eq!(meta.state().await.losses[0].extent(), pb::data_loss::Extent::Unknown);
 }
 
 #[tokio::test(flavor = "multi_thread")]

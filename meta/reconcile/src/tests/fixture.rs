@@ -105,7 +105,7 @@ impl Meta {
         let fence = pb::FenceAdvance { epoch, masters, ..Default::default() };
         self.ok(Change::FenceAdvance(fence)).await;
         let change =
-            pb::GroupPromoteAdvance { group: 1, epoch, step: step.into(), unchecked_tick: None };
+            pb::GroupPromoteAdvance { group: 1, epoch, step: step.into(), ..Default::default() };
         self.ok(Change::GroupPromoteAdvance(change)).await;
     }
 

@@ -122,7 +122,7 @@ pub(crate) fn promote_step(group: u32, epoch: u64, step: PromoteStep) -> Change 
         group,
         epoch,
         step: step.into(),
-        unchecked_tick: None,
+        ..Default::default()
     })
 }
 

@@ -8,6 +8,7 @@ mod changes;
 mod cluster;
 mod groups;
 mod leftovers;
+mod losses;
 mod members;
 mod promotion;
 mod proxies;

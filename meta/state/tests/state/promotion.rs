@@ -202,25 +202,6 @@ fn a_failover_is_refused_if_a_sync_has_let_a_replica_follow_again() {
 }
 
 #[test]
-fn the_loss_of_a_failover_is_remembered_for_a_day() {
-    let mut cluster = Cluster::with_groups(1);
-    let loss = Some(pb::Loss { lag_ms: Some(9000), ..Default::default() });
-    let change =
-        pb::GroupFailover { group: 1, target: address(1, 2), tick: 7, loss, ..Default::default() };
-    let begun = cluster.ok(Change::GroupFailover(change));
-    cluster.ok(promote_step(1, begun, Step::Prepared));
-    assert_eq!(cluster.group(1).losses, [], "it may still be aborted");
-    cluster.ok(promote_step(1, begun, Step::Finished));
-    let deposed = cluster.group(1).servers[1].deposed.clone().expect("it was replaced");
-    assert_eq!((deposed.loss, deposed.successor_tick), (loss, 7));
-    for hours in 1..=25 {
-        assert_eq!(cluster.group(1).losses[0].loss, loss);
-        cluster.ok(Change::HourPassed(pb::HourPassed { hours }));
-    }
-    assert_eq!(cluster.group(1).losses, []);
-}
-
-#[test]
 fn a_replica_that_has_skipped_commands_is_incomplete_until_it_is_synced() {
     let mut cluster = Cluster::with_groups(1);
     let seen = |run: &str, count| {
@@ -241,7 +222,8 @@ fn a_replica_that_has_skipped_commands_is_incomplete_until_it_is_synced() {
     let begun = cluster.ok(failover(1, &address(1, 2)));
     cluster.ok(promote_step(1, begun, Step::Prepared));
     cluster.ok(promote_step(1, begun, Step::Finished));
-    assert!(cluster.group(1).losses[0].loss.is_some_and(|loss| loss.skipped), "whoever chose it");
+    let extent = cluster.state.data().losses[0].extent();
+    assert_eq!(extent, pb::data_loss::Extent::SkippedCommands, "whoever chose it");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use crate::changes::*;
 use crate::cluster::Cluster;
 use crate::leftovers::Leftovers;
+use crate::losses;
 use crate::shadow::Shadow;
 use codis_proto::meta::v1 as pb;
 use codis_state::{State, VERSION, barrier};
@@ -112,7 +113,9 @@ impl Draw<'_> {
             55..67 => self.promotion(),
             67..74 => self.sync(),
             74..92 => self.proxy(),
-            92..95 => self.setting(),
+            92..94 => self.setting(),
+            94 if self.rng.bool() => losses::acknowledged(&[self.rng.u64(0..3)]),
+            94 => losses::restarted(self.group(), &self.address(), 1, self.rng.bool()),
             95..96 if self.rng.bool() => sentinel(&self.address()),
             95..97 => self.placement(),
             97..98 => sentinel_remove(&self.address()),

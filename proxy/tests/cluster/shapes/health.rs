@@ -90,22 +90,6 @@ fn an_operator_who_must_choose_a_replica_sees_its_position() {
     assert_eq!(groups(admin)[0].1[0], group[1]);
 }
 
-#[test]
-fn a_group_that_comes_back_empty_is_a_problem() {
-    let (cluster, mut server) = (start(1), Redis::start());
-    let admin = &cluster.admin;
-    admin.run(&format!("create {} --replicas 0 --confirm", server.address()));
-    await_health(admin);
-    fill(&cluster);
-    eventually("the leader has seen the keys", || {
-        let keys = &json(admin, "group list")["groups"][0]["servers"][0]["facts"]["keys"];
-        keys.as_u64() >= Some(stock() as u64)
-    });
-    server.restart();
-    problem(admin, "RestartLostAll");
-    assert_ne!(admin.try_run("status --check").code, Some(0));
-}
-
 /// Makes `server` the only one, and lets it refuse new connections. Returns a client of the proxy
 /// and one of the server.
 fn at_maxclients(cluster: &Cluster, server: &Redis) -> [codis_testbed::Client; 2] {

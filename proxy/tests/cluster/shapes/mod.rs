@@ -3,6 +3,7 @@
 mod adopt;
 mod declared;
 mod health;
+mod losses;
 mod servers;
 mod spares;
 mod starts;

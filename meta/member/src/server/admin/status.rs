@@ -5,6 +5,7 @@ use std::sync::Arc;
 use codis_problems::{Problem, Severity, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_state::losses;
 use codis_state::settings::{self, Setting};
 use tonic::{Request, Status};
 
@@ -47,11 +48,13 @@ async fn of(
     let backups = Arc::clone(&serving.backups);
     let cross_slots = serving.links.cross_slots();
     let (shape, sentinels) = (serving.shape.lock().clone(), serving.servers.sentinels());
-    let troubles = serving.servers.problems();
+    let (troubles, unstored) = (serving.servers.problems(), serving.servers.unstored_losses());
     let (mut status, data, found, troubles) = serving
         .node
         .read(move |state| {
             let data = state.data();
+            let losses = [losses::all(data), unstored].concat();
+            let of_losses = problems::losses(&losses, data);
             let mut status = api::Status {
                 product: data.product.clone(),
                 cluster: data.cluster,
@@ -66,6 +69,7 @@ async fn of(
                 backups: data.backups.clone().map(|stored| backups.status(stored)),
                 spares: super::shape::spares(data, &shape.spares),
                 manual_failover: settings::number(data, Setting::FailoverAfter) == 0,
+                losses: Some(api::Losses { losses }),
                 ..api::Status::default()
             };
             // The slots include them already.
@@ -74,7 +78,7 @@ async fn of(
             let rest =
                 pb::State { members_seen: data.members_seen.clone(), ..pb::State::default() };
             let strays = super::cross_slot::strays(data, cross_slots, unix_ms());
-            let mut found = [problems::of_state(state), strays, shape.problems].concat();
+            let mut found = [problems::of_state(state), of_losses, strays, shape.problems].concat();
             found.extend(super::shape::unfinished(data, shape.waits));
             found.extend(super::sentinels::too_few(data, &sentinels));
             (status, rest, found, troubles)

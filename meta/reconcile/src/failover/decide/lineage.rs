@@ -29,6 +29,9 @@ pub(crate) struct Last {
     pub(crate) tick: u64,
     /// Its replication id and offset, which cannot be evicted.
     place: Option<(String, u64)>,
+    /// The keys of clients at its last poll, and whether it may have had persistence then.
+    pub(crate) keys: Option<u64>,
+    pub(crate) may_persist: bool,
     /// Its offsets at the health checks, by the time since the first of them.
     offsets: Offsets,
     began: Option<Instant>,
@@ -55,9 +58,10 @@ impl Last {
         Last { tick, ..Last::default() }
     }
 
-    /// Records the position that the master has reported.
+    /// Records what the master has reported.
     pub(crate) fn reach(&mut self, master: &Observation) {
         self.place = present(master).map(|place| (place.id.to_owned(), place.offset));
+        (self.keys, self.may_persist) = (Some(master.keys_of_clients()), master.may_persist());
     }
 
     /// Records the position of a health check.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use codis_conventions::shell::word;
-use codis_problems::{Problem, Reason, Severity, problem, reason};
+use codis_problems::{Problem, Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::version::V4;
 
@@ -11,12 +11,11 @@ use super::candidate::{Candidate, Data, candidates};
 use super::choice::{Election, Successor};
 use super::flaw::details;
 use super::judge::{Liveness, SilentMaster, judge};
-use super::lineage::Age;
-use super::{Inputs, loss, names, replicas};
+use super::{Inputs, loss, names, replicas, restart};
 use crate::failover::act::Action;
 use crate::failover::gate::{self, Admission, Restart};
-use crate::failover::group::{Authority, Group};
-use crate::failover::memory::{Master, Note, elapsed};
+use crate::failover::group::Authority;
+use crate::failover::memory::{Note, elapsed};
 use crate::failover::observe::{Decided, Health, Votes};
 use crate::leader::problems::About;
 use crate::server::Observation;
@@ -38,7 +37,9 @@ pub(crate) fn decide(inputs: Inputs<'_>, health: Health) -> Decided<Vec<Action>>
         Health::Ticked => {
             Ok([answers(inputs)?].into_iter().chain(replicas::decide(inputs)?).collect())
         }
-        Health::Changed => names::once_settled(inputs, changed(inputs)?),
+        Health::Changed => {
+            Ok(restart::with_loss(inputs, names::once_settled(inputs, changed(inputs)?)?))
+        }
         Health::ShutsDown => shuts_down(inputs),
         Health::Refused => unreachable(inputs, true),
         Health::Silent => unreachable(inputs, false),
@@ -306,34 +307,6 @@ fn restarted(inputs: Inputs<'_>, master: &Observation) -> Decided<Vec<Action>> {
     }
     let less = reason!(RestartedWithLess { holder, tick, holder_tick });
     Ok(vec![outdated, replace(inputs, successor, less)])
-}
-
-/// What a master that is admitted has lost. `None` unless it was restarted.
-pub(crate) fn describe_restart(
-    group: &Group,
-    known: &Master,
-    seen: &Observation,
-) -> Option<Problem> {
-    let is_other_run = !known.run_id.is_empty() && !seen.is_run(&known.run_id);
-    // A new leader has only the state.
-    let is_new = known.run_id.is_empty() && !seen.is_admitted;
-    if !(is_other_run || is_new && group.has_restarted(seen)) {
-        return None;
-    }
-    let (server, group) = (&group.master.address, group.id);
-    Some(match known.last.age_of(seen) {
-        _ if Recency::of(seen) == Recency::Empty => {
-            // After a restart of everything, an empty cache is no surprise.
-            let severity =
-                if is_new && !seen.may_persist() { Severity::Note } else { Severity::Risk };
-            Problem { severity: severity.into(), ..problem!(RestartLostAll { server, group }) }
-        }
-        Age::Current => problem!(RestartLostLastSecond { server, group }),
-        Age::Unknown | Age::Undated => problem!(RestartLossUnknown { server, group }),
-        Age::Second | Age::Recent | Age::Old => {
-            problem!(RestartLostSeconds { server, group, seconds: known.last.tick - seen.tick })
-        }
-    })
 }
 
 /// Why the master's address leads to a server of another group, if it does: the name or the address

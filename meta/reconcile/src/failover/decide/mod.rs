@@ -15,6 +15,7 @@
 //! | [`names`] | whether a decision about a restarted master waits for outdated host names |
 //! | [`repairs`] | which settings and users of a server are to be corrected |
 //! | [`replicas`] | what to do about the other servers while the master is healthy |
+//! | [`restart`] | what a restarted master has lost |
 //! | [`roles`] | what is wrong with a polled server, and which marks a master lacks |
 //! | [`sync`] | the next step of a sync |
 
@@ -29,6 +30,7 @@ pub(crate) mod master;
 mod names;
 pub(crate) mod repairs;
 mod replicas;
+mod restart;
 pub(crate) mod roles;
 pub(crate) mod sync;
 #[cfg(test)]

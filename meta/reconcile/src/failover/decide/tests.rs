@@ -5,15 +5,17 @@ use std::time::Duration;
 use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
 use codis_state::VERSION;
+use pb::data_loss::Extent;
 
 use super::candidate::{Candidate, Data, Link, Past, Run, Syncing, Tenure};
 use super::choice::{Election, Successor};
 use super::flaw::{Flaw, Obstacle};
 use super::lineage::Last;
-use super::master::describe_restart;
+use super::{Inputs, restart};
 use crate::failover::gate::{Restart, restart};
 use crate::failover::group::Group;
 use crate::failover::memory::Memory;
+use crate::failover::observe::Facts;
 use crate::server::{Marks, Observation};
 
 pub(crate) fn seen(tick: u64, info: &str) -> Observation {
@@ -378,22 +380,35 @@ fn a_replaced_master_counts_only_if_the_data_of_its_successor_is_gone() {
 }
 
 #[test]
-fn the_log_says_what_an_admitted_master_has_lost() {
-    let mut known = Memory::new(tokio::time::Instant::now()).master;
-    (known.run_id, known.last) = ("before".to_owned(), Last::at(100));
-    let said = |seen: Observation| {
-        describe_restart(&Group::default(), &known, &seen).unwrap_or_default().text
+fn the_loss_of_a_restarted_master_does_not_depend_on_who_came_first() {
+    let now = tokio::time::Instant::now();
+    let (mut memory, facts) = (Memory::new(now), Facts::new(Default::default(), now, 0));
+    (memory.master.run_id, memory.master.last) = ("before".to_owned(), Last::at(100));
+    let lost = |seen: Observation| {
+        let inputs = Inputs { group: &Group::default(), memory: &memory, facts: &facts };
+        restart::loss(inputs, &seen).map(|loss| (loss.extent(), loss.lag_ms))
     };
-    for (tick, info, words) in [
-        (0, "", "all of the group's data is lost"),
-        (0, "db0:keys=9", "age of its data is unknown"),
-        (60, "", "last 40 s or more are lost"),
-        (100, "", "last second may be lost"),
+    for (tick, info, extent, lag_ms) in [
+        (0, "", Extent::All, 0),
+        (0, "db0:keys=9 aof_enabled:0 rdb_last_load_keys_loaded:0", Extent::All, 0),
+        (0, "db0:keys=9 aof_enabled:1 rdb_changes_since_last_save:12", Extent::All, 0),
+        (0, "db0:keys=9 rdb_changes_since_last_save:3", Extent::Unknown, 0),
+        (
+            0,
+            "db0:keys=9 rdb_changes_since_last_save:12 rdb_last_load_keys_loaded:5",
+            Extent::Unknown,
+            0,
+        ),
+        (60, "", Extent::Seconds, 40_000),
+        (100, "", Extent::LastSecond, 0),
     ] {
-        let said = said(master(tick, &format!("run_id:after {info}")));
-        assert!(said.contains(words), "{said}");
+        assert_eq!(
+            lost(master(tick, &format!("run_id:after {info}"))),
+            Some((extent, lag_ms)),
+            "{info}"
+        );
     }
-    assert_eq!(said(master(0, "run_id:before")), "", "it was only flushed");
+    assert_eq!(lost(master(0, "run_id:before")), None, "it was only flushed");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::act::Action;
 use super::decide::Inputs;
 use super::decide::choice::Successor;
-use super::decide::master::{decide, describe_restart};
+use super::decide::master::decide;
 use super::decide::tests::seen;
 use super::gate::{self, Ground, Objection, Snapshot};
 use super::group::Group;
@@ -93,13 +93,12 @@ impl Case {
         facts.reach = Some(Reach::default());
         self.servers.iter().zip(ADDRESSES).for_each(|(one, at)| facts.add(at, one.answer(at)));
         let health = if master.state == State::Silent { Health::Silent } else { Health::Changed };
-        match decide(Inputs { group, memory, facts: &facts }, health)
-            .expect("it has all facts")
-            .pop()?
-        {
-            Action::Admit(admission) => Some(Outcome {
+        let actions = decide(Inputs { group, memory, facts: &facts }, health);
+        let mut actions = actions.expect("it has all facts");
+        match actions.pop()? {
+            Action::Admit(_) => Some(Outcome {
                 served: master.writes,
-                is_loss_named: describe_restart(group, &memory.master, admission.seen()).is_some(),
+                is_loss_named: matches!(actions[..], [Action::RecordLoss(_)]),
                 kept: Vec::new(),
             }),
             Action::FailOver { successor, .. } => Some(self.fail_over(&successor, facts)),

@@ -1,33 +1,57 @@
-//! What the failovers of a group have lost.
+//! What groups have lost.
 
 use codis_problems::{Problem, Severity, problem};
 use codis_proto::meta::v1 as pb;
+use codis_state::losses::is_certain;
+use pb::data_loss::{Cause, Extent};
 
 use crate::clock::time_text;
 
-/// A loss that is certain is a risk for as long as the old master may have the writes.
-pub(super) fn of(group: &pb::Group) -> impl Iterator<Item = Problem> {
-    group.losses.iter().map(|past| {
-        let mut deposed = group.servers.iter().filter_map(|server| server.deposed.as_ref());
-        let is_open = deposed.any(|deposed| deposed.unix_ms == past.unix_ms);
-        let (server, group, time) = (&past.previous, group.id, time_text(past.unix_ms));
-        let mut certain = match past.loss.unwrap_or_default() {
-            pb::Loss { skipped: true, .. } => {
-                problem!(FailoverLostCommands { server, group, time })
-            }
-            pb::Loss { lag_ms: None, .. } => {
-                return problem!(FailoverLossUnknown { server, group, time });
-            }
-            pb::Loss { lag_ms: Some(..=1000), in_use: true, .. } => {
-                return problem!(FailoverLeftProxy { server, group, time });
-            }
-            pb::Loss { lag_ms: Some(ms), .. } => {
-                problem!(FailoverLostSeconds { server, group, time, seconds: ms.div_ceil(1000) })
-            }
-        };
-        if is_open {
-            certain.set_severity(Severity::Risk);
+/// The problem of each loss.
+pub(in crate::server) fn losses(all: &[pb::DataLoss], data: &pb::State) -> Vec<Problem> {
+    let one = |loss: &pb::DataLoss| {
+        let servers = data.groups.get(&loss.group).into_iter().flat_map(|group| &group.servers);
+        let mut deposed = servers.filter_map(|server| server.deposed.as_ref());
+        of(loss, deposed.any(|deposed| deposed.unix_ms == loss.unix_ms))
+    };
+    super::shortened(all.iter().map(one).collect())
+}
+
+/// A certain loss is a risk. One that expires is so only while the old master may have the writes.
+pub(super) fn of(loss: &pb::DataLoss, has_old_master: bool) -> Problem {
+    let (server, group, time) = (&loss.server, loss.group, time_text(loss.unix_ms));
+    let (seconds, keys) = (loss.lag_ms.div_ceil(1000), loss.keys.filter(|keys| keys.before > 0));
+    let mut problem = match (loss.cause(), loss.extent()) {
+        (Cause::Restart, Extent::All) => problem!(RestartLostAll { server, group, time }),
+        (Cause::Restart, Extent::Seconds) => {
+            problem!(RestartLostSeconds { server, group, time, seconds })
         }
-        certain
-    })
+        (Cause::Restart, Extent::LastSecond) => {
+            problem!(RestartLostLastSecond { server, group, time })
+        }
+        (Cause::Restart, _) => problem!(RestartLossUnknown { server, group, time }),
+        (_, Extent::All) => {
+            let (previous, keys) = (server, keys.unwrap_or_default().before);
+            problem!(PromotedEmpty { server: loss.successor, group, time, previous, keys })
+        }
+        (_, Extent::Seconds) => problem!(FailoverLostSeconds { server, group, time, seconds }),
+        (_, Extent::SkippedCommands) => problem!(FailoverLostCommands { server, group, time }),
+        (_, Extent::WritesOfProxy) => problem!(FailoverLeftProxy { server, group, time }),
+        (_, _) => problem!(FailoverLossUnknown { server, group, time }),
+    };
+    let is_risk = match loss.expires {
+        true => has_old_master && !matches!(loss.extent(), Extent::Unknown | Extent::WritesOfProxy),
+        false => is_certain(loss) || has_old_master && loss.extent() == Extent::Seconds,
+    };
+    problem.set_severity(if is_risk { Severity::Risk } else { Severity::Note });
+    let counted = keys.filter(|keys| keys.after < keys.before && is_certain(loss));
+    let details = [
+        counted.map(|pb::KeyCounts { before, after }| problem!(LossOfKeys { before, after })),
+        (loss.omitted > 0).then(|| problem!(LossesOmitted { group, count: loss.omitted })),
+        (loss.id > 0).then(|| match loss.expires {
+            true => problem!(LossExpires { loss: loss.id }),
+            false => problem!(LossUnacknowledged { loss: loss.id }),
+        }),
+    ];
+    Problem { details: details.into_iter().flatten().collect(), ..problem }
 }

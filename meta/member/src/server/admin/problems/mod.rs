@@ -19,6 +19,7 @@ use codis_state::{State, UndoneMove, actions, identity, ranges, version};
 use pb::Presence;
 
 use crate::clock::time_text;
+pub(super) use losses::losses;
 pub(super) use names::unresolved;
 pub(super) use parts::with_parts;
 pub(super) use syncs::Syncs;
@@ -149,8 +150,7 @@ pub(super) fn of_state(state: &State) -> Vec<Problem> {
     let is_open = |undone: &&UndoneMove| data.slots[undone.slot as usize].group != undone.moved_to;
     let slots = ranges(state.undone_moves().iter().filter(is_open).map(|undone| undone.slot));
     let undone = (!slots.is_empty()).then(|| problem!(MovesUndone { slots }));
-    let losses = shortened(data.groups.values().flat_map(losses::of).collect());
-    rules.into_iter().chain(twins).chain(undone).chain(losses).collect()
+    rules.into_iter().chain(twins).chain(undone).collect()
 }
 
 fn groups(status: &api::Status) -> impl Iterator<Item = &api::Group> + Clone {

@@ -290,23 +290,25 @@ fn the_risk_of_a_restart_is_reported_until_it_is_acknowledged() {
 }
 
 #[test]
-fn a_certain_loss_is_a_risk_until_the_old_master_follows_again() {
-    let lag = |ms| pb::Loss { lag_ms: Some(ms), ..pb::Loss::default() };
-    for (loss, is_deposed, severity, words) in [
-        (lag(19_500), true, Severity::Risk, "lost any writes of about 20 s"),
-        (lag(19_500), false, Severity::Note, "lost any writes of about 20 s"),
-        (pb::Loss { skipped: true, ..lag(0) }, true, Severity::Risk, "could not run"),
-        (pb::Loss { in_use: true, ..lag(0) }, true, Severity::Note, "writes of a proxy"),
-        (pb::Loss::default(), true, Severity::Note, "it is unknown"),
+fn a_certain_loss_is_a_risk_and_that_of_a_cache_only_until_the_old_master_follows_again() {
+    use Severity::{Note, Risk};
+    use pb::data_loss::Extent;
+    // The severities: with persistence, and in a cache with and without the old master.
+    for (extent, lag_ms, keys_after, severities, words) in [
+        (Extent::Seconds, 19_500, 90, [Risk, Risk, Note], "lost any writes of about 20 s"),
+        (Extent::Seconds, 700, 90, [Note, Risk, Note], "lost any writes of about 1 s"),
+        (Extent::SkippedCommands, 0, 90, [Risk, Risk, Note], "could not run"),
+        (Extent::All, 0, 0, [Risk, Risk, Note], "without any of the 100 keys"),
+        (Extent::WritesOfProxy, 0, 90, [Note, Note, Note], "writes of a proxy"),
+        (Extent::Unknown, 0, 90, [Note, Note, Note], "it is unknown"),
+        (Extent::Unknown, 0, 10, [Risk, Note, Note], "it is unknown"),
     ] {
-        let deposed = is_deposed.then(pb::Deposed::default);
-        let group = pb::Group {
-            servers: vec![pb::Server { deposed, ..Default::default() }],
-            losses: vec![pb::PastLoss { loss: Some(loss), ..Default::default() }],
-            ..Default::default()
-        };
-        let problem = losses::of(&group).next().expect("it is named");
-        assert!(problem.severity() == severity && problem.text.contains(words), "{problem:?}");
+        let keys = Some(pb::KeyCounts { before: 100, after: keys_after });
+        let loss = pb::DataLoss { extent: extent.into(), lag_ms, keys, ..Default::default() };
+        let cache = pb::DataLoss { expires: true, ..loss.clone() };
+        let all = [losses::of(&loss, false), losses::of(&cache, true), losses::of(&cache, false)];
+        assert!(all[0].text.contains(words), "{all:?}");
+        assert_eq!(all.map(|problem| problem.severity()), severities, "{words}");
     }
 }
 

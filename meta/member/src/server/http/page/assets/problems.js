@@ -1,6 +1,7 @@
 // The product's problems: each with the buttons that do what it advises, and the banner of outages.
 
-import { changer } from './dialogs.js';
+import { make } from './api.js';
+import { ask, changer, report } from './dialogs.js';
 import { h } from './dom.js';
 import { moment } from './format.js';
 import { openGroup, openServer, promote, sync, takeOut, takeOver } from './groups.js';
@@ -41,6 +42,16 @@ const showView = (name) => shower(t('Show'), () => { location.hash = `#/${name}`
 const showServer = ({ subject: { gid, server } }) =>
   shower(t('Show server'), () => openServer(String(gid), server));
 
+/** @param {string} id */
+function acknowledgeLoss(id) {
+  ask({
+    title: t('Acknowledge the loss {0}', id), action: t('Acknowledge'),
+    text: t('The report goes away for all operators. No data changes.'),
+    run: async () => report(t('The loss {0} is acknowledged.', id),
+      await make('losses_acknowledge', { ids: [id] })),
+  });
+}
+
 /**
  * The buttons for each remedy of problem.proto.
  * @type {Record<string, (problem: Problem) => unknown>}
@@ -55,6 +66,8 @@ const STEPS = {
     fixer(t('Promote…'), () => promote(gid, server, true)),
   REMEDY_REMOVE_SERVER: ({ subject: { gid, server } }) =>
     fixer(t('Take out…'), () => takeOut(gid, server)),
+  REMEDY_ACKNOWLEDGE_LOSS: (problem) =>
+    fixer(t('Acknowledge…'), () => acknowledgeLoss(problem.arguments.loss)),
   REMEDY_WIPE_SERVER: (problem) => fixer(t('Wipe…'), () => wipeSpare(problem)),
   REMEDY_CHECK_GROUP: ({ subject }) =>
     shower(t('Show group'), () => openGroup(String(subject.gid))),

@@ -1,0 +1,74 @@
+//! Finds what a restarted master has lost, before it is admitted.
+
+use codis_proto::meta::v1 as pb;
+use pb::data_loss::{Cause, Extent};
+
+use super::Inputs;
+use super::lineage::{Age, has_started_empty};
+use crate::failover::act::Action;
+use crate::failover::memory::Note;
+use crate::server::Observation;
+use crate::server::recency::Recency;
+
+/// The `actions`, after one that records the loss of the master which they admit. In this order, a
+/// leader that fails between the two forgets nothing.
+pub(super) fn with_loss(inputs: Inputs<'_>, mut actions: Vec<Action>) -> Vec<Action> {
+    let admitted = actions.iter().find_map(|action| match action {
+        Action::Admit(admission) => Some(admission.seen()),
+        Action::Remember(Note::Admitted(seen)) => Some(&**seen),
+        _ => None,
+    });
+    let restart = admitted.and_then(|seen| {
+        let run_id = seen.stored_run_id().to_owned();
+        Some(pb::MasterRestarted { loss: Some(loss(inputs, seen)?), run_id })
+    });
+    if let Some(restart) = restart {
+        actions.insert(0, Action::RecordLoss(restart));
+    }
+    actions
+}
+
+/// What the group loses with this run of its master. `None` unless that is a new one.
+pub(super) fn loss(inputs: Inputs<'_>, seen: &Observation) -> Option<pb::DataLoss> {
+    let Inputs { group, memory, facts } = inputs;
+    let (run_id, last) = (&memory.master.run_id, &memory.master.last);
+    let is_restarted = match run_id.as_str() {
+        // A new leader has only the state.
+        "" => !seen.is_admitted && group.has_restarted(seen),
+        run_id => !seen.is_run(run_id),
+    };
+    if !is_restarted || seen.is_run(&group.restarted_run_id) {
+        return None;
+    }
+    let (extent, ticks) = match last.age_of(seen) {
+        _ if has_loaded_nothing(seen) => (Extent::All, 0),
+        Age::Current => (Extent::LastSecond, 0),
+        Age::Unknown | Age::Undated => (Extent::Unknown, 0),
+        Age::Second | Age::Recent | Age::Old => (Extent::Seconds, last.tick - seen.tick),
+    };
+    // The last poll may be newer than the last tick.
+    let polled = facts.last_polled(&group.master.address).filter(|it| it.is_run(run_id));
+    let keys = polled.map(Observation::keys_of_clients).or(last.keys);
+    Some(pb::DataLoss {
+        group: group.id,
+        unix_ms: facts.unix_ms,
+        cause: Cause::Restart.into(),
+        server: group.master.address.clone(),
+        extent: extent.into(),
+        lag_ms: ticks.saturating_mul(1000),
+        keys: keys.map(|before| pb::KeyCounts { before, after: seen.keys_of_clients() }),
+        // A server may have lost its configuration together with its data.
+        expires: !last.may_persist && !seen.may_persist() && group.is_cache(facts.poll()),
+        ..pb::DataLoss::default()
+    })
+}
+
+/// Whether a server has only what clients have written since its start. Proxies use a master
+/// without replicas at once, so it is rarely empty by the time that the leader sees it.
+fn has_loaded_nothing(seen: &Observation) -> bool {
+    // Loading a file counts no changes.
+    let changes = seen.info.persistence.changes_since_save;
+    let has_only_new = seen.has_lost_tick() && changes >= Some(seen.keys_of_clients());
+    let has_loaded = seen.info.persistence.keys_loaded.is_some_and(|keys| keys > 0);
+    Recency::of(seen) == Recency::Empty || has_started_empty(seen) || has_only_new && !has_loaded
+}
