@@ -165,7 +165,8 @@ table! { ();
     Loading { server } "{server} is loading its data" "{server} 正在加载数据";
     RestartedMeanwhile { server } "{server} has been restarted just now: try again" "{server} 刚刚重启：请重试";
     OtherProcess { server }
-        "{server} has been restarted since its data was compared" "{server} 在数据比较之后已重启";
+        "{server} has been restarted since its sync began, and may have other data"
+        "{server} 在同步开始之后已重启，数据可能已不同";
     OfAnotherGroup { server, group }
         "{server} has the data of group {group}: correct the address, or remove the server and add it again"
         "{server} 拥有组 {group} 的数据：请更正地址，或移除该服务器后重新添加";

@@ -160,6 +160,9 @@ fn crc(change: &Change) -> u32 {
         Change::SpareAdd(add) => {
             Change::SpareAdd(pb::SpareAdd { expendable_run: String::new(), ..add.clone() })
         }
+        Change::GroupSyncBegin(begin) => {
+            Change::GroupSyncBegin(pb::GroupSyncBegin { run_id: String::new(), ..begin.clone() })
+        }
         other => other.clone(),
     };
     let mut bytes = Vec::with_capacity(asked.encoded_len());

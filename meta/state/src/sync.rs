@@ -54,12 +54,16 @@ pub(super) fn begin(data: &mut pb::State, change: &pb::GroupSyncBegin) -> Result
         format!("{} is being synced already: wait for it to finish", change.address)
     })?;
     identity::refuse_twins(data, &[at.0].into())?;
-    let run_id = if data.version >= V5 { change.run_id.as_str() } else { "" };
-    identity::check_run(&change.address, run_id)?;
+    let run_id = match change.run_id.as_str() {
+        _ if data.version < V5 => String::new(),
+        "" => group.servers[at.1].run_id.clone(),
+        run_id => run_id.to_owned(),
+    };
+    identity::check_run(&change.address, &run_id)?;
     data.order_last += 1;
     let order = data.order_last;
     let server = server_mut(data, at);
-    run_id.clone_into(&mut server.expendable_run);
+    server.expendable_run = run_id;
     server.sync = Some(pb::Sync { order, running: false });
     if let Some(deposed) = &mut server.deposed {
         deposed.kept = false;

@@ -780,7 +780,7 @@ pub struct Server {
     /// Its process has its host name as `replica-announce-ip`, so a later one is expected to have too.
     #[prost(bool, tag = "18")]
     pub announces: bool,
-    /// The only process whose data its sync may replace, if the leader has begun that sync.
+    /// The only process whose data its sync may replace.
     #[prost(string, tag = "19")]
     pub expendable_run: ::prost::alloc::string::String,
 }
@@ -1921,7 +1921,8 @@ pub struct GroupPromoteFinish {
 pub struct GroupSyncBegin {
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
-    /// See `Server.expendable_run`. Empty for an operator's sync. Since cluster version 5.
+    /// See `Server.expendable_run`. If empty, the process that the state knows. Since cluster version
+    /// 5.
     #[prost(string, tag = "2")]
     pub run_id: ::prost::alloc::string::String,
 }

@@ -197,6 +197,59 @@ fn a_server_that_was_made_a_replica_of_another_group_returns_to_its_own() {
 }
 
 #[test]
+fn a_new_process_that_two_names_lead_to_keeps_the_writes_that_it_has_got() {
+    if is_outside("a_new_process_that_two_names_lead_to_keeps_the_writes_that_it_has_got") {
+        return;
+    }
+    let mut named = Named::start(false);
+    named.cluster.admin.run(&format!("group del --gid 1 --addr {} --confirm", name(1)));
+    named.servers[3].kill();
+    point(&mut named.names, &[(3, 0)]);
+    named.restart(&[(0, 4), (3, 0)], false);
+    named.until_status_has("RestartLostAll");
+    named.write("early");
+    point(&mut named.names, &[(0, 4)]);
+    named.until_status_has("ServersExchanged");
+    named.expect("early");
+}
+
+#[test]
+fn a_replica_that_has_copied_the_master_of_another_group_copies_its_own_again() {
+    if is_outside("a_replica_that_has_copied_the_master_of_another_group_copies_its_own_again") {
+        return;
+    }
+    let mut named = Named::start(false);
+    let has = |server: &Redis, slot| {
+        server.client().call(&["EXISTS", &key_of(slot)]) == Value::Integer(1)
+    };
+    named.cluster.group.members[0].kill();
+    point(&mut named.names, &[(0, 2)]);
+    named.restart(&[(1, 1)], false);
+    named.servers[1].client().run("REPLICAOF s0.test 6400");
+    eventually("it has the data of group 2", || has(&named.servers[1], 600));
+    point(&mut named.names, &[(0, 0)]);
+    named.cluster.group.members[0].restart();
+    named.until_it_replicates();
+    assert!(has(&named.servers[1], 1) && !has(&named.servers[1], 600));
+}
+
+#[test]
+fn an_outdated_answer_changes_nothing_for_servers_that_announce_their_names() {
+    if is_outside("an_outdated_answer_changes_nothing_for_servers_that_announce_their_names") {
+        return;
+    }
+    let mut named = Named::start(true);
+    point(&mut named.names, &[(0, 2), (1, 3), (2, 0), (3, 1)]);
+    named.until_status_has("ServerIsAnother");
+    let log = |named: &Named| named.cluster.group.members[0].process().printed();
+    eventually("the leader has considered it", || log(&named).contains("announces the name"));
+    point(&mut named.names, &[0, 1, 2, 3].map(|it| (it, it)));
+    named.until_it_replicates();
+    named.expect("first");
+    assert!(!log(&named).contains("was taken for"));
+}
+
+#[test]
 fn an_empty_server_that_announces_its_name_is_taken_for_no_other() {
     if is_outside("an_empty_server_that_announces_its_name_is_taken_for_no_other") {
         return;

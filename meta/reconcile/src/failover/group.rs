@@ -112,6 +112,13 @@ impl Group {
         self.acks == 0 && !seen.any(Observation::may_persist)
     }
 
+    pub(crate) fn has_server(&self, address: &str) -> bool {
+        self.replicas
+            .iter()
+            .chain([&self.master])
+            .any(|it| it.address.eq_ignore_ascii_case(address))
+    }
+
     pub(crate) fn replica(&self, address: &str) -> Option<&pb::Server> {
         self.replicas.iter().find(|server| server.address == address)
     }

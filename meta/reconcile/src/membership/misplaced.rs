@@ -93,7 +93,10 @@ fn find(state: &pb::State, polled: &BTreeMap<String, Polled>, names: &Names) -> 
         let has_left = match at_own.answer().map(|it| it.stored_run_id()).or(at_own.wrong_process())
         {
             Some(other) => other != run_id,
-            None => names.known(&own.address).iter().all(|it| names.has_left(address, *it)),
+            None => {
+                let known = names.known(&own.address);
+                !known.is_empty() && known.iter().all(|it| names.has_left(address, *it))
+            }
         };
         let (address, run_id, group) = (address.clone(), run_id.to_owned(), Group::of(state, id)?);
         (has_left && is_name(&own.address) && own.address != address && state.version >= V5)
@@ -114,11 +117,16 @@ async fn put_right<M: Member>(
         Ok(seen) => seen,
         Err(error) => return Ok(Err(error)),
     };
+    // The name server is wrong, as it is when one of its caches is outdated.
+    if seen.announces(&known_as.address) == Some(true) && seen.announces(address) != Some(true) {
+        tracing::info!("the process at {address} announces the name of {}", known_as.address);
+        return Ok(Ok(false));
+    }
     let master = context.servers.observe(&group.master.address).await.ok();
     let is_in_its_group = *named_group == group.id;
     let superseded = gate::misplaced(address, &seen, master.as_ref());
     let superseded = superseded.filter(|_| !is_in_its_group || seen.is_blank());
-    let (keeps_place, other) = (superseded.is_none(), &known_as.address);
+    let (mut keeps_place, other) = (superseded.is_none(), &known_as.address);
     if keeps_place && known_as.run_id != *run_id {
         // It may have the only copy of some writes, and no place to keep.
         return Ok(Ok(false));
@@ -129,8 +137,13 @@ async fn put_right<M: Member>(
         let now =
             context.member.read_linearizable(move |it| Group::led_by(it, id, &master)).await?;
         let Some(now) = now else { return Ok(Ok(false)) };
-        if let Err(error) = empty(&process, &superseded, Guard::AtMost(now.epoch)).await {
-            return Ok(Err(error));
+        match empty(&process, &superseded, Guard::AtMost(now.epoch)).await {
+            Ok(()) => {}
+            // Many servers forbid that command.
+            Err(ServerError::Refused { what: "FLUSHALL", .. }) if known_as.run_id == *run_id => {
+                keeps_place = true;
+            }
+            Err(error) => return Ok(Err(error)),
         }
     }
     let (run_id, known_as) = (run_id.clone(), other.clone());

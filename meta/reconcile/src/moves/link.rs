@@ -41,7 +41,7 @@ const VISITOR: &str = "codis-visitor";
 /// The same for a server that need not be a master.
 const REPLICA_VISITOR: &str = "codis-replica-visitor";
 
-/// What the migrator remembers about a server within a term.
+/// What the migrator remembers about a process within a term.
 #[derive(Debug, Default)]
 pub(super) struct Host {
     memory: Mutex<HostMemory>,
@@ -49,14 +49,13 @@ pub(super) struct Host {
 
 #[derive(Debug, Default)]
 struct HostMemory {
-    /// The run id of the process in which the marks were written; empty before that.
-    run_id: String,
-    abilities: Abilities,
-    /// Connections that were lost with requests in flight: their run ids and numbers.
-    strays: Vec<(String, i64)>,
+    /// `None` until the marks were written.
+    abilities: Option<Abilities>,
+    /// The numbers of connections that were lost with requests in flight.
+    strays: Vec<i64>,
 }
 
-/// Every server that was reached in this term.
+/// Every process that was reached in this term, by its run id.
 #[derive(Debug, Default)]
 pub(super) struct Hosts {
     hosts: Mutex<BTreeMap<String, Arc<Host>>>,
@@ -67,9 +66,8 @@ pub(super) struct Hosts {
 }
 
 impl Hosts {
-    fn get(&self, address: &str) -> Arc<Host> {
-        let mut hosts = self.hosts.lock();
-        Arc::clone(hosts.entry(address.to_owned()).or_default())
+    fn get(&self, run_id: &str) -> Arc<Host> {
+        Arc::clone(self.hosts.lock().entry(run_id.to_owned()).or_default())
     }
 }
 
@@ -104,21 +102,23 @@ impl<C> Link<C> {
     /// Remembers that requests of this connection may still run.
     fn note_stray(&self) {
         if self.id != 0 {
-            self.host.memory.lock().strays.push((self.run_id.clone(), self.id));
+            self.host.memory.lock().strays.push(self.id);
         }
     }
 }
 
-/// Connects to a server for the leader of `term`. See the module documentation.
+/// Connects to a process for the leader of `term`. See the module documentation.
 pub(super) async fn open<N: Net>(
     net: &N,
     hosts: &Hosts,
-    address: &str,
+    process: ProcessAt<'_>,
     password: &str,
     term: u64,
 ) -> Result<Link<N::Connection>, Trouble> {
     let name = format!("{NAME}{term}");
-    let mut link = connect(net, hosts.get(address), (address, password), &name).await?;
+    let mut link = connect(net, (process.address, password), &name).await?;
+    process.ensure(&link.run_id)?;
+    link.host = hosts.get(if link.run_id.is_empty() { process.address } else { &link.run_id });
     if link.id == 0 {
         let number = hosts.numbered.fetch_add(1, Ordering::Relaxed);
         link.find_by_name(&format!("{name}:{number}")).await?;
@@ -134,7 +134,7 @@ pub(super) async fn visit<N: Net>(
     address: &str,
     password: &str,
 ) -> Result<Link<N::Connection>, Trouble> {
-    let mut link = connect(net, Arc::default(), (address, password), VISITOR).await?;
+    let mut link = connect(net, (address, password), VISITOR).await?;
     link.abilities = link.abilities().await?;
     Ok(link)
 }
@@ -145,7 +145,7 @@ pub(super) async fn visit_replica<N: Net>(
     pb::Server { address, run_id, .. }: &pb::Server,
     password: &str,
 ) -> Result<Link<N::Connection>, Trouble> {
-    let link = connect(net, Arc::default(), (address, password), REPLICA_VISITOR).await?;
+    let link = connect(net, (address, password), REPLICA_VISITOR).await?;
     ProcessAt { address, run_id }.ensure(&link.run_id)?;
     Ok(link)
 }
@@ -168,7 +168,6 @@ pub(super) async fn log_in<N: Net>(
 
 async fn connect<N: Net>(
     net: &N,
-    host: Arc<Host>,
     (address, password): (&str, &str),
     name: &str,
 ) -> Result<Link<N::Connection>, Trouble> {
@@ -176,7 +175,7 @@ async fn connect<N: Net>(
     let mut link = Link {
         connection,
         address: address.to_owned(),
-        host,
+        host: Arc::default(),
         id: 0,
         run_id: String::new(),
         release: None,
@@ -289,10 +288,7 @@ impl<C: Connection> Link<C> {
     async fn tidy(&mut self, term: u64) -> Result<(), Trouble> {
         let (known, strays) = {
             let memory = self.host.memory.lock();
-            let known = (memory.run_id == self.run_id).then_some(memory.abilities);
-            let run = |stray: &&(String, i64)| stray.0 == self.run_id;
-            let strays: Vec<i64> = memory.strays.iter().filter(run).map(|stray| stray.1).collect();
-            (known, strays)
+            (memory.abilities, memory.strays.clone())
         };
         let mut ids = strays.clone();
         if let Some(abilities) = known {
@@ -304,9 +300,8 @@ impl<C: Connection> Link<C> {
         let kills = ids.iter().map(|id| request(&["CLIENT", "KILL", "ID", &id.to_string()]));
         self.all_well(kills.collect()).await?;
         let mut memory = self.host.memory.lock();
-        memory.run_id.clone_from(&self.run_id);
-        memory.abilities = self.abilities;
-        memory.strays.retain(|(run, id)| *run == self.run_id && !strays.contains(id));
+        memory.abilities = Some(self.abilities);
+        memory.strays.retain(|id| !strays.contains(id));
         Ok(())
     }
 

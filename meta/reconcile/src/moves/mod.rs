@@ -275,12 +275,11 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
     /// Connects to the master of a group. Fails if it was restarted, and the leader has yet to
     /// compare it with its replicas: one of them may replace it, and has the right data.
     async fn open(&self, place: &GroupMaster) -> Result<Link<N::Connection>, Trouble> {
-        let mut link =
-            link::open(self.net, &self.hosts, &place.address, self.password, self.term).await?;
+        let process = ProcessAt { address: &place.address, run_id: &place.run_id };
+        let mut link = link::open(self.net, &self.hosts, process, self.password, self.term).await?;
         if place.guarded {
             link.ensure_admitted(place.group, self.password).await?;
         }
-        ProcessAt { address: &place.address, run_id: &place.run_id }.ensure(&link.run_id)?;
         Ok(link)
     }
 }

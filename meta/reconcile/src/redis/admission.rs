@@ -312,9 +312,11 @@ impl Masters for RedisServers {
 
     async fn accepts(&self, address: &str) -> bool {
         let connects = async {
-            match address.starts_with('/') {
-                true => UnixStream::connect(address).await.map(drop),
-                false => TcpStream::connect(address).await.map(drop),
+            // The name server may be down or slow.
+            match self.dialer.names().known(address).as_slice() {
+                _ if address.starts_with('/') => UnixStream::connect(address).await.map(drop),
+                [] => TcpStream::connect(address).await.map(drop),
+                known => TcpStream::connect(known).await.map(drop),
             }
         };
         matches!(timeout(HEALTH_CHECK_MAX, connects).await, Ok(Ok(())))

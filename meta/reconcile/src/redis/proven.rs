@@ -18,7 +18,7 @@ use super::{CallError, CallResult, Client, Request, Value, request};
 use crate::leader::member::Member;
 use crate::server::proof::{self, Credentials};
 use crate::server::settings::ANNOUNCED;
-use crate::server::{ProcessAt, ServerError};
+use crate::server::{ProcessAt, ServerError, master_address};
 
 /// A connection to one process, which is not known to be another server.
 #[derive(Debug)]
@@ -26,7 +26,8 @@ pub(crate) struct Proven {
     client: Client,
     /// Empty if the server reports none.
     pub(crate) run_id: String,
-    /// The process has not shown its data yet, because it is loading.
+    /// The state does not know the process yet. It may still load another group's data, or become
+    /// known under another name.
     is_provisional: bool,
 }
 
@@ -95,14 +96,11 @@ impl RedisServers {
             return Ok(());
         }
         let (own, credentials) = (address.to_owned(), self.credentials_of(connection).await?);
-        let is_provisional = credentials.group.is_none();
         let checked = Member::read_stale(node, move |it| proof::check(it, &own, &credentials));
         checked.await.map_err(io::Error::other)?.map_err(|mismatch| {
             let (address, run_id) = (address.to_owned(), connection.run_id.clone());
             carrying(ServerError::Wrong { address, run_id, mismatch })
-        })?;
-        connection.is_provisional = is_provisional;
-        Ok(())
+        })
     }
 
     async fn credentials_of(&self, connection: &mut Proven) -> CallResult<Credentials> {
@@ -126,6 +124,7 @@ impl RedisServers {
             announced: announced.into_items().and_then(|mut it| it.pop()).map(Value::into_text),
             group: (!is_hidden).then_some(group),
             has_keys: info.keys() > 0,
+            master: master_address(&info.replication),
         })
     }
 }

@@ -225,12 +225,13 @@ impl Observation {
     /// Whether it has no persistence, and nobody has made its current run save either.
     pub(crate) fn never_saves(&self) -> bool {
         let Info { process, persistence, .. } = &self.info;
-        // Before Redis 7.0 there is no count.
         let by_time = || {
             let started = (process.unix_us? / 1_000_000).checked_sub(process.uptime_s?)?;
             Some(persistence.last_save_unix_s? <= started + 1)
         };
-        !self.may_persist() && persistence.saves.map(|it| it == 0).or_else(by_time) == Some(true)
+        // Before Redis 7.0 there is no count, and CONFIG RESETSTAT clears it.
+        let signs = [persistence.saves.map(|it| it == 0), by_time()];
+        !self.may_persist() && signs.contains(&Some(true)) && !signs.contains(&Some(false))
     }
 
     /// Whether it is a replica with every write that `master` had when it answered.
@@ -339,6 +340,18 @@ mod tests {
         assert_eq!((facts.used_memory_bytes, facts.max_memory_bytes), (5, 8));
         assert_eq!(facts.master_addr, "");
         assert!(!facts.master_link_up);
+    }
+
+    #[test]
+    fn a_save_counts_after_its_count_was_reset() {
+        let never_saves = |saved_s: u64| {
+            let info = format!(
+                "aof_enabled:0 save:\"\" rdb_saves:0 server_time_usec:1000000000 \
+                 uptime_in_seconds:100 rdb_last_save_time:{saved_s}"
+            );
+            Observation::with_fields(&info).never_saves()
+        };
+        assert_eq!([900, 990].map(never_saves), [true, false]);
     }
 
     #[test]

@@ -20,6 +20,8 @@ pub(crate) struct Credentials {
     /// The group that its data belongs to, or 0 for none. `None` while it does not show its data.
     pub(crate) group: Option<u32>,
     pub(crate) has_keys: bool,
+    /// The address that it is told to follow.
+    pub(crate) master: Option<String>,
 }
 
 /// Why a process is not the server that was meant.
@@ -82,9 +84,16 @@ pub(crate) fn check(state: &pb::State, address: &str, it: &Credentials) -> Resul
         return Err(Mismatch::Other(other.address.clone(), group));
     }
     let Some(of_data) = it.group.filter(|of_data| *of_data != group) else { return Ok(()) };
+    // With `replicaof`, it has copied the server that an outdated name of its master has led to.
+    let is_its_master = |(other, of, _): (&pb::Server, u32, bool)| {
+        of == group && it.master.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(&other.address))
+    };
+    let is_misled = !is_master && servers(state).any(is_its_master);
     // A server that an operator has moved here keeps its former data until it is synced.
     let had_process = own.restarted || !own.run_id.is_empty();
-    if of_data != 0 && (own.has_followed || own.deposed.is_some() || is_master && had_process) {
+    let may_be_theirs = state.groups.contains_key(&of_data) && !announces(own);
+    let was_own = own.has_followed || own.deposed.is_some();
+    if of_data != 0 && !is_misled && (was_own || had_process && (is_master || may_be_theirs)) {
         return Err(Mismatch::Group(of_data));
     }
     // An empty server without a name may only have lost that setting.
@@ -127,7 +136,9 @@ mod tests {
             ("a", false, ("new", "C.redis.svc", Some(0), false), other("c", 2)),
             ("a", false, ("new", "", Some(2), true), Err(Mismatch::Group(2))),
             ("b", false, ("new", "b.redis", Some(2), true), Err(Mismatch::Group(2))),
-            ("d", false, ("new", "", Some(1), true), Ok(())),
+            ("d", false, ("new", "", Some(1), true), Err(Mismatch::Group(1))),
+            ("d", false, ("new", "d.redis", Some(1), true), Ok(())),
+            ("d", false, ("new", "", Some(7), true), Ok(())),
             ("a", true, ("new", "a.redis", Some(0), true), Ok(())),
             ("a", true, ("new", "", Some(1), true), Ok(())),
             ("a", true, ("new", "", Some(0), false), Ok(())),
@@ -135,9 +146,19 @@ mod tests {
             ("a", true, ("new", "a.other", Some(0), false), Err(Mismatch::Foreign)),
         ] {
             let (run_id, announced) = (run.to_owned(), Some(announced.to_owned()));
-            let it = Credentials { run_id, port: Some(1), announced, group, has_keys };
+            let it =
+                Credentials { run_id, port: Some(1), announced, group, has_keys, master: None };
             let found = check(&state(has_announced), &format!("{name}.redis:1"), &it);
             assert_eq!(found, wanted, "{name}: {it:?}");
+        }
+    }
+
+    #[test]
+    fn a_replica_with_the_data_of_another_group_is_the_server_if_it_follows_its_own_master() {
+        for (master, wanted) in [("a.redis:1", Ok(())), ("c.redis:1", Err(Mismatch::Group(2)))] {
+            let it =
+                Credentials { group: Some(2), master: Some(master.into()), ..Default::default() };
+            assert_eq!(check(&state(false), "b.redis:1", &it), wanted);
         }
     }
 }

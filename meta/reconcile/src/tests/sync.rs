@@ -64,7 +64,7 @@ async fn a_sync_that_the_leader_has_begun_for_one_process_leaves_another_alone()
     meta.ok(Change::GroupSyncBegin(change)).await;
     let _drive = meta.drive("");
     let failure = meta.settled().await.servers[1].sync_failure.clone();
-    assert!(failure.contains("restarted since its data was compared"), "{failure}");
+    assert!(failure.contains("restarted since its sync began"), "{failure}");
     assert_eq!(other.client().run("GET own"), Value::bulk("data"));
 }
 

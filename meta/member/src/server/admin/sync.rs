@@ -46,10 +46,16 @@ pub(super) async fn sync(
 ) -> Result<BoxStream<api::SyncProgress>, Status> {
     let deadline = deadline::of_change(request.metadata());
     let address = codis_state::server_address(&request.get_ref().addr).map_err(refused::by_rule)?;
-    let (call, begin) = request.into_inner().take_apart();
+    let (call, mut begin) = request.into_inner().take_apart();
     let call = call.unwrap_or_default();
     if order_of(serving, &address).await?.is_none() {
         refuse_used(serving, &address).await?;
+        // The operator means the process that answers now, which the state may not know yet.
+        if let (Change::GroupSyncBegin(begin), Ok(seen)) =
+            (&mut begin, serving.servers.poll(&address).await)
+        {
+            seen.stored_run_id().clone_into(&mut begin.run_id);
+        }
     }
     let events = serving.node.events();
     let id = change::request_id(&call)?;

@@ -169,15 +169,12 @@ fn await_replica(
     };
     let master = world.master(group).filter(|_| is_unsynced(server));
     let seen = world.looks.get(&server.address).filter(has_nothing_else);
-    if master
-        .zip(seen)
-        .is_some_and(|(master, seen)| seen.keys_of_clients() <= 2 * master.keys_of_clients())
+    if let Some((master, seen)) = master.zip(seen)
+        && seen.keys_of_clients() <= 2 * master.keys_of_clients()
         && syncs.take(world, group.id)
     {
-        next.change(Change::GroupSyncBegin(pb::GroupSyncBegin {
-            address: server.address.clone(),
-            run_id: String::new(),
-        }));
+        let (address, run_id) = (server.address.clone(), seen.stored_run_id().to_owned());
+        next.change(Change::GroupSyncBegin(pb::GroupSyncBegin { address, run_id }));
     }
     next.problems.push(match server.sync_failure.as_str() {
         "" => problem!(AwaitsReplica { server: server.address, group: group.id }),

@@ -217,12 +217,15 @@ fn may_lose_data(
         return Err(Objection::Wait(reason!(Loading { server: address })));
     }
     let is_meant = server.expendable_run.is_empty() || seen.is_run(&server.expendable_run);
-    if matches!(ground, Ground::Sync) && !is_meant {
+    // Redis would replace such data by itself.
+    let is_copy = seen.master().is_some_and(|of| group.has_server(&of));
+    let is_free = is_copy || keys == 0 && !seen.is_admitted;
+    if matches!(ground, Ground::Sync) && !is_meant && !is_free {
         return Err(Objection::Refuse(reason!(OtherProcess { server: address })));
     }
     let was_own = server.has_followed || server.deposed.is_some();
     let is_other_run = server.restarted || !seen.is_run(&server.run_id);
-    if seen.is_of_another(group.id) && was_own && is_other_run {
+    if seen.is_of_another(group.id) && was_own && is_other_run && !is_copy {
         return Err(Objection::Refuse(reason!(OfAnotherGroup {
             server: address,
             group: seen.group

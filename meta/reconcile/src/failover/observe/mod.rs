@@ -8,6 +8,7 @@ mod facts;
 mod lags;
 mod moved;
 pub(crate) mod poll;
+mod processes;
 mod reports;
 mod steps;
 

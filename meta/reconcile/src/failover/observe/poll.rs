@@ -1,6 +1,6 @@
 //! Polls every server in rounds, and records in the state what a later leader cannot find out.
 //!
-//! These are the run ids of the server processes, by which any leader can tell servers apart
+//! These are the servers' [`processes`], by which any leader can tell servers apart
 //! (`codis_state::identity`), which replicas are in step ([`super::steps`]), and [`contents`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::lags::Lags;
 use super::steps::{ServerProgress, Steps};
-use super::{Answer, contents, observe_within};
+use super::{Answer, contents, observe_within, processes};
 use crate::Context;
 use crate::failover::act::{self, Outcome};
 use crate::failover::decide::roles;
@@ -130,15 +130,15 @@ async fn round<M: Member, S: Masters>(
     (rounds.count, rounds.calm) = (rounds.count + 1, 0);
     let is_patient = rounds.count.is_multiple_of(PATIENT_EVERY);
     let (groups, began) = (groups.await?, Instant::now());
-    let (mut known, mut places, mut calls) = (BTreeMap::new(), Vec::new(), Vec::new());
+    let (mut known, mut places, mut calls) = (BTreeSet::new(), Vec::new(), Vec::new());
     for group in &groups {
         for (place, server) in [&group.master].into_iter().chain(&group.replicas).enumerate() {
-            known.insert(server.address.clone(), server.run_id.clone());
+            known.insert(server.address.clone());
             places.push((group.id, server.address.clone(), place == 0));
             calls.push(poll(context, group, server, is_patient));
         }
     }
-    context.problems.retain_servers(|address| known.contains_key(address));
+    context.problems.retain_servers(|address| known.contains(address));
     let answers = stream::iter(calls).buffer_unordered(SERVERS_AT_A_TIME);
     let (mut polls, steps): (BTreeMap<String, Polled>, Vec<ServerProgress>) = answers.unzip().await;
     rounds.lags.measure(began, &places, &mut polls);
@@ -169,22 +169,8 @@ async fn round<M: Member, S: Masters>(
     let run = |address: &String| {
         Some((address.clone(), polls.get(address)?.answer()?.info.process.run_id.clone()?))
     };
-    let is_new = |(address, run): &(String, String)| known.get(address) != Some(run);
-    // A process that loads its data has yet to show whose they are. And a record that is about to
-    // follow its process to another address must not forget it.
-    let elsewhere: BTreeSet<&str> = polls.values().filter_map(Polled::wrong_process).collect();
-    let is_settled = |(address, _): &(String, String)| {
-        polls[address].last.marks.is_some() && !elsewhere.contains(known[address].as_str())
-    };
-    let run_ids = polls.keys().filter_map(run).filter(is_new).filter(is_settled).collect();
-    let announces = |server: &pb::Server| {
-        let seen = polls.get(&server.address)?.answer().filter(|it| it.is_run(&server.run_id))?;
-        let announces = seen.announces(&server.address).filter(|it| *it != server.announces)?;
-        Some((server.address.clone(), announces))
-    };
-    let named = groups.iter().filter(|group| group.has_names);
-    let named = named.flat_map(|group| [&group.master].into_iter().chain(&group.replicas));
-    let announces = named.filter_map(announces).collect();
+    let (run_ids, announces) =
+        (processes::run_ids(&groups, &polls), processes::announces(&groups, &polls));
     let in_step = rounds.steps.changes(&steps);
     let in_step_runs = in_step.keys().filter_map(run).collect();
     let is_well = |it: &Polled| it.problem.is_none() && it.error.is_none();
