@@ -191,8 +191,9 @@ table! { (Severity, Effect, Remedy);
          `codis-admin group take-over --addr {quoted}` 可查看并清除其遗留内容";
     NamesUnresolved { names, reason } Risk None None
         "the leader cannot resolve {names} ({reason}), and keeps the last addresses that it knows. Check the name \
-         server: no server can be found at a new address"
-        "领导者无法解析 {names}（{reason}），仍在使用已知的最后地址。请检查域名服务器：目前无法在新地址上找到服务器";
+         server: no server can be found at a new address. A replica may hang while it resolves a name, so restart none"
+        "领导者无法解析 {names}（{reason}），仍在使用已知的最后地址。请检查域名服务器：目前无法在新地址上找到服务器。\
+         从节点解析名称时可能停止响应，请勿重启它们";
     NamesUnresolvedAtProxies { names, proxies, reason } Risk None None
         "{names} cannot be resolved at {proxies} ({reason}), where the last known addresses stay in use. Check the \
          name server: no server can be found at a new address"
@@ -251,14 +252,14 @@ table! { (Severity, Effect, Remedy);
         "clients cannot use the master of group {group} yet: {reason}"
         "客户端尚不能使用组 {group} 的主节点：{reason}";
     MasterOfAnotherGroup { server, group, other_group } Risk Errors CheckServer
-        "{server} is the master of group {group}, but leads to a server of group {other_group}: correct the host \
-         name, or remove the address from group {group}"
-        "{server} 是组 {group} 的主节点，却指向组 {other_group} 的服务器：请更正主机名，或将此地址移出组 {group}";
+        "{server} is the master of group {group}, but leads to a server of group {other_group}. This ends when its \
+         name has followed its server. If it lasts, correct the host name"
+        "{server} 是组 {group} 的主节点，却指向组 {other_group} 的服务器。名称更新之后，此问题即消失。若持续存在，请更正主机名";
     ReplicaOfAnotherGroup { server, group, other_group } Risk None CheckServer
-        "replica {server} of group {group} leads to a server of group {other_group}, and is not used: correct the \
-         host name, or remove the address from group {group}"
-        "组 {group} 的从节点 {server} 指向组 {other_group} 的服务器，因此不会被使用：\
-         请更正主机名，或将此地址移出组 {group}";
+        "replica {server} of group {group} leads to a server of group {other_group}, and is not used. This ends when \
+         its name has followed its server. If it lasts, correct the host name, or remove the address from group {group}"
+        "组 {group} 的从节点 {server} 指向组 {other_group} 的服务器，因此不会被使用。名称更新之后，此问题即消失。\
+         若持续存在，请更正主机名，或将此地址移出组 {group}";
     ServerIsAnother { role, server, group, other, other_group } Risk Errors CheckServer
         "{role} {server} of group {group} leads to the server {other} of group {other_group}, and is not used: \
          correct the host name, or start the server"
@@ -276,11 +277,23 @@ table! { (Severity, Effect, Remedy);
         "组 {group} 的主节点 {server} 与其他组的服务器同时重启，且没有数据。它们的名称可能已过时，\
          因此它最迟 {seconds} 秒后才提供服务。若将其名称设为 replica-announce-ip，则无需等待";
     ServersExchanged { server, group, other, other_group } Note None ListGroups
-        "{server} is now in group {group}, and {other} in group {other_group}: their names had led to each other's \
+        "{server} has moved to group {group}, and {other} to group {other_group}: their names had led to each other's \
          servers, and the data stays where it is. Check the placement of the groups. With its name as \
          replica-announce-ip, no server is taken for another"
-        "{server} 现属于组 {group}，{other} 现属于组 {other_group}：它们的名称曾指向对方的服务器，而数据保持原位。\
+        "{server} 已转入组 {group}，{other} 已转入组 {other_group}：它们的名称曾指向对方的服务器，而数据保持原位。\
          请检查各组的分布。若将名称设为 replica-announce-ip，服务器就不会被认错";
+    SpareExchanged { server, group, other } Note None ListGroups
+        "{server} has moved to group {group}, and {other} to the pool: their names had led to each other's servers, \
+         and the data stays where it is. Check the placement of the group. With its name as replica-announce-ip, no \
+         server is taken for another"
+        "{server} 已转入组 {group}，{other} 已转入备用池：它们的名称曾指向对方的服务器，而数据保持原位。\
+         请检查该组的分布。若将名称设为 replica-announce-ip，服务器就不会被认错";
+    MasterDataElsewhere { server, group, other } Risk Errors CheckGroup
+        "the master {server} of group {group} was restarted without its data, and {other} leads to a server that has \
+         it. The group serves when these names have followed their servers. To continue without that data, remove \
+         {other}"
+        "组 {group} 的主节点 {server} 重启后没有数据，而 {other} 指向的服务器拥有这些数据。\
+         这些名称更新之后，该组即恢复服务。如要放弃这些数据，请移除 {other}";
     ReplicaLinkedElsewhere { server, group, master } Risk None CheckServer
         "replica {server} of group {group} has a link to another server than its master {master}. The leader makes \
          it reconnect. If this lasts, check how its machine resolves that name"
@@ -430,6 +443,10 @@ table! { (Severity, Effect, Remedy);
     SpareSilent { server } Note None ListSpares
         "the spare {server} does not answer"
         "备用服务器 {server} 无响应";
+    ServerHasOnlyCopy { server, group } Note None CheckGroup
+        "{server} has data of group {group}, and may have the only copy. It cannot be wiped until that group's master \
+         serves, and its losses are acknowledged"
+        "{server} 拥有组 {group} 的数据，且可能是唯一的副本。在该组的主节点恢复服务、且其数据丢失得到确认之前，不能清空它";
     ServerHasKeys { server, keys } Note None WipeServer
         "{server} has {keys} keys, which would be lost: name it with --wipe to delete them"
         "{server} 有 {keys} 个键，使用它会丢失这些键：如要删除，请用 --wipe 指明它";

@@ -55,11 +55,11 @@ pub use leader::handle::{Reconciler, start};
 pub use leader::member::{Lost, Member};
 pub use leader::operations::Operations;
 pub use membership::join::Fit;
-pub use membership::spares::Reset;
+pub use membership::spares::{Reset, only_copy};
 pub use moves::{KeySample, SlotWeight};
 pub use sentinels::{SentinelSeen, masters_named_by};
 pub use server::findings::FINDINGS;
-pub use server::problems::{is_serving, remarks};
+pub use server::problems::{is_misdirected, is_serving, remarks};
 pub use server::versions::{can_follow, can_restore};
 pub use server::{
     Guard, HealthCheck, Lag, Marks, Masters, Mismatch, Observation, Offset, Polled, ProcessAt,
@@ -112,7 +112,8 @@ impl<M: Member, S: Servers> Context<M, S> {
     }
 
     fn publish(&self, polled: BTreeMap<String, Polled>) {
-        let facts = polled.iter().map(|(address, it)| (address.clone(), it.facts())).collect();
+        let of_groups = polled.iter().filter(|(_, it)| !it.is_spare);
+        let facts = of_groups.map(|(address, it)| (address.clone(), it.facts())).collect();
         *self.polled.lock() = Arc::new(polled);
         *self.facts.lock() = Arc::new(facts);
     }

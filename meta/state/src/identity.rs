@@ -10,6 +10,7 @@
 //! address of another server, its record follows it, see [`found`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::replace;
 
 use super::limits::NAME_BYTES_MAX;
 use super::refusal::Refusal;
@@ -167,26 +168,27 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
 pub(super) fn found(data: &mut pb::State, change: &pb::ServerFound) -> Result<(), Refusal> {
     version::need(data, V5, "servers cannot follow their processes")?;
     let pb::ServerFound { address, run_id, known_as, keeps_place } = change;
-    let (own, other) = (sync::place(data, known_as)?, sync::place(data, address)?);
+    let own = sync::place(data, known_as)?;
+    let other = match data.spares.contains_key(address) {
+        true => None,
+        false => Some(sync::place(data, address)?),
+    };
     let server = &data.groups[&own.0].servers[own.1];
     let is_its = server.run_id == *run_id || !keeps_place && server.former_run_id == *run_id;
-    Refusal::unless(is_its && !run_id.is_empty() && own != other, Code::ServerUnknown, || {
-        format!("{known_as} is not known as the process that answers at {address}")
-    })?;
-    groups::refuse_promoting(&data.groups[&own.0])?;
-    groups::refuse_promoting(&data.groups[&other.0])?;
-    let mut place_of_other = {
-        let other = &data.groups[&other.0].servers[other.1];
-        (other.address.clone(), other.datacenter.clone())
-    };
-    let server = &mut groups::get_mut(data, own.0).servers[own.1];
+    Refusal::unless(
+        is_its && !run_id.is_empty() && other != Some(own),
+        Code::ServerUnknown,
+        || format!("{known_as} is not known as the process that answers at {address}"),
+    )?;
+    for (group, _) in [own].into_iter().chain(other) {
+        groups::refuse_promoting(&data.groups[&group])?;
+    }
     if *keeps_place {
-        // The data center is that of the name's machine.
-        std::mem::swap(&mut server.address, &mut place_of_other.0);
-        std::mem::swap(&mut server.datacenter, &mut place_of_other.1);
-        let other = &mut groups::get_mut(data, other.0).servers[other.1];
-        (other.address, other.datacenter) = place_of_other;
-    } else if server.run_id == *run_id {
+        exchange(data, own, address, other);
+        return Ok(());
+    }
+    let server = &mut groups::get_mut(data, own.0).servers[own.1];
+    if server.run_id == *run_id {
         (server.run_id, server.restarted, server.errors) = (String::new(), true, 0);
         // The topology now names no master process, so proxies must wait for an admitted one.
         groups::get_mut(data, own.0).guarded |= own.1 == 0;
@@ -194,6 +196,24 @@ pub(super) fn found(data: &mut pb::State, change: &pb::ServerFound) -> Result<()
         server.former_run_id.clear();
     }
     Ok(())
+}
+
+/// Exchanges the address of the server at `own` with that of the server at `other`, or else of the
+/// spare `address`. A data center is that of the name's machine, so it goes with the address.
+fn exchange(data: &mut pb::State, own: (u32, usize), address: &str, other: Option<(u32, usize)>) {
+    let server = &data.groups[&own.0].servers[own.1];
+    let (left, datacenter) = (server.address.clone(), server.datacenter.clone());
+    let taken = if let Some((group, place)) = other {
+        let other = &mut groups::get_mut(data, group).servers[place];
+        (replace(&mut other.address, left), replace(&mut other.datacenter, datacenter))
+    } else {
+        let mut spare = data.spares.remove(address).unwrap_or_default();
+        let taken = replace(&mut spare.datacenter, datacenter);
+        data.spares.insert(left, spare);
+        (address.to_owned(), taken)
+    };
+    let server = &mut groups::get_mut(data, own.0).servers[own.1];
+    (server.address, server.datacenter) = taken;
 }
 
 /// Records what offsets and ticks do not show about the data of servers.

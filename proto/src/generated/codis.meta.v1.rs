@@ -1493,7 +1493,7 @@ pub struct ServersSeen {
 /// its own. Since cluster version 5.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ServerFound {
-    /// Where it answers.
+    /// Where it answers. That may be the address of a spare.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]

@@ -249,6 +249,62 @@ fn an_outdated_answer_changes_nothing_for_servers_that_announce_their_names() {
     assert!(!log(&named).contains("was taken for"));
 }
 
+/// Group 1 has only server 0, and server 1 is a spare.
+fn with_spare() -> Named {
+    let named = Named::start(false);
+    let admin = &named.cluster.admin;
+    admin.run(&format!("group del --gid 1 --addr {} --confirm", name(1)));
+    admin.run(&format!("spare add --addr {} --wipe", name(1)));
+    eventually("it is ready", || admin.run("--json spare list").contains("SpareReady"));
+    named
+}
+
+#[test]
+fn the_data_of_a_master_is_awaited_and_not_wiped_under_the_name_of_a_spare() {
+    if is_outside("the_data_of_a_master_is_awaited_and_not_wiped_under_the_name_of_a_spare") {
+        return;
+    }
+    let (mut named, swapped) = (with_spare(), [(0, 1), (1, 0)]);
+    named.restart(&swapped, true);
+    named.until_status_has("MasterDataElsewhere");
+    named.until_status_has("ServerHasOnlyCopy");
+    let wiped = named.cluster.admin.try_run(&format!("spare add --addr {} --wipe", name(1)));
+    assert!(wiped.err.contains("may have the only copy"), "{}", wiped.err);
+    point(&mut named.names, &swapped);
+    named.expect("first");
+}
+
+#[test]
+fn a_spare_that_was_taken_for_a_master_keeps_the_writes_that_it_has_got() {
+    if is_outside("a_spare_that_was_taken_for_a_master_keeps_the_writes_that_it_has_got") {
+        return;
+    }
+    let (mut named, swapped) = (with_spare(), [(0, 1), (1, 0)]);
+    named.restart(&swapped, false);
+    named.until_status_has("RestartLostAll");
+    named.write("early");
+    point(&mut named.names, &swapped);
+    named.until_status_has("SpareExchanged");
+    named.expect("early");
+    assert_eq!(named.shape(), [vec![1], vec![2, 3]]);
+}
+
+#[test]
+fn a_replica_follows_the_last_address_of_its_master_while_the_name_server_is_down() {
+    if is_outside("a_replica_follows_the_last_address_of_its_master_while_the_name_server_is_down")
+    {
+        return;
+    }
+    let mut named = Named::start(false);
+    named.names.set_down(true);
+    named.servers[1].client().run("CLIENT KILL TYPE master");
+    eventually("it has the address", || info(&named.servers[1], "master_host") == IPS[0]);
+    named.until_it_replicates();
+    named.names.set_down(false);
+    eventually("it has the name", || info(&named.servers[1], "master_host") == "s0.test");
+    named.until_it_replicates();
+}
+
 #[test]
 fn an_empty_server_that_announces_its_name_is_taken_for_no_other() {
     if is_outside("an_empty_server_that_announces_its_name_is_taken_for_no_other") {

@@ -88,6 +88,12 @@ impl Default for Names {
     }
 }
 
+impl Entry {
+    fn lasting_failure(&self) -> Option<&String> {
+        self.failure.as_ref().filter(|(at, _)| at.elapsed() >= FAILURE_MAX).map(|(_, why)| why)
+    }
+}
+
 impl Names {
     /// Uses another resolver than the system's.
     pub fn by(
@@ -150,13 +156,26 @@ impl Names {
         *self.fallbacks.lock() = parsed.collect();
     }
 
+    /// Whether a name is among the [`failures`](Self::failures).
+    #[must_use]
+    pub fn fails(&self, address: &str) -> bool {
+        self.entries.lock().get(address).is_some_and(|entry| entry.lasting_failure().is_some())
+    }
+
+    /// The name among the [`failures`](Self::failures) that had this address last, if only one had.
+    #[must_use]
+    pub fn failing_name_of(&self, peer: SocketAddr) -> Option<String> {
+        let entries = self.entries.lock();
+        let had_it = |it: &Entry| it.lasting_failure().is_some() && it.addresses.contains(&peer);
+        let mut names = entries.iter().filter(|(_, entry)| had_it(entry)).map(|(name, _)| name);
+        names.next().filter(|_| names.next().is_none()).cloned()
+    }
+
     /// The names whose lookups have failed for some seconds, in their order, each with the reason.
     #[must_use]
     pub fn failures(&self) -> BTreeMap<String, String> {
-        let one = |(name, entry): (&String, &Entry)| {
-            let (_, why) = entry.failure.as_ref().filter(|(at, _)| at.elapsed() >= FAILURE_MAX)?;
-            Some((name.clone(), why.clone()))
-        };
+        let one =
+            |(name, it): (&String, &Entry)| Some((name.clone(), it.lasting_failure()?.clone()));
         self.entries.lock().iter().filter_map(one).collect()
     }
 

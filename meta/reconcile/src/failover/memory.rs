@@ -144,7 +144,11 @@ impl Memory {
             let server = self.servers.entry(replica.address.clone()).or_default();
             // Its sync has failed only because of its name.
             server.synced.take_if(|_| facts.found_at(&replica.address).is_some());
-            let Some(polled) = facts.polled(&replica.address) else { continue };
+            let Some(polled) = facts.polled(&replica.address) else {
+                // When it answers again, it counts as repaired.
+                server.synced.iter_mut().for_each(|(_, run_id)| run_id.clear());
+                continue;
+            };
             let is_master = polled.is_master();
             server.promoted = is_master.then(|| server.promoted.unwrap_or(facts.now));
             if polled.is_linked() {

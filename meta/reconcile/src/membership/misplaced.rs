@@ -1,4 +1,4 @@
-//! Puts a process right that has turned up under the name of another server.
+//! Puts a process right that has turned up under the name of another server, or of a spare.
 //!
 //! After a restart, an outdated name can lead to a process that nothing tells from the server that
 //! was meant. It gets that server's record, and may serve. When the names are right, it answers
@@ -35,7 +35,7 @@ const BACKOFF: Duration = Duration::from_secs(2);
 struct Misplaced {
     address: String,
     run_id: String,
-    /// The group of that address.
+    /// The group of that address; 0 for the pool.
     named_group: u32,
     /// The server that it is known as, and the group of that one.
     known_as: pb::Server,
@@ -83,8 +83,8 @@ async fn all<M: Member>(context: &Context<M, RedisServers>) -> Result<Vec<Mispla
 
 fn find(state: &pb::State, polled: &BTreeMap<String, Polled>, names: &Names) -> Vec<Misplaced> {
     let servers = || state.groups.values().flat_map(|it| it.servers.iter().map(|one| (it.id, one)));
-    let one = |(named_group, named): (u32, &pb::Server)| {
-        let (address, run_id) = (&named.address, polled.get(&named.address)?.wrong_process()?);
+    let one = |(named_group, address): (u32, &String)| {
+        let run_id = polled.get(address)?.wrong_process()?;
         let is_present = |(_, it): &(u32, &pb::Server)| it.run_id == run_id;
         let is_former = |(_, it): &(u32, &pb::Server)| it.former_run_id == run_id;
         let (id, own) = servers().find(is_present).or_else(|| servers().find(is_former))?;
@@ -102,7 +102,9 @@ fn find(state: &pb::State, polled: &BTreeMap<String, Polled>, names: &Names) -> 
         (has_left && is_name(&own.address) && own.address != address && state.version >= V5)
             .then(|| Misplaced { address, run_id, named_group, known_as: own.clone(), group })
     };
-    let mut all: Vec<Misplaced> = servers().filter_map(one).collect();
+    let spares = state.spares.keys().map(|address| (0, address));
+    let addresses = servers().map(|(group, it)| (group, &it.address)).chain(spares);
+    let mut all: Vec<Misplaced> = addresses.filter_map(one).collect();
     all.sort_by_key(|it| it.group.master.run_id != it.run_id);
     all
 }
@@ -154,7 +156,10 @@ async fn put_right<M: Member>(
     tracing::warn!("the process that was taken for {other} answers at {address}");
     if keeps_place && !is_in_its_group {
         let (server, other_group) = (address, named_group);
-        let note = problem!(ServersExchanged { server, group: group.id, other, other_group });
+        let note = match other_group {
+            0 => problem!(SpareExchanged { server, group: group.id, other }),
+            _ => problem!(ServersExchanged { server, group: group.id, other, other_group }),
+        };
         context.problems.announce(About::Server(address.clone()), note);
     }
     Ok(Ok(true))

@@ -1,9 +1,12 @@
 //! Servers that are in no group: spares, and servers that join or leave.
 
-use codis_problems::Reason;
+use std::collections::BTreeMap;
+
+use codis_problems::{Problem, Reason, problem};
 use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::Node;
+use codis_state::losses::is_certain;
 
 use crate::failover::inquiry;
 use crate::leader::member::Member;
@@ -11,7 +14,7 @@ use crate::membership::join;
 use crate::membership::release;
 use crate::membership::take_over;
 use crate::redis::servers::RedisServers;
-use crate::server::{Guard, Marks, Observation, ProcessAt, Servers};
+use crate::server::{Guard, Marks, Observation, Polled, ProcessAt, Servers};
 use crate::{Context, OperationError, OperationResult, Unfit};
 
 /// What is done to a server in the pool. Each begins by removing what its last group has left.
@@ -38,6 +41,23 @@ pub(crate) async fn examine(
     }
 }
 
+/// The problem of a server outside the groups that may have the only copy of a group's data.
+#[must_use]
+pub fn only_copy(
+    state: &pb::State,
+    polled: &BTreeMap<String, Polled>,
+    (server, seen): (&str, &Observation),
+) -> Option<Problem> {
+    let group = seen.group;
+    let master = state.groups.get(&group)?.servers.first()?;
+    let serves = polled.get(&master.address).is_some_and(Polled::is_serving);
+    let is_its = |loss: &pb::DataLoss| loss.group == group && !loss.expires && is_certain(loss);
+    // A replica has only what its master has.
+    let may_lack = !serves || seen.is_master() && state.losses.iter().any(is_its);
+    let is_needed = seen.keys_of_clients() > 0 && state.slots.iter().any(|it| it.group == group);
+    (may_lack && is_needed).then(|| problem!(ServerHasOnlyCopy { server, group }))
+}
+
 /// Resets the process `run_id` at an address of the pool. Every step can be repeated.
 pub(crate) async fn reset(
     context: &Context<Node, RedisServers>,
@@ -48,6 +68,13 @@ pub(crate) async fn reset(
     let seen = inquiry::poll(servers, address).await?;
     // The address may lead to a server of a group.
     join::refuse_known(context, address, &seen).await?;
+    if how == Reset::Empty {
+        let (own, seen, polled) = (address.to_owned(), seen.clone(), context.polled());
+        let find = move |state: &pb::State| only_copy(state, &polled, (&own, &seen));
+        if let Some(problem) = Member::read_linearizable(&context.member, find).await? {
+            return Err(Reason::from(problem).into());
+        }
+    }
     let (own, run) = (address.to_owned(), run_id.to_owned());
     let allowed = Member::read_linearizable(&context.member, move |state: &pb::State| {
         let spare = state.spares.get(&own)?;

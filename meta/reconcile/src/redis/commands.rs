@@ -165,6 +165,12 @@ impl Servers for RedisServers {
         let word = in_time(address, "COMMAND", replicaof(&mut connection)).await?;
         let limit = in_time(address, "CONFIG GET", setting(&mut connection, "maxmemory")).await?;
         let has_config = limit.is_some();
+        // Redis resolves the name by itself, and keeps no answer.
+        let last_address = match master.filter(|it| self.dialer.names().fails(it.address)) {
+            Some(it) => in_time(it.address, "AUTH", self.kept(it.address)).await?.peer(),
+            None => None,
+        };
+        let link = last_address.map(|it| it.to_string()).or(master.map(|it| it.address.into()));
         let mut rewrites = false;
         let mut attempt = async |is_full: bool| {
             let mut held = in_time(address, "WATCH", watch(&mut connection, self)).await?;
@@ -175,8 +181,8 @@ impl Servers for RedisServers {
             };
             // Without CONFIG, a server follows with the login of its configuration file.
             let login = has_config.then(|| login_requests(login, &self.password));
-            let master = master.map(|master| master.address);
-            let change = change_of_master(word, login.unwrap_or_default(), master, address)?;
+            let change =
+                change_of_master(word, login.unwrap_or_default(), link.as_deref(), address)?;
             let ran = async {
                 rewrites |=
                     has_config && config_file::prepare(&mut connection, &mut held.copies).await?;

@@ -4,6 +4,7 @@ use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, RESERVED_KEYS, TICK_KEY};
 use codis_conventions::server_errors::Condition;
 use codis_problems::reason;
 use codis_replication::payload;
+use codis_service::address::host_port;
 
 use super::admission::process_of;
 use super::commands::knows_all;
@@ -24,11 +25,24 @@ const REWRITE_SHOWN_S: u64 = 3600;
 impl RedisServers {
     pub(super) async fn observe_once(&self, address: &str) -> Result<Observation, ServerError> {
         self.call(address, "INFO", async |mut connection| {
-            let seen = self.read(&mut connection).await?;
+            let mut seen = self.read(&mut connection).await?;
+            self.name_its_master(&mut seen);
             // It may just have loaded its data.
             self.prove(address, &mut connection).await.map(|()| seen)
         })
         .await
+    }
+
+    /// While a master's name cannot be resolved, its replicas are given its last IP address. That
+    /// counts as its name until the name server is back.
+    fn name_its_master(&self, seen: &mut Observation) {
+        let (names, told) = (self.dialer.names(), seen.master().unwrap_or_default());
+        if names.fails(&told) {
+            seen.findings.insert(Finding::MasterUnresolved);
+        } else if let Some(name) = told.parse().ok().and_then(|it| names.failing_name_of(it)) {
+            let host = host_port(&name).ok().map(|(host, _)| host.to_owned());
+            seen.info.replication.master_host = host;
+        }
     }
 
     async fn read(&self, connection: &mut Client) -> CallResult<Observation> {

@@ -29,6 +29,8 @@ pub(crate) enum Finding {
     StartedAsReplica,
     /// It was started without a configuration file. Only set together with the previous one.
     NoFile,
+    /// It is told to follow an address that the leader corrects by itself.
+    Misdirected,
 
     /// Its marks have the format of cluster version 1, which has neither copies nor admissions.
     PlainMarks,
@@ -44,9 +46,11 @@ pub(crate) enum Finding {
     PasswordUnused,
     /// It follows, or would follow, as the user that the leader gives to replicas.
     LeadersLogin,
+    /// It is told to follow a host name whose lookups fail.
+    MasterUnresolved,
 }
 
-const WORDS: [(Finding, &str); 8] = [
+const WORDS: [(Finding, &str); 9] = [
     (Finding::StartedAsReplica, "started-as-replica"),
     (Finding::NoFile, "no-file"),
     (Finding::NotAdmitted, "not-admitted"),
@@ -55,6 +59,7 @@ const WORDS: [(Finding, &str); 8] = [
     (Finding::PasswordOverridden, "password-overridden"),
     (Finding::FileOutdated, "file-outdated"),
     (Finding::FileRewritten, "file-rewritten"),
+    (Finding::Misdirected, "misdirected"),
 ];
 
 impl Finding {

@@ -28,6 +28,8 @@ pub struct Polled {
     pub problem: Option<Problem>,
     /// See `ServerFacts.trouble`.
     pub trouble: String,
+    /// It is in the pool. Its name is polled because it may lead to the server of a group.
+    pub(crate) is_spare: bool,
 }
 
 impl From<Observation> for Polled {
@@ -41,6 +43,11 @@ impl Polled {
     #[must_use]
     pub fn answer(&self) -> Option<&Observation> {
         self.error.is_none().then_some(&self.last)
+    }
+
+    /// Whether no process has answered the latest poll.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.error.is_some() && self.wrong_process().is_none()
     }
 
     /// The run id of the process that has answered in place of this server, if any.

@@ -25,6 +25,12 @@ pub fn is_serving(master: &ServerFacts) -> bool {
     master.error.is_empty() && !Finding::all_in(master).contains(&Finding::NotAdmitted)
 }
 
+/// Whether the leader is about to give a replica the right address of its master.
+#[must_use]
+pub fn is_misdirected(replica: &ServerFacts) -> bool {
+    Finding::all_in(replica).contains(&Finding::Misdirected)
+}
+
 /// What the status says about the setup of a server.
 #[must_use]
 pub fn remarks(server: &str, group: u32, facts: &ServerFacts) -> Vec<Problem> {
@@ -85,7 +91,7 @@ pub(crate) fn failure(role: &str, server: &str, group: u32, error: &ServerError)
     match error {
         ServerError::Silent { why, .. } => {
             let waits = [Why::Timeout, Why::ConnectTimeout, Why::NoRoute].map(|it| why.is(it));
-            let may_run = role == codis_problems::role(true) && waits.contains(&true);
+            let may_run = waits.contains(&true);
             let details = Vec::from_iter(may_run.then(|| problem!(MasterMayRun { server })));
             Problem { details, ..problem!(ServerSilent { role, server, group, reason: why }) }
         }

@@ -60,29 +60,30 @@ fn servers(state: &pb::State) -> impl Iterator<Item = (&pb::Server, u32, bool)> 
 }
 
 /// Whether the process `run_id` may be used at `address` without [`check`]. An address outside the
-/// groups stands for no process, so its users make checks of their own.
+/// product stands for no process, so its users make checks of their own.
 pub(crate) fn is_known(state: &pb::State, address: &str, run_id: &str) -> bool {
-    let own = servers(state).find(|(server, ..)| server.address == address);
-    own.is_none_or(|(server, ..)| server.run_id == run_id)
+    match servers(state).find(|(server, ..)| server.address == address) {
+        Some((server, ..)) => server.run_id == run_id,
+        None => !state.spares.contains_key(address),
+    }
 }
 
-/// Checks a process that has taken the place of the known one at `address`.
+/// Checks a process that has taken the place of the known one at `address`, or that of a spare.
 pub(crate) fn check(state: &pb::State, address: &str, it: &Credentials) -> Result<(), Mismatch> {
-    let own = servers(state).find(|(server, ..)| server.address == address);
-    let Some((own, group, is_master)) = own else { return Ok(()) };
-    let announces = |server: &pb::Server| {
-        it.announced.as_ref().is_some_and(|name| is_announced(&server.address, name))
-    };
+    let announces =
+        |address: &str| it.announced.as_ref().is_some_and(|name| is_announced(address, name));
     let is_other = |(other, ..): &(&pb::Server, u32, bool)| {
         let port = host_port(&other.address).ok().map(|(_, port)| port);
         // Under older versions, a record could not follow its process to the right address.
         let is_its_process = state.version >= V5 && other.run_id == it.run_id;
-        let has_its_name = announces(other) && port == it.port && !announces(own);
+        let has_its_name = announces(&other.address) && port == it.port && !announces(address);
         other.address != address && (is_its_process || has_its_name)
     };
     if let Some((other, group, _)) = servers(state).find(is_other) {
         return Err(Mismatch::Other(other.address.clone(), group));
     }
+    let own = servers(state).find(|(server, ..)| server.address == address);
+    let Some((own, group, is_master)) = own else { return Ok(()) };
     let Some(of_data) = it.group.filter(|of_data| *of_data != group) else { return Ok(()) };
     // With `replicaof`, it has copied the server that an outdated name of its master has led to.
     let is_its_master = |(other, of, _): (&pb::Server, u32, bool)| {
@@ -91,14 +92,14 @@ pub(crate) fn check(state: &pb::State, address: &str, it: &Credentials) -> Resul
     let is_misled = !is_master && servers(state).any(is_its_master);
     // A server that an operator has moved here keeps its former data until it is synced.
     let had_process = own.restarted || !own.run_id.is_empty();
-    let may_be_theirs = state.groups.contains_key(&of_data) && !announces(own);
+    let may_be_theirs = state.groups.contains_key(&of_data) && !announces(address);
     let was_own = own.has_followed || own.deposed.is_some();
     if of_data != 0 && !is_misled && (was_own || had_process && (is_master || may_be_theirs)) {
         return Err(Mismatch::Group(of_data));
     }
     // An empty server without a name may only have lost that setting.
     let is_somebodys = it.announced.as_ref().is_some_and(|name| it.has_keys || !name.is_empty());
-    match own.announces && !announces(own) && is_somebodys {
+    match own.announces && !announces(address) && is_somebodys {
         true => Err(Mismatch::Foreign),
         false => Ok(()),
     }
@@ -151,6 +152,17 @@ mod tests {
             let found = check(&state(has_announced), &format!("{name}.redis:1"), &it);
             assert_eq!(found, wanted, "{name}: {it:?}");
         }
+    }
+
+    #[test]
+    fn the_name_of_a_spare_may_lead_to_a_server_of_a_group() {
+        let mut state = state(true);
+        state.spares.insert("e.redis:1".into(), pb::Spare::default());
+        let announced = Some("a.redis".to_owned());
+        let it =
+            Credentials { run_id: "new".into(), port: Some(1), announced, ..Default::default() };
+        assert!(!is_known(&state, "e.redis:1", "new"));
+        assert_eq!(check(&state, "e.redis:1", &it), Err(Mismatch::Other("a.redis:1".into(), 1)));
     }
 
     #[test]

@@ -44,8 +44,14 @@ async fn usage_after_a_move(policy: &str, snapshot: &str, (what, number): (&str,
     let meta = meta_of(&[&from, &replica], &[&to]).await;
     meta.set("migration_big_bytes", "64kb").await;
     meta.set("migration_snapshot", snapshot).await;
-    queue(&meta, 0, 1023, 2).await;
+    // A copy starts again when the leader learns these, and then finds keys that it has read.
     let _drive = meta.drive("");
+    meta.until("the masters are known", async || {
+        let groups = meta.state().await.groups;
+        groups[&1].guarded && groups.values().all(|it| !it.servers[0].run_id.is_empty())
+    })
+    .await;
+    queue(&meta, 0, 1023, 2).await;
     at_rest(&meta).await;
     let usage = keys.map(|key| to.client().call(&["OBJECT", what, key]).integer());
     assert_eq!(to.client().run("HLEN hash"), Value::Integer(3000));

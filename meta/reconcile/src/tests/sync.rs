@@ -69,6 +69,19 @@ async fn a_sync_that_the_leader_has_begun_for_one_process_leaves_another_alone()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_failure_of_a_sync_ends_when_the_replica_follows_after_all() {
+    let (master, replica) = (redis(), redis());
+    let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
+    sync(&meta, &replica.address()).await;
+    let (address, failure) = (replica.address(), "no progress".to_owned());
+    meta.ok(Change::GroupSyncFinish(pb::GroupSyncFinish { address, order: 1, failure })).await;
+    super::fixture::replicate(&replica, &master);
+    let _drive = meta.drive("");
+    let is_over = async || meta.group_1().await.servers[1].sync_failure.is_empty();
+    meta.until("the failure has ended", is_over).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn another_leader_continues_a_sync() {
     let (master, fresh) = (redis(), redis());
     let meta = Meta::with_group(&[&master.address(), &fresh.address()]).await;

@@ -4,7 +4,7 @@ use api::plan_shape_request::Mode;
 use codis_problems::{Notes as _, Problem, attach, phrase, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::{Observation, OperationError};
+use codis_reconcile::{Observation, OperationError, only_copy};
 use codis_state::{State, goal, identity, server_address};
 use futures_util::{StreamExt as _, stream};
 use pb::command::Change;
@@ -192,6 +192,9 @@ pub(super) async fn add_spare(
     let run = run_id.clone();
     let known = serving.node.read(move |state| identity::refuse_known(state.data(), &own, &run));
     known.await?.map_err(refused::by_rule)?;
+    if let Some(obstacle) = only_copy(&data, &serving.servers.polled(), (&address, &seen)) {
+        return Err(refuse(&obstacle));
+    }
     let obstacle = match data.spares.contains_key(&address) {
         true => Condition::of(&seen).obstacle(&address),
         false => Condition::of(&seen).obstacle_to_adding(&address),

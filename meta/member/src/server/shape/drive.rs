@@ -159,11 +159,7 @@ async fn look(serving: &Serving, data: &pb::State) -> Looks {
     let unsynced = servers.filter(|server| steps::is_unsynced(server)).map(|it| &it.address);
     let addresses: Vec<String> = data.spares.keys().chain(unsynced).cloned().collect();
     let asked = stream::iter(addresses).map(|address| async move {
-        let seen = serving.servers.poll(&address).await.ok()?;
-        // The outdated name of a spare may lead to a server of a group.
-        let mut servers = data.groups.values().flat_map(|group| &group.servers);
-        let is_another = servers.any(|it| it.address != address && seen.is_run(&it.run_id));
-        (!is_another).then_some((address, seen))
+        serving.servers.poll(&address).await.ok().map(|seen| (address, seen))
     });
     asked.buffer_unordered(LOOKS_MAX).filter_map(std::future::ready).collect().await
 }

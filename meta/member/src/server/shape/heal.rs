@@ -54,7 +54,7 @@ fn tend(
 ) {
     let (condition, run_id) = (Condition::of(seen), seen.stored_run_id().to_owned());
     let reset = |how| Step::Reset { address: address.clone(), run_id: run_id.clone(), how };
-    let obstacle = condition.obstacle(address);
+    let obstacle = world.obstacle(address, seen);
     if let Some(former) = &spare.former {
         let home = world.data.groups.get(&former.group).filter(|group| !group.servers.is_empty());
         if home.is_some_and(|group| [0, group.id].contains(&seen.group)) {

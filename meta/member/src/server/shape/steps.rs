@@ -133,7 +133,7 @@ fn take(
         _ => None,
     };
     let Some(syncs) = syncs else {
-        let obstacle = condition.obstacle(address).filter(|_| !is_doomed);
+        let obstacle = world.obstacle(address, seen).filter(|_| !is_doomed);
         return next
             .problems
             .push(obstacle.unwrap_or_else(|| problem!(AwaitsServer { server: address })));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use codis_problems::{Phrase, Problem, phrase, problem};
 use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::{Observation, Polled, Reset};
+use codis_reconcile::{Observation, Polled, Reset, only_copy};
 use codis_service::address::host_port;
 use pb::command::Change;
 
@@ -169,6 +169,12 @@ impl<'a> World<'a> {
         let (spare, seen) = self.data.spares.get(address).zip(self.looks.get(address))?;
         let is_idle = !spare.leaves && spare.former.is_none() && spare.expendable_run.is_empty();
         (is_idle && Condition::of(seen) == Condition::Ready).then_some(seen)
+    }
+
+    /// Why a spare cannot be used.
+    pub(super) fn obstacle(&self, address: &str, seen: &Observation) -> Option<Problem> {
+        only_copy(self.data, self.facts, (address, seen))
+            .or_else(|| Condition::of(seen).obstacle(address))
     }
 
     /// The group that the goal has a spare for.

@@ -148,6 +148,10 @@ fn unreachable(inputs: Inputs<'_>, refused: bool) -> Decided<Vec<Action>> {
         Liveness::Busy(reason) | Liveness::NoWord(reason) => {
             Ok(vec![report!(inputs, MasterSuspected { reason })])
         }
+        // Proxies stay with their process. Another leader would get the same wrong answer.
+        Liveness::LeaderAlone(reason) if facts.found_at(&group.master.address).is_some() => {
+            Ok(vec![report!(inputs, MasterSuspected { reason })])
+        }
         Liveness::LeaderAlone(reason) => {
             Ok(vec![report!(inputs, MasterCutOffFromLeader { reason }), Action::StepDown])
         }

@@ -14,7 +14,7 @@ use crate::failover::act::Action;
 use crate::failover::memory::elapsed;
 use crate::failover::observe::Decided;
 use crate::leader::problems::About;
-use crate::server::{Observation, Polled};
+use crate::server::{Mismatch, Observation, Polled, ServerError};
 
 /// How long an empty master waits for names to follow their servers. The DNS of Kubernetes keeps
 /// answers for 5 s by default.
@@ -38,6 +38,11 @@ pub(super) fn once_settled(inputs: Inputs<'_>, actions: Vec<Action>) -> Decided<
         Action::Admit(admission) => Some(admission.seen()),
         _ => None,
     });
+    if let Some(other) = admitted.and_then(|seen| holder_of_its_data(inputs, seen)) {
+        let server = &group.master.address;
+        let waits = problem!(MasterDataElsewhere { server, group: group.id, other });
+        return Ok(vec![Action::Report(About::Master(group.id), Some(waits))]);
+    }
     let left = SETTLE_MAX.saturating_sub(elapsed(memory.master.changed, facts.now));
     if admitted.is_some_and(|seen| !left.is_zero() && may_be_another(inputs, seen)) {
         let (server, seconds) = (&group.master.address, left.as_secs() + 1);
@@ -53,17 +58,46 @@ pub(super) fn once_settled(inputs: Inputs<'_>, actions: Vec<Action>) -> Decided<
     if has_moved { Ok(Vec::new()) } else { facts.newest_poll().map(|_| actions) }
 }
 
-/// Whether an empty master may be a server of another group that has restarted at the same time.
+/// A name outside the group that leads to a new process with the data which its master lacks.
+fn holder_of_its_data<'a>(inputs: Inputs<'a>, master: &Observation) -> Option<&'a String> {
+    let Inputs { group, facts, .. } = inputs;
+    let has_it = |(address, it): &(&String, &Polled)| {
+        let is_of_group = match &it.error {
+            None => it.last.group == group.id && it.last.keys_of_clients() > 0,
+            Some(ServerError::Wrong { mismatch, .. }) => *mismatch == Mismatch::Group(group.id),
+            Some(_) => false,
+        };
+        let is_new = it.answer().is_none_or(|seen| have_started_together(seen, master));
+        is_of_group && is_new && is_name(address) && !group.has_server(address)
+    };
+    let lacks_it = master.group != group.id && master.tick == 0 && group.has_restarted(master);
+    let is_anonymous = master.announces(&group.master.address) != Some(true);
+    facts
+        .poll()
+        .iter()
+        .find(has_it)
+        .filter(|_| lacks_it && is_anonymous)
+        .map(|(address, _)| address)
+}
+
+fn have_started_together(one: &Observation, other: &Observation) -> bool {
+    let uptimes = one.info.process.uptime_s.zip(other.info.process.uptime_s);
+    uptimes.is_none_or(|(one, other)| one.abs_diff(other) <= TOGETHER_MS / 1000)
+}
+
+/// Whether an empty master may be a spare, or a server of another group, that has restarted at the
+/// same time.
 fn may_be_another(Inputs { group, facts, .. }: Inputs<'_>, master: &Observation) -> bool {
     let own = &group.master.address;
     let port = |address: &str| host_port(address).ok().map(|(_, port)| port);
     let is_missing = |(address, it): (&String, &Polled)| {
         let is_recent = it.last.unix_ms == 0 || it.last.unix_ms + TOGETHER_MS > facts.unix_ms;
-        let is_outside = address != own && group.replica(address).is_none();
-        is_outside
+        !group.has_server(address)
             && is_name(address)
             && port(address) == port(own)
-            && it.answer().map_or(is_recent, Observation::is_blank)
+            && it
+                .answer()
+                .map_or(is_recent, |it| it.is_blank() && have_started_together(it, master))
     };
     let is_anonymous = master.is_blank() && master.announces(own) != Some(true);
     is_anonymous && group.has_restarted(master) && facts.poll().iter().any(is_missing)

@@ -46,7 +46,7 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
         let polled = facts.polled(&server.address);
         // Someone has probably repaired a server that was restarted after the failure.
         let backs_off = remembered.synced.as_ref().is_some_and(|(at, run_id)| {
-            let is_repaired = polled.is_some_and(|it| !it.is_run(run_id));
+            let is_repaired = polled.is_some_and(|it| !it.is_run(run_id) || it.is_linked());
             let pause = if is_repaired { RETRY_EVERY } else { BACKOFF };
             !server.sync_failure.is_empty() && is_within(Some(*at), pause, facts.now)
         });
@@ -78,6 +78,9 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
             {
                 sync(inputs, server, "another replica")?
             }
+            (None, Some(polled)) if is_linked && !server.sync_failure.is_empty() => {
+                [protect(inputs, server, polled), confirm(inputs, server)?].concat()
+            }
             (None, Some(polled)) if is_linked => protect(inputs, server, polled),
             (None, Some(polled)) if retries => reconnect(inputs, server, polled)?,
             (None, Some(_)) => Vec::new(),
@@ -105,6 +108,16 @@ fn sync(inputs: Inputs<'_>, server: &pb::Server, whom: &str) -> Decided<Vec<Acti
     let log =
         format!("{address} of group {id} follows {whom}, and has no data of its own: syncing it");
     Ok(vec![Action::Report(about, None), Action::Log(log), Action::Sync(superseded)])
+}
+
+/// Clears the failure of a sync if the replica has reached its master after all. Another sync finds
+/// nothing to do.
+fn confirm(Inputs { group, facts, .. }: Inputs<'_>, server: &pb::Server) -> Decided<Vec<Action>> {
+    let Ok(seen) = facts.server(&server.address)? else { return Ok(Vec::new()) };
+    let Ok(master) = facts.server(&group.master.address)? else { return Ok(Vec::new()) };
+    let is_whole = seen.is_linked_to(master) && !server.incomplete;
+    let superseded = gate::superseded(group, server, seen, master).filter(|_| is_whole);
+    Ok(Vec::from_iter(superseded.map(Action::Sync)))
 }
 
 /// Reconnects a replica that was cut off for a failover that did not happen, or that a former

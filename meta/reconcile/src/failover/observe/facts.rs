@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::Votes;
 use crate::failover::group::Group;
+use crate::server::findings::Finding;
 use crate::server::identity::Doubt;
 use crate::server::{Observation, Polled, ServerError};
 
@@ -140,7 +141,8 @@ impl Facts {
     }
 
     /// Whether a server is told to follow an address that is known to be wrong. That is one of its
-    /// group's replicas. With host names, it is any other server, or the master's IP address.
+    /// group's replicas. With host names, it is any other server, or the master's IP address, or
+    /// a name that it cannot connect to because the name server fails.
     pub(crate) fn is_misdirected(&self, group: &Group, server: &Observation) -> bool {
         let Some(told) = server.master() else { return false };
         let peer = self.polled(&group.master.address).and_then(|master| master.peer);
@@ -148,8 +150,10 @@ impl Facts {
         let is_by_ip = !group.has_sentinels && peer.is_some_and(|it| it.to_string() == told);
         let is_elsewhere =
             told != group.master.address && (is_by_ip || self.poll.contains_key(&told));
+        let is_stuck =
+            server.has(Finding::MasterUnresolved) && !server.is_linked() && !server.is_copying();
         group.replicas.iter().any(|other| other.address.eq_ignore_ascii_case(&told))
-            || group.has_names && is_elsewhere
+            || group.has_names && (is_elsewhere || is_stuck)
     }
 
     pub(crate) fn server(&self, address: &str) -> Decided<&Answer> {

@@ -9,6 +9,8 @@ use std::time::Duration;
 use codis_problems::{Code, predicate, reason, role};
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::unix_ms;
+use codis_service::names::is_name;
+use codis_state::version::V5;
 use futures_util::StreamExt;
 use futures_util::stream;
 use pb::command::Change;
@@ -25,6 +27,7 @@ use crate::failover::inquiry;
 use crate::leader::handle::addresses;
 use crate::leader::member::{Lost, Member};
 use crate::leader::problems::About;
+use crate::redis::servers::CALL_MAX;
 use crate::server::findings::Finding;
 use crate::server::problems;
 use crate::server::{Masters, Polled};
@@ -140,7 +143,11 @@ async fn round<M: Member, S: Masters>(
     }
     context.problems.retain_servers(|address| known.contains(address));
     let answers = stream::iter(calls).buffer_unordered(SERVERS_AT_A_TIME);
-    let (mut polls, steps): (BTreeMap<String, Polled>, Vec<ServerProgress>) = answers.unzip().await;
+    let (answers, spares) = tokio::join!(answers.unzip(), poll_spares(context, is_patient));
+    let (mut polls, steps): (BTreeMap<String, Polled>, Vec<ServerProgress>) = answers;
+    for (address, spare) in spares? {
+        polls.entry(address).or_insert(spare);
+    }
     rounds.lags.measure(began, &places, &mut polls);
     let before = context.polled();
     let is_unknown = |address: &String| polls.get(address).and_then(Polled::answer).is_none();
@@ -173,7 +180,7 @@ async fn round<M: Member, S: Masters>(
         (processes::run_ids(&groups, &polls), processes::announces(&groups, &polls));
     let in_step = rounds.steps.changes(&steps);
     let in_step_runs = in_step.keys().filter_map(run).collect();
-    let is_well = |it: &Polled| it.problem.is_none() && it.error.is_none();
+    let is_well = |it: &Polled| it.problem.is_none() && (it.error.is_none() || it.is_spare);
     if polls.values().all(is_well) && steps.iter().all(ServerProgress::is_settled) {
         rounds.calm = polls.len();
     }
@@ -187,6 +194,27 @@ async fn round<M: Member, S: Masters>(
     Ok(())
 }
 
+/// Polls the spares that have host names.
+async fn poll_spares<M: Member, S: Masters>(
+    context: &Context<M, S>,
+    is_patient: bool,
+) -> Result<Vec<(String, Polled)>, Lost> {
+    let named = |state: &pb::State| -> Vec<String> {
+        state.spares.keys().filter(|it| state.version >= V5 && is_name(it)).cloned().collect()
+    };
+    let one = |address: String| async move {
+        let before = context.polled().get(&address).cloned().unwrap_or_default();
+        let limit = if before.is_silent() && !is_patient { GONE_MAX } else { CALL_MAX };
+        let polled = match observe_within(context, &address, limit).await {
+            Ok(seen) => Polled::from(seen),
+            Err(error) => Polled { error: Some(error), ..Polled::from(before.last) },
+        };
+        (address, Polled { is_spare: true, ..polled })
+    };
+    let named = context.member.read_stale(named).await?;
+    Ok(stream::iter(named).map(one).buffer_unordered(SERVERS_AT_A_TIME).collect().await)
+}
+
 /// Polls one server, and does what its answer calls for.
 async fn poll<M: Member, S: Masters>(
     context: &Context<M, S>,
@@ -196,8 +224,7 @@ async fn poll<M: Member, S: Masters>(
 ) -> ((String, Polled), ServerProgress) {
     let (address, mut facts) = (&server.address, super::begin(context));
     let is_replaced = |it: &pb::Promotion| it.failover.is_some() && it.previous == *address;
-    let was_silent = |before: &Polled| before.error.is_some() && before.wrong_process().is_none();
-    let is_gone = facts.poll.get(address).is_some_and(was_silent)
+    let is_gone = facts.poll.get(address).is_some_and(Polled::is_silent)
         || group.promotion.as_ref().is_some_and(is_replaced);
     let answer = match is_gone && !is_patient {
         true => observe_within(context, address, GONE_MAX).await,
@@ -215,7 +242,12 @@ async fn poll<M: Member, S: Masters>(
     let actions = actions.unwrap_or_default();
     let _ = act::run(context, group, actions, &mut Outcome::default()).await;
     let polled = match facts.servers.remove(address) {
-        Some(Ok(seen)) => seen.into(),
+        Some(Ok(mut seen)) => {
+            if group.has_names && facts.is_misdirected(group, &seen) {
+                seen.findings.insert(Finding::Misdirected);
+            }
+            seen.into()
+        }
         Some(Err(error)) => {
             let role = role(*address == group.master.address);
             let problem = Some(problems::failure(role, address, group.id, &error));

@@ -20,7 +20,8 @@ const UNCERTAIN: [Code; 4] = [
 const LOCKED_OUT: [Code; 2] = [Code::ServerRefuses, Code::ServerAtMaxclients];
 
 /// Problems with a master that need no summary.
-const COMPLETE: [Code; 4] = [
+const COMPLETE: [Code; 5] = [
+    Code::MasterDataElsewhere,
     Code::MasterOutdated,
     Code::FailoverWaits,
     Code::RestartedMasterResumes,

@@ -2,6 +2,7 @@
 
 use codis_problems::{Code, Problem, problem};
 use codis_proto::admin::v1 as api;
+use codis_reconcile::is_misdirected;
 use codis_state::version::V1;
 
 use super::server_of;
@@ -36,7 +37,8 @@ impl Syncs<'_> {
         let follows = &facts.master_addr;
         let is_own = of.servers.iter().any(|other| other.addr.eq_ignore_ascii_case(follows));
         let is_stuck = !facts.master_link_up && (is_own || follows.ends_with(":0"));
-        match is_queued || may_sync && is_stuck && it.sync_failure.is_empty() {
+        let is_corrected = is_stuck || is_misdirected(facts);
+        match is_queued || may_sync && is_corrected && it.sync_failure.is_empty() {
             true => problem!(ReplicaAwaitsMaster { server, group, follows, master }),
             false => found,
         }

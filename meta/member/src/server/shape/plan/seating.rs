@@ -96,7 +96,8 @@ impl<'a> Planner<'a> {
             let pin = self.pin(address);
             if ![0, *id].contains(&pin) {
                 return Err(format!(
-                    "{address} is in group {id}, not {pin}. To move it, apply a file without it first"
+                    "{address} is in group {id}, not {pin}: correct the file. To move the server, \
+                     apply a file without it first"
                 ));
             }
         }
