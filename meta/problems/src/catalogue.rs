@@ -598,6 +598,9 @@ table! { (Severity, Effect, Remedy);
         "{server} was restarted as the master of group {group} at {time}, and no replica was known to have more \
          data: the age of its data is unknown"
         "{server} 于 {time} 作为组 {group} 的主节点重启，且未发现数据更多的从节点：其数据的新旧未知";
+    MoreLosses { count } Risk DataLoss None
+        "{count} more losses are in `codis-admin loss list`"
+        "另有 {count} 次数据丢失，请运行 `codis-admin loss list` 查看";
     LossOfKeys { before, after } Note None None
         "the master had {before} keys before, and {after} afterwards"
         "主节点此前有 {before} 个键，此后有 {after} 个";

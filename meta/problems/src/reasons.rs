@@ -164,9 +164,11 @@ table! { ();
         "{reason}：请用 `codis-admin group sync --addr {quoted}` 重试";
     Loading { server } "{server} is loading its data" "{server} 正在加载数据";
     RestartedMeanwhile { server } "{server} has been restarted just now: try again" "{server} 刚刚重启：请重试";
-    OtherProcess { server }
-        "{server} has been restarted since its sync began, and may have other data"
-        "{server} 在同步开始之后已重启，数据可能已不同";
+    OtherProcess { server, quoted }
+        "{server} has been restarted since its sync began, and may have other data. To replace that with the \
+         master's, run `codis-admin group sync --addr {quoted} --confirm`"
+        "{server} 在同步开始之后已重启，数据可能已不同。如要用主节点的数据替换，\
+         请运行 `codis-admin group sync --addr {quoted} --confirm`";
     OfAnotherGroup { server, group }
         "{server} has the data of group {group}: correct the address, or remove the server and add it again"
         "{server} 拥有组 {group} 的数据：请更正地址，或移除该服务器后重新添加";

@@ -163,6 +163,12 @@ fn crc(change: &Change) -> u32 {
         Change::GroupSyncBegin(begin) => {
             Change::GroupSyncBegin(pb::GroupSyncBegin { run_id: String::new(), ..begin.clone() })
         }
+        // Members of release 0.4 do not know these, and must compute the same.
+        Change::GroupPromoteAdvance(step) => Change::GroupPromoteAdvance(pb::GroupPromoteAdvance {
+            keys: None,
+            is_cache: false,
+            ..*step
+        }),
         other => other.clone(),
     };
     let mut bytes = Vec::with_capacity(asked.encoded_len());

@@ -75,7 +75,7 @@ fn add(data: &mut pb::State, loss: pb::DataLoss) {
     let own = || data.losses.iter().enumerate().filter(|(_, loss)| loss.group == group);
     let size = |loss: &pb::DataLoss| {
         let keys = loss.keys.map_or(0, |keys| keys.before.saturating_sub(keys.after));
-        (!loss.expires, is_certain(loss), keys, loss.lag_ms)
+        (!loss.expires, is_certain(loss), loss.extent() == Extent::All, keys, loss.lag_ms)
     };
     let smallest = own().min_by_key(|(_, loss)| size(loss)).filter(|_| own().count() > LISTED_MAX);
     let Some((place, _)) = smallest else { return };

@@ -112,7 +112,7 @@ pub struct Status {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Losses {
-    /// Oldest first. `problems` has each of them too.
+    /// Oldest first. `problems` has the twenty most important ones too.
     #[prost(message, repeated, tag = "1")]
     pub losses: ::prost::alloc::vec::Vec<super::super::meta::v1::DataLoss>,
 }

@@ -265,6 +265,12 @@ fn the_data_of_a_master_is_awaited_and_not_wiped_under_the_name_of_a_spare() {
         return;
     }
     let (mut named, swapped) = (with_spare(), [(0, 1), (1, 0)]);
+    // Nobody waits for the data of a cache.
+    named.servers[0].client().run("CONFIG SET save \"3600 1\"");
+    named.until_status_has("3600 1");
+    let tick = || named.servers[0].client().run("GET __codis_tick__");
+    let before = tick();
+    eventually("the leader has noted that", || tick() != before);
     named.restart(&swapped, true);
     named.until_status_has("MasterDataElsewhere");
     named.until_status_has("ServerHasOnlyCopy");

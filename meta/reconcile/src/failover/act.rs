@@ -193,14 +193,16 @@ async fn record_loss<M: Member, S>(
     let (Some(loss), true) = (&restart.loss, context.member.read_stale(has_slots).await?) else {
         return Ok(());
     };
+    if group.version < V5 && !context.problems.note_unstored(&restart.run_id, loss.clone()) {
+        return Ok(());
+    }
     let pb::DataLoss { server, lag_ms, keys, .. } = loss;
     let extent = loss.extent().as_str_name();
     tracing::warn!(extent, lag_ms, ?keys, "the master {server} of group {id} was restarted");
-    if group.version < V5 {
-        context.problems.note_unstored(loss.clone());
-        return Ok(());
+    match group.version {
+        V5.. => record(context, Change::MasterRestarted(restart)).await,
+        _ => Ok(()),
     }
-    record(context, Change::MasterRestarted(restart)).await
 }
 
 /// Lets replicas and proxies use a master, with a fence of at least `fence`. Fails if the server

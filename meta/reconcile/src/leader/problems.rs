@@ -45,8 +45,9 @@ pub(crate) struct ProblemList {
     problems: Mutex<BTreeMap<About, Problem>>,
     /// The latest event of each subject that is over, but that operators must hear of.
     news: Mutex<BTreeMap<About, (Instant, Problem)>>,
-    /// The latest loss of each group that a cluster version before 5 cannot store.
-    unstored: Mutex<BTreeMap<u32, (Instant, pb::DataLoss)>>,
+    /// The latest loss of each group that a cluster version before 5 cannot store, with the run id of
+    /// its new master.
+    unstored: Mutex<BTreeMap<u32, (Instant, String, pb::DataLoss)>>,
 }
 
 impl ProblemList {
@@ -90,15 +91,17 @@ impl ProblemList {
         news.values().map(|(_, problem)| problem.clone()).collect()
     }
 
-    pub(crate) fn note_unstored(&self, loss: pb::DataLoss) {
-        self.unstored.lock().insert(loss.group, (Instant::now(), loss));
+    /// Returns whether the loss is new.
+    pub(crate) fn note_unstored(&self, run_id: &str, loss: pb::DataLoss) -> bool {
+        let noted = (Instant::now(), run_id.to_owned(), loss);
+        self.unstored.lock().insert(noted.2.group, noted).is_none_or(|known| known.1 != run_id)
     }
 
     /// The losses of the last [`NEWS_FOR`] that are not in the state.
     pub(crate) fn unstored(&self) -> Vec<pb::DataLoss> {
         let mut unstored = self.unstored.lock();
-        unstored.retain(|_, (at, _)| at.elapsed() < NEWS_FOR);
-        unstored.values().map(|(_, loss)| loss.clone()).collect()
+        unstored.retain(|_, (at, ..)| at.elapsed() < NEWS_FOR);
+        unstored.values().map(|(.., loss)| loss.clone()).collect()
     }
 
     /// Removes the servers that are not `known`.

@@ -417,7 +417,8 @@ async fn name_target<M: Member, S: Masters>(
             let (cause, extent) = (Cause::Failover.into(), Extent::All.into());
             let (server, successor, unix_ms) = (previous.clone(), target.clone(), unix_ms());
             let loss = pb::DataLoss { group, unix_ms, cause, extent, keys, ..Default::default() };
-            context.problems.note_unstored(pb::DataLoss { server, successor, ..loss });
+            let run_id = admission.seen().stored_run_id();
+            context.problems.note_unstored(run_id, pb::DataLoss { server, successor, ..loss });
         }
         let ms = attempt.began.elapsed().as_millis();
         tracing::info!("{target} serves group {group} in place of {previous}, after {ms} ms");

@@ -11,6 +11,7 @@ use codis_conventions::connection;
 use codis_conventions::copies::ADMITTED;
 use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, MOVER_KEY, ORDER_KEY, TICK_KEY, WAIT_KEY};
 use codis_problems::Problem;
+use codis_state::version::V5;
 use tokio::time::Instant;
 
 use crate::Unfit;
@@ -166,7 +167,8 @@ impl Servers for RedisServers {
         let limit = in_time(address, "CONFIG GET", setting(&mut connection, "maxmemory")).await?;
         let has_config = limit.is_some();
         // Redis resolves the name by itself, and keeps no answer.
-        let last_address = match master.filter(|it| self.dialer.names().fails(it.address)) {
+        let is_unresolved = |it: &ProcessAt<'_>| self.dialer.names().fails(it.address);
+        let last_address = match master.filter(is_unresolved).filter(|_| self.version() >= V5) {
             Some(it) => in_time(it.address, "AUTH", self.kept(it.address)).await?.peer(),
             None => None,
         };

@@ -92,7 +92,9 @@ pub(crate) fn check(state: &pb::State, address: &str, it: &Credentials) -> Resul
     let is_misled = !is_master && servers(state).any(is_its_master);
     // A server that an operator has moved here keeps its former data until it is synced.
     let had_process = own.restarted || !own.run_id.is_empty();
-    let may_be_theirs = state.groups.contains_key(&of_data) && !announces(address);
+    let may_have_moved = state.version >= V5 && is_name(address);
+    let may_be_theirs =
+        may_have_moved && state.groups.contains_key(&of_data) && !announces(address);
     let was_own = own.has_followed || own.deposed.is_some();
     if of_data != 0 && !is_misled && (was_own || had_process && (is_master || may_be_theirs)) {
         return Err(Mismatch::Group(of_data));

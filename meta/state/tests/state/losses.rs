@@ -89,6 +89,23 @@ fn a_master_that_keeps_crashing_does_not_push_its_large_loss_out_of_the_list() {
 }
 
 #[test]
+fn a_total_loss_of_unknown_size_outweighs_any_seconds() {
+    let mut cluster = Cluster::with_groups(1);
+    for run in 0..=LISTED_MAX {
+        let Change::MasterRestarted(mut change) = restarted(1, &run.to_string(), 9, false) else {
+            unreachable!()
+        };
+        let loss = change.loss.as_mut().unwrap();
+        match run {
+            LISTED_MAX => loss.keys = None,
+            _ => (loss.extent, loss.lag_ms) = (Extent::Seconds.into(), 5000),
+        }
+        cluster.ok(Change::MasterRestarted(change));
+    }
+    assert_eq!(cluster.state.data().losses[LISTED_MAX - 1].extent(), Extent::All);
+}
+
+#[test]
 fn a_loss_of_version_4_joins_the_list_and_still_expires() {
     let mut cluster = Cluster::bare();
     let apply = |cluster: &mut Cluster, change| {

@@ -39,6 +39,7 @@ pub(crate) mod tests;
 use super::group::Group;
 use super::memory::Memory;
 use super::observe::Facts;
+use crate::server::Observation;
 
 /// Everything that a rule about a group may read.
 #[derive(Debug, Clone, Copy)]
@@ -46,4 +47,13 @@ pub(crate) struct Inputs<'a> {
     pub(crate) group: &'a Group,
     pub(crate) memory: &'a Memory,
     pub(crate) facts: &'a Facts,
+}
+
+impl Inputs<'_> {
+    /// Whether the group of this restarted master is a cache. A server may have lost its
+    /// configuration together with its data, so its former process counts too.
+    fn is_cache(self, master: &Observation) -> bool {
+        let may_persist = self.memory.master.last.may_persist || master.may_persist();
+        !may_persist && self.group.is_cache(self.facts.poll())
+    }
 }

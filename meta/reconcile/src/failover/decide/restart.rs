@@ -4,7 +4,7 @@ use codis_proto::meta::v1 as pb;
 use pb::data_loss::{Cause, Extent};
 
 use super::Inputs;
-use super::lineage::{Age, has_started_empty};
+use super::lineage::{Age, has_started_empty, may_evict};
 use crate::failover::act::Action;
 use crate::failover::memory::Note;
 use crate::server::Observation;
@@ -57,8 +57,7 @@ pub(super) fn loss(inputs: Inputs<'_>, seen: &Observation) -> Option<pb::DataLos
         extent: extent.into(),
         lag_ms: ticks.saturating_mul(1000),
         keys: keys.map(|before| pb::KeyCounts { before, after: seen.keys_of_clients() }),
-        // A server may have lost its configuration together with its data.
-        expires: !last.may_persist && !seen.may_persist() && group.is_cache(facts.poll()),
+        expires: inputs.is_cache(seen),
         ..pb::DataLoss::default()
     })
 }
@@ -66,9 +65,13 @@ pub(super) fn loss(inputs: Inputs<'_>, seen: &Observation) -> Option<pb::DataLos
 /// Whether a server has only what clients have written since its start. Proxies use a master
 /// without replicas at once, so it is rarely empty by the time that the leader sees it.
 fn has_loaded_nothing(seen: &Observation) -> bool {
-    // Loading a file counts no changes.
+    // Loading a snapshot counts no changes. An append-only file does, but it has the tick, unless
+    // that was evicted.
     let changes = seen.info.persistence.changes_since_save;
     let has_only_new = seen.has_lost_tick() && changes >= Some(seen.keys_of_clients());
-    let has_loaded = seen.info.persistence.keys_loaded.is_some_and(|keys| keys > 0);
-    Recency::of(seen) == Recency::Empty || has_started_empty(seen) || has_only_new && !has_loaded
+    let may_have_loaded = seen.info.persistence.keys_loaded.is_some_and(|keys| keys > 0)
+        || seen.has_aof() && may_evict(seen);
+    Recency::of(seen) == Recency::Empty
+        || has_started_empty(seen)
+        || has_only_new && !may_have_loaded
 }

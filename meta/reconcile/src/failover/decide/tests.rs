@@ -388,6 +388,7 @@ fn the_loss_of_a_restarted_master_does_not_depend_on_who_came_first() {
         let inputs = Inputs { group: &Group::default(), memory: &memory, facts: &facts };
         restart::loss(inputs, &seen).map(|loss| (loss.extent(), loss.lag_ms))
     };
+    let evicts = "rdb_changes_since_last_save:12 maxmemory_policy:allkeys-lru";
     for (tick, info, extent, lag_ms) in [
         (0, "", Extent::All, 0),
         (0, "db0:keys=9 aof_enabled:0 rdb_last_load_keys_loaded:0", Extent::All, 0),
@@ -399,6 +400,7 @@ fn the_loss_of_a_restarted_master_does_not_depend_on_who_came_first() {
             Extent::Unknown,
             0,
         ),
+        (0, &format!("db0:keys=9 aof_enabled:1 {evicts}"), Extent::Unknown, 0),
         (60, "", Extent::Seconds, 40_000),
         (100, "", Extent::LastSecond, 0),
     ] {

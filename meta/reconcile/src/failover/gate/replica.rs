@@ -219,13 +219,18 @@ fn may_lose_data(
     let is_meant = server.expendable_run.is_empty() || seen.is_run(&server.expendable_run);
     // Redis would replace such data by itself.
     let is_copy = seen.master().is_some_and(|of| group.has_server(&of));
-    let is_free = is_copy || keys == 0 && !seen.is_admitted;
+    // A new replica has restarted from the file of this sync.
+    let is_new = !server.has_followed && server.deposed.is_none();
+    let has_its_file = is_new && seen.group == group.id && (1..=master.tick).contains(&seen.tick);
+    let is_free = is_copy || has_its_file || keys == 0 && !seen.is_admitted;
     if matches!(ground, Ground::Sync) && !is_meant && !is_free {
-        return Err(Objection::Refuse(reason!(OtherProcess { server: address })));
+        return Err(Objection::Refuse(reason!(OtherProcess {
+            server: address,
+            quoted: word(address)
+        })));
     }
-    let was_own = server.has_followed || server.deposed.is_some();
     let is_other_run = server.restarted || !seen.is_run(&server.run_id);
-    if seen.is_of_another(group.id) && was_own && is_other_run && !is_copy {
+    if seen.is_of_another(group.id) && !is_new && is_other_run && !is_copy {
         return Err(Objection::Refuse(reason!(OfAnotherGroup {
             server: address,
             group: seen.group

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
+use codis_service::names::is_name;
 use tokio::time::Instant;
 
 use super::Votes;
@@ -141,17 +142,19 @@ impl Facts {
     }
 
     /// Whether a server is told to follow an address that is known to be wrong. That is one of its
-    /// group's replicas. With host names, it is any other server, or the master's IP address, or
-    /// a name that it cannot connect to because the name server fails.
+    /// group's replicas. With host names, it is also any other server, an IP address in place of
+    /// the master's name, or a name that it cannot connect to because the name server fails.
     pub(crate) fn is_misdirected(&self, group: &Group, server: &Observation) -> bool {
         let Some(told) = server.master() else { return false };
         let peer = self.polled(&group.master.address).and_then(|master| master.peer);
         // Sentinels insist on IP addresses.
-        let is_by_ip = !group.has_sentinels && peer.is_some_and(|it| it.to_string() == told);
+        let is_idle = !server.is_linked() && !server.is_copying();
+        let is_former_ip = is_idle && !is_name(&told) && is_name(&group.master.address);
+        let is_by_ip =
+            !group.has_sentinels && (is_former_ip || peer.is_some_and(|it| it.to_string() == told));
         let is_elsewhere =
             told != group.master.address && (is_by_ip || self.poll.contains_key(&told));
-        let is_stuck =
-            server.has(Finding::MasterUnresolved) && !server.is_linked() && !server.is_copying();
+        let is_stuck = is_idle && server.has(Finding::MasterUnresolved);
         group.replicas.iter().any(|other| other.address.eq_ignore_ascii_case(&told))
             || group.has_names && (is_elsewhere || is_stuck)
     }

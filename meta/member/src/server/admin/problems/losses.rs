@@ -7,14 +7,24 @@ use pb::data_loss::{Cause, Extent};
 
 use crate::clock::time_text;
 
-/// The problem of each loss.
+/// How many losses get a problem of their own.
+const SHOWN_MAX: usize = 20;
+
+/// The problems of the losses: the most severe first, and then the newest.
 pub(in crate::server) fn losses(all: &[pb::DataLoss], data: &pb::State) -> Vec<Problem> {
     let one = |loss: &pb::DataLoss| {
         let servers = data.groups.get(&loss.group).into_iter().flat_map(|group| &group.servers);
         let mut deposed = servers.filter_map(|server| server.deposed.as_ref());
         of(loss, deposed.any(|deposed| deposed.unix_ms == loss.unix_ms))
     };
-    super::shortened(all.iter().map(one).collect())
+    let mut problems: Vec<Problem> = all.iter().rev().map(one).collect();
+    problems.sort_by_key(Problem::severity);
+    if let Some(first) = problems.get(SHOWN_MAX) {
+        let more = problem!(MoreLosses { count: problems.len() - SHOWN_MAX });
+        let more = Problem { severity: first.severity, ..more };
+        problems.splice(SHOWN_MAX.., [more]);
+    }
+    problems
 }
 
 /// A certain loss is a risk. One that expires is so only while the old master may have the writes.

@@ -254,6 +254,16 @@ fn complaint(it: &api::Server, master: Option<&str>) -> Option<Problem> {
 }
 
 #[test]
+fn many_losses_are_counted_but_the_newest_and_the_certain_are_named() {
+    let mut all: Vec<_> =
+        (1..=30).map(|group| pb::DataLoss { group, ..Default::default() }).collect();
+    all[0].set_extent(pb::data_loss::Extent::All);
+    let said = texts(&losses(&all, &pb::State::default()));
+    assert!(said[0].contains("group 1 ") && said[1].contains("group 30 "), "{said:?}");
+    assert_eq!(said[20..], ["10 more losses are in `codis-admin loss list`"]);
+}
+
+#[test]
 fn a_sync_is_advised_only_while_the_master_serves() {
     let serves = facts("master", "", false);
     let info = [(codis_reconcile::FINDINGS.to_owned(), "not-admitted".to_owned())].into();
