@@ -6,6 +6,7 @@
 #   JOBS      how many seeds run at a time: two per core
 #   RELEASE   a release or a commit whose programs are tested in place of this build
 #   OF        a folder with the programs to test
+#   NAMES     if set, only the moves of each seed's host names
 set -euo pipefail
 [ -z "${OF:-}" ] || OF=$(realpath "$OF")
 cd "$(dirname "$0")/.."
@@ -25,4 +26,4 @@ cargo build --locked --workspace "${build[@]}"
 
 [ -z "${SEED:-}" ] || : "${SEEDS:=1}"
 exec "$target/debug/codis-fleet" --programs "${OF:-$target/debug}" --logs "$target/fleet" \
-    --seed "${SEED:-0}" --seeds "${SEEDS:-100}" --jobs "${JOBS:-$((2 * $(nproc)))}"
+    --seed "${SEED:-0}" --seeds "${SEEDS:-100}" --jobs "${JOBS:-$((2 * $(nproc)))}" ${NAMES:+--only-names}

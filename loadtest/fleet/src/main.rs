@@ -35,6 +35,7 @@ mod watchdog;
 
 use clap::Parser;
 use codis_testbed::{Sandbox, beside, not_tested};
+use draw::{NameFault, Plan};
 use parking_lot::Mutex;
 use releases::Installed;
 use std::fs::{self, File};
@@ -64,6 +65,9 @@ struct Options {
     /// Also keep the files of seeds that pass
     #[arg(long)]
     keep: bool,
+    /// Skip everything of a seed but the moves of its host names
+    #[arg(long)]
+    only_names: bool,
     /// Do not fail if releases are missing, or if this machine allows no network namespace
     #[arg(long)]
     skip_missing: bool,
@@ -99,7 +103,12 @@ fn main() -> ExitCode {
 
 /// Runs one seed. The last line of the output is its result.
 fn run_inside(options: &Options, installed: &Installed) -> bool {
-    let plan = draw::plan(options.seed, &installed.releases());
+    let mut plan = draw::plan(options.seed, &installed.releases());
+    if options.only_names {
+        plan.name_faults.retain(|fault| matches!(fault, NameFault::Move(_)));
+        let (episodes, rounds, import, backups, changes_password) = Default::default();
+        plan = Plan { episodes, rounds, import, backups, changes_password, ..plan };
+    }
     println!("{plan}");
     let result = history::run(&plan, installed, &options.programs(), &options.folder(options.seed));
     match &result {
@@ -163,6 +172,7 @@ fn run_apart(options: &Options, seed: u64) -> Result<(), String> {
         .arg(&options.logs)
         .arg("--programs")
         .arg(options.programs())
+        .args(options.only_names.then_some("--only-names"))
         .stdin(Stdio::null())
         .stderr(history.try_clone().expect("a file can be opened twice"))
         .stdout(history)
