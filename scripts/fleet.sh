@@ -26,4 +26,5 @@ cargo build --locked --workspace "${build[@]}"
 
 [ -z "${SEED:-}" ] || : "${SEEDS:=1}"
 exec "$target/debug/codis-fleet" --programs "${OF:-$target/debug}" --logs "$target/fleet" \
-    --seed "${SEED:-0}" --seeds "${SEEDS:-100}" --jobs "${JOBS:-$((2 * $(nproc)))}" ${NAMES:+--only-names}
+    --seed "${SEED:-0}" --seeds "${SEEDS:-100}" --jobs "${JOBS:-$((2 * $(nproc)))}" \
+    ${NAMES:+--only-names}

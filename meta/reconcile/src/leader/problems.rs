@@ -45,8 +45,8 @@ pub(crate) struct ProblemList {
     problems: Mutex<BTreeMap<About, Problem>>,
     /// The latest event of each subject that is over, but that operators must hear of.
     news: Mutex<BTreeMap<About, (Instant, Problem)>>,
-    /// The latest loss of each group that a cluster version before 5 cannot store, with the run id of
-    /// its new master.
+    /// The latest loss of each group that a cluster version before 5 cannot store, with the run id
+    /// of its new master.
     unstored: Mutex<BTreeMap<u32, (Instant, String, pb::DataLoss)>>,
 }
 
