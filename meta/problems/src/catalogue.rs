@@ -143,6 +143,13 @@ table! { (Severity, Effect, Remedy);
         "{server} is a master, but its configuration file could not be rewritten, and may make it follow its former \
          master after a restart: remove `replicaof` there"
         "{server} 是主节点，但其配置文件未能改写，重启后可能跟随原主节点：请删除其中的 `replicaof`";
+    ProtectionSaved { server, group, quoted } Risk None CheckServer
+        "CONFIG REWRITE or ACL SAVE has saved the user codis-replica on {server}, and Codis cannot save again. If it \
+         restarts empty as a master, its replicas lose their data too. Remove that user's line from its file, then \
+         run `codis-admin group acknowledge --addr {quoted}`"
+        "CONFIG REWRITE 或 ACL SAVE 已在 {server} 上保存了用户 codis-replica，而 Codis 无法重新保存。\
+         如果它作为主节点重启后没有数据，其从节点也会丢失数据。请从其文件中删除该用户所在的行，\
+         然后运行 `codis-admin group acknowledge --addr {quoted}`";
     StartsAsReplica { server, group, quoted } Risk None CheckServer
         "{server} was started with `replicaof`, which Codis cannot change there: after a restart, it may replace its \
          data with that of a former or empty master. Remove `replicaof` from its arguments and files, because Codis \

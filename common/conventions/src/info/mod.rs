@@ -81,6 +81,8 @@ section! {
         skipped_commands: u64 = "unexpected_error_replies";
         /// How often each command has run. Empty without the section `commandstats`.
         calls: BTreeMap<String, u64>,
+        /// How many of these calls have failed, from Redis 6.2 on.
+        failed_calls: BTreeMap<String, u64>,
     }
 }
 
@@ -123,7 +125,9 @@ impl Info {
             let expiring = count("expires").unwrap_or(0);
             self.keyspace.insert(number, Database { keys, expiring });
         } else if let Some(command) = name.strip_prefix("cmdstat_") {
-            self.stats.calls.extend(count("calls").map(|calls| (command.to_owned(), calls)));
+            let entry = |name| Some((command.to_owned(), count(name)?));
+            self.stats.calls.extend(entry("calls"));
+            self.stats.failed_calls.extend(entry("failed_calls").filter(|(_, count)| *count > 0));
         } else if name.ends_with("_version") {
             self.process.versions.insert(name.to_owned(), value.to_owned());
         }

@@ -40,7 +40,7 @@ use crate::redis::settings::{
     LOGIN_USER as USER, forget_login_of_master, has_login_user as has_user, set, setting, transact,
     transact_even_if_full,
 };
-use crate::redis::{CallError, CallResult, Client, Value, request};
+use crate::redis::{CallError, CallResult, Client, Value, request, saved_user};
 use crate::server::{HealthCheck, Masters, Observation, Offset, ProcessAt, Repair, ServerError};
 
 /// The password of a replica that must not reconnect to its master.
@@ -364,6 +364,7 @@ impl Masters for RedisServers {
                 return Ok(());
             }
             self.stop_being_replica(&mut connection, address).await?;
+            saved_user::note_harmless(&mut connection, self.seal()).await?;
             // The user comes first, because a master may refuse writes until it has replicas.
             self.set_replica_user(&mut connection, group).await?;
             let mut held = StoredMarks::read(&mut connection, self).await?;

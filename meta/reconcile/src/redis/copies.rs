@@ -122,6 +122,12 @@ impl Copies {
         self.get(name).is_some_and(|number| !self.set(name, Some(number)).is_empty())
     }
 
+    /// Whether the server has loaded the copy of a mark that another run has saved.
+    pub(crate) fn has_void(&self, name: &str) -> bool {
+        let mut copies = self.users().filter_map(MarkCopy::parse);
+        copies.any(|copy| copy.name == name && copy.run != self.run)
+    }
+
     /// The request that removes the users that do not count: those of other runs.
     pub(crate) fn remove_void(&self) -> Option<Request> {
         delete(self.users().filter(|user| self.parse(user).is_none()))

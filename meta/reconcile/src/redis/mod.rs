@@ -19,6 +19,7 @@ mod observe;
 pub(super) mod password;
 mod proven;
 mod repair;
+mod saved_user;
 pub(super) mod servers;
 pub(super) mod settings;
 

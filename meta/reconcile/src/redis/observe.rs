@@ -12,6 +12,7 @@ use super::config_file::{self, DUE, REWRITTEN, STARTED_AS_REPLICA};
 use super::copies::Copies;
 use super::marks::{COPIED, StoredMarks, V1_KEYS, numbers, raise_marks};
 use super::password::Logins;
+use super::saved_user::{NOT_UNDONE, Saves};
 use super::servers::RedisServers;
 use super::settings::SYNC_FILES;
 use super::{CallError, CallResult, Client, Request, Value, request};
@@ -85,7 +86,7 @@ impl RedisServers {
         let held = StoredMarks::of(copies, keys, fence, &self.secret);
         // Only its keys show what data a replica has received.
         let [fence, order, _] = if held.copies.is_master { held.numbers() } else { keys };
-        let logins = read_settings(connection, &mut seen).await?;
+        let logins = read_settings(connection, &mut seen, &held.copies).await?;
         seen.findings.extend(self.findings(&held, &logins, marks.is_some()));
         let count = |reply: Value| reply.integer().and_then(|count| u64::try_from(count).ok());
         Ok(Observation {
@@ -118,6 +119,7 @@ impl RedisServers {
             (Finding::PasswordOverridden, logins.is_overridden()),
             (Finding::FileOutdated, copies.get(DUE).is_some() && is_admitted),
             (Finding::FileRewritten, copies.get(REWRITTEN).is_some_and(is_recent)),
+            (Finding::UserStaysSaved, copies.get(NOT_UNDONE).is_some()),
             (Finding::PlainMarks, self.is_v1()),
             (Finding::CopiesOutdated, has_keys && !held.copy_requests().is_empty()),
             (Finding::StartUnknown, has_keys && config_file::is_start_unknown(copies)),
@@ -130,12 +132,20 @@ impl RedisServers {
 }
 
 /// Adds the settings that matter to `seen`, and returns those of logins.
-async fn read_settings(connection: &mut Client, seen: &mut Observation) -> CallResult<Logins> {
+async fn read_settings(
+    connection: &mut Client,
+    seen: &mut Observation,
+    copies: &Copies,
+) -> CallResult<Logins> {
     let wanted = Settings::wanted(&seen.info);
     let questions = wanted.iter().map(|name| request(&["CONFIG", "GET", name]));
-    let questions: Vec<Request> = questions.chain(Logins::questions()).collect();
-    let mut answers = connection.ask(&questions).await?;
+    let may_have_user = copies.is_master && copies.are_kept();
+    let questions = questions.chain(Logins::questions()).chain(may_have_user.then(Saves::question));
+    let mut answers = connection.ask(&questions.collect::<Vec<Request>>()).await?;
+    let saves = answers.pop_if(|_| may_have_user);
     let logins = Logins::of(answers.split_off(wanted.len()))?;
+    let is_saved = saves.is_some_and(|reply| Saves::of(reply, &logins).may_have_user(copies));
+    seen.findings.extend(is_saved.then_some(Finding::UserSaved));
     for (name, value) in answers.into_iter().flat_map(Value::into_fields) {
         seen.settings.add(&name, &value);
     }

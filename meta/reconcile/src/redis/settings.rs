@@ -206,10 +206,14 @@ async fn set_ordinary_login(connection: &mut Client, password: &str) -> CallResu
     connection.calls(&[set("masteruser", ""), set("masterauth", password)]).await.map(drop)
 }
 
-/// Whether a server has [`LOGIN_USER`]. `None` if it does not support users, or does not say.
+/// Whether [`LOGIN_USER`] can log in. `None` if the server does not support users, or does not say.
 pub(crate) async fn has_login_user(connection: &mut Client) -> CallResult<Option<bool>> {
     match connection.call(&["ACL", "GETUSER", LOGIN_USER]).await {
-        Ok(user) => Ok(Some(user != Value::Nil)),
+        // Its flags come first.
+        Ok(user) => {
+            let flags = user.into_items().and_then(|fields| fields.into_iter().nth(1));
+            Ok(Some(flags.into_iter().flat_map(Value::into_texts).any(|flag| flag == "on")))
+        }
         Err(CallError::Refused(_)) => Ok(None),
         Err(lost) => Err(lost),
     }

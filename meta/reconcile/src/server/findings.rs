@@ -29,6 +29,8 @@ pub(crate) enum Finding {
     StartedAsReplica,
     /// It was started without a configuration file. Only set together with the previous one.
     NoFile,
+    /// Its file has the user for replicas, and the leader cannot change that.
+    UserStaysSaved,
     /// It is told to follow an address that the leader corrects by itself.
     Misdirected,
 
@@ -46,11 +48,13 @@ pub(crate) enum Finding {
     PasswordUnused,
     /// It follows, or would follow, as the user that the leader gives to replicas.
     LeadersLogin,
+    /// It is a master whose file may have the user for replicas.
+    UserSaved,
     /// It is told to follow a host name whose lookups fail.
     MasterUnresolved,
 }
 
-const WORDS: [(Finding, &str); 9] = [
+const WORDS: [(Finding, &str); 10] = [
     (Finding::StartedAsReplica, "started-as-replica"),
     (Finding::NoFile, "no-file"),
     (Finding::NotAdmitted, "not-admitted"),
@@ -60,6 +64,7 @@ const WORDS: [(Finding, &str); 9] = [
     (Finding::FileOutdated, "file-outdated"),
     (Finding::FileRewritten, "file-rewritten"),
     (Finding::Misdirected, "misdirected"),
+    (Finding::UserStaysSaved, "user-saved"),
 ];
 
 impl Finding {

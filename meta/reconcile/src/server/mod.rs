@@ -71,6 +71,8 @@ pub struct Marks {
 pub enum Repair {
     /// Turns `replica-serve-stale-data` on.
     ServeStaleData,
+    /// Saves its users again, with the one for replicas disabled.
+    UnsaveUser,
     /// Makes the copies of its marks agree with their keys, and renews passwords that are outdated.
     CopyMarks,
     /// Records whether it was started as a replica.

@@ -52,6 +52,8 @@ pub(crate) fn remarks_on(server: &str, group: u32, findings: &Findings) -> Vec<P
             (false, true) => Some(problem!(ConfigMissing { server, group })),
             (true, true) => Some(problem!(AclAndConfigMissing { server, group })),
         },
+        has(Finding::UserStaysSaved)
+            .then(|| problem!(ProtectionSaved { server, group, quoted: word(server) })),
         has(Finding::FileOutdated).then(|| problem!(FileOutdated { server, group })),
         has(Finding::FileRewritten).then(|| problem!(FileRewritten { server, group })),
     ];

@@ -3,6 +3,7 @@
 use codis_problems::Severity;
 use codis_testbed::{Client, Redis, RedisOptions, Value};
 
+use super::failover_servers;
 use super::fixture::{Meta, is_linked, is_master, until};
 use super::sync::sync;
 use crate::Operations;
@@ -67,6 +68,66 @@ async fn files_that_name_no_master_are_never_changed() {
     two.add_to_config("requirepass secret");
     two.restart();
     assert!(requires_password(&two));
+}
+
+/// A master with these lines in its file and with one key, and its protected replica.
+async fn protected(lines: &str) -> Option<(Redis, Redis, Meta, Reconciler)> {
+    let (master, replica) = (with_file(lines), with_file(""));
+    if !counts_subcommands(&master) {
+        return None;
+    }
+    master.client().run("SET key value");
+    let (meta, drive) = failover_servers::group(&master, &replica).await;
+    Some((master, replica, meta, drive))
+}
+
+fn counts_subcommands(server: &Redis) -> bool {
+    server.client().run("ACL USERS");
+    server.client().run("INFO commandstats").text().contains("acl|users")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_whose_users_a_tool_has_saved_does_not_wipe_its_replica() {
+    let users = tempfile::NamedTempFile::new().expect("a file can be made");
+    let acl_file = format!("aclfile {}", users.path().display());
+    for (lines, command) in [("", "CONFIG REWRITE"), (&acl_file, "ACL SAVE")] {
+        let Some((mut master, replica, _meta, drive)) = protected(lines).await else { return };
+        let link = || {
+            master
+                .client()
+                .run("CLIENT LIST TYPE replica")
+                .text()
+                .split(' ')
+                .next()
+                .map(str::to_owned)
+        };
+        let before = link();
+        assert_eq!(master.client().run(command), Value::ok());
+        let saved = || master.config() + &std::fs::read_to_string(users.path()).expect("it exists");
+        until("it is saved again", async || saved().contains("user codis-replica off")).await;
+        drive.ask_all().await.expect("it leads");
+        assert!(!saved().contains("__codis_") && link() == before, "{}", saved());
+        drop(drive);
+        master.restart();
+        until("it refuses the replica", async || {
+            !master.client().run("ACL LOG").items().is_empty()
+        })
+        .await;
+        assert_eq!(replica.client().run("GET key"), Value::bulk("value"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_saved_user_is_disabled_after_a_restart_or_else_reported() {
+    let Some((mut master, _replica, meta, drive)) = protected("").await else { return };
+    drop(drive);
+    assert_eq!(master.client().run("CONFIG REWRITE"), Value::ok());
+    master.client().run("ACL SETUSER default -config|rewrite");
+    let drive = meta.drive("");
+    let said = || drive.facts().get(&master.address()).map_or(Vec::new(), |it| remarks("", 1, it));
+    until("it is reported", async || said().iter().any(|it| it.code == "ProtectionSaved")).await;
+    master.restart();
+    until("it is saved again", async || master.config().contains("user codis-replica off")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -89,7 +89,7 @@ async fn copies_that_were_saved_in_a_file_count_in_no_later_run() {
     assert!(copies(&server).iter().any(|user| user.starts_with(FENCE_KEY)));
     let seen = look(&server).await;
     assert_eq!((seen.marks, seen.is_admitted, seen.group), (Some(Marks::default()), false, 0));
-    assert_eq!(copies(&server), Vec::<String>::new());
+    assert!(copies(&server).iter().all(|user| user.contains(seen.stored_run_id())));
 }
 
 #[tokio::test]

@@ -24,6 +24,8 @@ pub(crate) fn decide(answer: &Answer) -> Vec<Repair> {
     let keeps_files = settings.deletes_sync_files == Some(false);
     let all = [
         (Repair::ServeStaleData, seen.has(Finding::RefusesStaleReads)),
+        // The next repair would remove the evidence.
+        (Repair::UnsaveUser, seen.has(Finding::UserSaved)),
         (Repair::CopyMarks, seen.has(Finding::CopiesOutdated)),
         (Repair::NoteStart, seen.has(Finding::StartUnknown)),
         (Repair::RaiseSubscriberLimit, settings.has_default_subscriber_limit()),

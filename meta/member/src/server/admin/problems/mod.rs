@@ -56,8 +56,13 @@ const WRONG_SERVER: [Code; 4] = [
 ];
 
 /// The problems of a server that `group acknowledge` ends.
-const OF_RESTARTS: [Code; 4] =
-    [Code::StartsAsReplica, Code::MayStartAsReplica, Code::FileOutdated, Code::ReplicaUnprotected];
+const OF_RESTARTS: [Code; 5] = [
+    Code::StartsAsReplica,
+    Code::MayStartAsReplica,
+    Code::FileOutdated,
+    Code::ProtectionSaved,
+    Code::ReplicaUnprotected,
+];
 
 /// All problems of a status, the most severe first. `found` are those that are known already, and
 /// `troubles` those of the leader with servers.
