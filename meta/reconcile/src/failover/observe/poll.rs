@@ -177,7 +177,7 @@ async fn round<M: Member, S: Masters>(
         Some((address.clone(), polls.get(address)?.answer()?.info.process.run_id.clone()?))
     };
     let (run_ids, announces) =
-        (processes::run_ids(&groups, &polls), processes::announces(&groups, &polls));
+        (processes::run_ids(&groups, [&before, &polls]), processes::announces(&groups, &polls));
     let in_step = rounds.steps.changes(&steps);
     let in_step_runs = in_step.keys().filter_map(run).collect();
     let is_well = |it: &Polled| it.problem.is_none() && (it.error.is_none() || it.is_spare);

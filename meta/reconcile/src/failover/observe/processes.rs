@@ -11,10 +11,10 @@ fn servers(group: &Group) -> impl Iterator<Item = &pb::Server> {
     [&group.master].into_iter().chain(&group.replicas)
 }
 
-/// The run ids that the state lacks, by address.
+/// The run ids that the state lacks, by address. `before` is the previous poll.
 pub(super) fn run_ids(
     groups: &[Group],
-    poll: &BTreeMap<String, Polled>,
+    [before, poll]: [&BTreeMap<String, Polled>; 2],
 ) -> BTreeMap<String, String> {
     let elsewhere: BTreeSet<&str> = poll.values().filter_map(Polled::wrong_process).collect();
     let (mut news, mut replaced) = (BTreeMap::new(), BTreeMap::new());
@@ -24,6 +24,14 @@ pub(super) fn run_ids(
         // A process that loads its data has yet to show whose they are. And a record that is about
         // to follow its process to another address must not forget it.
         if ["", known].contains(&run_id) || seen.marks.is_none() || elsewhere.contains(known) {
+            continue;
+        }
+        // Names may have moved during this poll. The next one then finds the known process under
+        // the name of the spare.
+        let is_run = |it: &Polled, run_id| it.answer().is_some_and(|seen| seen.is_run(run_id));
+        if before.get(&server.address).is_some_and(|it| is_run(it, known))
+            && poll.values().any(|it| it.is_spare && is_run(it, run_id))
+        {
             continue;
         }
         // If two names lead to a new process, it takes the place of one former process. It then
@@ -47,4 +55,27 @@ pub(super) fn announces(
         Some((server.address.clone(), announces))
     };
     groups.iter().filter(|group| group.has_names).flat_map(servers).filter_map(one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::{Marks, Observation};
+
+    #[test]
+    fn the_process_of_a_spare_takes_the_place_of_a_server_only_in_a_second_poll() {
+        let polled = |run_id: &str, is_spare| {
+            let seen = Observation::with_fields(&format!("run_id:{run_id}"));
+            Polled { is_spare, ..Observation { marks: Some(Marks::default()), ..seen }.into() }
+        };
+        let poll = |run_id| {
+            let all = [("a:1", polled(run_id, false)), ("b:1", polled("spare", true))];
+            BTreeMap::from(all.map(|(address, it)| (address.to_owned(), it)))
+        };
+        let master =
+            pb::Server { address: "a:1".into(), run_id: "own".into(), ..Default::default() };
+        let groups = [Group { master, has_names: true, ..Group::default() }];
+        let count = |before| run_ids(&groups, [&poll(before), &poll("spare")]).len();
+        assert_eq!(["own", "spare"].map(count), [0, 1]);
+    }
 }
