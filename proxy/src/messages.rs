@@ -263,6 +263,8 @@ pub enum ControlMessage {
     /// A server is busy with a command of this shard, which explains its silence. Every shard is
     /// told.
     Busy(Address),
+    /// A client has sent FLUSHALL or FLUSHDB.
+    Flush(Box<codis_proto::meta::v1::Flush>),
     /// A master has begun to refuse connections. The metadata group is told at once.
     MasterLost,
     /// A client has loaded a script or removed all. Every shard and every proxy is told.

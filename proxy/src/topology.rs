@@ -77,6 +77,9 @@ pub struct Group {
     pub guarded: bool,
     /// What a write needs to be acknowledged.
     pub write_acks: WriteAcks,
+    /// The names of the replicas that count for that; `None` for all. See
+    /// [`codis_state::own_replicas`].
+    pub own_replicas: Option<Arc<[String]>>,
     /// What is known about its master.
     pub tenure: Tenure,
 }

@@ -2,7 +2,7 @@
 
 use crate::commands::{
     Apply, BackupCommand, ConfigCommand, Create, GroupCommand, Import, KeysCommand, LossCommand,
-    MetaCommand, PlacementCommand, ProxyCommand, Scale, SentinelCommand, SlotsCommand,
+    MetaCommand, PlacementCommand, ProxyCommand, RiskCommand, Scale, SentinelCommand, SlotsCommand,
     SpareCommand, Verify,
 };
 use clap::{Args, Parser, Subcommand};
@@ -131,6 +131,9 @@ pub(crate) enum Command {
     /// Writes that groups have lost, or may have lost
     #[command(subcommand, after_help = "Example:\n  codis-admin loss list")]
     Loss(LossCommand),
+    /// Setups in which a guarantee does not hold
+    #[command(subcommand, after_help = "Example:\n  codis-admin risk list")]
+    Risk(RiskCommand),
     /// Groups of Redis servers: each has a master and its replicas
     #[command(subcommand, after_help = "Example:\n  codis-admin group list")]
     Group(GroupCommand),
@@ -171,6 +174,9 @@ pub(crate) enum Command {
         #[arg(long)]
         once: bool,
     },
+    /// List the latest changes and flushes, with who made them
+    #[command(after_help = "Example:\n  codis-admin history")]
+    History,
     /// Print each change as it happens, until Ctrl-C
     #[command(after_help = "Example:\n  codis-admin watch\n  codis-admin --json watch --all")]
     Watch {

@@ -208,7 +208,7 @@ impl Catalogue {
         match series.name.kind == Kind::Manual && has_only_snapshots && has_ended {
             true => {
                 let what = "has lost its log, or was interrupted before it had one. Only its snapshots \
-                            can be imported; remove its folder if you do not need them";
+                            can be imported; move its folder elsewhere to end this error";
                 Err(store.damaged(&series.name.to_string(), what))
             }
             false => series.check(store).await,

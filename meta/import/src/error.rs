@@ -44,8 +44,9 @@ pub enum ImportError {
     },
     /// A key already exists in the target.
     #[error(
-        "key '{key}' is in database {database} of the target already: give --on-conflict replace \
-         or skip, or --resume to continue an earlier import from a server"
+        "key '{key}' is in database {database} of the target already: give --on-conflict skip to \
+         keep such keys, or --resume to continue an earlier import from a server. --on-conflict \
+         replace overwrites them"
     )]
     Conflict {
         /// The key, escaped.

@@ -51,10 +51,10 @@ table! { (Severity, Effect, Remedy);
         "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}。领导者正在比较两者的数据，\
          若不会丢失数据就会同步它";
     ReplicaIsMaster { server, group, master, quoted } Risk None SyncServer
-        "replica {server} of group {group} is a master, but should follow {master}. To replace its data with the \
-         master's, run `codis-admin group sync --addr {quoted} --confirm`"
-        "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}。若要用主节点的数据替换它的数据，\
-         请运行 `codis-admin group sync --addr {quoted} --confirm`";
+        "replica {server} of group {group} is a master, but should follow {master}. It may have the only copy of \
+         its keys, so save them first. `codis-admin group sync --addr {quoted} --confirm` then replaces its data"
+        "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}。它的键可能没有其他副本，\
+         请先保存。之后 `codis-admin group sync --addr {quoted} --confirm` 会替换它的数据";
     ReplicaIsMasterAndUnsynced { server, group, master, reason } Risk None CheckServer
         "replica {server} of group {group} is a master, but should follow {master}: {reason}"
         "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}：{reason}";
@@ -65,10 +65,10 @@ table! { (Severity, Effect, Remedy);
         "replica {server} of group {group} is a master, but should follow {master}, which does not answer"
         "组 {group} 的从节点 {server} 目前是主节点，但应当跟随 {master}，而后者没有响应";
     ReplicaStrays { server, group, follows, master, quoted } Risk None SyncServer
-        "replica {server} of group {group} follows {follows}, but should follow {master}. To replace its data with \
-         the master's, run `codis-admin group sync --addr {quoted} --confirm`"
-        "组 {group} 的从节点 {server} 正在跟随 {follows}，但应当跟随 {master}。若要用主节点的数据替换它的数据，\
-         请运行 `codis-admin group sync --addr {quoted} --confirm`";
+        "replica {server} of group {group} follows {follows}, but should follow {master}. Save its keys unless they \
+         are elsewhere too. `codis-admin group sync --addr {quoted} --confirm` then replaces its data"
+        "组 {group} 的从节点 {server} 正在跟随 {follows}，但应当跟随 {master}。若它的键没有其他副本，\
+         请先保存。之后 `codis-admin group sync --addr {quoted} --confirm` 会替换它的数据";
     ReplicaAwaitsMaster { server, group, follows, master } Risk None CheckServer
         "replica {server} of group {group} follows {follows}, but should follow {master}. The leader is correcting that"
         "组 {group} 的从节点 {server} 正在跟随 {follows}，但应当跟随 {master}。领导者正在纠正";
@@ -102,9 +102,9 @@ table! { (Severity, Effect, Remedy);
         "组 {group} 的{role} {server} 落后主节点 {seconds} 秒、{bytes} 字节";
     ServerOutOfMemory { role, server, group, used, max } Risk WriteErrors CheckServer
         "{role} {server} of group {group} refuses writes (OOM): it uses {used} bytes, its maxmemory is {max} and its \
-         policy noeviction. Raise its maxmemory, or delete keys"
+         policy noeviction. Raise its maxmemory, or add a group"
         "组 {group} 的{role} {server} 拒绝写入（OOM）：已用 {used} 字节，maxmemory 为 {max}，策略为 noeviction。\
-         请调高其 maxmemory，或删除部分键";
+         请调高其 maxmemory，或添加一个组";
     ServerLacksReplicas { role, server, group, count, wanted } Risk WriteErrors CheckServer
         "{role} {server} of group {group} refuses writes (NOREPLICAS): {count} replicas keep up, \
          min-replicas-to-write is {wanted}"
@@ -261,7 +261,8 @@ table! { (Severity, Effect, Remedy);
     MasterOfAnotherGroup { server, group, other_group } Risk Errors CheckServer
         "{server} is the master of group {group}, but leads to a server of group {other_group}. This ends when its \
          name has followed its server. If it lasts, correct the host name"
-        "{server} 是组 {group} 的主节点，却指向组 {other_group} 的服务器。名称更新之后，此问题即消失。若持续存在，请更正主机名";
+        "{server} 是组 {group} 的主节点，却指向组 {other_group} 的服务器。名称更新之后，此问题即消失。\
+         若持续存在，请更正主机名";
     ReplicaOfAnotherGroup { server, group, other_group } Risk None CheckServer
         "replica {server} of group {group} leads to a server of group {other_group}, and is not used. This ends when \
          its name has followed its server. If it lasts, correct the host name, or remove the address from group {group}"
@@ -453,16 +454,18 @@ table! { (Severity, Effect, Remedy);
     ServerHasOnlyCopy { server, group } Note None CheckGroup
         "{server} has data of group {group}, and may have the only copy. It cannot be wiped until that group's master \
          serves, and its losses are acknowledged"
-        "{server} 拥有组 {group} 的数据，且可能是唯一的副本。在该组的主节点恢复服务、且其数据丢失得到确认之前，不能清空它";
+        "{server} 拥有组 {group} 的数据，且可能是唯一的副本。\
+         在该组的主节点恢复服务、且其数据丢失得到确认之前，不能清空它";
     ServerHasKeys { server, keys } Note None WipeServer
-        "{server} has {keys} keys, which would be lost: name it with --wipe to delete them"
-        "{server} 有 {keys} 个键，使用它会丢失这些键：如要删除，请用 --wipe 指明它";
+        "{server} has {keys} keys, which would be lost: use another server, or save them first. --wipe then deletes them"
+        "{server} 有 {keys} 个键，使用它会丢失这些键：请改用其他服务器，或先保存。\
+         之后 --wipe 会删除它们";
     ServerFollowsAnother { server, master } Note None WipeServer
-        "{server} is a replica of {master}: name it with --wipe to end that and delete its keys"
-        "{server} 是 {master} 的从节点：如要停止复制并删除它的键，请用 --wipe 指明它";
+        "{server} is a replica of {master}: if that has its keys, name it with --wipe to end that and delete them"
+        "{server} 是 {master} 的从节点：若后者拥有它的键，可用 --wipe 指明它，以停止复制并删除这些键";
     ServerMarked { server } Note None WipeServer
-        "{server} has been in a group, and may belong to another product: name it with --wipe if not"
-        "{server} 曾属于某个组，可能仍属于另一个产品：如果不是，请用 --wipe 指明它";
+        "{server} has been in a group, and may belong to another product: if not, --wipe resets it"
+        "{server} 曾属于某个组，可能仍属于另一个产品：如果不是，--wipe 会重置它";
     ServerLosesFunctions { server } Note None None
         "{server} has function libraries, which those of its master replace"
         "{server} 上有函数库，它们将被主节点的函数库取代";
@@ -554,6 +557,96 @@ table! { (Severity, Effect, Remedy);
     DivergedDiscarded {} Note DataLoss None
         "with failover_keep_diverged = false, writes that only a replaced master has are deleted when it returns"
         "failover_keep_diverged = false 时，仅存在于旧主节点的写入会在它恢复时被删除";
+
+    // Setups in which a guarantee does not hold. Operators can acknowledge them.
+    GroupsWithoutReplica { groups } Note DataLoss None
+        "group {groups} has no replica, so no server can replace its master"
+        "组 {groups} 没有从节点，因此没有服务器能接替其主节点";
+    GroupsWithoutSuccessor { groups } Risk None ListGroups
+        "no replica of group {groups} can replace its master, because all have replica-priority 0. Raise it on one"
+        "组 {groups} 的从节点都无法接替主节点，因为 replica-priority 均为 0。\
+         请调高其中之一";
+    SentinelsDecide { groups } Note DataLoss ListSentinels
+        "sentinels replace the master of group {groups} by their own rules, so a loss may go unreported"
+        "哨兵按自己的规则替换组 {groups} 的主节点，因此数据丢失可能不会被报告";
+    SentinelsUnknown { groups, servers } Risk DataLoss ListGroups
+        "sentinels that Codis does not know watch {servers} of group {groups}. Their failover would lose writes, \
+         even confirmed ones. Run SENTINEL REMOVE on them, or add them with `codis-admin sentinel add`"
+        "Codis 不知道的哨兵正在监视组 {groups} 的 {servers}。它们的故障转移会丢失写入，\
+         包括已确认的写入。请在其上运行 SENTINEL REMOVE，或用 `codis-admin sentinel add` 添加";
+    WriteAcksWithSentinels { groups } Risk DataLoss ListSentinels
+        "write_acks does not hold in group {groups}: sentinels may promote a replica that lacks confirmed writes. \
+         Remove them with `codis-admin sentinel del`, because Codis replaces masters itself"
+        "write_acks 在组 {groups} 中不成立：哨兵可能提升缺少已确认写入的从节点。\
+         请用 `codis-admin sentinel del` 移除哨兵，Codis 会自行替换主节点";
+    WriteAcksUnprotected { groups, servers } Risk DataLoss ListGroups
+        "write_acks does not hold in group {groups}: replicas would copy a master that restarts empty. Allow ACL \
+         (Redis 6.0 or newer) and CONFIG on {servers}"
+        "write_acks 在组 {groups} 中不成立：从节点会复制重启后为空的主节点。\
+         请在 {servers} 上允许 ACL（Redis 6.0 及以上）和 CONFIG";
+    WriteAcksCountOutside { groups } Risk DataLoss ListMembers
+        "write_acks does not hold in group {groups}: replicas outside the group also confirm writes. Finish the \
+         upgrade of all members and proxies"
+        "write_acks 在组 {groups} 中不成立：组外的从节点也会确认写入。\
+         请完成所有成员和代理的升级";
+    ReplicasIndistinct { groups, servers } Risk DataLoss ListGroups
+        "write_acks may not hold in group {groups}: in its master's list, {servers} looks like a replica outside \
+         the group. Set replica-announce-ip there, and reconnect it with CLIENT KILL TYPE master"
+        "write_acks 在组 {groups} 中可能不成立：主节点无法区分 {servers} 与组外的从节点。\
+         请在其上设置 replica-announce-ip，并用 CLIENT KILL TYPE master 使其重连";
+    WriteAcksNotOnDisk { groups } Note DataLoss None
+        "no server of group {groups} has `appendonly yes`, so confirmed writes are lost if all lose power"
+        "组 {groups} 没有服务器启用 `appendonly yes`，若全部断电，已确认的写入会丢失";
+    WriteAcksNeedAllReplicas { groups } Note None None
+        "group {groups} has no more replicas than write_acks requires, so it accepts no writes while a server is down"
+        "组 {groups} 的从节点数量刚好满足 write_acks，因此任一服务器宕机时都不接受写入";
+    ReplicasEvict { groups, servers } Risk DataLoss ListGroups
+        "{servers} of group {groups} evicts keys on its own as a replica, and a failover would lose them. Set \
+         replica-ignore-maxmemory yes"
+        "组 {groups} 的 {servers} 作为从节点会自行淘汰键，故障转移会丢失这些键。\
+         请设置 replica-ignore-maxmemory yes";
+    TicksEvictable { groups } Note DataLoss None
+        "group {groups} may evict the key by which the leader compares data. After restarts, older data may \
+         replace newer data. Use a volatile-* policy or noeviction if that matters"
+        "组 {groups} 可能淘汰领导者用于比较数据的键。重启后，较旧的数据可能取代\
+         较新的数据。如不可接受，请改用 volatile-* 策略或 noeviction";
+    RewritesUnnoticed { groups } Note DataLoss None
+        "group {groups} runs a release before Redis 7.0. Do not run CONFIG REWRITE or ACL SAVE there: the leader \
+         cannot notice it, and a restart may then overwrite the replicas"
+        "组 {groups} 的版本低于 Redis 7.0。请勿在其上运行 CONFIG REWRITE 或 ACL SAVE：\
+         领导者无法察觉，之后的重启可能覆盖从节点的数据";
+    ReplicasListedElsewhere { groups, servers } Note None None
+        "the master of group {groups} lists {servers} under another address, where a proxy that is cut off cannot \
+         check it. Set replica-announce-ip there"
+        "组 {groups} 的主节点以其他地址列出 {servers}，被隔离的代理无法在该地址检查它。\
+         请在其上设置 replica-announce-ip";
+    RiskUnacknowledged { code } Note None AcknowledgeRisk
+        "if this is deliberate, run `codis-admin risk acknowledge --code {code}`"
+        "如果这是有意为之，请运行 `codis-admin risk acknowledge --code {code}`";
+
+    // After the restore of a topology.
+    TopologyOutdated { count, epoch, fence } Outage Errors ListSlots
+        "{count} slots are offline, because their owners may have changed: the restored topology has epoch {epoch}, \
+         and servers have seen {fence}. Start the proxies with their data_dir, which has the last topology. \
+         Without them, `codis-admin slots recover` looks for the keys"
+        "{count} 个槽位离线，因为其归属可能已改变：恢复的拓扑为 epoch {epoch}，\
+         而服务器已见过 {fence}。请带着 data_dir 启动代理，其中保存着最后的拓扑。\
+         若没有代理，`codis-admin slots recover` 会查找这些键";
+    TopologyUnchecked { count, groups } Outage Errors ListGroups
+        "{count} slots are offline until the master of group {groups} has confirmed the restored topology. Start it, \
+         or promote a replica. If the group has lost its data, run `codis-admin slots recover`"
+        "{count} 个槽位离线，直到组 {groups} 的主节点确认恢复的拓扑。\
+         请启动它，或提升一个从节点。若该组已丢失数据，请运行 `codis-admin slots recover`";
+    SlotsContested { count } Outage Errors ListSlots
+        "{count} slots are offline, because the topologies that were found do not settle their owners. \
+         `codis-admin slots recover` shows which groups have their keys"
+        "{count} 个槽位离线，因为找到的拓扑无法确定其归属。\
+         `codis-admin slots recover` 会显示哪些组有它们的键";
+    ReplicasNotRestored { groups } Note None ListGroups
+        "servers outside group {groups} follow its master, see its INFO replication. Add those that had joined the \
+         group after the backup, with `codis-admin group add`"
+        "有组外的服务器跟随组 {groups} 的主节点，见其 INFO replication。\
+         请用 `codis-admin group add` 添加备份之后加入该组的服务器";
 
     // Groups, and what has happened to their masters.
     WriteAcksUnmet { group, count, wanted } Outage WriteErrors CheckGroup
@@ -740,10 +833,10 @@ table! { (Severity, Effect, Remedy);
          CONFIG REWRITE"
         "{server} 已在跟随主节点，因此领导者会用 CONFIG REWRITE 更新 {file} 中的主节点和登录信息";
     NewReplicaIsMaster { server, keys, quoted, master } Note None SyncServer
-        "{server} is a master with {keys} keys of its own: `codis-admin group sync --addr {quoted} --confirm` makes \
-         it a replica of {master}, which replaces its data"
-        "{server} 是拥有 {keys} 个键的主节点：`codis-admin group sync --addr {quoted} --confirm` \
-         会使其成为 {master} 的从节点，并替换它的数据";
+        "{server} is a master with {keys} keys of its own. Save any first: `codis-admin group sync --addr {quoted} \
+         --confirm` makes it a replica of {master}, which replaces its data"
+        "{server} 是拥有 {keys} 个键的主节点。如有键请先保存：\
+         `codis-admin group sync --addr {quoted} --confirm` 会使其成为 {master} 的从节点，并替换它的数据";
     NewReplicaDisconnected { server, master, quoted } Note None SyncServer
         "{server} follows {master}, but its link is down: `codis-admin group sync --addr {quoted}` sets it up again"
         "{server} 跟随 {master}，但连接已断开：`codis-admin group sync --addr {quoted}` 可重新建立连接";
@@ -831,6 +924,19 @@ table! { (Severity, Effect, Remedy);
          use them, keep them together with a placement rule: {commands}"
         "{server} 有不在其组槽位中的键，例如 {keys}：脚本未声明就写入了它们，或其槽位已分配给其他组。它们会留在原处。\
          如果脚本要使用它们，请用放置规则将其放在一起：{commands}";
+    MoveMissesScriptWrites { server } Note DataLoss None
+        "{server} is older than Redis 5: during the move, a script's write to a key that is in neither KEYS nor ARGV \
+         may be lost. Pause such clients"
+        "{server} 的版本低于 Redis 5：迁移期间，脚本对既不在 KEYS 也不在 ARGV 中的键的写入\
+         可能丢失。请暂停此类客户端";
+    MoveMissesCompactions { server } Note DataLoss None
+        "{server} has RedisTimeSeries: during the move, samples that a compaction rule adds may be lost. If you use \
+         such rules, pause their clients"
+        "{server} 加载了 RedisTimeSeries：迁移期间，压缩规则添加的样本可能丢失。\
+         如果使用此类规则，请暂停相关客户端";
+    MoveForgetsIdempotence { server } Note None None
+        "{server} runs Redis 8.6: a large stream forgets the IDMP ids of entries that are added during its move"
+        "{server} 运行 Redis 8.6：大的 stream 会忘记迁移期间所添加条目的 IDMP id";
     KeysNotSampled { server, reason } Note None None
         "{reason}: its keys are not included"
         "{reason}：未计入它的键";
@@ -886,8 +992,8 @@ table! { (Severity, Effect, Remedy);
 
     // Replies to other calls.
     BackupAge { minutes } Note None None
-        "the backup was taken {minutes} minutes ago: later changes are lost"
-        "备份创建于 {minutes} 分钟前：此后的变更已丢失";
+        "the backup was taken {minutes} minutes ago: later changes are lost, unless a proxy's topology has them"
+        "备份创建于 {minutes} 分钟前：此后的变更已丢失，除非代理的拓扑中包含它们";
     BackupLostProxies {} Note None ListProxies
         "every proxy is listed as lost until it registers again"
         "每个代理在重新注册之前都会显示为失去连接";

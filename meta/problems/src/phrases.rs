@@ -15,6 +15,22 @@ table! { ();
         "the master {server} of group {group} was restarted, and may have lost writes"
         "组 {group} 的主节点 {server} 已重启，可能丢失了写入";
     LossesAcknowledged { ids } "the loss {ids} is acknowledged" "已确认数据丢失 {ids}";
+    RiskAccepted { code } "the risk {code} is acknowledged for all groups" "已为所有组确认风险 {code}";
+    RiskAcceptedFor { code, group }
+        "the risk {code} is acknowledged for group {group}" "已为组 {group} 确认风险 {code}";
+    RiskReopened { code } "the risk {code} is reported again" "重新报告风险 {code}";
+    TopologyChecked { count }
+        "the restored topology is compared with {count} servers" "已将恢复的拓扑与 {count} 台服务器比对";
+    TopologyFound { epoch }
+        "a proxy has a newer topology than the backup, of epoch {epoch}"
+        "某个代理的拓扑（epoch {epoch}）比备份更新";
+    SlotsRecovered { slots } "slots {slots} are no longer in doubt" "槽 {slots} 的归属已确定";
+    FlushAll { client, proxy }
+        "the client {client} sends FLUSHALL through proxy {proxy}"
+        "客户端 {client} 通过代理 {proxy} 发送了 FLUSHALL";
+    FlushDb { client, proxy, database }
+        "the client {client} sends FLUSHDB for database {database} through proxy {proxy}"
+        "客户端 {client} 通过代理 {proxy} 对数据库 {database} 发送了 FLUSHDB";
     AcksOff { group }
         "writes to group {group} are acknowledged as soon as the master has them"
         "组 {group} 的写入在主节点收到后即确认";

@@ -165,10 +165,10 @@ table! { ();
     Loading { server } "{server} is loading its data" "{server} 正在加载数据";
     RestartedMeanwhile { server } "{server} has been restarted just now: try again" "{server} 刚刚重启：请重试";
     OtherProcess { server, quoted }
-        "{server} has been restarted since its sync began, and may have other data. To replace that with the \
-         master's, run `codis-admin group sync --addr {quoted} --confirm`"
-        "{server} 在同步开始之后已重启，数据可能已不同。如要用主节点的数据替换，\
-         请运行 `codis-admin group sync --addr {quoted} --confirm`";
+        "{server} has been restarted since its sync began, and may have other data. Save that first. \
+         `codis-admin group sync --addr {quoted} --confirm` then replaces it"
+        "{server} 在同步开始之后已重启，数据可能已不同，请先保存。\
+         之后 `codis-admin group sync --addr {quoted} --confirm` 会替换它";
     OfAnotherGroup { server, group }
         "{server} has the data of group {group}: correct the address, or remove the server and add it again"
         "{server} 拥有组 {group} 的数据：请更正地址，或移除该服务器后重新添加";
@@ -307,15 +307,10 @@ table! { ();
         "在这些组之间复制需要超过 {count} 个连接，而领导者只能打开 {limit} 个文件：\
          请为所有成员调高该限制（systemd 单元中的 LimitNOFILE）";
     KeysInTheWay { server, count, keys }
-        "{server} has {count} keys in the place of keys to be copied, and they were not left by a move: {keys}. Save \
-         what you need and remove them. Then the move continues by itself"
+        "{server} has {count} keys in the place of keys to be copied, and they were not left by a move: {keys}. They \
+         may be the only copy: save them, or cancel the move. It continues by itself if they are gone"
         "{server} 有 {count} 个键占用了待复制键的位置，且不是迁移遗留的：{keys}。\
-         请保存所需内容后删除它们，迁移会自行继续";
-    KeysToRemove { server, count, keys, cli }
-        "{server} has {count} keys in the place of keys to be copied, and they were not left by a move: {keys}. Save \
-         what you need and remove them, each as in: {cli}. Then the move continues by itself"
-        "{server} 有 {count} 个键占用了待复制键的位置，且不是迁移遗留的：{keys}。\
-         请保存所需内容后逐个删除，例如：{cli} 。迁移会自行继续";
+         它们可能没有其他副本：请保存它们，或取消迁移。这些键不在之后，迁移会自行继续";
     OlderTarget { server, source, error }
         "{server} cannot read what {source} writes ({error}), because it is an older release: move keys to servers \
          of the same release or a newer one"
@@ -402,13 +397,13 @@ table! { ();
     LacksKey { key, database } "it lacks {key} (db {database})" "它缺少 {key}（数据库 {database}）";
     OlderValues {} "it may have older values" "它的值可能较旧";
     CopyByHand { server }
-        "Copy the keys that you need from {server}. To delete them, set migration_durability=none"
-        "请从 {server} 复制所需的键。若要删除它们，请设置 migration_durability=none";
+        "Copy the keys from {server}, which may have the only copy. After that, migration_durability=none deletes them"
+        "请从 {server} 复制这些键，它们可能没有其他副本。之后 migration_durability=none 会删除它们";
     ServeOldCopies { group, slots }
         "To serve the old copies, take the slots offline and assign them to group {group}; some are gone if their \
-         deletion had begun. To delete them, set migration_durability=none. The slots are {slots}"
+         deletion had begun. Or save them; migration_durability=none then deletes them. The slots are {slots}"
         "若要使用旧副本，请将这些槽位下线并分配给组 {group}；如果删除已经开始，部分键已不存在。\
-         若要删除它们，请设置 migration_durability=none。这些槽位是 {slots}";
+         或者先保存它们，之后 migration_durability=none 会将其删除。这些槽位是 {slots}";
     AwaitsOwner { group }
         "group {group} keeps old copies of the keys until their owner has saved them"
         "组 {group} 会保留这些键的旧副本，直到其所有者保存完毕";

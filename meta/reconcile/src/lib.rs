@@ -20,6 +20,7 @@
 //! | [`promotion`], [`sync`], [`fence`], [`moves`] | the operations that take several steps |
 //! | [`membership`] | servers that join or leave the product |
 //! | [`server_settings`] | the settings that all servers must have |
+//! | [`risks`] | setups in which a guarantee does not hold |
 //! | [`sentinels`] | sentinels that watch the masters |
 //! | [`leader`] | starts all of this while the member leads, and is the handle for its calls |
 //! | [`redis`] | the commands that are sent to real servers |
@@ -31,6 +32,7 @@ mod membership;
 pub mod moves;
 mod promotion;
 mod redis;
+pub mod risks;
 mod sentinels;
 mod server;
 mod server_settings;

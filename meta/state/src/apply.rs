@@ -169,6 +169,9 @@ fn crc(change: &Change) -> u32 {
             is_cache: false,
             ..*step
         }),
+        Change::StateRestore(restore) => {
+            Change::StateRestore(pb::StateRestore { backup: restore.backup.clone(), check: None })
+        }
         other => other.clone(),
     };
     let mut bytes = Vec::with_capacity(asked.encoded_len());

@@ -7,8 +7,8 @@ use super::refusal::Refusal;
 use super::text::ranges;
 use super::{
     actions, backups, barrier, goal, groups, hours, identity, losses, members, placement_rules,
-    product, promotion, proxies, restore, sentinels, server_settings, settings, slots, spares,
-    sweeps, sync,
+    product, promotion, proxies, recovery, restore, risks, sentinels, server_settings, settings,
+    slots, spares, sweeps, sync, version,
 };
 use codis_problems::{Phrase, phrase};
 use codis_proto::meta::v1 as pb;
@@ -28,7 +28,9 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::GroupSetWriteAcks(change) => groups::set_write_acks(data, change),
         Change::SlotsAssign(change) => slots::assign(data, change),
         Change::SlotsOffline(change) => slots::offline(data, change),
-        Change::SlotActionCreate(change) => actions::create(data, change),
+        Change::SlotActionCreate(change) => {
+            recovery::refuse_doubt(data).and_then(|()| actions::create(data, change))
+        }
         // Otherwise the leader would queue the moves again.
         Change::SlotActionCancel(change) => {
             actions::cancel(data, change).map(|()| goal::give_up(data))
@@ -58,7 +60,9 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::BackupSchedule(change) => backups::schedule(data, change, now),
         Change::BackupOrder(change) => backups::order(data, change),
         Change::BackupResult(change) => backups::ended(data, change),
-        Change::GoalSet(change) => goal::set(data, change),
+        Change::GoalSet(change) => {
+            recovery::refuse_doubt(data).and_then(|()| goal::set(data, change))
+        }
         Change::GoalCancel(_) => goal::cancel(data),
         Change::GoalReached(change) => goal::reached(data, change),
         Change::SpareAdd(change) => spares::add(data, change),
@@ -79,6 +83,10 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::ServerFound(change) => identity::found(data, change),
         Change::MasterRestarted(change) => losses::of_restart(data, change, now),
         Change::LossesAcknowledge(change) => losses::acknowledge(data, change),
+        Change::RestoreCheck(change) => recovery::check(data, change),
+        Change::SlotsRecover(change) => recovery::recover(data, change),
+        Change::RiskAcknowledge(change) => risks::acknowledge(data, change),
+        Change::Flush(_) => version::need(data, version::V5, "flushes cannot be recorded"),
     }?;
     Ok(0)
 }
@@ -99,6 +107,7 @@ pub(super) fn may_be_seen_by_proxies(change: &Change) -> bool {
             | Change::HourPassed(_)
             | Change::ServerSettingsSet(_)
             | Change::BackupResult(_)
+            | Change::Flush(_)
     )
 }
 
@@ -115,6 +124,8 @@ pub fn is_for_operators(change: &Change) -> bool {
             | Change::ServerRemove(_)
             | Change::ServerAcknowledge(_)
             | Change::LossesAcknowledge(_)
+            | Change::RiskAcknowledge(_)
+            | Change::SlotsRecover(_)
             | Change::ServerSetReplicaReads(_)
             | Change::GroupSetWriteAcks(_)
             | Change::SlotsOffline(_)
@@ -263,6 +274,22 @@ pub fn describe(change: &Change) -> Phrase {
             phrase!(MasterRestarted { server, group })
         }
         Change::LossesAcknowledge(it) => phrase!(LossesAcknowledged { ids: listed(&it.ids) }),
+        Change::RestoreCheck(it) => match &it.topology {
+            Some(topology) => phrase!(TopologyFound { epoch: topology.epoch }),
+            None => phrase!(TopologyChecked { count: it.servers.len() }),
+        },
+        Change::SlotsRecover(it) => {
+            phrase!(SlotsRecovered { slots: ranges(it.owners.keys().copied()) })
+        }
+        Change::RiskAcknowledge(it) => {
+            let pb::Risk { code, group } = it.risk.clone().unwrap_or_default();
+            match (it.undo, group) {
+                (true, _) => phrase!(RiskReopened { code }),
+                (false, 0) => phrase!(RiskAccepted { code }),
+                (false, _) => phrase!(RiskAcceptedFor { code, group }),
+            }
+        }
+        Change::Flush(it) => flushed(it),
         Change::MemberStarted(it) => phrase!(MemberStarted { member: it.id }),
         Change::MemberChange(it) => match it.address.as_str() {
             "" => phrase!(MemberRemoved { member: it.id }),
@@ -271,6 +298,14 @@ pub fn describe(change: &Change) -> Phrase {
         Change::HourPassed(it) => phrase!(HoursPassed { hours: it.hours }),
         Change::VersionRaise(_) => phrase!(VersionRaised {}),
         Change::StateRestore(_) => phrase!(BackupRestored {}),
+    }
+}
+
+fn flushed(pb::Flush { command, database, client, name, proxy, .. }: &pb::Flush) -> Phrase {
+    let client = if name.is_empty() { client.clone() } else { format!("{client} ({name})") };
+    match command.as_str() {
+        "flushall" => phrase!(FlushAll { client, proxy }),
+        _ => phrase!(FlushDb { client, proxy, database }),
     }
 }
 
@@ -297,6 +332,7 @@ fn seen(it: &pb::ServersSeen) -> String {
         ("in sync with its master", in_step(true).map(|(server, _)| server).collect()),
         ("far behind its master", in_step(false).map(|(server, _)| server).collect()),
         ("new announced name", it.announces.keys().collect()),
+        ("new name in its master's list", it.listed_as.keys().collect()),
         ("back, and left unchanged", it.kept.keys().collect()),
     ];
     let said = lists.iter().filter(|(_, servers)| !servers.is_empty());

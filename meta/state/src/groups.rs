@@ -88,6 +88,7 @@ pub(super) fn remove(data: &mut pb::State, change: &pb::GroupRemove) -> Result<(
         )
     })?;
     data.groups.remove(&change.group);
+    data.acknowledged_risks.retain(|risk| risk.group != change.group);
     spares::forget_group(data, change.group);
     Ok(())
 }

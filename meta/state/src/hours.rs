@@ -14,5 +14,6 @@ pub(super) fn passed(data: &mut pb::State, change: &pb::HourPassed) -> Result<()
         group.promotion_failure.clear();
     }
     super::losses::forget_old(data);
+    super::recovery::forget_old(data);
     Ok(())
 }

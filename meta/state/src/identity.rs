@@ -144,6 +144,11 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
             groups::get_mut(data, group).servers[place].announces = *announces;
         }
     }
+    for (address, name) in change.listed_as.iter().filter(|(_, it)| it.len() <= NAME_BYTES_MAX) {
+        if let Some((group, place)) = groups::find(data, address).filter(|_| data.version >= V5) {
+            groups::get_mut(data, group).servers[place].listed_as.clone_from(name);
+        }
+    }
     for (address, in_step) in &change.in_step {
         let run = change.in_step_runs.get(address);
         let is_of_now = |server: &&mut pb::Server| run.is_none_or(|run| *run == server.run_id);

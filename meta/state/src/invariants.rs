@@ -29,6 +29,7 @@ pub fn check(data: &pb::State) -> Result<(), String> {
     placement_rules::check(data)?;
     spares::check(data)?;
     check_losses(data)?;
+    ensure(super::recovery::is_sound(data), || "its slots in doubt".into())?;
     check_sentinels(data)?;
     check_members(data)?;
     check_settings(data)?;

@@ -69,6 +69,7 @@ pub(super) fn register(data: &mut pb::State, change: &pb::ProxyRegister) -> Resu
     if let Some(token) = predecessor {
         retire(data, &token);
     }
+    data.restored.iter_mut().for_each(|restored| restored.has_proxies = true);
     let id = proxy.id;
     data.proxy_id_last = data.proxy_id_last.max(id);
     data.proxies.insert(proxy.token.clone(), proxy);
@@ -101,14 +102,14 @@ fn check_product(data: &pb::State, change: &pb::ProxyRegister) -> Result<(), Ref
     let foreign = change.cluster != 0 && change.cluster != data.cluster;
     Refusal::unless(!foreign, Code::ProductMismatch, || {
         "the proxy's persisted topology is from another metadata group of the same product name: \
-         correct the group's address; restore that group's backup; or delete the persisted \
-         topology to join this group"
+         correct the group's address; restore that group's backup; or move the persisted \
+         topology away to join this group"
             .into()
     })?;
     Refusal::unless(change.epoch <= data.epoch, Code::EpochConflict, || {
         format!(
-            "the proxy has applied epoch {}, but this group is only at epoch {}: delete its persisted \
-             topology and restart it",
+            "the proxy has applied epoch {}, but this group is only at epoch {}: move its persisted \
+             topology away and restart it",
             change.epoch, data.epoch
         )
     })

@@ -13,9 +13,10 @@
 //!   removing the leftovers would delete its only data.
 //! - No barrier stays open. A proxy may have acknowledged it and then applied a later topology.
 //!   Changes that were at a barrier go back to their start.
+//! - Slots may have other owners by now, which [`recovery`] finds out.
 
 use super::refusal::Refusal;
-use super::{actions, goal, invariants, old_versions, promotion, spares, version};
+use super::{actions, goal, invariants, old_versions, promotion, recovery, spares, version};
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -48,6 +49,9 @@ pub(super) fn restore(
         version::V1 => old_versions::v1::merged(data, &backup),
         _ => merged(data, &backup, now),
     };
+    if let Some(check) = change.check.as_ref().filter(|_| data.version >= version::V5) {
+        recovery::begin(&mut restored, &backup, check);
+    }
     // A valid backup results in a valid state, but the counters of a forged one may be out of
     // range.
     invariants::check(&restored).map_err(broken)?;
@@ -125,6 +129,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
         terms_before: terms_before.max(now),
         // The remembered requests belong to this group, and are stored elsewhere.
         remembered: Vec::new(),
+        restored: None,
         ..backup.clone()
     };
     // The servers of the pool may have joined groups since.
@@ -147,6 +152,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
         // The master may have changed since. Do not discard a server's data because of outdated
         // facts.
         (server.deposed, server.in_step, server.replaced_by) = (None, false, 0);
+        server.listed_as.clear();
         if server.sync.take().is_some() {
             server.sync_failure = reason!(CheckMasterAndSync { reason: rolled_back() }).to_string();
         }

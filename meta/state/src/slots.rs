@@ -3,7 +3,7 @@
 
 use super::limits::SLOT_COUNT;
 use super::refusal::Refusal;
-use super::{groups, identity, placement_rules, text};
+use super::{groups, identity, placement_rules, recovery, text};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use std::ops::RangeInclusive;
@@ -71,6 +71,7 @@ pub(super) fn assign(data: &mut pb::State, change: &pb::SlotsAssign) -> Result<(
         },
     )?;
     data.has_served = true;
+    recovery::choose(data, slots.clone().map(|slot| slot as u32));
     for slot in &mut data.slots[slots] {
         slot.group = id;
         // From now on, the group's keys of the slot are valid, even if they were leftovers before.
@@ -84,6 +85,7 @@ pub(super) fn offline(data: &mut pb::State, change: &pb::SlotsOffline) -> Result
     refuse_busy(data, slots.clone())?;
     // Leftovers do not matter: they are found by the groups that the slots had before.
     placement_rules::refuse_copying(data)?;
+    recovery::choose(data, slots.clone().map(|slot| slot as u32));
     data.slots[slots].iter_mut().for_each(|slot| slot.group = 0);
     Ok(())
 }
@@ -103,7 +105,7 @@ pub(super) fn note_swept(slot: &mut pb::Slot, group: u32) {
 }
 
 /// The group's keys of a slot no longer count as leftovers.
-fn own(slot: &mut pb::Slot, group: u32) {
+pub(super) fn own(slot: &mut pb::Slot, group: u32) {
     slot.leftovers_at.retain(|other| *other != group);
     slot.swept_at.retain(|other| *other != group);
     slot.receipt.take_if(|_| slot.leftovers_at.is_empty());

@@ -5,7 +5,7 @@ use pb::slot_action::Phase;
 use std::collections::BTreeSet;
 
 use super::settings::{self, Setting};
-use super::{old_versions, placement_rules, promotion, version};
+use super::{old_versions, own_replicas, placement_rules, promotion, recovery, version};
 
 /// The topology of `data`, at its epoch.
 #[must_use]
@@ -18,10 +18,14 @@ pub fn of(data: &pb::State) -> pb::Topology {
         .collect();
     let parked = placement_rules::is_preparing(data);
     let has_servers = data.groups.values().any(|group| !group.servers.is_empty());
+    let mut slots: Vec<_> = data.slots.iter().map(|one| slot(one, &promoting, parked)).collect();
+    for number in recovery::in_doubt(data) {
+        slots[*number as usize] = slot(&pb::Slot::default(), &promoting, parked);
+    }
     pb::Topology {
         epoch: data.epoch,
         groups: data.groups.values().filter_map(|one| group(data, one)).collect(),
-        slots: data.slots.iter().map(|one| slot(one, &promoting, parked)).collect(),
+        slots,
         moves: old_versions::v1::move_rules(data),
         removals: data.removals,
         placement: data.placement.as_ref().map(|all| all.rules.clone()).unwrap_or_default(),
@@ -66,6 +70,7 @@ fn group(data: &pb::State, group: &pb::Group) -> Option<pb::TopologyGroup> {
         run_id: if data.version >= version::V4 { master.run_id.clone() } else { String::new() },
         failover_epoch: group.failover_epoch,
         stranded: group.stranded,
+        own_replicas: own_replicas::of(group).filter(|_| write_acks > 0),
     })
 }
 

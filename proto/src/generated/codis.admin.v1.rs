@@ -109,6 +109,39 @@ pub struct Status {
     /// Not set by leaders before release 0.5.
     #[prost(message, optional, tag = "18")]
     pub losses: ::core::option::Option<Losses>,
+    /// Not set by leaders before release 0.5.
+    #[prost(message, optional, tag = "19")]
+    pub risks: ::core::option::Option<Risks>,
+}
+/// The problems that `RiskAcknowledge` can end.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Risks {
+    /// Those that apply now, and are also in `Status.problems`.
+    #[prost(message, repeated, tag = "1")]
+    pub open: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+    #[prost(message, repeated, tag = "2")]
+    pub acknowledged: ::prost::alloc::vec::Vec<super::super::meta::v1::Risk>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SurveySlotsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SlotSurvey {
+    #[prost(message, repeated, tag = "1")]
+    pub slots: ::prost::alloc::vec::Vec<slot_survey::Slot>,
+}
+/// Nested message and enum types in `SlotSurvey`.
+pub mod slot_survey {
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Slot {
+        #[prost(uint32, tag = "1")]
+        pub slot: u32,
+        /// Its owner in the newest topology that was found; 0 if it has none or that is gone.
+        #[prost(uint32, tag = "2")]
+        pub last_gid: u32,
+        /// How many of its keys each group has. Groups without any are left out.
+        #[prost(btree_map = "uint32, uint64", tag = "3")]
+        pub keys: ::prost::alloc::collections::BTreeMap<u32, u64>,
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Losses {
@@ -1849,6 +1882,29 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "AssignSlots"));
             self.inner.unary(req, path, codec).await
         }
+        /// Scans all masters for the keys of the slots that are in doubt after a restore. It changes
+        /// nothing: `SlotsRecover` assigns them.
+        pub async fn survey_slots(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SurveySlotsRequest>,
+        ) -> std::result::Result<tonic::Response<super::SlotSurvey>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/SurveySlots",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "SurveySlots"));
+            self.inner.unary(req, path, codec).await
+        }
         /// The slot, the group and the master of a key, whether or not it exists.
         pub async fn locate_key(
             &mut self,
@@ -2809,6 +2865,12 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::AssignSlotsRequest>,
         ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
+        /// Scans all masters for the keys of the slots that are in doubt after a restore. It changes
+        /// nothing: `SlotsRecover` assigns them.
+        async fn survey_slots(
+            &self,
+            request: tonic::Request<super::SurveySlotsRequest>,
+        ) -> std::result::Result<tonic::Response<super::SlotSurvey>, tonic::Status>;
         /// The slot, the group and the master of a key, whether or not it exists.
         async fn locate_key(
             &self,
@@ -3815,6 +3877,49 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AssignSlotsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/SurveySlots" => {
+                    #[allow(non_camel_case_types)]
+                    struct SurveySlotsSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::SurveySlotsRequest>
+                    for SurveySlotsSvc<T> {
+                        type Response = super::SlotSurvey;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SurveySlotsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::survey_slots(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SurveySlotsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -18,7 +18,10 @@ pub struct ProxyMessage {
     /// Only with `register`: the other tokens by which the group may know this process.
     #[prost(message, repeated, tag = "7")]
     pub former: ::prost::alloc::vec::Vec<Former>,
-    #[prost(oneof = "proxy_message::Body", tags = "1, 2, 3, 4, 5, 6, 10")]
+    /// Only with `register`: its newest topology, which may be newer than a restored backup.
+    #[prost(message, optional, tag = "8")]
+    pub last_topology: ::core::option::Option<super::super::meta::v1::Topology>,
+    #[prost(oneof = "proxy_message::Body", tags = "1, 2, 3, 4, 5, 6, 9, 10")]
     pub body: ::core::option::Option<proxy_message::Body>,
 }
 /// Nested message and enum types in `ProxyMessage`.
@@ -37,6 +40,8 @@ pub mod proxy_message {
         Wanted(super::Wanted),
         #[prost(message, tag = "6")]
         Done(super::Done),
+        #[prost(message, tag = "9")]
+        Flush(super::super::super::meta::v1::Flush),
         #[prost(message, tag = "10")]
         Scripts(super::Scripts),
     }

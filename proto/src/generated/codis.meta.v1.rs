@@ -110,6 +110,66 @@ pub struct State {
     pub losses: ::prost::alloc::vec::Vec<DataLoss>,
     #[prost(uint64, tag = "31")]
     pub loss_id_last: u64,
+    /// Set after the restore of a backup, while slots are in doubt and for at least a day. Since
+    /// cluster version 5.
+    #[prost(message, optional, tag = "32")]
+    pub restored: ::core::option::Option<Restored>,
+    /// The risks that operators accept. Since cluster version 5.
+    #[prost(message, repeated, tag = "33")]
+    pub acknowledged_risks: ::prost::alloc::vec::Vec<Risk>,
+}
+/// A problem about the setup of a group.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Risk {
+    /// The code of the problem.
+    #[prost(string, tag = "1")]
+    pub code: ::prost::alloc::string::String,
+    /// 0 for all groups.
+    #[prost(uint32, tag = "2")]
+    pub group: u32,
+}
+/// What is known about the last topology of a lost metadata group.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Restored {
+    /// The epoch of the newest topology that was found: that of the backup, or of a proxy.
+    #[prost(uint64, tag = "1")]
+    pub found_epoch: u64,
+    /// The owner of each slot in that topology; 0 if it was offline.
+    #[prost(uint32, repeated, tag = "2")]
+    pub owners: ::prost::alloc::vec::Vec<u32>,
+    /// The slots that were at a barrier there, which may have been passed since.
+    #[prost(uint32, repeated, tag = "3")]
+    pub at_barrier: ::prost::alloc::vec::Vec<u32>,
+    /// The newest fence of the lost group on any server.
+    #[prost(uint64, tag = "4")]
+    pub fence: u64,
+    /// The groups whose masters have shown their fences.
+    #[prost(uint32, repeated, tag = "5")]
+    pub checked: ::prost::alloc::vec::Vec<u32>,
+    /// The slots that proxies see as offline, because their owner is uncertain. They keep their group
+    /// as long as no evidence is against it.
+    #[prost(uint32, repeated, tag = "6")]
+    pub in_doubt: ::prost::alloc::vec::Vec<u32>,
+    /// Slots on which the topologies disagree. Only operators settle them.
+    #[prost(uint32, repeated, tag = "7")]
+    pub contested: ::prost::alloc::vec::Vec<u32>,
+    /// The first epoch after the restore, and its time as `State.hours`.
+    #[prost(uint64, tag = "8")]
+    pub epoch: u64,
+    #[prost(uint64, tag = "9")]
+    pub hour: u64,
+    /// A proxy has registered since.
+    #[prost(bool, tag = "10")]
+    pub has_proxies: bool,
+    /// The slots whose owner an operator has chosen since.
+    #[prost(uint32, repeated, tag = "11")]
+    pub chosen: ::prost::alloc::vec::Vec<u32>,
+    /// The addresses of masters that had neither keys nor marks, and so confirm nothing.
+    #[prost(string, repeated, tag = "12")]
+    pub blank: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A proxy has had the topology of `found_epoch` as its last one.
+    #[prost(bool, tag = "13")]
+    pub is_seconded: bool,
 }
 /// Acknowledged writes that a group has lost, or may have lost.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -783,6 +843,9 @@ pub struct Server {
     /// The only process whose data its sync may replace.
     #[prost(string, tag = "19")]
     pub expendable_run: ::prost::alloc::string::String,
+    /// The `host:port` under which a master lists it as a replica; empty if that is unknown.
+    #[prost(string, tag = "20")]
+    pub listed_as: ::prost::alloc::string::String,
 }
 /// A master that was replaced while it did not answer. When it answers again, it is fenced and then
 /// synced.
@@ -1086,6 +1149,17 @@ pub struct TopologyGroup {
     pub failover_epoch: u64,
     #[prost(bool, tag = "11")]
     pub stranded: bool,
+    /// The replicas that count for `write_acks`. Set from cluster version 5 on, once the leader has
+    /// seen replicas. Otherwise all count.
+    #[prost(message, optional, tag = "12")]
+    pub own_replicas: ::core::option::Option<OwnReplicas>,
+}
+/// The replicas of a group that a failover would ask for their data.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OwnReplicas {
+    /// As in `Server.listed_as`. An empty name stands for any one replica.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopologyReplica {
@@ -1262,7 +1336,7 @@ pub struct Command {
     pub proposer_version: u32,
     #[prost(
         oneof = "command::Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 74"
     )]
     pub change: ::core::option::Option<command::Change>,
 }
@@ -1387,6 +1461,14 @@ pub mod command {
         MasterRestarted(super::MasterRestarted),
         #[prost(message, tag = "70")]
         LossesAcknowledge(super::LossesAcknowledge),
+        #[prost(message, tag = "71")]
+        RestoreCheck(super::RestoreCheck),
+        #[prost(message, tag = "72")]
+        SlotsRecover(super::SlotsRecover),
+        #[prost(message, tag = "73")]
+        RiskAcknowledge(super::RiskAcknowledge),
+        #[prost(message, tag = "74")]
+        Flush(super::Flush),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1487,6 +1569,11 @@ pub struct ServersSeen {
     pub announces: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         bool,
+    >,
+    #[prost(btree_map = "string, string", tag = "11")]
+    pub listed_as: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
     >,
 }
 /// The process of one server now answers under the address of another server, and no longer under
@@ -2122,6 +2209,75 @@ pub struct VersionRaise {}
 pub struct StateRestore {
     #[prost(message, optional, tag = "1")]
     pub backup: ::core::option::Option<State>,
+    /// Since cluster version 5.
+    #[prost(message, optional, tag = "2")]
+    pub check: ::core::option::Option<RestoreCheck>,
+}
+/// Evidence of what the lost group did after a restored backup. Since cluster version 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestoreCheck {
+    /// The servers that have answered, by address.
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub servers: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        restore_check::Marks,
+    >,
+    /// The last topology that a proxy has from the lost group.
+    #[prost(message, optional, tag = "2")]
+    pub topology: ::core::option::Option<Topology>,
+}
+/// Nested message and enum types in `RestoreCheck`.
+pub mod restore_check {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Marks {
+        #[prost(uint64, tag = "1")]
+        pub fence: u64,
+        #[prost(uint64, tag = "2")]
+        pub order: u64,
+        #[prost(bool, tag = "3")]
+        pub is_master: bool,
+        /// It has neither keys nor marks.
+        #[prost(bool, tag = "4")]
+        pub is_blank: bool,
+        /// The group for which a leader has admitted its process; 0 if none has.
+        #[prost(uint32, tag = "5")]
+        pub admitted_for: u32,
+    }
+}
+/// Assigns slots that are in doubt after a restore. Since cluster version 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SlotsRecover {
+    /// The group of each slot.
+    #[prost(btree_map = "uint32, uint32", tag = "1")]
+    pub owners: ::prost::alloc::collections::BTreeMap<u32, u32>,
+}
+/// Accepts a risk, so that `status` does not report it. Since cluster version 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RiskAcknowledge {
+    #[prost(message, optional, tag = "1")]
+    pub risk: ::core::option::Option<Risk>,
+    /// It is reported again. With group 0, that applies to all groups.
+    #[prost(bool, tag = "2")]
+    pub undo: bool,
+}
+/// A client has sent FLUSHALL or FLUSHDB. Only the history has it. Since cluster version 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Flush {
+    /// In lower case.
+    #[prost(string, tag = "1")]
+    pub command: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub database: u32,
+    /// The client's address, and the name that it has given itself, if any.
+    #[prost(string, tag = "3")]
+    pub client: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    /// The token of its proxy, and the time by that proxy's clock.
+    #[prost(string, tag = "5")]
+    pub proxy: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "6")]
+    pub unix_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Outcome {

@@ -178,6 +178,8 @@ pub enum Remedy {
     RemoveServer = 19,
     /// Acknowledge the loss whose id is the argument `loss`.
     AcknowledgeLoss = 20,
+    /// Acknowledge the risk whose code is the argument `code`.
+    AcknowledgeRisk = 21,
 }
 impl Remedy {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -207,6 +209,7 @@ impl Remedy {
             Self::WipeServer => "REMEDY_WIPE_SERVER",
             Self::RemoveServer => "REMEDY_REMOVE_SERVER",
             Self::AcknowledgeLoss => "REMEDY_ACKNOWLEDGE_LOSS",
+            Self::AcknowledgeRisk => "REMEDY_ACKNOWLEDGE_RISK",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -233,6 +236,7 @@ impl Remedy {
             "REMEDY_WIPE_SERVER" => Some(Self::WipeServer),
             "REMEDY_REMOVE_SERVER" => Some(Self::RemoveServer),
             "REMEDY_ACKNOWLEDGE_LOSS" => Some(Self::AcknowledgeLoss),
+            "REMEDY_ACKNOWLEDGE_RISK" => Some(Self::AcknowledgeRisk),
             _ => None,
         }
     }

@@ -128,6 +128,7 @@ impl Driver {
             has_replicas: false,
             guarded: false,
             write_acks: Default::default(),
+            own_replicas: None,
             tenure: Default::default(),
         });
         let slots = (0..SLOT_COUNT).map(|slot| Slot {

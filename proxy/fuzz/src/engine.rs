@@ -472,6 +472,7 @@ impl Driver {
         let write_acks = WriteAcks { replicas, timeout_us: u64::from(replicas) * 1_000_000 };
         let groups = vec![
             Group {
+                own_replicas: None,
                 tenure: Default::default(),
                 id: 1,
                 master: address(if which & 1 == 0 { "a:1" } else { "b:1" }),
@@ -481,6 +482,7 @@ impl Driver {
                 write_acks,
             },
             Group {
+                own_replicas: None,
                 tenure: Default::default(),
                 id: 2,
                 master: address("c:1"),

@@ -153,6 +153,7 @@ mod tests {
             has_replicas: false,
             guarded: false,
             write_acks: crate::topology::WriteAcks::default(),
+            own_replicas: None,
             tenure: Default::default(),
         });
         let address = SocketAddr::from(([10, 0, 0, 1], 1));

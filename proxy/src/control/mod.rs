@@ -19,6 +19,7 @@
 mod aside;
 pub(crate) mod deprecated;
 pub(crate) mod facts;
+mod flushes;
 pub(crate) mod http;
 mod life;
 pub(crate) mod link;
@@ -277,12 +278,14 @@ async fn serve(
     let mut life = Life::new(&state, (pages, aside.clone()), relocation, handover);
     let answering = QuestionTasks::new(&state, aside);
     let mut is_removed = false;
+    let mut flushes = flushes::Flushes::default();
     let exit = loop {
         tokio::select! {
             message = inbox.recv() => match message {
                 Some(ControlMessage::Busy(address)) => {
                     state.shards.tell_all(|| ShardMessage::Busy(Address::clone(&address)));
                 }
+                Some(ControlMessage::Flush(flush)) => flushes.report(*flush, link.as_ref()),
                 Some(ControlMessage::MasterLost) => state.master_lost.notify_one(),
                 Some(ControlMessage::Scripts { shard, news, waiter }) => {
                     link::share_scripts(&state, link.as_ref(), news, waiter.map(|it| (shard, it)));

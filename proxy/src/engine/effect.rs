@@ -100,6 +100,8 @@ pub enum Effect {
         /// The server.
         address: Address,
     },
+    /// Operators need to know that a client has sent FLUSHALL or FLUSHDB.
+    Flush(Box<codis_proto::meta::v1::Flush>),
     /// The other shards and proxies need to know the scripts of this one.
     Scripts {
         /// What has changed.

@@ -97,6 +97,7 @@ fn group(id: u32, master: &str, has_replicas: bool) -> Group {
         has_replicas,
         guarded: false,
         write_acks: Default::default(),
+        own_replicas: None,
         tenure: Default::default(),
     }
 }
@@ -144,6 +145,7 @@ fn one_group(epoch: u64, master: &str, replicas: &[&str]) -> Arc<Topology> {
             has_replicas: false,
             guarded: false,
             write_acks: Default::default(),
+            own_replicas: None,
             tenure: Default::default(),
         }],
         slots: vec![slot; SLOT_COUNT],

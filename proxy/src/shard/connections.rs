@@ -246,6 +246,7 @@ mod tests {
             has_replicas: false,
             guarded: false,
             write_acks: Default::default(),
+            own_replicas: None,
             tenure: Default::default(),
         }];
         let slots = vec![slot; crate::slots::SLOT_COUNT];

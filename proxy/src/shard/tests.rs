@@ -33,6 +33,7 @@ impl Running {
                 has_replicas: false,
                 guarded: false,
                 write_acks: Default::default(),
+                own_replicas: None,
                 tenure: Default::default(),
             }],
             slots: vec![slot; crate::slots::SLOT_COUNT],

@@ -136,6 +136,7 @@ fn read_group(topology: &pb::Topology, group: &pb::TopologyGroup, datacenter: &s
             replicas: u8::try_from(group.write_acks).unwrap_or(u8::MAX),
             timeout_us: group.write_acks_timeout_us,
         },
+        own_replicas: group.own_replicas.as_ref().map(|own| own.names.as_slice().into()),
         tenure: Tenure {
             process: Process::of(&group.run_id),
             failover_epoch: topology.rules.is_some().then_some(group.failover_epoch),

@@ -116,7 +116,7 @@ impl Bed {
     }
 
     /// The replicated state, from a backup: no other command shows all of it.
-    fn state(&self) -> pb::State {
+    pub fn state(&self) -> pb::State {
         let folder = tempfile::TempDir::new().expect("a temporary folder can be made");
         let file = folder.path().join("backup");
         self.admin.run(&format!("meta backup {}", file.display()));

@@ -1,6 +1,6 @@
 //! Writes that are acknowledged once replicas have them.
 
-use crate::bed::{Bed, expect_failovers, json, key_of};
+use crate::bed::{Bed, expect_failovers, info, json, key_of};
 use codis_testbed::{
     Client, Redis, RedisOptions, Value, converges, encode, eventually, free_port, sized,
 };
@@ -154,4 +154,34 @@ fn no_confirmed_write_is_lost_with_a_master_that_is_killed_under_load() {
     let mut client = bed.proxies[0].client();
     let lost = |key: &&String| client.call(&["GET", key]) != Value::bulk("value");
     assert_eq!(confirmed.iter().filter(lost).collect::<Vec<_>>(), Vec::<&String>::new());
+}
+
+#[test]
+fn a_replica_outside_the_group_neither_confirms_nor_delays_writes() {
+    let bed = Bed::start(1);
+    bed.sync();
+    let [master, replica] = &bed.servers[0];
+    let outside = Redis::start();
+    master.client().run("CONFIG SET repl-diskless-sync-delay 0");
+    outside.client().run(&format!("REPLICAOF 127.0.0.1 {}", master.port()));
+    eventually("it follows", || info(&outside, "master_link_status") == "up");
+    eventually("the leader knows the own one", || {
+        bed.state().groups.values().all(|group| !group.servers[1].listed_as.is_empty())
+    });
+    bed.admin.run("config set write_acks=1 write_acks_timeout=500ms");
+    wait_for_settings(&bed);
+    let (key, mut client) = (key_of(0), bed.proxies[0].client());
+    let mut set = |value: &str| client.call(&["SET", &key, value]);
+    let has = |server: &Redis, value| server.client().call(&["GET", &key]) == Value::bulk(value);
+    eventually("a write is confirmed", || set("first") == Value::ok());
+    assert!(has(replica, "first"));
+
+    replica.process().freeze();
+    let said = set("second").error().expect("the outside replica does not count");
+    assert!(said.starts_with("NOREPLICAS The write is on the master"), "{said}");
+    eventually("the outside replica has it", || has(&outside, "second"));
+    outside.process().freeze();
+    replica.process().thaw();
+    eventually("the own replica is enough", || set("third") == Value::ok());
+    assert!(has(replica, "third"));
 }

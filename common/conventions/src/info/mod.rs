@@ -76,6 +76,8 @@ section! {
         commands: u64 = "total_commands_processed",
         evicted_keys: u64 = "evicted_keys",
         expired_keys: u64 = "expired_keys",
+        /// How many channels have subscribers.
+        channels: u64 = "pubsub_channels",
         /// Commands of a master or of the AOF that have failed. Redis skips them, and confirms them
         /// all the same. It counts them from 6.0 on.
         skipped_commands: u64 = "unexpected_error_replies";

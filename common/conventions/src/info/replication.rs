@@ -36,6 +36,16 @@ pub struct ListedReplica {
     pub is_online: bool,
     /// The seconds since its last acknowledgement.
     pub lag_s: Option<u64>,
+    /// The offset that it has acknowledged.
+    pub offset: Option<u64>,
+}
+
+impl ListedReplica {
+    /// Its host and port, as one text.
+    #[must_use]
+    pub fn name(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
 }
 
 /// A position in a replication stream. Offsets in different streams cannot be compared.
@@ -102,6 +112,7 @@ impl Replication {
             port,
             is_online: part(value, "state") == Some("online"),
             lag_s: part(value, "lag").and_then(u64::parse),
+            offset: part(value, "offset").and_then(u64::parse),
         }));
     }
 
@@ -132,6 +143,12 @@ impl Replication {
     /// The replicas that have its data, and follow it.
     pub fn online_replicas(&self) -> impl Iterator<Item = &ListedReplica> {
         self.replicas.iter().filter(|replica| replica.is_online)
+    }
+
+    /// Their names, and the offsets that they have acknowledged.
+    #[must_use]
+    pub fn acknowledged(&self) -> Vec<(String, u64)> {
+        self.online_replicas().map(|it| (it.name(), it.offset.unwrap_or(0))).collect()
     }
 
     /// The offset up to which its data has the writes of its stream.

@@ -127,6 +127,7 @@ impl World {
             has_replicas: true,
             guarded: false,
             write_acks: Default::default(),
+            own_replicas: None,
             tenure: Tenure { process: Process::of(&master.run.to_string()), ..master.tenure },
         };
         let groups = (1..).zip(&self.masters).map(group).collect();

@@ -57,6 +57,7 @@ impl Operator {
                     has_replicas: !replicas.is_empty(),
                     guarded: false,
                     write_acks: self.write_acks,
+                    own_replicas: None,
                     tenure: Default::default(),
                     replicas,
                 });

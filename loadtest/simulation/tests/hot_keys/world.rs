@@ -215,6 +215,7 @@ impl World {
             has_replicas: false,
             guarded: false,
             write_acks: WriteAcks::default(),
+            own_replicas: None,
             tenure: Default::default(),
         });
         let first = Topology {

@@ -11,8 +11,10 @@ mod meta;
 mod moves;
 mod placement;
 mod proxy;
+mod recover;
 mod release;
 mod restore;
+mod risk;
 mod sentinel;
 mod shape;
 mod slots;
@@ -29,6 +31,7 @@ pub(crate) use loss::LossCommand;
 pub(crate) use meta::MetaCommand;
 pub(crate) use placement::PlacementCommand;
 pub(crate) use proxy::ProxyCommand;
+pub(crate) use risk::RiskCommand;
 pub(crate) use sentinel::SentinelCommand;
 pub(crate) use shape::{Apply, Create, Scale};
 pub(crate) use slots::SlotsCommand;
@@ -76,6 +79,7 @@ pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Adopt { dashboard, consent } => session.adopt(&dashboard, consent).await,
         Command::Spare(command) => session.spare(command).await,
         Command::Loss(command) => session.loss(command).await,
+        Command::Risk(command) => session.risk(command).await,
         Command::Group(command) => session.group(command).await,
         Command::Slots(command) => session.slots(command).await,
         Command::Placement(command) => session.placement(command).await,
@@ -90,6 +94,7 @@ pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Top { interval, once } => {
             top::run(&mut session.client, &session.output, interval, once).await
         }
+        Command::History => session.history().await,
         Command::Watch { all } => session.watch(all).await,
         Command::Completion { .. } => Ok(()),
     }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// How long planning may take. Unless it is by slots, it scans every key on every server.
-const PLAN_TIME: Duration = Duration::from_secs(3600);
+pub(super) const PLAN_TIME: Duration = Duration::from_secs(3600);
 
 /// How often the progress of moves is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

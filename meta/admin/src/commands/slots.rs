@@ -53,6 +53,16 @@ pub(crate) enum SlotsCommand {
         #[command(flatten)]
         wait: Wait,
     },
+    /// After `meta restore`: scan the masters, and give each slot that is in doubt to the only
+    /// group that has its keys
+    #[command(after_help = "Example:\n  codis-admin slots recover")]
+    Recover {
+        /// Also assign slots without keys, as in the restored topology
+        #[arg(long)]
+        empty: bool,
+        #[command(flatten)]
+        consent: Consent,
+    },
     /// Move slots with their keys to another group, without interrupting clients
     #[command(after_help = "Examples:
   codis-admin slots migrate --beg 0 --end 511 --gid 2
@@ -127,6 +137,7 @@ impl Session {
                 let change = meta::SlotsOffline { slots: Some(range.into()) };
                 self.make(Change::SlotsOffline(change), wait).await
             }
+            SlotsCommand::Recover { empty, consent } => self.recover(empty, consent).await,
             SlotsCommand::Migrate { which, consent, follow } => {
                 self.migrate(which, consent, follow).await
             }

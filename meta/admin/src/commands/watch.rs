@@ -1,8 +1,8 @@
-//! `codis-admin watch`
+//! `codis-admin watch` and `codis-admin history`
 
 use super::Session;
 use crate::{Failure, output};
-use codis_member::client::{ClientError, Retry};
+use codis_member::client::{Api, ClientError, Retry};
 use codis_proto::admin::v1 as api;
 use std::time::Duration;
 
@@ -13,6 +13,11 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
 const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 
 impl Session {
+    pub(super) async fn history(&mut self) -> Result<(), Failure> {
+        let history = self.client.call(api::GetHistoryRequest::default(), Api::get_history).await?;
+        self.output.answer("codis.admin.v1.History", &history, || output::history(&history))
+    }
+
     /// Prints changes until the reader or the operator stops it. Continues on another member if
     /// this one goes away.
     pub(super) async fn watch(&mut self, all: bool) -> Result<(), Failure> {

@@ -12,6 +12,7 @@ mod import;
 mod losses;
 mod moves;
 mod progress;
+mod risks;
 pub(crate) mod shape;
 mod tables;
 mod waiting;
@@ -29,13 +30,14 @@ pub(crate) use import::ImportBar;
 pub(crate) use losses::losses;
 pub(crate) use moves::{moves, plan, unsafe_move};
 pub(crate) use progress::SyncBar;
+pub(crate) use risks::risks;
 pub(crate) use tables::{
     big_keys, groups, hot_keys, members, placement, proxies, sentinels, server_settings, settings,
     slots, status,
 };
 pub(crate) use waiting::{MoveBar, Progress, QUIET};
 pub(crate) use words::{
-    at_stake, changed, event, left, location, noted, problem, problems, released,
+    at_stake, changed, event, history, left, location, noted, problem, problems, released,
 };
 
 /// Where replies are printed, and in which format.

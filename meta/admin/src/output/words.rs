@@ -118,19 +118,25 @@ pub(crate) fn event(event: &api::WatchEvent) -> String {
             let now = time_text(u64::try_from(now).unwrap_or(0));
             format!("{now}  {:>8}  epoch {epoch}  watching from here", current.index)
         }
-        Some(Event::Change(change)) => {
-            let command = change.command.as_ref();
-            let by = command.filter(|command| command.client != 0);
-            let by = by.map_or("the leader".to_owned(), |by| match by.operator.as_str() {
-                "" => format!("client {:016x}", by.client),
-                operator => operator.to_owned(),
-            });
-            let time = time_text(command.map_or(0, |command| command.time_unix_ms));
-            let api::watch_event::Change { index, epoch, text, .. } = change;
-            format!("{time}  {index:>8}  epoch {epoch}  {text}, by {by}")
-        }
+        Some(Event::Change(change)) => accepted(change),
         None => "an unknown event".to_owned(),
     }
+}
+
+pub(crate) fn history(history: &api::History) -> String {
+    history.changes.iter().map(accepted).collect::<Vec<_>>().join("\n")
+}
+
+fn accepted(change: &api::watch_event::Change) -> String {
+    let command = change.command.as_ref();
+    let by = match command.map_or((0, ""), |it| (it.client, it.operator.as_str())) {
+        (0, "") => "the leader".to_owned(),
+        (client, "") => format!("client {client:016x}"),
+        (_, operator) => operator.to_owned(),
+    };
+    let time = time_text(command.map_or(0, |command| command.time_unix_ms));
+    let api::watch_event::Change { index, epoch, text, .. } = change;
+    format!("{time}  {index:>8}  epoch {epoch}  {text}, by {by}")
 }
 
 /// What may be lost if `addr` is promoted to master by force.

@@ -20,7 +20,7 @@
 //! - `link`: the proxies' streams. `live`: the content of open web pages. `backups`: makes backups
 //!   of the data while this member leads.
 //! - `counters`: events, for the metrics. `finder`: the latest list of proxies. `tries`: wrong
-//!   passwords. `votes`: gives new members their vote.
+//!   passwords. `votes`: gives new members their vote. `recovery`: checks a restored topology.
 //! - `accept`: accepts connections and limits unauthenticated ones. [`Tls`]: the certificate of the
 //!   port.
 //! - `deadline`: how long a call may take.
@@ -43,6 +43,7 @@ mod link;
 mod link_service;
 mod live;
 mod member_service;
+mod recovery;
 pub(crate) mod serving;
 pub(crate) mod shape;
 mod tls;

@@ -20,7 +20,7 @@ use super::refused::stopping;
 use super::shape::Findings;
 use super::tries::Tries;
 use super::upgrade::Upgrade;
-use super::votes;
+use super::{recovery, votes};
 use crate::auth::{Guard, Token};
 use crate::config::HttpCompat;
 use crate::transport::{Hall, MemberService, Peers};
@@ -172,6 +172,7 @@ impl Services {
         let counters = Counters::start(&parts.node, &mut tasks);
         let links = Links::start(&parts.node, &parts.servers, &mut tasks);
         tasks.spawn(votes::give(parts.node.clone()));
+        tasks.spawn(recovery::keep_checking(parts.node.clone(), Arc::clone(&parts.servers)));
         let Parts { node, peers, servers, access, about } = parts;
         self.member.begin(node.clone(), peers.clone());
         let live = Live::start(&node, &peers, &servers, &links, &mut tasks);

@@ -250,7 +250,9 @@ async fn a_backup_restored_into_a_new_group_gives_the_same_topology() {
 
     let new = Member::alone().await;
     let restored = restore(&new, &bytes).await.expect("restored");
-    assert!(restored.notes[0].contains("later changes are lost"), "{:?}", restored.notes);
+    assert!(restored.notes[2].contains("1024 slots are offline until"), "{:?}", restored.notes);
+    // No server answers here.
+    new.make(Change::SlotsAssign(pb::SlotsAssign { slots, group: 1 })).await;
     let topologies = [&old, &new].map(|member| {
         let topology = member.node.topology().borrow().clone();
         // These differ on purpose, because proxies of the lost group may have seen later values.

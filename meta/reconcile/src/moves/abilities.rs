@@ -58,7 +58,7 @@ impl Abilities {
     }
 
     /// The command that removes keys.
-    pub(super) fn removal(self) -> &'static str {
+    fn removal(self) -> &'static str {
         if self.unlink { "UNLINK" } else { "DEL" }
     }
 

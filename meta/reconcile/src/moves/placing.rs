@@ -231,10 +231,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         // Rules change only when no group has old copies of slots.
         let evidence = self.evidence_for_room(plan, &plan.source, &[]).await?;
         let means = (judge, still);
-        let (foreign, abilities) =
-            self.clear(plan, moment, (&plan.source, &evidence), means).await?;
+        let foreign = self.clear(plan, moment, (&plan.source, &evidence), means).await?;
         match foreign.into_values().next() {
-            Some(foreign) => Err(Trouble::Unfit(foreign.reason(&plan.source.address, abilities))),
+            Some(foreign) => Err(Trouble::Unfit(foreign.reason(&plan.source.address))),
             None => Ok(()),
         }
     }

@@ -10,7 +10,7 @@ use codis_state::identity::{self, Twins};
 use codis_state::placement::Placement;
 use codis_state::placement_rules::{groups_of_slots, groups_with_slots};
 use codis_state::settings::{self, Setting};
-use codis_state::{actions, slots};
+use codis_state::{actions, recovery, slots};
 use pb::slot_action;
 
 /// The phase of a slot's move, with the epoch that identifies it.
@@ -112,7 +112,8 @@ impl Rules {
         let number = |setting| settings::number(state, setting);
         let time = |setting| Duration::from_micros(number(setting));
         Rules {
-            paused: settings::flag(state, Setting::MigrationDisabled),
+            paused: settings::flag(state, Setting::MigrationDisabled)
+                || !recovery::in_doubt(state).is_empty(),
             parallel_slots: number(Setting::MigrationParallelSlots),
             batch_keys: number(Setting::MigrationAsyncNumkeys),
             batch_bytes: number(Setting::MigrationAsyncMaxbytes),

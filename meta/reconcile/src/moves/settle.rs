@@ -3,8 +3,10 @@
 use codis_conventions::shell::word;
 use std::time::Duration;
 
+use codis_conventions::info::Replication;
 use codis_conventions::reserved::{ACKS_KEY, COUNT_ACKS, WAIT_KEY};
 use codis_proto::meta::v1 as pb;
+use codis_state::own_replicas;
 use futures_util::future::join_all;
 
 use super::link::{CALL_MAX, Link, visit_replica};
@@ -136,21 +138,31 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         target: &GroupMaster,
         safe: Safe,
     ) -> Result<(), Trouble> {
-        let count_min = if let Safe::AtReplicas(count) = safe { count } else { 1 };
-        let wait = match safe {
-            Safe::InAof => request(&["WAITAOF", "1", "0", WAIT_MS]),
-            _ => request(&["WAIT", &count_min.to_string(), WAIT_MS]),
-        };
+        let count_min = if let Safe::AtReplicas(count) = safe { count as usize } else { 1 };
+        let (group, by_acks) = (target.group, matches!(safe, Safe::AtReplicas(_)));
+        let own = move |state: &pb::State| own_replicas::of(state.groups.get(&group)?);
         let most = WAIT_MAX.min(rules.deadline);
         let until = self.net.now() + most;
-        let mut asked = vec![self.marker(), wait.clone()];
+        let (mut marker, mut outside) = (Some(self.marker()), 0);
         loop {
-            let answer = link.all_well_in(0, asked, CALL_MAX).await?.pop();
-            if count(answer) >= i64::from(count_min) {
+            let wait = match safe {
+                Safe::InAof => request(&["WAITAOF", "1", "0", WAIT_MS]),
+                _ => request(&["WAIT", &(count_min + outside).to_string(), WAIT_MS]),
+            };
+            let own = if by_acks { self.member.read_stale(own).await? } else { None };
+            let list = own.as_ref().map(|_| request(&["INFO", "replication"]));
+            let asked = marker.take().into_iter().chain([wait]).chain(list).collect();
+            let mut answers = link.all_well_in(0, asked, CALL_MAX).await?;
+            let list = answers.pop_if(|_| own.is_some());
+            let counted = usize::try_from(count(answers.pop())).unwrap_or(0);
+            outside = own.zip(list).map_or(0, |(own, list)| {
+                let listed = Replication::parse(&list.into_text()).acknowledged();
+                own_replicas::outside(&own.names, listed, counted)
+            });
+            if counted >= count_min + outside {
                 return Ok(());
             }
             if safe == Safe::AtReplica && online_replicas(link).await? == 0 {
-                let group = target.group;
                 let Some(replica) = self.expected_replica(group).await? else { return Ok(()) };
                 return Err(unfit!(link, NoReplicaOnline { group, quoted: word(&replica) }));
             }
@@ -162,7 +174,6 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                     Safe::AtReplicas(_) => unfit!(link, AcksLate { time }),
                 });
             }
-            asked = vec![wait.clone()];
         }
     }
 }
@@ -183,7 +194,6 @@ pub(super) async fn online_replicas<C: Connection>(link: &mut Link<C>) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
-    use codis_conventions::info::Replication;
 
     #[test]
     fn a_replica_that_is_still_syncing_is_not_online() {

@@ -11,7 +11,6 @@ use codis_proto::meta::v1 as pb;
 use codis_state::slots::has_leftovers_at;
 use pb::SlotStep;
 
-use super::abilities::Abilities;
 use super::evidence::Evidence;
 use super::exclusion::Moment;
 use super::foreign::Foreign;
@@ -51,13 +50,13 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         for (target, slots) in by_target {
             let Some(place) = plan.targets.get(&target) else { continue };
             match self.look_at_target(plan, moment, place, &slots).await {
-                Ok((mut foreign, abilities)) => {
+                Ok(mut foreign) => {
                     self.absent.answered(target);
                     for one in slots {
                         match foreign.remove(&one.slot) {
                             None => ready.push(one),
                             Some(foreign) => {
-                                let reason = foreign.reason(&place.address, abilities);
+                                let reason = foreign.reason(&place.address);
                                 self.put_off(&[one], &reason).await?;
                             }
                         }
@@ -96,7 +95,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         moment: &Moment,
         target: &GroupMaster,
         slots: &[SlotMove],
-    ) -> Result<(BTreeMap<u32, Foreign>, Abilities), Trouble> {
+    ) -> Result<BTreeMap<u32, Foreign>, Trouble> {
         self.compare(plan, target).await?;
         if target.has_replicas || target.acks > 0 {
             // Better to wait now than to find out when everything has been copied.
@@ -112,7 +111,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         moment: &Moment,
         target: &GroupMaster,
         slots: &[SlotMove],
-    ) -> Result<(BTreeMap<u32, Foreign>, Abilities), Trouble> {
+    ) -> Result<BTreeMap<u32, Foreign>, Trouble> {
         let evidence = self.evidence_for_room(plan, target, slots).await?;
         let leftovers: BTreeMap<u32, bool> =
             slots.iter().map(|one| (one.slot, one.leftovers)).collect();
@@ -231,7 +230,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             impl Fn(u32, &[u8]) -> Option<(u32, bool)>,
             impl Fn(&pb::State) -> bool + Clone + Send + 'static,
         ),
-    ) -> Result<(BTreeMap<u32, Foreign>, Abilities), Trouble> {
+    ) -> Result<BTreeMap<u32, Foreign>, Trouble> {
         let mut link = self.open(target).await?;
         let mut foreign = BTreeMap::new();
         let mut walk = Walk::begin(&mut link).await?;
@@ -259,7 +258,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         }
         link.ask(left.tell(self.net.now()), CALL_MAX).await?;
         self.note_cleared((plan.source.group, target.group), &link.run_id);
-        Ok((foreign, link.abilities))
+        Ok(foreign)
     }
 
     /// Makes the target read a value that the source has written: older releases cannot read the

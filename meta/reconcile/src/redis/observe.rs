@@ -87,6 +87,7 @@ impl RedisServers {
         // Only its keys show what data a replica has received.
         let [fence, order, _] = if held.copies.is_master { held.numbers() } else { keys };
         let logins = read_settings(connection, &mut seen, &held.copies).await?;
+        note_sentinels(connection, &mut seen).await?;
         seen.findings.extend(self.findings(&held, &logins, marks.is_some()));
         let count = |reply: Value| reply.integer().and_then(|count| u64::try_from(count).ok());
         Ok(Observation {
@@ -131,6 +132,19 @@ impl RedisServers {
     }
 }
 
+/// Each sentinel subscribes to one channel of the servers that it watches.
+async fn note_sentinels(connection: &mut Client, seen: &mut Observation) -> CallResult<()> {
+    if seen.info.stats.channels > Some(0) {
+        let question = request(&["PUBSUB", "NUMSUB", "__sentinel__:hello"]);
+        let is_watched = matches!(
+            &connection.ask(&[question]).await?[..],
+            [Value::Array(counts)] if matches!(counts[..], [_, Value::Integer(1..)])
+        );
+        seen.findings.extend(is_watched.then_some(Finding::Watched));
+    }
+    Ok(())
+}
+
 /// Adds the settings that matter to `seen`, and returns those of logins.
 async fn read_settings(
     connection: &mut Client,
@@ -144,7 +158,7 @@ async fn read_settings(
     let mut answers = connection.ask(&questions.collect::<Vec<Request>>()).await?;
     let saves = answers.pop_if(|_| may_have_user);
     let logins = Logins::of(answers.split_off(wanted.len()))?;
-    let is_saved = saves.is_some_and(|reply| Saves::of(reply, &logins).may_have_user(copies));
+    let is_saved = saves.is_some_and(|reply| Saves::of(reply, &logins).need_repair(copies));
     seen.findings.extend(is_saved.then_some(Finding::UserSaved));
     for (name, value) in answers.into_iter().flat_map(Value::into_fields) {
         seen.settings.add(&name, &value);

@@ -47,8 +47,18 @@ impl Saves {
         Ok(Self::of(reply, &Logins::of(replies)?))
     }
 
+    /// Whether [`undo`] has something to do.
+    pub(crate) fn need_repair(self, copies: &Copies) -> bool {
+        self.may_have_user(copies) || self.were_reset(copies)
+    }
+
+    /// After CONFIG RESETSTAT, a harmful save could get the number of a harmless one.
+    fn were_reset(self, copies: &Copies) -> bool {
+        self.count == 0 && copies.get(HARMLESS).is_some()
+    }
+
     /// Whether a master's file may have the user enabled, and no leader has tried to change that.
-    pub(crate) fn may_have_user(self, copies: &Copies) -> bool {
+    fn may_have_user(self, copies: &Copies) -> bool {
         let is_new = self.count > 0 && copies.get(HARMLESS) != Some(self.count);
         // The file of an admitted master also has the copy of its admission.
         let is_saved = is_new && copies.fence().admitted.is_some() || copies.has_void(ADMITTED);
@@ -74,9 +84,11 @@ pub(crate) async fn undo(
     secret: Option<&str>,
     address: &str,
 ) -> CallResult<bool> {
-    let (saves, copies) = (Saves::read(connection).await?, Copies::read(connection, secret).await?);
+    let saves = Saves::read(connection).await?;
+    let mut copies = Copies::read(connection, secret).await?;
     if !saves.may_have_user(&copies) {
-        return Ok(false);
+        let outdated = if saves.were_reset(&copies) { copies.set(HARMLESS, None) } else { vec![] };
+        return copies.write(connection, outdated).await.map(|()| false);
     }
     let switch = |to: &str| request(&["ACL", "SETUSER", LOGIN_USER, to]);
     let (remove, restore) = copies.set_aside();

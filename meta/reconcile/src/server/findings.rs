@@ -10,7 +10,8 @@ pub const FINDINGS: &str = "codis_findings";
 /// The findings that hold for a server.
 pub(crate) type Findings = BTreeSet<Finding>;
 
-/// See the module documentation. Operators see those in [`WORDS`]. The others call for a repair.
+/// See the module documentation. Operators see those in [`WORDS`]. The others call for a repair,
+/// or are [risks](crate::risks).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Finding {
     /// It is a master in a run that no leader has admitted.
@@ -34,6 +35,14 @@ pub(crate) enum Finding {
     /// It is told to follow an address that the leader corrects by itself.
     Misdirected,
 
+    /// Replicas outside its group follow a server of the group.
+    OutsideReplicas,
+    /// It cannot be told from one of those in its master's list.
+    Indistinct,
+    /// Its master lists it under another address than its own.
+    Translated,
+    /// A sentinel watches it.
+    Watched,
     /// Its marks have the format of cluster version 1, which has neither copies nor admissions.
     PlainMarks,
     /// It is a replica without a link, and refuses to show its marks.

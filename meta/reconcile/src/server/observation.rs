@@ -186,7 +186,8 @@ impl Observation {
     }
 
     /// Whether it is a master that is as it would be after a start without data.
-    pub(crate) fn is_blank(&self) -> bool {
+    #[must_use]
+    pub fn is_blank(&self) -> bool {
         let has_data = self.keys_of_clients() > 0 || self.group != 0 || self.is_admitted;
         self.is_master() && self.marks.is_some() && !has_data
     }

@@ -32,6 +32,9 @@ section! {
         /// INFO has it only while the server follows a master.
         priority: u64 = "slave-priority",
         announced: String = "slave-announce-ip",
+        announced_port: u16 = "slave-announce-port",
+        /// Otherwise it evicts keys on its own as a replica.
+        ignores_maxmemory: bool = "slave-ignore-maxmemory",
         min_replicas: u64 = "min-replicas-to-write",
         replies_max: String = "client-output-buffer-limit",
         clients_max: String = "maxmemory-clients";
@@ -42,7 +45,9 @@ section! {
 
 impl Settings {
     /// The settings to ask a server for, by its INFO.
-    pub(crate) fn wanted(Info { replication, persistence, .. }: &Info) -> Vec<&'static str> {
+    pub(crate) fn wanted(
+        Info { replication, persistence, memory, .. }: &Info,
+    ) -> Vec<&'static str> {
         let lacks_aof = persistence.has_aof == Some(false);
         let all = [
             ("save", true),
@@ -53,6 +58,8 @@ impl Settings {
             ("slave-priority", replication.priority.is_none()),
             ("min-replicas-to-write", replication.good_replicas.is_some()),
             (ANNOUNCED, true),
+            ("slave-announce-port", true),
+            ("slave-ignore-maxmemory", memory.limit_bytes().is_some()),
             (REPLIES_MAX, true),
             (CLIENTS_MAX, true),
         ];
@@ -69,6 +76,10 @@ impl Settings {
     /// Whether it saves snapshots by itself.
     pub(crate) fn saves(&self) -> Option<bool> {
         self.save_points.as_ref().map(|points| points != EMPTY)
+    }
+
+    pub(crate) fn announced_host(&self) -> Option<&str> {
+        self.announced.as_deref().filter(|host| *host != EMPTY)
     }
 
     pub(crate) fn has_default_subscriber_limit(&self) -> bool {

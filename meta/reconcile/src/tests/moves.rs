@@ -120,7 +120,7 @@ async fn foreign_keys_on_the_target_are_not_touched_and_block_only_their_slots()
     })
     .await;
     let why = failure(&meta, slot).await;
-    let named = [to.address(), "has 1 keys".into(), "\"mine\"".into(), "UNLINK".into()];
+    let named = [to.address(), "has 1 keys".into(), "\"mine\"".into(), "save them".into()];
     assert!(named.iter().all(|part| why.contains(part)), "{why}");
     assert_eq!(to.client().run("GET mine"), Value::bulk("theirs"));
     run_all(&to, &["UNLINK mine"]);
@@ -446,7 +446,7 @@ async fn after_a_restore_slots_move_whatever_earlier_leaders_have_left() {
     }
     let meta = Meta::start().await;
     let _drive = meta.drive("");
-    meta.ok(Change::StateRestore(pb::StateRestore { backup: Some(backup) })).await;
+    meta.ok(Change::StateRestore(pb::StateRestore { backup: Some(backup), check: None })).await;
     queue(&meta, 0, 1023, 2).await;
     at_rest(&meta).await;
     assert_eq!(contents(&from).len(), 0);

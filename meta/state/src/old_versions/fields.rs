@@ -15,7 +15,10 @@ pub(super) fn change_as_v1(mut change: Change) -> Option<Change> {
         Change::ProxyOffline(offline) => offline.process = 0,
         Change::ProxyAck(acks) => acks.proxies.values_mut().for_each(|ack| ack.process = 0),
         Change::FenceAdvance(fence) => fence.masters.clear(),
-        Change::StateRestore(restore) => restore.backup.iter_mut().for_each(state_as_v1),
+        Change::StateRestore(restore) => {
+            restore.check = None;
+            restore.backup.iter_mut().for_each(state_as_v1);
+        }
         Change::GroupCreate(_)
         | Change::GroupRemove(_)
         | Change::ServerRemove(_)

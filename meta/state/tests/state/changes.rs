@@ -219,7 +219,7 @@ pub(crate) fn member(id: u64) -> Change {
 }
 
 pub(crate) fn restore(backup: &pb::State) -> Change {
-    Change::StateRestore(pb::StateRestore { backup: Some(backup.clone()) })
+    Change::StateRestore(pb::StateRestore { backup: Some(backup.clone()), check: None })
 }
 
 pub(crate) fn sentinel(address: &str) -> Change {

@@ -14,6 +14,7 @@ mod promotion;
 mod proxies;
 mod random;
 mod recorder;
+mod recovery;
 mod released;
 mod requests;
 mod restore;

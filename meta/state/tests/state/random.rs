@@ -114,6 +114,10 @@ impl Draw<'_> {
             67..74 => self.sync(),
             74..92 => self.proxy(),
             92..94 => self.setting(),
+            94 if self.rng.u8(..) < 64 => {
+                let risk = Some(pb::Risk { code: "Some".into(), group: self.rng.u32(0..3) });
+                Change::RiskAcknowledge(pb::RiskAcknowledge { risk, undo: self.rng.bool() })
+            }
             94 if self.rng.bool() => losses::acknowledged(&[self.rng.u64(0..3)]),
             94 => losses::restarted(self.group(), &self.address(), 1, self.rng.bool()),
             95..96 if self.rng.bool() => sentinel(&self.address()),

@@ -163,7 +163,10 @@ fn a_backup_that_is_damaged_newer_or_of_another_product_is_refused() {
     assert!(message.contains("slot 5"), "{message}");
     let made_up = pb::State { epoch: (1 << 62) - 1, ..backup };
     cluster.refused(Code::InvalidValue, restore(&made_up));
-    cluster.refused(Code::Malformed, Change::StateRestore(pb::StateRestore { backup: None }));
+    cluster.refused(
+        Code::Malformed,
+        Change::StateRestore(pb::StateRestore { backup: None, check: None }),
+    );
 }
 
 #[test]

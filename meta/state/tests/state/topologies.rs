@@ -37,6 +37,7 @@ fn the_topology_has_each_group_with_a_server_and_every_slot() {
         run_id: String::new(),
         failover_epoch: 0,
         stranded: false,
+        own_replicas: None,
         guarded: false,
         write_acks: 0,
         write_acks_timeout_us: 0,

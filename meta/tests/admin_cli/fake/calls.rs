@@ -208,6 +208,13 @@ impl Admin for Fake {
         })
     }
 
+    async fn survey_slots(
+        &self,
+        request: Request<pb::SurveySlotsRequest>,
+    ) -> Result<Response<pb::SlotSurvey>, Status> {
+        self.read("survey_slots", &request, |_| pb::SlotSurvey::default())
+    }
+
     async fn get_moves(
         &self,
         request: Request<pb::GetMovesRequest>,

@@ -51,7 +51,10 @@ impl Stage {
             let status = stage.cluster.admin.run("--json status");
             let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
             let replica = &status["groups"]["groups"][0]["servers"][1]["facts"];
-            status["warnings"][0].is_null() && replica["master_link_up"] == true
+            let count = |list: &serde_json::Value| list.as_array().map_or(0, Vec::len);
+            // A group without a replica is a note.
+            count(&status["warnings"]) == count(&status["risks"]["open"])
+                && replica["master_link_up"] == true
         });
         let bodies = stage.pages("/metrics").into_iter().flat_map(|page| page.answer);
         stage.healthy_metrics = bodies.map(|answer| answer.body).collect();

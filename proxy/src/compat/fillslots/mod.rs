@@ -163,6 +163,7 @@ impl<'a> Entry<'a> {
                 has_replicas: false,
                 guarded: false,
                 write_acks: Default::default(),
+                own_replicas: None,
                 tenure: Default::default(),
             });
             return Ok(Some(index_of(groups.len() - 1)));
@@ -307,6 +308,7 @@ mod tests {
                     master: "127.0.0.1:6380".into(),
                     replicas,
                     has_replicas: true,
+                    own_replicas: None,
                     tenure: Default::default(),
                     guarded: false,
                     write_acks: Default::default()
@@ -318,6 +320,7 @@ mod tests {
                     has_replicas: false,
                     guarded: false,
                     write_acks: Default::default(),
+                    own_replicas: None,
                     tenure: Default::default(),
                 },
             ]

@@ -5,7 +5,8 @@ use super::failure::Failure;
 use super::open::Dialer;
 use super::session::{Me, Outcomes, Session};
 use super::{Registration, Shared, Status};
-use codis_proto::link::v1::{Done, Former};
+use codis_proto::link::v1::Former;
+use codis_proto::link::v1::proxy_message::Body;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +60,7 @@ impl Follower {
         shared: Arc<Shared>,
         listed: Vec<String>,
         (dialer, me): (Dialer, Me),
-        outcomes: mpsc::UnboundedReceiver<Done>,
+        outcomes: mpsc::UnboundedReceiver<Body>,
     ) -> Self {
         let addresses = Addresses::new(listed, fastrand::Rng::new());
         let said = Said::default();
@@ -120,7 +121,8 @@ impl Follower {
     async fn attempt(&mut self, address: &str) -> Result<(), Failure> {
         let registration = self.me.registration(&self.shared);
         let former = self.former(&registration.token);
-        let open = self.dialer.open(address, registration.clone(), former);
+        let last = self.me.last_topology(&self.shared);
+        let open = self.dialer.open(address, registration.clone(), former, last);
         let opened = timeout(OPEN_MAX, open).await.unwrap_or_else(|_elapsed| {
             Err(Failure::unreachable(format!("no topology within {OPEN_MAX:?}")))
         })?;

@@ -152,8 +152,8 @@ struct Shared {
     registered: watch::Sender<Registration>,
     /// Operators' orders to carry out.
     orders: mpsc::UnboundedSender<wire::Order>,
-    /// The outcomes of orders, to be sent on this stream or the next one.
-    done: mpsc::UnboundedSender<wire::Done>,
+    /// The outcomes of orders and flushes, to be sent on this stream or the next one.
+    done: mpsc::UnboundedSender<wire::proxy_message::Body>,
     /// Clients are served with the persisted topology. From then on, no refusal ends the process.
     serves_persisted: watch::Sender<bool>,
     /// Why the persisted topology must not be used: the refusal of another group.
@@ -258,6 +258,7 @@ impl Link {
         let me = session::Me {
             registration,
             persisted_cluster: cluster,
+            persisted: persisted.as_ref().map(|persisted| persisted.topology.clone()),
             awaits_backup: config.meta.embedded && cluster != 0 && !link.is_successor,
             datacenter: datacenter.clone(),
             token: facts.token.clone(),
@@ -291,6 +292,12 @@ impl Link {
     /// Records that `shard` has applied `epoch`, with no request by an older one in flight.
     pub(super) fn settled(&self, shard: usize, epoch: u64) {
         self.shared.acks.settled(shard, epoch);
+    }
+
+    /// Passes a client's flush on to the group's history.
+    pub(super) fn flushed(&self, flush: pb::Flush) {
+        // The link may have ended.
+        let _ = self.shared.done.send(wire::proxy_message::Body::Flush(flush));
     }
 
     /// The state of the link, and its changes.

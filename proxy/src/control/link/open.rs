@@ -106,11 +106,12 @@ impl Dialer {
         address: &str,
         registration: pb::ProxyRegister,
         former: Vec<wire::Former>,
+        last_topology: Option<pb::Topology>,
     ) -> Result<Opened, Failure> {
         let mut client = self.client(address).await?;
         let (out, outbound) = mpsc::channel(OUT_MAX);
         let body = Some(ProxyBody::Register(registration));
-        let register = wire::ProxyMessage { former, body };
+        let register = wire::ProxyMessage { former, last_topology, body };
         if out.try_send(register).is_err() {
             return Err(Failure::unreachable("the stream ended before the registration was sent"));
         }

@@ -9,22 +9,23 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tracing::{error, info};
 use wire::order::What;
+use wire::proxy_message::Body;
 
 /// Carries out orders, each in its own task, and sends the outcomes to `done`.
 pub(super) async fn obey(
     state: Arc<State>,
     mut orders: mpsc::UnboundedReceiver<wire::Order>,
-    done: mpsc::UnboundedSender<wire::Done>,
+    done: mpsc::UnboundedSender<Body>,
 ) {
     while let Some(order) = orders.recv().await {
         let (state, done) = (Arc::clone(&state), done.clone());
         tokio::spawn(async move {
             let empty = wire::Done { number: order.number, ..Default::default() };
             // The link may have ended in the meantime.
-            let _ = done.send(match carry_out(&state, order.what).await {
+            let _ = done.send(Body::Done(match carry_out(&state, order.what).await {
                 Ok(notes) => empty.with_notes(notes),
                 Err(error) => wire::Done { error, ..empty },
-            });
+            }));
         });
     }
 }

@@ -32,6 +32,7 @@ pub(super) struct Me {
     pub(super) registration: pb::ProxyRegister,
     /// The id of the group that the topology on disk came from at start; 0 for none.
     pub(super) persisted_cluster: u64,
+    pub(super) persisted: Option<pb::Topology>,
     /// Whether the process goes on if another group than that of the persisted topology refuses it.
     /// The member inside is needed to restore the backup of the proxy's own group there.
     pub(super) awaits_backup: bool,
@@ -64,6 +65,12 @@ impl Me {
         self.registration.token = new;
     }
 
+    /// The newest topology that the proxy has. A group that was restored may lack it.
+    pub(super) fn last_topology(&self, shared: &Shared) -> Option<pb::Topology> {
+        let received = shared.received.borrow();
+        received.as_ref().map(|it| pb::Topology::clone(&it.sent)).or_else(|| self.persisted.clone())
+    }
+
     /// The registration to send now.
     pub(super) fn registration(&self, shared: &Shared) -> pb::ProxyRegister {
         let received = shared.received.borrow();
@@ -80,11 +87,11 @@ impl Me {
     }
 }
 
-/// The outcomes of operators' orders. They survive the stream on which the order came.
+/// The outcomes of operators' orders, and clients' flushes. They wait for the next stream.
 pub(super) struct Outcomes {
-    pub(super) arriving: mpsc::UnboundedReceiver<wire::Done>,
+    pub(super) arriving: mpsc::UnboundedReceiver<ProxyBody>,
     /// Outcomes that are ready to be sent.
-    pub(super) waiting: VecDeque<wire::Done>,
+    pub(super) waiting: VecDeque<ProxyBody>,
 }
 
 /// A stream that the leader has accepted.
@@ -107,8 +114,8 @@ pub(super) struct Session<'a> {
 enum Event {
     /// The proxy stops.
     Stopping(wire::Stopping),
-    /// An order has been carried out.
-    Done(wire::Done),
+    /// An order has been carried out, or a client has flushed.
+    Done(Box<ProxyBody>),
     /// There is room to send what is due.
     Room,
     /// The leader has sent something.
@@ -179,7 +186,7 @@ impl<'a> Session<'a> {
                     Event::Stopping(last.unwrap_or_default())
                 }
                 _ = place.wait_for(|now| *now != registered) => return Err(Failure::Outdated),
-                Some(done) = self.outcomes.arriving.recv() => Event::Done(done),
+                Some(done) = self.outcomes.arriving.recv() => Event::Done(Box::new(done)),
                 room = self.out.reserve(), if any_due => match room {
                     Ok(_) => Event::Room,
                     Err(_closed) => return Err(Failure::unreachable("the stream was cut")),
@@ -198,11 +205,11 @@ impl<'a> Session<'a> {
                     return Ok(());
                 }
                 Event::Message(body) => self.take(body).await?,
-                Event::Done(done) => self.outcomes.waiting.push_back(done),
+                Event::Done(done) => self.outcomes.waiting.push_back(*done),
                 Event::Room if ack_due => self.acknowledge(ack),
                 Event::Room if !self.outcomes.waiting.is_empty() => {
                     let done = self.outcomes.waiting.pop_front();
-                    done.into_iter().for_each(|done| self.say(ProxyBody::Done(done)));
+                    done.into_iter().for_each(|done| self.say(done));
                 }
                 Event::Scripts => scripts_due = true,
                 Event::Room if !stats_due => {
@@ -317,8 +324,7 @@ impl<'a> Session<'a> {
         while let Ok(done) = outcomes.arriving.try_recv() {
             outcomes.waiting.push_back(done);
         }
-        let outcomes = outcomes.waiting.drain(..).map(ProxyBody::Done);
-        for body in outcomes.chain([ProxyBody::Stopping(last)]) {
+        for body in outcomes.waiting.drain(..).chain([ProxyBody::Stopping(last)]) {
             // If the stream has ended in the meantime, nobody needs to be told.
             let _ = out.send(message(body)).await;
         }

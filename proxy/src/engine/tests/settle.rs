@@ -12,6 +12,7 @@ pub(super) fn groups(epoch: u64, masters: &[&str], slots: &[(&str, SlotState)]) 
         has_replicas: false,
         guarded: false,
         write_acks: Default::default(),
+        own_replicas: None,
         tenure: Default::default(),
     };
     let first = Slot { state: SlotState::Stable(GroupIndex(0)), locked: false };

@@ -297,3 +297,58 @@ fn writes_after_write_acks_was_raised_need_as_many_replicas() {
     }
     assert_eq!(rig.replies(), "+OK\r\n".repeat(3));
 }
+
+/// A master whose only own replica is b:1, with a write that waits on the returned connection.
+fn with_own_replica() -> (Rig, BackendId) {
+    let mut rig = rig();
+    let mut topology = (*one_group(3, "a:1", &[])).clone();
+    topology.groups[0].write_acks = WriteAcks { replicas: 1, timeout_us: 1_000_000 };
+    topology.groups[0].own_replicas = Some(["b:1".to_owned()].into());
+    rig.epoch = 3;
+    rig.engine.on_topology(&Arc::new(topology));
+    rig.turn();
+    let shared = rig.backend("a:1", 0);
+    rig.writes(shared);
+    let waiter = rig.waiter();
+    assert_eq!(rig.words(waiter), format!("{ASKED}*1 $4 ROLE "));
+    (rig, waiter)
+}
+
+/// The reply to ROLE, with the offsets of the own replica and an outside one.
+fn role(own: &str, outside: &str) -> String {
+    let one = |host, offset| format!("*3\r\n{}{}{}", bulk(host), bulk("1"), bulk(offset));
+    format!("*3\r\n{}:9\r\n*2\r\n{}{}", bulk("master"), one("b", own), one("x", outside))
+}
+
+#[test]
+fn a_replica_outside_the_group_confirms_no_write() {
+    let (mut rig, waiter) = with_own_replica();
+    rig.says(waiter, &format!(":5\r\n:1\r\n{}", role("3", "9")));
+    rig.turn();
+    assert_eq!(rig.replies(), "");
+    assert_eq!(rig.words(waiter), "*3 $4 WAIT $1 2 $2 50 *1 $4 ROLE ");
+    rig.says(waiter, &format!(":2\r\n{}", role("9", "9")));
+    rig.turn();
+    assert_eq!(rig.replies(), "+OK\r\n");
+
+    let shared = rig.backend("a:1", 0);
+    rig.writes(shared);
+    assert_eq!(rig.words(waiter), format!("{ASKED}*1 $4 ROLE "), "it may hang by now");
+    rig.says(waiter, &format!(":6\r\n:1\r\n{}", role("12", "9")));
+    rig.turn();
+    assert_eq!(rig.replies(), "+OK\r\n");
+}
+
+#[test]
+fn a_master_without_role_lists_its_replicas_in_info() {
+    let (mut rig, waiter) = with_own_replica();
+    rig.says(waiter, ":5\r\n:1\r\n-ERR unknown command 'ROLE'\r\n");
+    rig.turn();
+    assert_eq!(rig.words(waiter), "*3 $4 WAIT $1 1 $2 50 *2 $4 INFO $11 replication ");
+    rig.engine.set_now(1_000_001);
+    let info = bulk("role:master\r\nslave0:ip=x,port=1,state=online,offset=9,lag=0\r\n");
+    rig.says(waiter, &format!(":1\r\n{info}"));
+    rig.turn();
+    let reply = rig.replies();
+    assert!(reply.starts_with("-NOREPLICAS") && reply.contains("0 of 1 confirmed"), "{reply}");
+}

@@ -4,6 +4,8 @@ mod adopt;
 mod declared;
 mod health;
 mod losses;
+mod restores;
+mod risks;
 mod servers;
 mod spares;
 mod starts;

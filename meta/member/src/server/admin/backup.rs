@@ -10,10 +10,10 @@ use pb::command::Change;
 use tokio_stream::iter;
 use tonic::{Request, Status, Streaming};
 
-use super::{BoxStream, change};
+use super::{BoxStream, change, problems};
 use crate::backup::{BACKUP_BYTES_MAX, Backup, BackupError};
-use crate::server::deadline;
 use crate::server::serving::Serving;
+use crate::server::{deadline, recovery};
 use codis_raft::node::unix_ms;
 
 /// Bytes per message of a backup.
@@ -58,12 +58,17 @@ pub(super) async fn restore(
     let (bytes, id) = gather(request.into_inner()).await?;
     let backup = Backup::decode(bytes)?;
     let Backup { taken_unix_ms, .. } = backup;
-    let change = Change::StateRestore(pb::StateRestore { backup: Some(backup.into_state()?) });
+    let state = backup.into_state()?;
+    let servers = state.groups.values().flat_map(|group| &group.servers);
+    let addresses = servers.map(|server| server.address.clone()).collect();
+    let check = Some(recovery::survey(&*serving.servers, addresses).await);
+    let change = Change::StateRestore(pb::StateRestore { backup: Some(state), check });
     let call = api::Call { id, ..api::Call::default() };
     let outcome = change::make(serving, &call, change, deadline).await?;
     let minutes = unix_ms().saturating_sub(taken_unix_ms) / 60_000;
     let notes = [problem!(BackupAge { minutes }), problem!(BackupLostProxies {})];
-    Ok(change::changed(&outcome).with_notes(notes))
+    let doubts = serving.node.read_stale(|state| problems::doubts(state.data())).await?;
+    Ok(change::changed(&outcome).with_notes(notes).with_notes(doubts))
 }
 
 /// All bytes of a backup, and the request id of the change if there is one.

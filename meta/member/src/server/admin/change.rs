@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_reconcile::risks;
 use codis_state::changes::is_for_operators;
 use pb::command::Change;
 use tokio::time::Instant;
@@ -32,6 +33,14 @@ pub(super) async fn requested(
         return Err(Status::invalid_argument(
             "this change cannot be requested on its own: see the calls in admin.proto",
         ));
+    }
+    if let Change::RiskAcknowledge(pb::RiskAcknowledge { risk: Some(risk), undo: false }) = &change
+        && !risks::codes(risk.group).any(|code| code == risk.code)
+    {
+        let codes = risks::codes(risk.group).collect::<Vec<_>>().join(", ");
+        let scope = if risk.group == 0 { "" } else { " for one group" };
+        let message = format!("{:?} cannot be acknowledged{scope}: give one of {codes}", risk.code);
+        return Err(Status::invalid_argument(message));
     }
     settings::refuse_without_replicas(serving, &change).await?;
     if let (Change::ServerRemove(removal), false) = (&change, request.force) {

@@ -168,6 +168,10 @@ pub(super) async fn check_moves(
     let (notes, verdicts) =
         join(misplaced::notes(serving, &owners.rules, &givers), moves.judge(serving)).await;
     let mut checked = api::MovesChecked { refused, ..Default::default() }.with_notes(notes?);
+    let polled = serving.servers.polled();
+    for (master, polled) in givers.values().filter_map(|master| polled.get_key_value(master)) {
+        checked = checked.with_notes(codis_reconcile::risks::of_move(master, &polled.last));
+    }
     for verdict in verdicts {
         match verdict {
             Capacity::Warning(problem) => checked.note(problem),

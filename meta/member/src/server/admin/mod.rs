@@ -146,6 +146,7 @@ calls! {
     take_over(api::TakeOverRequest) -> api::TakenOver = on_leader(groups::take_over);
     list_slots(api::ListSlotsRequest) -> api::Slots = here(slots::list);
     assign_slots(api::AssignSlotsRequest) -> api::Changed = on_leader(slots::assign);
+    survey_slots(api::SurveySlotsRequest) -> api::SlotSurvey = on_leader(slots::survey);
     migrate_slots(api::MigrateSlotsRequest) -> api::Changed = on_leader(moves::migrate);
     get_moves(api::GetMovesRequest) -> api::Moves = on_leader(moves::list);
     rebalance(api::RebalanceRequest) -> api::RebalancePlan = on_leader(rebalance::plan);

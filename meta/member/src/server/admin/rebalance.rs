@@ -89,6 +89,7 @@ fn even_all(groups: &BTreeSet<u32>, slots: &[pb::Slot]) -> Vec<api::PlannedMove>
 }
 
 fn look(data: &pb::State, drained: u32) -> Result<Look, Refusal> {
+    codis_state::recovery::refuse_doubt(data)?;
     let with_master = data.groups.values().filter_map(|group| {
         let master = group.servers.first()?;
         Some((group.id, master.address.clone()))

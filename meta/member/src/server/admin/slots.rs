@@ -6,7 +6,7 @@ use codis_proto::meta::v1 as pb;
 use codis_state::State;
 use codis_state::placement::Placement;
 use codis_state::settings::OF_NEW_PRODUCTS;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use pb::command::Change;
 use tokio::time::Instant;
 use tonic::{Code, Request, Status};
@@ -43,6 +43,28 @@ pub(super) async fn locate(
         })
     };
     serving.node.read(locate).await?.map_err(Status::internal)
+}
+
+/// Counts the keys of the slots in doubt on all masters.
+pub(super) async fn survey(
+    serving: &Serving,
+    _: Request<api::SurveySlotsRequest>,
+) -> Result<api::SlotSurvey, Status> {
+    let look = |state: &State| {
+        let data = state.data();
+        (KeyOwners::of(data).masters, data.restored.clone().unwrap_or_default())
+    };
+    let (mut masters, restored) = serving.node.read(look).await?;
+    masters.retain(|_, _| !restored.in_doubt.is_empty());
+    let weights = try_join_all(masters.values().map(|it| serving.servers.weigh(it, u64::MAX)));
+    let weights = weights.await.map_err(|why| Status::failed_precondition(why.to_string()))?;
+    let one = |slot: &u32| {
+        let keys = masters.keys().zip(&weights).map(|(gid, it)| (*gid, it[*slot as usize].keys));
+        let last_gid = Some(restored.owners[*slot as usize]).filter(|it| masters.contains_key(it));
+        let keys = keys.filter(|(_, count)| *count > 0).collect();
+        api::slot_survey::Slot { slot: *slot, last_gid: last_gid.unwrap_or(0), keys }
+    };
+    Ok(api::SlotSurvey { slots: restored.in_doubt.iter().map(one).collect() })
 }
 
 /// Assigns slots once the group's master holds the fence. Without the fence, a proxy that was shut

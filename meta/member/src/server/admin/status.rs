@@ -49,12 +49,17 @@ async fn of(
     let cross_slots = serving.links.cross_slots();
     let (shape, sentinels) = (serving.shape.lock().clone(), serving.servers.sentinels());
     let (troubles, unstored) = (serving.servers.problems(), serving.servers.unstored_losses());
+    let polled = serving.servers.polled();
     let (mut status, data, found, troubles) = serving
         .node
         .read(move |state| {
             let data = state.data();
             let losses = [losses::all(data), unstored].concat();
             let of_losses = problems::losses(&losses, data);
+            let risks = api::Risks {
+                open: codis_reconcile::risks::open(data, &polled),
+                acknowledged: data.acknowledged_risks.clone(),
+            };
             let mut status = api::Status {
                 product: data.product.clone(),
                 cluster: data.cluster,
@@ -70,6 +75,7 @@ async fn of(
                 spares: super::shape::spares(data, &shape.spares),
                 manual_failover: settings::number(data, Setting::FailoverAfter) == 0,
                 losses: Some(api::Losses { losses }),
+                risks: Some(risks.clone()),
                 ..api::Status::default()
             };
             // The slots include them already.
@@ -81,6 +87,7 @@ async fn of(
             let mut found = [problems::of_state(state), of_losses, strays, shape.problems].concat();
             found.extend(super::shape::unfinished(data, shape.waits));
             found.extend(super::sentinels::too_few(data, &sentinels));
+            found.extend(risks.open);
             (status, rest, found, troubles)
         })
         .await?;

@@ -307,8 +307,13 @@ impl Links {
         if !matches!(*stand.borrow_and_update(), Stand::Leads(_)) {
             return Err(self.redirect());
         }
-        let (mut register, former) = first_message(&mut inbox).await?;
+        let (mut register, former, last) = first_message(&mut inbox).await?;
         let arriving = self.registry.arrive(&register.token);
+        if let Some(topology) = last
+            && !super::recovery::offer(&self.node, &*self.servers, register.cluster, topology).await
+        {
+            return Err(self.redirect());
+        }
         let attendance = self.roster.attend(register.process);
         let change = Change::ProxyRegister(register.clone());
         let deadline = Instant::now() + CHANGE_TIMEOUT;
@@ -357,10 +362,11 @@ impl Links {
 
 pub(super) type Outbox = ReceiverStream<Result<MemberMessage, Status>>;
 
-/// Reads the registration, which must be the first message, and the former tokens of the process.
+/// Reads the registration, which must be the first message, with the former tokens of the process
+/// and its last topology.
 async fn first_message(
     inbox: &mut Streaming<ProxyMessage>,
-) -> Result<(pb::ProxyRegister, Vec<Former>), Status> {
+) -> Result<(pb::ProxyRegister, Vec<Former>, Option<pb::Topology>), Status> {
     let first = timeout(REGISTER_TIMEOUT, inbox.message()).await.map_err(|_| {
         Status::deadline_exceeded(format!(
             "the proxy did not register within {} s",
@@ -368,9 +374,11 @@ async fn first_message(
         ))
     })??;
     match first {
-        Some(ProxyMessage { former, body: Some(proxy_message::Body::Register(register)) }) => {
-            Ok((register, former))
-        }
+        Some(ProxyMessage {
+            former,
+            last_topology,
+            body: Some(proxy_message::Body::Register(register)),
+        }) => Ok((register, former, last_topology)),
         _ => Err(Status::invalid_argument("a proxy's stream begins with its registration")),
     }
 }

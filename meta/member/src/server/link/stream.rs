@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use codis_proto::link::v1::proxy_message::Body;
 use codis_proto::link::v1::{Done, MemberMessage, ProxyMessage, Verdict, member_message};
-use codis_proto::meta::v1::ProxyRegister;
+use codis_proto::meta::v1::command::Change;
+use codis_proto::meta::v1::{Flush, ProxyRegister};
 use codis_state::limits::PROTOCOL_OF_ORDERS;
+use codis_state::version::V5;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tonic::{Status, Streaming};
@@ -193,6 +195,19 @@ impl Stream {
         failing
     }
 
+    /// Adds a client's flush to the history. Members before cluster version 5 could not read it.
+    fn record(&self, flush: Flush) {
+        let node = self.links.node.clone();
+        if node.standing().borrow().version >= V5 {
+            let change = Change::Flush(Flush { proxy: self.token.clone(), ..flush });
+            // The proxy has logged it too.
+            let deadline = Instant::now() + super::CHANGE_TIMEOUT;
+            tokio::spawn(
+                async move { node.change_for("a client", None, 0, change, deadline).await },
+            );
+        }
+    }
+
     /// Handles a message from the proxy.
     async fn take(&mut self, message: ProxyMessage) -> Result<(), Status> {
         match message.body {
@@ -227,6 +242,7 @@ impl Stream {
                 }
             }
             Some(Body::Done(done)) => self.links.registry.done(done),
+            Some(Body::Flush(flush)) => self.record(flush),
             Some(Body::Scripts(message)) => self.scripts.take(message),
             Some(Body::Register(_)) => {
                 return Err(Status::invalid_argument("a stream registers one proxy, once"));

@@ -6,6 +6,7 @@
 mod contents;
 mod facts;
 mod lags;
+mod listed;
 mod moved;
 pub(crate) mod poll;
 mod processes;

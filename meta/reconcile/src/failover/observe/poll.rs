@@ -10,6 +10,7 @@ use codis_problems::{Code, predicate, reason, role};
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::unix_ms;
 use codis_service::names::is_name;
+use codis_state::own_replicas;
 use codis_state::version::V5;
 use futures_util::StreamExt;
 use futures_util::stream;
@@ -18,7 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::lags::Lags;
 use super::steps::{ServerProgress, Steps};
-use super::{Answer, contents, observe_within, processes};
+use super::{Answer, contents, listed, observe_within, processes};
 use crate::Context;
 use crate::failover::act::{self, Outcome};
 use crate::failover::decide::roles;
@@ -173,6 +174,7 @@ async fn round<M: Member, S: Masters>(
         }
         context.problems.set(About::Condition(address), problem);
     }
+    let listed_as = listed::news(&groups, &before, &mut polls);
     let run = |address: &String| {
         Some((address.clone(), polls.get(address)?.answer()?.info.process.run_id.clone()?))
     };
@@ -185,7 +187,7 @@ async fn round<M: Member, S: Masters>(
         rounds.calm = polls.len();
     }
     let news = contents::news(&groups, &polls, &steps);
-    let change = pb::ServersSeen { run_ids, in_step, in_step_runs, announces, ..news };
+    let change = pb::ServersSeen { run_ids, in_step, in_step_runs, announces, listed_as, ..news };
     context.publish(polls);
     if change != pb::ServersSeen::default() {
         // Refused only if a run id is malformed.
@@ -280,7 +282,11 @@ fn step(group: &Group, server: &pb::Server, answer: &Answer) -> ServerProgress {
     step.tick = (!is_unknown).then_some(if is_filled { seen.tick } else { 0 });
     step.restarted |= !server.run_id.is_empty() && !seen.is_run(&server.run_id);
     step.links = match is_master {
-        true => seen.info.replication.online_replicas().count(),
+        true => {
+            let own: Vec<String> = group.replicas.iter().map(|it| it.listed_as.clone()).collect();
+            let listed = seen.info.replication.online_replicas().map(|it| it.name());
+            own_replicas::among(&own, &Vec::from_iter(listed)).into_iter().filter(|it| *it).count()
+        }
         false => usize::from(seen.is_linked()),
     };
     step

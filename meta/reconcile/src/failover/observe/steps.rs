@@ -24,8 +24,8 @@ pub(super) struct ServerProgress {
     /// Its tick, if it has answered. 0 for a replica that is being filled, and for a master that is
     /// not admitted.
     pub(super) tick: Option<u64>,
-    /// For a master, the number of replicas that it reports. For a replica, 1 if it has a link to
-    /// its master.
+    /// For a master, how many of its group's replicas it lists. For a replica, 1 if it has a link
+    /// to its master.
     pub(super) links: usize,
 }
 

@@ -74,6 +74,7 @@ impl Core {
                 .collect();
             list.servers[usize::from(master)].has_replicas = !sets.is_empty();
             list.servers[usize::from(master)].write_acks = group.write_acks;
+            list.servers[usize::from(master)].own_replicas.clone_from(&group.own_replicas);
             for replica in sets.iter().flatten().filter(|replica| **replica != master) {
                 list.servers[usize::from(*replica)].master = master;
             }

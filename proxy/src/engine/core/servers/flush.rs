@@ -5,9 +5,16 @@
 //! must never be missing, not even for a moment. So each master flushes by a script that restores
 //! them in the same atomic step, on the master and on its replicas.
 
-use crate::command::FanOut;
+use crate::command::{CommandId, FanOut};
+use crate::engine::Effect;
+use crate::engine::core::Core;
+use crate::ids::SessionId;
 use crate::resp::{Request, write};
 use codis_conventions::reserved::KEPT_KEYS;
+use codis_proto::meta::v1::Flush;
+
+/// How many characters of a client's name are reported.
+const NAME_CHARS_MAX: usize = 128;
 
 /// Flushes and restores the reserved keys.
 ///
@@ -49,6 +56,23 @@ fn flush_by_script(out: &mut Vec<u8>, scope: &[u8], mode: &[u8]) {
     words.extend(KEPT_KEYS.iter().map(|key| key.as_bytes()));
     words.extend([scope, mode]);
     write::request(out, &words);
+}
+
+impl Core {
+    /// Reports that a session's flush is on its way to the servers.
+    pub(crate) fn note_flush(&mut self, session: SessionId, (id, database): (CommandId, u16)) {
+        let Some(target) = self.sessions.get(session) else { return };
+        let name = target.identity.iter().flat_map(|identity| identity.name.chars());
+        let flush = Flush {
+            command: id.command().name.to_owned(),
+            database: database.into(),
+            client: target.peer.map_or_else(|| "unix socket".to_owned(), |peer| peer.to_string()),
+            name: name.take(NAME_CHARS_MAX).collect(),
+            proxy: String::new(),
+            unix_ms: self.unix_us() / 1000,
+        };
+        self.effects.push(Effect::Flush(Box::new(flush)));
+    }
 }
 
 /// The request to each master for `FLUSHDB [ASYNC|SYNC]` or `FLUSHALL [ASYNC|SYNC]` in this

@@ -23,6 +23,7 @@ pub(crate) struct Server {
     pub(crate) has_replicas: bool,
     /// For a master, the conditions under which a write is acknowledged.
     pub(crate) write_acks: WriteAcks,
+    pub(crate) own_replicas: Option<Arc<[String]>>,
     pub(crate) health: Health,
     /// By [`Lane::table`], then by database and position: `database * parallel + slot % parallel`.
     backends: Vec<Vec<Option<BackendId>>>,
@@ -151,6 +152,7 @@ impl ServerList {
             master: index,
             has_replicas: false,
             write_acks: WriteAcks::default(),
+            own_replicas: None,
             health,
             backends,
             waiters: waiters.unwrap_or_default(),

@@ -17,6 +17,7 @@
 //! more waiting request; see [`super::writes`]. They have two lines to each master, each with its
 //! own connection, so that the next round begins while replicas still confirm the last one.
 
+use super::outside::Check;
 use super::wait::{INTERRUPTED, is_steady};
 use super::writes::Unsure;
 use super::{FanOuts, Part};
@@ -39,6 +40,11 @@ use std::sync::Arc;
 /// need longer: each round counts only replicas that have its own marker.
 const ROUND_MS: u64 = 50;
 const DOUBLED_MAX: u32 = 3;
+
+/// The parts of a round: its marker, its last request, and a WAIT that a [`Check`] follows.
+const MARKER: u32 = 0;
+const LAST: u32 = 1;
+const CHECKED: u32 = 2;
 
 /// How many replicas and append-only files have the writes of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,6 +101,10 @@ pub(super) struct Line {
     by_script: bool,
     /// The connections with replies that are held back.
     writers: Vec<BackendId>,
+    /// Which replicas the present question counts, if that matters.
+    check: Option<Check>,
+    /// How many replicas outside the group the last round has counted, if it had too few others.
+    outside: i64,
 }
 
 impl Acks {
@@ -243,6 +253,8 @@ impl FanOuts {
                 failed: None,
                 by_script: false,
                 writers,
+                check: None,
+                outside: 0,
             })
         }) as u32
     }
@@ -323,10 +335,15 @@ impl FanOuts {
         let now_us = core.now_us;
         let online = online_replicas(core, &self.lines[index as usize].address);
         let line = &mut self.lines[index as usize];
-        let (last, wanted) = (line.round, line.wanted);
+        let has_writes = kind.is_none() && line.waiting.iter().any(|it| it.who == Who::Writes);
+        let master = core.routes.servers.get(usize::from(core.backends[backend].server));
+        line.check = master.filter(|_| has_writes).and_then(Check::at);
+        let (last, wanted, outside) = (line.round, line.wanted, line.outside);
+        let wants =
+            |it: &Waiting| it.wants.replicas + if it.who == Who::Writes { outside } else { 0 };
         // If nobody else waits by now, the last marker still counts. A new one would begin the wait
-        // for a slow replica anew. Before Redis 7.2, WAIT itself moves the offset that the next
-        // WAIT is for, so this gives a replica one more round only.
+        // for a slow replica anew. Before Redis 7.2, every command moves the offset that the next
+        // WAIT is for, so this gives a replica one more round at most.
         let is_marked =
             line.marked == Some(backend) && line.waiting.iter().all(|one| one.round <= last);
         if !is_marked {
@@ -337,9 +354,8 @@ impl FanOuts {
         let alike = || line.waiting.iter().filter(|waiting| waiting.wants.local == kind);
         // Ask for at least 1 replica. WAIT 0 would return immediately, before any replica can have
         // the new marker.
-        let least = alike().map(|waiting| waiting.wants.replicas).min().unwrap_or(1).max(1);
-        let left_over = alike().filter(|waiting| waiting.round <= last);
-        let left_over = left_over.map(|waiting| waiting.wants.replicas);
+        let least = alike().map(wants).min().unwrap_or(1).max(1);
+        let left_over = alike().filter(|waiting| waiting.round <= last).map(wants);
         let more = left_over.filter(|wants| (wanted + 1..=online).contains(wants)).min();
         let replicas = more.unwrap_or(least);
         let left_ms = |due_us: u64| due_us.saturating_sub(now_us).div_ceil(1000);
@@ -359,17 +375,24 @@ impl FanOuts {
             false => &[b"INCR", ACKS_KEY.as_bytes()],
             true => &[b"EVAL", COUNT_ACKS.as_bytes(), b"1", ACKS_KEY.as_bytes()],
         };
-        for (part, words) in (0..).zip([mark, question]).skip(usize::from(is_marked)) {
+        let questions = match &line.check {
+            Some(check) => &[(MARKER, mark), (CHECKED, question), (LAST, check.question())][..],
+            None => &[(MARKER, mark), (LAST, question)],
+        };
+        for &(part, words) in &questions[usize::from(is_marked)..] {
             let bytes = encode::request(words);
             core.ask(backend, ids::WAIT, Kind::Acks { line: index, part }, &bytes);
         }
     }
 
-    /// Handles the reply to a round's marker (part 0) or to its question.
+    /// Handles the reply to a part of a round.
     pub(crate) fn on_acks(&mut self, core: &mut Core, index: u32, part: u32, reply: &[u8]) {
         // After a panic, the question may be for nobody.
         let Some(line) = self.lines.get_mut(index as usize) else { return };
-        if part == 0 {
+        if part == CHECKED {
+            return line.check.iter_mut().for_each(|check| check.counted = reply.to_vec());
+        }
+        if part == MARKER {
             let failed = read::error(reply).is_some() || needs_script(reply);
             line.failed = failed.then(|| reply.to_vec());
             return;
@@ -383,8 +406,10 @@ impl FanOuts {
             line.by_script = true;
             return self.next_round(core, index);
         }
+        let check = line.check.take();
+        let (list, reply) = (reply, check.as_ref().map_or(reply, |check| &check.counted));
         let unknown = Condition::of_reply(reply) == Some(Condition::UnknownCommand);
-        let acks = match failed {
+        let mut acks = match failed {
             Some(error) => Err(error),
             None if kind.is_some() && unknown => Err(encode::error(&format!(
                 "ERR WAITAOF needs Redis 7.2, and {} does not support it",
@@ -392,6 +417,19 @@ impl FanOuts {
             ))),
             None => Acks::of(reply).ok_or_else(|| reply.to_vec()),
         };
+        line.outside = 0;
+        if let (Some(check), Ok(Acks { replicas, .. })) = (&check, &acks) {
+            match check.outside(*replicas, list) {
+                Some(outside) => line.outside = outside,
+                None if check.by_info => acks = Err(list.to_vec()),
+                None => {
+                    let servers = core.routes.servers.iter_mut();
+                    let master = servers.filter(|it| *it.address() == line.address);
+                    master.for_each(|master| master.health.lacks_role = true);
+                    return self.next_round(core, index);
+                }
+            }
+        }
         if acks.is_err() && self.is_interrupted(core, index) {
             self.interrupt(core, index);
         }
@@ -476,12 +514,14 @@ impl FanOuts {
             _ => false,
         };
         let line = &mut self.lines[index as usize];
-        let round = line.round;
+        let (round, outside) = (line.round, line.outside);
+        let own = |acks: &Acks| Acks { replicas: acks.replicas - outside, ..*acks };
         let ends = |waiting: &mut Waiting| {
             waiting.wants.local == kind
                 && waiting.round <= round
                 && match acks {
                     Ok(acks) => {
+                        let acks = if waiting.who == Who::Writes { own(acks) } else { *acks };
                         acks.suffice(waiting.wants)
                             || waiting.due_us.is_some_and(|due_us| due_us <= now_us)
                             || leaves(waiting)
@@ -490,6 +530,9 @@ impl FanOuts {
                 }
         };
         let ended: Vec<Waiting> = line.waiting.extract_if(.., ends).collect();
+        if !line.waiting.iter().any(|it| it.who == Who::Writes && it.round <= round) {
+            line.outside = 0;
+        }
         // The next round is for requests of the other kind, if there are any.
         let others = line.waiting.iter().position(|waiting| waiting.wants.local != kind);
         if let Some(place) = others {
@@ -503,8 +546,8 @@ impl FanOuts {
                 }
                 Who::Writes => {
                     let outcome = match acks {
-                        Ok(acks) if acks.suffice(wants) => Ok(()),
-                        Ok(acks) => Err(Unsure::Late(acks.replicas)),
+                        Ok(acks) if own(acks).suffice(wants) => Ok(()),
+                        Ok(acks) => Err(Unsure::Late(own(acks).replicas)),
                         Err(error) => Err(Unsure::Unknown(error.clone())),
                     };
                     self.end_writes(core, index, round, &outcome);

@@ -34,13 +34,18 @@ impl FanOuts {
     /// Runs FLUSHDB or FLUSHALL.
     pub(super) fn flush(&mut self, core: &mut Core, call: Call<'_>, what: FanOut) -> Flow {
         let Call { session, id, request } = call;
-        let Some(bytes) = flush_request(core.sessions[session].database, what, request) else {
+        let database = core.sessions[session].database;
+        let Some(bytes) = flush_request(database, what, request) else {
             return core.reject(session, id, "ERR syntax error");
         };
-        if what == FanOut::FlushDb {
-            return self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[&bytes]);
+        let flow = match what {
+            FanOut::FlushDb => self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[&bytes]),
+            _ => self.ask_all(core, session, id, Work::FlushAll(None), &[&bytes, SAVE_POINTS]),
+        };
+        if flow == Flow::Next {
+            core.note_flush(session, (id, database));
         }
-        self.ask_all(core, session, id, Work::FlushAll(None), &[&bytes, SAVE_POINTS])
+        flow
     }
 
     /// Follows up on a FLUSHALL that has run in a transaction, and then passes on its reply.

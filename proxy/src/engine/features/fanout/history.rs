@@ -223,6 +223,7 @@ mod tests {
             has_replicas: false,
             guarded: false,
             write_acks: Default::default(),
+            own_replicas: None,
             tenure: Default::default(),
         };
         Topology {

@@ -26,6 +26,7 @@ mod keys;
 mod memory;
 mod merge;
 mod one;
+mod outside;
 mod scan;
 mod scripts;
 mod wait;

@@ -149,6 +149,7 @@ impl Transactions {
                     self.note_queue(core, session, &transaction);
                 }
                 core.reads_slots(session, &slots);
+                transaction.note_flushes(core, session);
                 self.send_queue(core, session, backend, transaction);
                 self.end_watch_by_exec(core, session);
                 if core.takes_several_connections(&slots) {

@@ -232,6 +232,23 @@ impl Transaction {
         self.overtaken.or_else(|| self.commands().find(flushes))
     }
 
+    /// Reports the queued flushes, each with its database.
+    fn note_flushes(&self, core: &mut Core, session: SessionId) {
+        if !self.has_keyless {
+            return;
+        }
+        let mut database = core.sessions[session].database;
+        for queued in &self.queue {
+            match *queued {
+                Queued::Select { database: selected } => database = selected,
+                Queued::Server { command: id @ (ids::FLUSHDB | ids::FLUSHALL), .. } => {
+                    core.note_flush(session, (id, database));
+                }
+                _ => {}
+            }
+        }
+    }
+
     /// The first request that is queued for every server.
     fn first_for_all(&self) -> Option<CommandId> {
         self.commands().find(|command| concerns_all(*command))

@@ -314,6 +314,7 @@ impl Transactions {
                 core.command_stats(*command).calls += 1;
             }
         }
+        transaction.note_flushes(core, session);
         let target = &mut core.sessions[session];
         let entry = target.entry(session, ids::EXEC, core.now_us);
         let (Kind::Reply { sequence, .. } | Kind::Silent { sequence, .. }) = entry.kind else {

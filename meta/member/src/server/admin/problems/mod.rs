@@ -2,6 +2,7 @@
 //! `meta/problems` has their severities and texts.
 
 mod choice;
+mod doubts;
 mod losses;
 mod names;
 mod outage;
@@ -19,6 +20,7 @@ use codis_state::{State, UndoneMove, actions, identity, ranges, version};
 use pb::Presence;
 
 use crate::clock::time_text;
+pub(super) use doubts::doubts;
 pub(super) use losses::losses;
 pub(super) use names::unresolved;
 pub(super) use parts::with_parts;
@@ -54,6 +56,9 @@ const WRONG_SERVER: [Code; 4] = [
     Code::ServerIsAnother,
     Code::ServerIsForeign,
 ];
+
+/// The problems of slots that are offline since a restore.
+const DOUBTS: [Code; 3] = [Code::TopologyOutdated, Code::SlotsContested, Code::TopologyUnchecked];
 
 /// The problems of a server that `group acknowledge` ends.
 const OF_RESTARTS: [Code; 5] = [
@@ -155,7 +160,7 @@ pub(super) fn of_state(state: &State) -> Vec<Problem> {
     let is_open = |undone: &&UndoneMove| data.slots[undone.slot as usize].group != undone.moved_to;
     let slots = ranges(state.undone_moves().iter().filter(is_open).map(|undone| undone.slot));
     let undone = (!slots.is_empty()).then(|| problem!(MovesUndone { slots }));
-    rules.into_iter().chain(twins).chain(undone).collect()
+    rules.into_iter().chain(twins).chain(undone).chain(doubts(data)).collect()
 }
 
 fn groups(status: &api::Status) -> impl Iterator<Item = &api::Group> + Clone {
@@ -289,7 +294,12 @@ fn slots(status: &api::Status, found: &mut Vec<Problem>) {
     let slots = status.slots.iter().flat_map(|slots| (0u32..).zip(&slots.slots));
     let offline = slots.clone().filter(|(_, slot)| slot.group == 0);
     if let Some((first, _)) = offline.clone().next() {
-        found.push(problem!(SlotsOffline { count: offline.count(), first }));
+        let problem = problem!(SlotsOffline { count: offline.count(), first });
+        // Its advice to assign them would hide keys.
+        match found.iter_mut().find(|it| DOUBTS.iter().any(|code| code.is_of(it))) {
+            Some(doubt) => doubt.causes.push(problem),
+            None => found.push(problem),
+        }
     }
     let given_up = slots.clone().filter(|(_, slot)| !slot.given_up.is_empty());
     if let Some((first, slot)) = given_up.clone().next() {

@@ -268,7 +268,7 @@ fn a_sync_is_advised_only_while_the_master_serves() {
     let serves = facts("master", "", false);
     let info = [(codis_reconcile::FINDINGS.to_owned(), "not-admitted".to_owned())].into();
     for (master, end) in [
-        (serves.clone(), "--confirm`"),
+        (serves.clone(), "--confirm` then replaces its data"),
         (api::ServerFacts { info, ..serves.clone() }, "b:2, which serves no clients yet"),
         (api::ServerFacts { error: "no".into(), ..serves }, "b:2, which does not answer"),
     ] {
@@ -276,7 +276,7 @@ fn a_sync_is_advised_only_while_the_master_serves() {
         for it in [facts("master", "", false), facts("slave", "c:3", true)] {
             let problem = super::server(1, &server(Some(it)), Some(&master)).expect(end);
             assert!(problem.text.ends_with(end), "{problem:?}");
-            assert_eq!(problem.remedy() == Remedy::SyncServer, end.ends_with("--confirm`"));
+            assert_eq!(problem.remedy() == Remedy::SyncServer, end.contains("--confirm`"));
         }
     }
 }

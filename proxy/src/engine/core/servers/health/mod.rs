@@ -34,6 +34,7 @@ use crate::ids::BackendId;
 use crate::slots::SlotSet;
 use codis_conventions::server_errors::Condition;
 use codis_service::lag::Offsets;
+use codis_state::own_replicas;
 use isolation::Isolation;
 use lag::Freshness;
 use renew::Renewal;
@@ -60,8 +61,10 @@ pub(crate) struct Health {
     pub(crate) silence: Option<String>,
     /// When it last refused a connection, and why.
     refused: Option<(u64, Condition)>,
-    /// If it is a master: how many replicas are connected.
+    /// If it is a master: how many replicas are connected, also from outside its group.
     pub(crate) online_replicas: u8,
+    /// It has refused ROLE, so INFO must list its replicas.
+    pub(crate) lacks_role: bool,
     /// If it is a master: since when it has had fewer replicas than `write_acks` requires.
     pub(crate) lacking_since_us: Option<u64>,
     /// From when on it may get new connections for [heavy](super::heavy) sessions.
@@ -161,8 +164,17 @@ impl Core {
             return self.judge(server, Some(report));
         }
         match report {
-            Ok(report) if report.is_master() => {
+            Ok(mut report) if report.is_master() => {
                 self.note_master(server, asked_us, &report);
+                let master = &mut self.routes.servers[usize::from(server)];
+                master.health.online_replicas = report::Replicas::of(&report).online;
+                if let Some(own) = &master.own_replicas {
+                    report.replicas.retain(|it| it.is_online);
+                    report.replicas.sort_by_key(|it| it.offset);
+                    let names: Vec<String> = report.replicas.iter().map(|it| it.name()).collect();
+                    let mut is_own = own_replicas::among(own, &names).into_iter();
+                    report.replicas.retain(|_| is_own.next() == Some(true));
+                }
                 self.note_replicas(server, report::Replicas::of(&report));
                 self.note_isolation(server, &report);
             }

@@ -10,7 +10,6 @@ impl Core {
         let target = &mut self.routes.servers[usize::from(server)];
         let WriteAcks { replicas: wanted, timeout_us } = target.write_acks;
         let health = &mut target.health;
-        health.online_replicas = replicas.online;
         // A replica that hangs stays on the master's list for a minute.
         let has_few = replicas.online < wanted || health.is_late && replicas.prompt < wanted;
         health.is_late &= has_few;

@@ -52,6 +52,16 @@ function acknowledgeLoss(id) {
   });
 }
 
+/** @param {string} code */
+function acknowledgeRisk(code) {
+  ask({
+    title: t('Acknowledge the risk {0}', code), action: t('Acknowledge'),
+    text: t('The report goes away for all operators. No data changes.'),
+    run: async () => report(t('The risk {0} is acknowledged.', code),
+      await make('risk_acknowledge', { risk: { code } })),
+  });
+}
+
 /**
  * The buttons for each remedy of problem.proto.
  * @type {Record<string, (problem: Problem) => unknown>}
@@ -68,6 +78,8 @@ const STEPS = {
     fixer(t('Take out…'), () => takeOut(gid, server)),
   REMEDY_ACKNOWLEDGE_LOSS: (problem) =>
     fixer(t('Acknowledge…'), () => acknowledgeLoss(problem.arguments.loss)),
+  REMEDY_ACKNOWLEDGE_RISK: (problem) =>
+    fixer(t('Acknowledge…'), () => acknowledgeRisk(problem.arguments.code)),
   REMEDY_WIPE_SERVER: (problem) => fixer(t('Wipe…'), () => wipeSpare(problem)),
   REMEDY_CHECK_GROUP: ({ subject }) =>
     shower(t('Show group'), () => openGroup(String(subject.gid))),

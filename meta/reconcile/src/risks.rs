@@ -1,0 +1,290 @@
+//! Finds the setups in which a guarantee does not hold, before that does harm.
+
+use std::collections::BTreeMap;
+
+use codis_problems::{Problem, problem};
+use codis_proto::meta::v1 as pb;
+use codis_state::risks::is_acknowledged;
+use codis_state::settings::{self, Setting};
+use codis_state::version::V5;
+
+use crate::failover::decide::candidate::priority;
+use crate::failover::group::{Authority, Group};
+use crate::server::findings::Finding;
+use crate::server::{Observation, Polled, versions};
+
+/// How many groups or servers a problem names.
+const NAMED_MAX: usize = 8;
+
+/// A group with slots, and the last answers of those of its servers that have ever given one.
+struct Setup<'a> {
+    group: Group,
+    seen: Vec<(&'a str, &'a Observation)>,
+    is_cache: bool,
+    is_restored: bool,
+}
+
+impl Setup<'_> {
+    fn any(&self, is_so: impl Fn(&Observation) -> bool) -> bool {
+        self.seen.iter().any(|(_, seen)| is_so(seen))
+    }
+
+    /// Whether every server is known to be so, from the one at `first` on. The master is at 0.
+    fn all(&self, first: usize, is_so: impl Fn(&Observation) -> bool) -> bool {
+        self.seen.len() > self.group.replicas.len()
+            && self.seen[first..].iter().all(|it| is_so(it.1))
+    }
+
+    fn has_acks(&self) -> bool {
+        self.group.acks > 0
+    }
+
+    fn has_replicas(&self) -> bool {
+        !self.group.replicas.is_empty()
+    }
+}
+
+/// A risk: whether a group has it, which of its servers are the cause, and its problem for a list of
+/// groups and one of servers. A risk with causes needs at least one.
+struct Rule {
+    applies: fn(&Setup<'_>) -> bool,
+    is_cause: Option<fn(&Observation) -> bool>,
+    problem: fn(&str, &str) -> Problem,
+}
+
+macro_rules! rule {
+    ($code:ident, $applies:expr) => {
+        Rule { applies: $applies, is_cause: None, problem: |groups, _| problem!($code { groups }) }
+    };
+    ($code:ident, $applies:expr, $is_cause:expr) => {
+        Rule {
+            applies: $applies,
+            is_cause: Some($is_cause),
+            problem: |groups, servers| problem!($code { groups, servers }),
+        }
+    };
+}
+
+const RULES: [Rule; 15] = [
+    rule!(SentinelsUnknown, |it| it.has_replicas() && !it.group.has_sentinels, |seen| {
+        seen.has(Finding::Watched)
+    }),
+    rule!(WriteAcksWithSentinels, |it| it.has_acks() && it.group.has_sentinels),
+    rule!(WriteAcksUnprotected, |it| it.has_acks(), |seen| {
+        seen.has(Finding::NoUsers) || seen.has(Finding::NoConfig)
+    }),
+    rule!(WriteAcksCountOutside, |it| {
+        it.has_acks() && it.group.version < V5 && it.any(|seen| seen.has(Finding::OutsideReplicas))
+    }),
+    rule!(ReplicasIndistinct, |it| it.has_acks(), |seen| seen.has(Finding::Indistinct)),
+    rule!(ReplicasEvict, |it| it.has_replicas(), |seen| {
+        seen.settings.ignores_maxmemory == Some(false) && eviction(seen).is_some()
+    }),
+    rule!(GroupsWithoutSuccessor, |it| {
+        let is_automatic = it.group.authority() != Authority::Operator;
+        is_automatic && it.has_replicas() && it.all(1, |seen| priority(seen) == 0)
+    }),
+    rule!(ReplicasNotRestored, |it| {
+        it.is_restored && it.any(|seen| seen.has(Finding::OutsideReplicas))
+    }),
+    rule!(GroupsWithoutReplica, |it| !it.has_replicas()),
+    rule!(SentinelsDecide, |it| !it.has_acks() && it.has_replicas() && it.group.has_sentinels),
+    rule!(WriteAcksNeedAllReplicas, |it| {
+        it.has_acks() && it.group.replicas.len() == it.group.acks as usize
+    }),
+    rule!(WriteAcksNotOnDisk, |it| it.has_acks() && it.all(0, |seen| !seen.has_aof())),
+    rule!(TicksEvictable, |it| {
+        let evicts_all =
+            |seen: &Observation| eviction(seen).is_some_and(|it| it.starts_with("allkeys"));
+        it.has_replicas() && !it.is_cache && it.any(evicts_all)
+    }),
+    rule!(RewritesUnnoticed, |it| {
+        let has_file = |seen: &Observation| seen.info.process.config_file.is_some();
+        it.has_replicas() && it.any(|seen| has_file(seen) && is_before(seen, (7, 0)))
+    }),
+    rule!(ReplicasListedElsewhere, |_| true, |seen| seen.has(Finding::Translated)),
+];
+
+/// The policy of a server that evicts keys when it is full.
+fn eviction(seen: &Observation) -> Option<&str> {
+    let memory = &seen.info.memory;
+    memory.limit_bytes().and(memory.policy.as_deref()).filter(|policy| *policy != "noeviction")
+}
+
+fn is_before(seen: &Observation, release: (u32, u32)) -> bool {
+    seen.version().and_then(versions::release).is_some_and(|own| own < release)
+}
+
+/// The settings that turn a protection off, each with whether it does.
+fn of_settings(state: &pb::State) -> [(Problem, bool); 3] {
+    let is_zero = |setting| settings::number(state, setting) == 0;
+    [
+        (problem!(FailoverOff {}), is_zero(Setting::FailoverAfter) && state.sentinels.is_empty()),
+        (problem!(LagUnlimited {}), is_zero(Setting::FailoverMaxLag)),
+        (problem!(DurabilityOff {}), settings::text(state, Setting::MigrationDurability) == "none"),
+    ]
+}
+
+/// The codes of the risks that can be acknowledged for a group, or with 0 for all.
+pub fn codes(group: u32) -> impl Iterator<Item = String> {
+    let of_settings = of_settings(&pb::State::default()).map(|(problem, _)| problem);
+    let of_settings = of_settings.into_iter().filter(move |_| group == 0);
+    RULES.iter().map(|rule| (rule.problem)("", "")).chain(of_settings).map(|problem| problem.code)
+}
+
+/// One problem for each risk that nobody has acknowledged.
+#[must_use]
+pub fn open(state: &pb::State, poll: &BTreeMap<String, Polled>) -> Vec<Problem> {
+    let setup = |id: &u32| {
+        let group =
+            Group::of(state, *id).filter(|_| state.slots.iter().any(|it| it.group == *id))?;
+        let polled =
+            state.groups[id].servers.iter().filter_map(|it| poll.get_key_value(&it.address));
+        let seen = polled.map(|(address, polled)| (address.as_str(), &polled.last));
+        let (is_cache, is_restored) = (group.is_cache(poll), state.restored.is_some());
+        Some(Setup {
+            group,
+            seen: seen.filter(|it| it.1.unix_ms > 0).collect(),
+            is_cache,
+            is_restored,
+        })
+    };
+    let setups: Vec<Setup<'_>> = state.groups.keys().filter_map(setup).collect();
+    let of_groups = RULES.iter().filter_map(|rule| found(rule, &setups, state));
+    let is_open = |it: &(Problem, bool)| it.1 && !is_acknowledged(state, &it.0.code, 0);
+    let of_settings = of_settings(state).into_iter().filter(is_open).map(|(problem, _)| problem);
+    let with_advice = |problem: Problem| {
+        let advice =
+            (state.version >= V5).then(|| problem!(RiskUnacknowledged { code: problem.code }));
+        Problem { details: advice.into_iter().collect(), ..problem }
+    };
+    of_groups.chain(of_settings).map(with_advice).collect()
+}
+
+fn found(rule: &Rule, setups: &[Setup<'_>], state: &pb::State) -> Option<Problem> {
+    let code = (rule.problem)("", "").code;
+    let (mut groups, mut servers) = (Vec::new(), Vec::new());
+    for setup in setups.iter().filter(|setup| (rule.applies)(setup)) {
+        let causes = setup.seen.iter().filter(|(_, seen)| rule.is_cause.is_some_and(|is| is(seen)));
+        let causes: Vec<String> = causes.map(|(address, _)| (*address).to_owned()).collect();
+        let has_it = rule.is_cause.is_none() || !causes.is_empty();
+        if has_it && !is_acknowledged(state, &code, setup.group.id) {
+            groups.push(setup.group.id);
+            servers.extend(causes);
+        }
+    }
+    if servers.len() > NAMED_MAX {
+        servers.splice(NAMED_MAX.., ["...".to_owned()]);
+    }
+    let gid = if let [only] = groups[..] { only } else { 0 };
+    let mut problem = (rule.problem)(&codis_state::ranges(groups.clone()), &servers.join(", "));
+    problem.subject.get_or_insert_default().gid = gid;
+    (!groups.is_empty()).then_some(problem)
+}
+
+/// What a move from this master may not copy.
+#[must_use]
+pub fn of_move(server: &str, seen: &Observation) -> Vec<Problem> {
+    let is_8_6 = !is_before(seen, (8, 6)) && is_before(seen, (8, 7));
+    let all = [
+        is_before(seen, (5, 0)).then(|| problem!(MoveMissesScriptWrites { server })),
+        seen.text
+            .contains("module:name=timeseries,")
+            .then(|| problem!(MoveMissesCompactions { server })),
+        is_8_6.then(|| problem!(MoveForgetsIdempotence { server })),
+    ];
+    all.into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use codis_problems::Code;
+
+    /// A group with all slots, `write_acks`, and a server for each of these answers.
+    fn product(acks: u32, answers: &[&str]) -> (pb::State, BTreeMap<String, Polled>) {
+        let mut state = pb::State { version: V5, ..codis_state::State::new().data().clone() };
+        let polled = |(port, fields): (u16, &&str)| {
+            (format!("a:{port}"), Polled::from(Observation::with_fields(fields)))
+        };
+        let poll: BTreeMap<String, Polled> = (1..).zip(answers).map(polled).collect();
+        let server =
+            |address: &String| pb::Server { address: address.clone(), ..Default::default() };
+        let servers = poll.keys().map(server).collect();
+        state
+            .groups
+            .insert(1, pb::Group { id: 1, servers, write_acks: Some(acks), ..Default::default() });
+        state.slots.iter_mut().for_each(|slot| slot.group = 1);
+        (state, poll)
+    }
+
+    fn listed((state, poll): &(pb::State, BTreeMap<String, Polled>)) -> String {
+        Vec::from_iter(open(state, poll).into_iter().map(|problem| problem.code)).join(" ")
+    }
+
+    #[test]
+    fn each_setup_that_voids_a_guarantee_is_named() {
+        let (aof, no_aof) = ("aof_enabled:1", "aof_enabled:0 save:\"\"");
+        let full = "maxmemory:9 maxmemory_policy:allkeys-lru";
+        let (cache, kept) = (format!("{no_aof} {full}"), format!("{aof} {full}"));
+        let evicts = "maxmemory:9 maxmemory_policy:volatile-lru slave-ignore-maxmemory:no";
+        for (acks, answers, expected) in [
+            (0, &[aof, aof][..], ""),
+            (1, &[no_aof, aof, no_aof], ""),
+            (0, &[aof], "GroupsWithoutReplica"),
+            (1, &[no_aof, no_aof], "WriteAcksNeedAllReplicas WriteAcksNotOnDisk"),
+            (0, &[aof, "slave_priority:0"], "GroupsWithoutSuccessor"),
+            (0, &[aof, "slave_priority:0", aof], ""),
+            (0, &[&cache, &cache], ""),
+            (0, &[&kept, &kept], "TicksEvictable"),
+            (0, &[aof, evicts], "ReplicasEvict"),
+            (0, &["redis_version:6.2.9 config_file:/a", aof], "RewritesUnnoticed"),
+            (0, &["redis_version:7.0.0 config_file:/a", "redis_version:6.2.9"], ""),
+        ] {
+            assert_eq!(listed(&product(acks, answers)), expected, "{acks} {answers:?}");
+        }
+        for (finding, version, expected) in [
+            (Finding::NoConfig, V5, "WriteAcksUnprotected"),
+            (Finding::Watched, V5, "SentinelsUnknown"),
+            (Finding::Indistinct, V5, "ReplicasIndistinct"),
+            (Finding::Translated, V5, "ReplicasListedElsewhere"),
+            (Finding::OutsideReplicas, V5, ""),
+            (Finding::OutsideReplicas, V5 - 1, "WriteAcksCountOutside"),
+        ] {
+            let mut all = product(1, &[aof, aof, aof]);
+            all.0.version = version;
+            all.1.values_mut().for_each(|it| _ = it.last.findings.insert(finding));
+            assert_eq!(listed(&all), expected);
+        }
+    }
+
+    #[test]
+    fn a_risk_is_quiet_only_for_the_groups_that_have_acknowledged_it() {
+        let mut all = product(1, &["aof_enabled:1"; 3]);
+        all.0.sentinels.insert("s:1".into(), pb::Sentinel::default());
+        all.0.settings.insert("migration_durability".into(), "none".into());
+        for (code, group, expected) in [
+            ("WriteAcksWithSentinels", 2, "WriteAcksWithSentinels DurabilityOff"),
+            ("WriteAcksWithSentinels", 1, "DurabilityOff"),
+            ("DurabilityOff", 0, ""),
+        ] {
+            assert!(codes(group).any(|known| known == code));
+            all.0.acknowledged_risks.push(pb::Risk { code: code.into(), group });
+            assert_eq!(listed(&all), expected);
+        }
+    }
+
+    #[test]
+    fn a_plan_says_what_a_move_from_a_server_may_miss() {
+        for (fields, expected) in [
+            ("redis_version:3.2.11", Some(Code::MoveMissesScriptWrites)),
+            ("redis_version:7.2.0 module:name=timeseries,ver=1", Some(Code::MoveMissesCompactions)),
+            ("redis_version:8.6.1", Some(Code::MoveForgetsIdempotence)),
+            ("redis_version:8.8.0", None),
+        ] {
+            let found = of_move("a:1", &Observation::with_fields(fields));
+            assert_eq!(found.len(), usize::from(expected.is_some()), "{fields}");
+            assert!(expected.is_none_or(|code| code.is_of(&found[0])), "{fields}");
+        }
+    }
+}

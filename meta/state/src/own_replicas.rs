@@ -1,0 +1,85 @@
+//! Tells a group's own replicas from others that follow its master, such as one for reports.
+//!
+//! WAIT counts both. But a failover asks only the former, so only they count for `write_acks`.
+
+use codis_proto::meta::v1 as pb;
+
+/// The replicas that count; `None` until the leader has named a server of the group.
+#[must_use]
+pub fn of(group: &pb::Group) -> Option<pb::OwnReplicas> {
+    let counts = |server: &&pb::Server| {
+        server.in_step && server.deposed.is_none() || server.sync.is_some_and(|sync| sync.running)
+    };
+    let names = group.servers.iter().skip(1).filter(counts).map(|it| it.listed_as.clone());
+    let is_known = group.servers.iter().any(|server| !server.listed_as.is_empty());
+    is_known.then(|| pb::OwnReplicas { names: names.collect() })
+}
+
+/// Which of a master's replicas are `own`. `listed` has their names, the slowest first.
+///
+/// A replica that has reconnected is listed twice for a minute, so a name stands for its fastest
+/// entry. A replica without a name may be any, so it counts as the slowest.
+#[must_use]
+pub fn among(own: &[String], listed: &[String]) -> Vec<bool> {
+    let mut is_own = vec![false; listed.len()];
+    let mut unnamed = 0;
+    for name in own {
+        match (0..listed.len()).rfind(|place| !is_own[*place] && listed[*place] == *name) {
+            Some(place) => is_own[place] = true,
+            None => unnamed += usize::from(name.is_empty()),
+        }
+    }
+    is_own.iter_mut().filter(|it| !**it).take(unnamed).for_each(|it| *it = true);
+    is_own
+}
+
+/// How many of the `count` replicas that WAIT has counted are not `own`. `listed` has the names and
+/// acknowledged offsets of the master's replicas, right after WAIT.
+#[must_use]
+pub fn outside(own: &[String], mut listed: Vec<(String, u64)>, count: usize) -> usize {
+    // WAIT has counted the highest offsets.
+    listed.sort_by_key(|(_, offset)| *offset);
+    let Some(behind) = listed.len().checked_sub(count) else { return count };
+    let names: Vec<String> = listed.into_iter().map(|(name, _)| name).collect();
+    among(own, &names)[behind..].iter().filter(|is_own| !**is_own).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_own_replicas_among_those_with_the_highest_offsets_count() {
+        for (own, listed, count, expected) in [
+            (&["a"][..], &[("a", 9), ("x", 5)][..], 1, 0),
+            (&["a"], &[("a", 5), ("x", 9)], 1, 1),
+            (&["a"], &[("a", 9), ("x", 9)], 2, 1),
+            (&["a"], &[("x", 9)], 1, 1),
+            (&[], &[("x", 9)], 1, 1),
+            (&[""], &[("x", 9)], 1, 0),
+            (&[""], &[("x", 9), ("y", 5)], 1, 1),
+            (&["a"], &[("a", 9), ("a", 5)], 1, 0),
+            (&["a"], &[("a", 9), ("a", 9)], 2, 1),
+            (&["", "a"], &[("a", 7), ("x", 8), ("y", 9)], 3, 1),
+            (&["a", "b"], &[("a", 9)], 2, 2),
+        ] {
+            let names: Vec<String> = own.iter().map(ToString::to_string).collect();
+            let all = listed.iter().map(|(name, offset)| (name.to_string(), *offset)).collect();
+            assert_eq!(outside(&names, all, count), expected, "{own:?} {listed:?}");
+        }
+    }
+
+    #[test]
+    fn a_replica_that_a_failover_would_ignore_does_not_count() {
+        let named = |name: &str, in_step| pb::Server {
+            listed_as: name.into(),
+            in_step,
+            ..pb::Server::default()
+        };
+        let names = |servers| of(&pb::Group { servers, ..pb::Group::default() }).map(|it| it.names);
+        assert_eq!(names(vec![named("", false), named("", true)]), None);
+        let deposed = pb::Server { deposed: Some(pb::Deposed::default()), ..named("d", true) };
+        let all = vec![named("m", false), named("a", true), named("b", false), deposed];
+        assert_eq!(names(all), Some(vec!["a".to_owned()]));
+    }
+}
