@@ -127,6 +127,18 @@ pub(crate) struct Setup {
     pub(crate) migration_durability: &'static str,
     pub(crate) replication: Replication,
     pub(crate) naming: Naming,
+    pub(crate) extras: Extras,
+}
+
+/// What happens in each episode, besides its operation and its fault.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Extras {
+    /// A replica that is in no group follows the master.
+    pub(crate) outside_replica: bool,
+    /// A tool runs CONFIG REWRITE first.
+    pub(crate) rewrites: bool,
+    /// The leader is restarted after each loss, before the operator looks at it.
+    pub(crate) new_leader: bool,
 }
 
 /// What the servers' own configuration says about replication.
@@ -408,6 +420,7 @@ fn setup(rng: &mut Rng) -> Setup {
         migration_durability: "replica",
         replication: Replication::default(),
         naming: Naming::Ip,
+        extras: Extras::default(),
     }
 }
 
@@ -430,6 +443,13 @@ fn configure(rng: &mut Rng, setup: &mut Setup) {
         min_replicas: percent(rng, 30) && has_config && has_replicas,
         writable: percent(rng, 30) && has_config,
         priorities: percent(rng, 25),
+    };
+    // A server does not start if two of its files define the same user.
+    let can_rewrite = setup.config_files && has_config && !setup.replication.includes_user;
+    setup.extras = Extras {
+        outside_replica: percent(rng, if setup.write_acks { 60 } else { 20 }),
+        rewrites: percent(rng, 60) && can_rewrite,
+        new_leader: percent(rng, 70),
     };
 }
 

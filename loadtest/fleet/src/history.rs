@@ -2,8 +2,8 @@
 
 use crate::backups;
 use crate::clients::{Clients, Session};
-use crate::cluster::{Cluster, kill, say};
-use crate::draw::{Episode, NameFault, Operation, Persistence, Plan, Reshape, Round};
+use crate::cluster::{Cluster, kill, relaunch, say};
+use crate::draw::{Episode, Extras, NameFault, Operation, Persistence, Plan, Reshape, Round};
 use crate::faults::{Damage, Strike, Survives};
 use crate::imports;
 use crate::ledger::{Allowance, Exposure};
@@ -17,6 +17,7 @@ use crate::rules::{Broken, Checked, PATIENCE, Rule};
 use crate::server::PASSWORD;
 use crate::shapes;
 use crate::status::{Group, Status};
+use crate::tools;
 use crate::traits::{self, Traits};
 use crate::transitions;
 use crate::watchdog::Watchdog;
@@ -135,6 +136,8 @@ impl History {
             let warned = operator::acknowledge_restarts(&history.cluster, &history.healed.status);
             history.minor.extend(warned.err());
         }
+        let named = operator::acknowledge_risks(&history.cluster, &history.healed.status, true);
+        history.minor.extend(named.err());
         // Keys that were evicted while they were loaded must not excuse a later loss.
         if setup.may_evict(true) {
             history.check(Vec::new(), 0, 0)?;
@@ -151,7 +154,14 @@ impl History {
         }
         self.clients.resume();
         sleep(Duration::from_millis(rng.u64(300..1200)));
-        let events = self.play(episode, rng)?;
+        let groups = choose_groups(&self.healed.status, episode, rng);
+        let (cluster, group) = (&mut self.cluster, self.healed.status.group(groups.target));
+        let Extras { outside_replica, rewrites, .. } = cluster.setup.extras;
+        let _outside = outside_replica.then(|| tools::add_outside_replica(cluster, group));
+        if rewrites {
+            tools::rewrite_files(cluster, group);
+        }
+        let events = self.play(episode, groups, rng)?;
         self.settle(&events, rng)
     }
 
@@ -231,12 +241,28 @@ impl History {
         // A server takes its last evictions with it when it is killed.
         let uncounted = if events.damages.is_empty() { 0 } else { 100 };
         self.check(exposures, uncounted, rng.usize(..2))?;
+        if self.cluster.setup.extras.new_leader && self.healed.status.losses != before.losses {
+            self.change_leader()?;
+        }
         self.check_losses(events, &before)?;
+        operator::acknowledge_risks(&self.cluster, &self.healed.status, false)?;
         // Otherwise `status --check` would fail whatever happens next. Release 0.4 has no list.
         if self.healed.status.reports(&["loss acknowledge"]) {
             self.cluster.must("loss acknowledge --all")?;
         }
         self.release_old_copies()
+    }
+
+    /// Only what the next leader reports counts as named.
+    fn change_leader(&mut self) -> Checked {
+        let leader = &self.healed.status.leader;
+        say(&format!("the leader {leader} is restarted"));
+        for member in self.cluster.members.iter_mut().filter(|it| it.address == *leader) {
+            kill(member);
+            relaunch(member);
+        }
+        self.healed.status = operator::heal(&mut self.cluster, &self.clients)?.status;
+        Ok(())
     }
 
     /// Judges the writes that the last check has put down to a fault.
@@ -275,9 +301,8 @@ impl History {
     }
 
     /// Runs the operation and the fault.
-    fn play(&mut self, episode: &Episode, rng: &mut Rng) -> Checked<Events> {
+    fn play(&mut self, episode: &Episode, groups: Groups, rng: &mut Rng) -> Checked<Events> {
         let (cluster, mut status) = (&mut self.cluster, self.healed.status.clone());
-        let groups = choose_groups(&status, episode, rng);
         let moves = episode.operation.is_some_and(Operation::moves_slots);
         let traits = moves.then(|| Traits::measure(cluster, &self.clients));
         let (mut events, mut running) = (Events::default(), None);
@@ -423,8 +448,8 @@ fn check_passwords(cluster: &mut Cluster) -> Checked {
             return Err(Rule::Passwords.broken(how));
         }
     }
-    // A file with `replicaof` is rewritten. It must still start its server.
-    if cluster.setup.replication.replicaof.is_some() {
+    // A file that has been rewritten must still start its server.
+    if cluster.setup.replication.replicaof.is_some() || cluster.setup.extras.rewrites {
         for server in cluster.servers_in_use() {
             server.kill();
             server.start();

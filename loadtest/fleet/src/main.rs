@@ -27,6 +27,7 @@ mod rules;
 mod server;
 mod shapes;
 mod status;
+mod tools;
 mod traits;
 mod transfers;
 mod transitions;

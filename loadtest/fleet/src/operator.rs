@@ -191,6 +191,16 @@ pub(crate) fn acknowledge_restarts(cluster: &Cluster, status: &Status) -> Checke
     Ok(())
 }
 
+/// Checks that `status` says so if `write_acks` cannot hold, and accepts all risks of the setup.
+pub(crate) fn acknowledge_risks(cluster: &Cluster, status: &Status, is_first: bool) -> Checked {
+    let Some(codes) = &status.risks else { return Ok(()) };
+    let is_void = cluster.setup.write_acks && cluster.setup.config_renamed;
+    if is_first && is_void != codes.iter().any(|code| code == "WriteAcksUnprotected") {
+        return Err(Rule::NamedLoss.broken(format!("status reports the risks {codes:?}")));
+    }
+    codes.iter().try_for_each(|code| cluster.must(&format!("risk acknowledge --code {code}")))
+}
+
 /// Syncs or promotes a server if `status` asks for a decision. Returns whether it did.
 fn repair(cluster: &Cluster, status: &Status, group: &Group, forced: &mut Vec<u64>) -> bool {
     let (gid, master) = (group.gid, &group.servers[0]);

@@ -10,6 +10,8 @@ pub(crate) struct Status {
     pub(crate) problems: Vec<String>,
     /// The losses that it names: the group, and the whole problem.
     pub(crate) losses: Vec<(u64, String)>,
+    /// The codes of the risks that can be acknowledged; `None` before release 0.5.
+    pub(crate) risks: Option<Vec<String>>,
     pub(crate) groups: Vec<Group>,
     pub(crate) slots: Vec<Slot>,
     pub(crate) proxies_connected: usize,
@@ -72,10 +74,17 @@ impl Status {
             parts.map(|part| text(&part["text"])).collect::<Vec<_>>()
         };
         let warnings = list(&status["warnings"]).map(text);
-        let is_loss = |it: &&Value| text(&it["effect"]).to_lowercase().ends_with("data_loss");
+        let codes =
+            |risks: &Value| Vec::from_iter(list(&risks["open"]).map(|it| text(&it["code"])));
+        let risks = status.get("risks").map(codes);
+        let is_loss = |it: &&Value| {
+            text(&it["effect"]).to_lowercase().ends_with("data_loss")
+                && !risks.iter().flatten().any(|code| it["code"] == *code)
+        };
         let loss = |it: &Value| Some((it["subject"]["gid"].as_u64()?, it.to_string()));
         Ok(Self {
             losses: problems().filter(is_loss).filter_map(loss).collect(),
+            risks,
             is_reshaping: problems().any(|problem| problem["code"] == "ShapeUnfinished"),
             proxies_connected: list(&status["proxies"]["proxies"])
                 .filter(|it| it["connected"] == true)
