@@ -569,11 +569,11 @@ table! { (Severity, Effect, Remedy);
     SentinelsDecide { groups } Note DataLoss ListSentinels
         "sentinels replace the master of group {groups} by their own rules, so a loss may go unreported"
         "哨兵按自己的规则替换组 {groups} 的主节点，因此数据丢失可能不会被报告";
-    SentinelsUnknown { groups, servers } Risk DataLoss ListGroups
-        "sentinels that Codis does not know watch {servers} of group {groups}. Their failover would lose writes, \
-         even confirmed ones. Run SENTINEL REMOVE on them, or add them with `codis-admin sentinel add`"
-        "Codis 不知道的哨兵正在监视组 {groups} 的 {servers}。它们的故障转移会丢失写入，\
-         包括已确认的写入。请在其上运行 SENTINEL REMOVE，或用 `codis-admin sentinel add` 添加";
+    SentinelsUnknown { groups } Risk DataLoss ListGroups
+        "sentinels watch group {groups} without Codis. Their failover would lose writes, even confirmed ones. Run \
+         SENTINEL REMOVE on them. To keep them in charge, then use `codis-admin sentinel add`"
+        "有哨兵在 Codis 之外监视组 {groups}。它们的故障转移会丢失写入，包括已确认的写入。\
+         请在其上运行 SENTINEL REMOVE。如需继续由其负责，再运行 `codis-admin sentinel add`";
     WriteAcksWithSentinels { groups } Risk DataLoss ListSentinels
         "write_acks does not hold in group {groups}: sentinels may promote a replica that lacks confirmed writes. \
          Remove them with `codis-admin sentinel del`, because Codis replaces masters itself"
@@ -615,6 +615,11 @@ table! { (Severity, Effect, Remedy);
          cannot notice it, and a restart may then overwrite the replicas"
         "组 {groups} 的版本低于 Redis 7.0。请勿在其上运行 CONFIG REWRITE 或 ACL SAVE：\
          领导者无法察觉，之后的重启可能覆盖从节点的数据";
+    RewritesForgotten { groups, servers } Note DataLoss None
+        "CONFIG RESETSTAT has run on {servers} of group {groups}. It hides a CONFIG REWRITE or ACL SAVE just before it, \
+         after which a restart may overwrite the replicas. If your tools run both, repeat the save alone"
+        "组 {groups} 的 {servers} 运行过 CONFIG RESETSTAT。它会掩盖紧接其前的 CONFIG REWRITE 或 ACL SAVE，\
+         之后的重启可能覆盖从节点的数据。若你的工具会同时运行两者，请单独再保存一次";
     ReplicasListedElsewhere { groups, servers } Note None None
         "the master of group {groups} lists {servers} under another address, where a proxy that is cut off cannot \
          check it. Set replica-announce-ip there"
@@ -634,14 +639,19 @@ table! { (Severity, Effect, Remedy);
          若没有代理，`codis-admin slots recover` 会查找这些键";
     TopologyUnchecked { count, groups } Outage Errors ListGroups
         "{count} slots are offline until the master of group {groups} has confirmed the restored topology. Start it, \
-         or promote a replica. If the group has lost its data, run `codis-admin slots recover`"
+         or promote a replica. If the group has lost its data, start it empty and run `codis-admin slots recover`"
         "{count} 个槽位离线，直到组 {groups} 的主节点确认恢复的拓扑。\
-         请启动它，或提升一个从节点。若该组已丢失数据，请运行 `codis-admin slots recover`";
+         请启动它，或提升一个从节点。若该组已丢失数据，请以空数据启动，再运行 `codis-admin slots recover`";
     SlotsContested { count } Outage Errors ListSlots
         "{count} slots are offline, because the topologies that were found do not settle their owners. \
          `codis-admin slots recover` shows which groups have their keys"
         "{count} 个槽位离线，因为找到的拓扑无法确定其归属。\
          `codis-admin slots recover` 会显示哪些组有它们的键";
+    MastersUnconfirmed { groups } Risk DataLoss ListGroups
+        "the master of group {groups} was not in service at the restore, and no proxy has the last topology. If a \
+         server that the backup lacks has replaced it, use `codis-admin group add` and `group promote --force`"
+        "恢复时组 {groups} 的主节点未在服务，且没有代理保存着最后的拓扑。\
+         若它已被备份中没有的服务器取代，请用 `codis-admin group add` 和 `group promote --force`";
     ReplicasNotRestored { groups } Note None ListGroups
         "servers outside group {groups} follow its master, see its INFO replication. Add those that had joined the \
          group after the backup, with `codis-admin group add`"

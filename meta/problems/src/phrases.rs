@@ -26,10 +26,10 @@ table! { ();
         "某个代理的拓扑（epoch {epoch}）比备份更新";
     SlotsRecovered { slots } "slots {slots} are no longer in doubt" "槽 {slots} 的归属已确定";
     FlushAll { client, proxy }
-        "the client {client} sends FLUSHALL through proxy {proxy}"
+        "{client} sends FLUSHALL through proxy {proxy}"
         "客户端 {client} 通过代理 {proxy} 发送了 FLUSHALL";
     FlushDb { client, proxy, database }
-        "the client {client} sends FLUSHDB for database {database} through proxy {proxy}"
+        "{client} sends FLUSHDB for database {database} through proxy {proxy}"
         "客户端 {client} 通过代理 {proxy} 对数据库 {database} 发送了 FLUSHDB";
     AcksOff { group }
         "writes to group {group} are acknowledged as soon as the master has them"

@@ -342,6 +342,7 @@ table! { ();
         "{server} is the same server as {other}: correct the host names, or remove it from one of the groups"
         "{server} 与 {other} 是同一台服务器：请更正主机名，或将其从其中一个组移除";
     RulesPaused {} "moves are paused (migration_disabled)" "迁移已暂停（migration_disabled）";
+    RulesAwaitOwners {} "the owners of some slots are in doubt" "部分槽位的归属尚不确定";
     RulesAwaitSlots {} "slots that move, and what moves have left, go first" "需要先完成槽位迁移并清理其遗留的键";
     RulesAwaitMaster {} "the master of a group is being changed" "有组正在切换主节点";
     RulesLackGroups {}

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
+use codis_state::recovery;
 use codis_state::risks::is_acknowledged;
 use codis_state::settings::{self, Setting};
 use codis_state::version::V5;
@@ -22,6 +23,9 @@ struct Setup<'a> {
     seen: Vec<(&'a str, &'a Observation)>,
     is_cache: bool,
     is_restored: bool,
+    is_unconfirmed: bool,
+    /// How many sentinels the product has.
+    sentinels: usize,
 }
 
 impl Setup<'_> {
@@ -65,10 +69,9 @@ macro_rules! rule {
     };
 }
 
-const RULES: [Rule; 15] = [
-    rule!(SentinelsUnknown, |it| it.has_replicas() && !it.group.has_sentinels, |seen| {
-        seen.has(Finding::Watched)
-    }),
+const RULES: [Rule; 17] = [
+    rule!(MastersUnconfirmed, |it| it.is_unconfirmed),
+    rule!(SentinelsUnknown, |it| it.has_replicas() && it.any(|seen| seen.sentinels > it.sentinels)),
     rule!(WriteAcksWithSentinels, |it| it.has_acks() && it.group.has_sentinels),
     rule!(WriteAcksUnprotected, |it| it.has_acks(), |seen| {
         seen.has(Finding::NoUsers) || seen.has(Finding::NoConfig)
@@ -102,6 +105,7 @@ const RULES: [Rule; 15] = [
         let has_file = |seen: &Observation| seen.info.process.config_file.is_some();
         it.has_replicas() && it.any(|seen| has_file(seen) && is_before(seen, (7, 0)))
     }),
+    rule!(RewritesForgotten, |it| it.has_replicas(), |seen| seen.has(Finding::SavesForgotten)),
     rule!(ReplicasListedElsewhere, |_| true, |seen| seen.has(Finding::Translated)),
 ];
 
@@ -147,6 +151,8 @@ pub fn open(state: &pb::State, poll: &BTreeMap<String, Polled>) -> Vec<Problem> 
             seen: seen.filter(|it| it.1.unix_ms > 0).collect(),
             is_cache,
             is_restored,
+            is_unconfirmed: recovery::is_unconfirmed(state, *id),
+            sentinels: state.sentinels.len(),
         })
     };
     let setups: Vec<Setup<'_>> = state.groups.keys().filter_map(setup).collect();
@@ -245,7 +251,7 @@ mod tests {
         }
         for (finding, version, expected) in [
             (Finding::NoConfig, V5, "WriteAcksUnprotected"),
-            (Finding::Watched, V5, "SentinelsUnknown"),
+            (Finding::SavesForgotten, V5, "RewritesForgotten"),
             (Finding::Indistinct, V5, "ReplicasIndistinct"),
             (Finding::Translated, V5, "ReplicasListedElsewhere"),
             (Finding::OutsideReplicas, V5, ""),
@@ -254,6 +260,16 @@ mod tests {
             let mut all = product(1, &[aof, aof, aof]);
             all.0.version = version;
             all.1.values_mut().for_each(|it| _ = it.last.findings.insert(finding));
+            assert_eq!(listed(&all), expected);
+        }
+    }
+
+    #[test]
+    fn a_sentinel_is_unknown_also_beside_one_that_was_added() {
+        let mut all = product(0, &["aof_enabled:1"; 2]);
+        all.0.sentinels.insert("s:1".into(), pb::Sentinel::default());
+        for (count, expected) in [(1, "SentinelsDecide"), (2, "SentinelsUnknown SentinelsDecide")] {
+            all.1.values_mut().for_each(|it| it.last.sentinels = count);
             assert_eq!(listed(&all), expected);
         }
     }

@@ -153,6 +153,7 @@ pub(super) fn edit(data: &mut pb::State, change: &pb::PlacementEdit) -> Result<(
         })?;
         placement.rules = rules;
     } else if rules != placement.rules {
+        super::recovery::refuse_doubt(data)?;
         let phase = Some(Phase::Pending(Pending {}));
         placement.change = Some(pb::PlacementChange { rules, failure: String::new(), phase });
     }

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use codis_problems::problem;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::restore_check::Marks;
@@ -23,6 +24,22 @@ const HOURS: u64 = 24;
 #[must_use]
 pub fn in_doubt(data: &pb::State) -> &[u32] {
     data.restored.as_ref().map_or(&[], |restored| &restored.in_doubt)
+}
+
+/// Whether a server that nobody knows of may have replaced a group's master. That leaves no fence on
+/// other groups, nor on a master that was down.
+#[must_use]
+pub fn is_unconfirmed(data: &pb::State, group: u32) -> bool {
+    let doubts = |it: &pb::Restored| {
+        let is_same = data.groups.get(&group).is_some_and(|own| own.failover_epoch == it.epoch);
+        let is_last = it.is_seconded && it.fence <= it.found_epoch;
+        let is_suspect = it.out_of_service.contains(&group) || !it.checked.contains(&group);
+        let is_served = |(number, slot): (u32, &pb::Slot)| {
+            slot.group == group && it.in_doubt.binary_search(&number).is_err()
+        };
+        is_same && !is_last && is_suspect && (0..).zip(&data.slots).any(is_served)
+    };
+    data.restored.as_ref().is_some_and(doubts)
 }
 
 /// Refuses changes that would take slots in doubt for empty ones.
@@ -62,6 +79,9 @@ pub fn is_news(data: &pb::State, check: &pb::RestoreCheck) -> bool {
 pub(super) fn begin(data: &mut pb::State, backup: &pb::State, check: &pb::RestoreCheck) {
     let mut restored = pb::Restored { epoch: data.epoch, hour: data.hours, ..Default::default() };
     note_topology(&mut restored, &topology::of(backup));
+    // An operator has vouched for the masters of an earlier restore only.
+    let of_restore = problem!(MastersUnconfirmed { groups: "" }).code;
+    data.acknowledged_risks.retain(|risk| risk.code != of_restore);
     // The evidence against these is in fences that the backup's epoch exceeds.
     if let Some(earlier) = &backup.restored {
         restored.contested.clone_from(&earlier.in_doubt);
@@ -119,6 +139,7 @@ fn note_marks(data: &pb::State, restored: &mut pb::Restored, check: &pb::Restore
         let was_blank = restored.blank.contains(address);
         if restored.is_seconded || !(was_blank || marks.is_blank) {
             restored.checked.push(group.id);
+            restored.out_of_service.extend((marks.admitted_for != group.id).then_some(group.id));
         } else if !was_blank {
             restored.blank.push(address.clone());
         }

@@ -170,6 +170,9 @@ pub struct Restored {
     /// A proxy has had the topology of `found_epoch` as its last one.
     #[prost(bool, tag = "13")]
     pub is_seconded: bool,
+    /// The groups whose masters had restarted or left when they showed their fences.
+    #[prost(uint32, repeated, tag = "14")]
+    pub out_of_service: ::prost::alloc::vec::Vec<u32>,
 }
 /// Acknowledged writes that a group has lost, or may have lost.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

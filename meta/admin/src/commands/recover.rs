@@ -17,10 +17,10 @@ impl Session {
         let request = api::SurveySlotsRequest {};
         let survey = self.client.call_for(PLAN_TIME, request, Api::survey_slots).await?;
         if survey.slots.is_empty() {
-            return self.changed("no slot is in doubt", &api::Changed::default());
+            let said = || "no slot is in doubt".to_owned();
+            return self.output.answer("codis.admin.v1.Changed", &api::Changed::default(), said);
         }
-        let owners: BTreeMap<u32, u32> =
-            survey.slots.iter().filter_map(|it| Some((it.slot, owner(it, empty)?))).collect();
+        let owners = owners(&survey.slots, empty);
         self.output.said(&findings(&survey.slots, empty));
         let left = survey.slots.len() - owners.len();
         if !owners.is_empty() {
@@ -33,6 +33,13 @@ impl Session {
             _ => Err(Failure::Said(format!("{left} slots stay in doubt, and offline"))),
         }
     }
+}
+
+/// None if any slot has keys on several groups. A placement rule may be missing, and can be added
+/// only while all slots are offline.
+fn owners(slots: &[Slot], empty: bool) -> BTreeMap<u32, u32> {
+    let is_clear = slots.iter().all(|slot| slot.keys.len() <= 1);
+    slots.iter().filter(|_| is_clear).filter_map(|it| Some((it.slot, owner(it, empty)?))).collect()
 }
 
 /// The only group with keys of the slot. With `empty`, a slot without keys keeps its last owner.
@@ -62,9 +69,10 @@ fn findings(slots: &[Slot], empty: bool) -> String {
     let mut lines: Vec<String> = alike.iter().map(line).collect();
     if alike.keys().any(|groups| groups.len() > 1) {
         lines.push(
-            "note: some slots have keys on several groups. If placement rules have changed since \
-             the backup, correct them first, while all slots are offline. Otherwise a move has left \
-             copies: compare them, and choose with `codis-admin slots assign`"
+            "note: nothing is assigned, because some slots have keys on several groups. If placement \
+             rules have changed since the backup, correct them now with `codis-admin placement`, \
+             and try again. Otherwise a move has left copies: compare them, and choose with `slots \
+             assign`. Clients then cannot reach the keys on the other group"
                 .to_owned(),
         );
     }
@@ -77,8 +85,9 @@ fn findings(slots: &[Slot], empty: bool) -> String {
     }
     if slots.iter().any(|slot| !slot.keys.is_empty()) {
         lines.push(
-            "note: only the groups in `codis-admin group list` were scanned. If slots have moved to \
-             another one, these keys may be outdated copies: add that group first"
+            "note: only the masters in `codis-admin group list` were scanned. If slots have moved to \
+             another group, or another server has replaced a master, these keys may be outdated: \
+             add that server first, and promote it"
                 .to_owned(),
         );
     }
@@ -98,9 +107,9 @@ mod tests {
         };
         let slots =
             [slot(0, &[]), slot(1, &[(2, 5)]), slot(2, &[(2, 1)]), slot(3, &[(1, 4), (2, 3)])];
-        let owners = |empty| slots.each_ref().map(|slot| owner(slot, empty));
-        assert_eq!(owners(false), [None, Some(2), Some(2), None]);
-        assert_eq!(owners(true), [Some(1), Some(2), Some(2), None]);
+        assert_eq!(owners(&slots[..3], false), [(1, 2), (2, 2)].into());
+        assert_eq!(owners(&slots[..3], true), [(0, 1), (1, 2), (2, 2)].into());
+        assert_eq!(owners(&slots, true), [].into());
         let shown = findings(&slots, true);
         assert!(shown.contains("6 keys on group 2: slots 1-2\n"), "{shown}");
         assert!(shown.contains("4 keys on group 1, 3 keys on group 2: slots 3\n"), "{shown}");

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use codis_problems::{Problem, Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
+use codis_state::recovery;
 use codis_state::version::V5;
 use futures_util::future::join_all;
 use pb::command::Change;
@@ -187,9 +188,11 @@ async fn record_loss<M: Member, S>(
     group: &Group,
     restart: pb::MasterRestarted,
 ) -> Result<(), Lost> {
-    // A group without slots has no data to lose.
+    // A group without slots has no data to lose. But slots in doubt may be its own.
     let id = group.id;
-    let has_slots = move |state: &pb::State| state.slots.iter().any(|it| it.group == id);
+    let has_slots = move |state: &pb::State| {
+        state.slots.iter().any(|it| it.group == id) || !recovery::in_doubt(state).is_empty()
+    };
     let (Some(loss), true) = (&restart.loss, context.member.read_stale(has_slots).await?) else {
         return Ok(());
     };

@@ -112,6 +112,13 @@ impl Group {
         self.acks == 0 && !seen.any(Observation::may_persist)
     }
 
+    /// Whether an outside replica may confirm writes in the place of one of its own. Where there
+    /// are outside replicas, the master has a name too.
+    pub(crate) fn has_indistinct_replica(&self) -> bool {
+        let is_unnamed = |it: &pb::Server| it.in_step && it.listed_as.is_empty();
+        !self.master.listed_as.is_empty() && self.replicas.iter().any(is_unnamed)
+    }
+
     pub(crate) fn has_server(&self, address: &str) -> bool {
         self.replicas
             .iter()

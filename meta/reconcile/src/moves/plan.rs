@@ -292,6 +292,8 @@ impl Plan {
 /// A pending change of placement rules.
 #[derive(Debug, Clone)]
 pub(super) struct Placing {
+    /// The owners of some slots are in doubt since a restore.
+    has_doubts: bool,
     pub(super) rules: Vec<pb::PlacementRule>,
     pub(super) change: Arc<Change>,
     /// The groups with slots, each as a source with the others as targets.
@@ -358,6 +360,7 @@ impl Placing {
             },
             copying: !matches!(next.phase, Some(Phase::Pending(_))),
             waits: !all.leftovers_at.is_empty() || state.slots.iter().any(moves),
+            has_doubts: !recovery::in_doubt(state).is_empty(),
             failure: next.failure.clone(),
             swept_at: state.slots.iter().map(|slot| slot.swept_at.clone()).collect(),
             change,
@@ -368,6 +371,7 @@ impl Placing {
     pub(super) fn held(&self) -> Option<Reason> {
         let any = |wanted: fn(&Plan) -> bool| self.sources.iter().any(wanted);
         match () {
+            () if self.has_doubts => Some(reason!(RulesAwaitOwners {})),
             () if any(|source| source.rules.paused) => Some(reason!(RulesPaused {})),
             () if self.waits => Some(reason!(RulesAwaitSlots {})),
             () if any(|source| source.source.held) => Some(reason!(RulesAwaitMaster {})),

@@ -136,11 +136,11 @@ impl RedisServers {
 async fn note_sentinels(connection: &mut Client, seen: &mut Observation) -> CallResult<()> {
     if seen.info.stats.channels > Some(0) {
         let question = request(&["PUBSUB", "NUMSUB", "__sentinel__:hello"]);
-        let is_watched = matches!(
-            &connection.ask(&[question]).await?[..],
-            [Value::Array(counts)] if matches!(counts[..], [_, Value::Integer(1..)])
-        );
-        seen.findings.extend(is_watched.then_some(Finding::Watched));
+        if let [Value::Array(counts)] = &connection.ask(&[question]).await?[..]
+            && let [_, Value::Integer(count)] = counts[..]
+        {
+            seen.sentinels = count.try_into().unwrap_or(0);
+        }
     }
     Ok(())
 }
@@ -158,8 +158,11 @@ async fn read_settings(
     let mut answers = connection.ask(&questions.collect::<Vec<Request>>()).await?;
     let saves = answers.pop_if(|_| may_have_user);
     let logins = Logins::of(answers.split_off(wanted.len()))?;
-    let is_saved = saves.is_some_and(|reply| Saves::of(reply, &logins).need_repair(copies));
-    seen.findings.extend(is_saved.then_some(Finding::UserSaved));
+    if let Some(saves) = saves.map(|reply| Saves::of(reply, &logins)) {
+        let may_be_hidden = saves.was_reset && (copies.has_file || logins.has_acl_file);
+        seen.findings.extend(saves.need_repair(copies).then_some(Finding::UserSaved));
+        seen.findings.extend(may_be_hidden.then_some(Finding::SavesForgotten));
+    }
     for (name, value) in answers.into_iter().flat_map(Value::into_fields) {
         seen.settings.add(&name, &value);
     }

@@ -25,6 +25,8 @@ pub(crate) const NOT_UNDONE: &str = "__codis_saves_not_undone__";
 pub(crate) struct Saves {
     command: [&'static str; 2],
     count: u64,
+    /// CONFIG RESETSTAT has run, so there may have been more.
+    pub(crate) was_reset: bool,
 }
 
 impl Saves {
@@ -36,8 +38,9 @@ impl Saves {
     pub(crate) fn of(reply: Value, logins: &Logins) -> Self {
         let command = if logins.has_acl_file { ["acl", "save"] } else { ["config", "rewrite"] };
         let (stats, name) = (Info::parse(&reply.into_text()).stats, command.join("|"));
+        let was_reset = stats.calls.get("config|resetstat") > Some(&0);
         let [calls, failed] = [stats.calls, stats.failed_calls].map(|it| it.get(&name).copied());
-        Self { command, count: calls.unwrap_or(0).saturating_sub(failed.unwrap_or(0)) }
+        Self { command, count: calls.unwrap_or(0).saturating_sub(failed.unwrap_or(0)), was_reset }
     }
 
     async fn read(connection: &mut Client) -> CallResult<Self> {
@@ -49,11 +52,11 @@ impl Saves {
 
     /// Whether [`undo`] has something to do.
     pub(crate) fn need_repair(self, copies: &Copies) -> bool {
-        self.may_have_user(copies) || self.were_reset(copies)
+        self.may_have_user(copies) || self.has_outdated_mark(copies)
     }
 
     /// After CONFIG RESETSTAT, a harmful save could get the number of a harmless one.
-    fn were_reset(self, copies: &Copies) -> bool {
+    fn has_outdated_mark(self, copies: &Copies) -> bool {
         self.count == 0 && copies.get(HARMLESS).is_some()
     }
 
@@ -87,7 +90,8 @@ pub(crate) async fn undo(
     let saves = Saves::read(connection).await?;
     let mut copies = Copies::read(connection, secret).await?;
     if !saves.may_have_user(&copies) {
-        let outdated = if saves.were_reset(&copies) { copies.set(HARMLESS, None) } else { vec![] };
+        let outdated =
+            if saves.has_outdated_mark(&copies) { copies.set(HARMLESS, None) } else { vec![] };
         return copies.write(connection, outdated).await.map(|()| false);
     }
     let switch = |to: &str| request(&["ACL", "SETUSER", LOGIN_USER, to]);

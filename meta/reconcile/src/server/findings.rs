@@ -41,8 +41,8 @@ pub(crate) enum Finding {
     Indistinct,
     /// Its master lists it under another address than its own.
     Translated,
-    /// A sentinel watches it.
-    Watched,
+    /// It is a master with a file, and CONFIG RESETSTAT has erased the count of its saves.
+    SavesForgotten,
     /// Its marks have the format of cluster version 1, which has neither copies nor admissions.
     PlainMarks,
     /// It is a replica without a link, and refuses to show its marks.

@@ -50,6 +50,8 @@ pub struct Observation {
     pub group: u32,
     /// How many reserved keys of any cluster version its first database has, whatever their values.
     pub reserved_keys: u64,
+    /// How many sentinels watch it, counted once for each name under which they do.
+    pub(crate) sentinels: usize,
     /// It has the commands with which Codis's own servers move keys.
     pub codis: bool,
     /// The error with which it answers CLIENT, if any: the command is renamed or forbidden.

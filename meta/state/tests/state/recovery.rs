@@ -1,7 +1,7 @@
 use crate::changes::*;
 use crate::cluster::{Cluster, address};
 use codis_proto::meta::v1 as pb;
-use codis_state::recovery::in_doubt;
+use codis_state::recovery::{in_doubt, is_unconfirmed};
 use pb::RefusalCode as Code;
 use pb::command::Change;
 use pb::restore_check::Marks;
@@ -153,4 +153,15 @@ fn slots_that_were_served_by_a_replaced_master_go_offline() {
     cluster.ok(register("first", 1, 5, 0));
     cluster.ok(offered(&later, 0));
     assert_eq!(outcome(&cluster), (512, [1, 1, 0]));
+}
+
+#[test]
+fn only_a_proxy_confirms_a_master_that_has_restarted() {
+    let (lost, mut check) = (product(), fenced(&[1], 0));
+    check.servers.insert(address(2, 1), master(0, 1));
+    let mut cluster = restored(lost.state.data(), check);
+    let unconfirmed = |it: &Cluster| [1, 2].map(|group| is_unconfirmed(it.state.data(), group));
+    assert_eq!((outcome(&cluster), unconfirmed(&cluster)), ((0, [1, 1, 2]), [false, true]));
+    cluster.ok(offered(lost.state.topology(), 0));
+    assert_eq!(unconfirmed(&cluster), [false; 2]);
 }

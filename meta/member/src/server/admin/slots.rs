@@ -56,8 +56,23 @@ pub(super) async fn survey(
     };
     let (mut masters, restored) = serving.node.read(look).await?;
     masters.retain(|_, _| !restored.in_doubt.is_empty());
-    let weights = try_join_all(masters.values().map(|it| serving.servers.weigh(it, u64::MAX)));
-    let weights = weights.await.map_err(|why| Status::failed_precondition(why.to_string()))?;
+    let polled = serving.servers.polled();
+    let weigh = async |(gid, master): (&u32, &String)| {
+        if let Some(other) = polled.get(master).and_then(|it| it.answer()?.master()) {
+            return Err(format!(
+                "{master} of group {gid} follows {other}, which may have replaced it: add that with \
+                 `codis-admin group add`, and use `group promote --force`"
+            ));
+        }
+        serving.servers.weigh(master, u64::MAX).await.map_err(|why| {
+            format!(
+                "{why}. Start it, promote a replica, or remove the servers of group {gid} with \
+                 `codis-admin group del` if it is gone"
+            )
+        })
+    };
+    let weights = try_join_all(masters.iter().map(weigh)).await;
+    let weights = weights.map_err(Status::failed_precondition)?;
     let one = |slot: &u32| {
         let keys = masters.keys().zip(&weights).map(|(gid, it)| (*gid, it[*slot as usize].keys));
         let last_gid = Some(restored.owners[*slot as usize]).filter(|it| masters.contains_key(it));

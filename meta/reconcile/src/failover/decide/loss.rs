@@ -22,7 +22,7 @@ pub(super) fn of(
 ) -> Option<pb::Loss> {
     let group = election.group;
     // Clients were told only of writes that replicas have confirmed. A restart may have lost these.
-    if group.acks > 0 && target.has_kept_up() {
+    if group.acks > 0 && target.has_kept_up() && !group.has_indistinct_replica() {
         return None;
     }
     let lag = election.last.lag_of(data).or_else(|| lag_at_least(election, data));

@@ -128,14 +128,24 @@ fn identify(group: &Group, before: &Poll, poll: &Poll) -> BTreeMap<String, (Stri
             found.insert(server.address.clone(), (name, is_indistinct));
         }
     }
-    let twins = found.values_mut().filter(|(name, _)| left.contains(name));
-    twins.for_each(|twin| *twin = (String::new(), true));
+    for server in &group.replicas {
+        let Some((name, is_indistinct)) = found.get_mut(&server.address) else { continue };
+        // While it hangs, the only live entry with its name is that of the other one.
+        let had_twin =
+            before.get(&server.address).is_some_and(|it| it.last.has(Finding::Indistinct));
+        if left.contains(name) || had_twin && !answer(poll, server).is_some_and(is_alive) {
+            (*name, *is_indistinct) = (String::new(), true);
+        }
+    }
     found
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// In place of a known name: it was indistinct in the previous poll.
+    const TWIN: &str = "twin";
 
     /// The new name of a replica at 10.0.0.2:6379 that is `known` so far, and whether it is
     /// indistinct. The master was at offset 10 in the previous poll, with the same list.
@@ -149,15 +159,18 @@ mod tests {
         let peer = "10.0.0.2:6379".parse().ok();
         let replica = Observation { peer, ..Observation::with_fields(&replica) };
         let all = [("m:1", Observation::with_fields(&master)), ("r:1", replica)];
-        let before = Poll::from(all.map(|(address, seen)| (address.to_owned(), seen.into())));
+        let mut poll = Poll::from(all.map(|(address, seen)| (address.to_owned(), seen.into())));
+        let mut before = poll.clone();
+        let twins = before.values_mut().filter(|_| known == TWIN);
+        twins.for_each(|it| _ = it.last.findings.insert(Finding::Indistinct));
+        let known = known.trim_start_matches(TWIN);
         let server = |address: &str, name: &str| pb::Server {
             address: address.into(),
             listed_as: name.into(),
             ..pb::Server::default()
         };
         let (master, replicas) = (server("m:1", ""), vec![server("r:1", known)]);
-        let (group, mut poll) =
-            (Group { master, replicas, version: V5, ..Group::default() }, before.clone());
+        let group = Group { master, replicas, version: V5, ..Group::default() };
         let name = news(&[group], &before, &mut poll).remove("r:1");
         (name, poll["r:1"].last.has(Finding::Indistinct))
     }
@@ -180,6 +193,8 @@ mod tests {
             ("", down, &[], None, false),
             (own, alive, &[other, nat], Some(""), true),
             (nat, alive, &[nat, nat], Some(""), true),
+            (TWIN, stale, &[own], None, true),
+            (TWIN, alive, &[own], Some(own), false),
             (nat, alive, &["10.9.9.9:6379,lag=9", "10.9.9.9:6379,lag=0"], None, false),
         ] {
             let expected = (name.map(str::to_owned), is_indistinct);
