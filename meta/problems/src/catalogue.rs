@@ -457,7 +457,8 @@ table! { (Severity, Effect, Remedy);
         "{server} 拥有组 {group} 的数据，且可能是唯一的副本。\
          在该组的主节点恢复服务、且其数据丢失得到确认之前，不能清空它";
     ServerHasKeys { server, keys } Note None WipeServer
-        "{server} has {keys} keys, which would be lost: use another server, or save them first. --wipe then deletes them"
+        "{server} has {keys} keys, which would be lost: use another server, or save them first. --wipe then \
+         deletes them"
         "{server} 有 {keys} 个键，使用它会丢失这些键：请改用其他服务器，或先保存。\
          之后 --wipe 会删除它们";
     ServerFollowsAnother { server, master } Note None WipeServer
@@ -616,8 +617,8 @@ table! { (Severity, Effect, Remedy);
         "组 {groups} 的版本低于 Redis 7.0。请勿在其上运行 CONFIG REWRITE 或 ACL SAVE：\
          领导者无法察觉，之后的重启可能覆盖从节点的数据";
     RewritesForgotten { groups, servers } Note DataLoss None
-        "CONFIG RESETSTAT has run on {servers} of group {groups}. It hides a CONFIG REWRITE or ACL SAVE just before it, \
-         after which a restart may overwrite the replicas. If your tools run both, repeat the save alone"
+        "CONFIG RESETSTAT has run on {servers} of group {groups}. It hides a CONFIG REWRITE or ACL SAVE just before \
+         it, after which a restart may overwrite the replicas. If your tools run both, repeat the save alone"
         "组 {groups} 的 {servers} 运行过 CONFIG RESETSTAT。它会掩盖紧接其前的 CONFIG REWRITE 或 ACL SAVE，\
          之后的重启可能覆盖从节点的数据。若你的工具会同时运行两者，请单独再保存一次";
     ReplicasListedElsewhere { groups, servers } Note None None

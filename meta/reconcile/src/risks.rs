@@ -48,8 +48,8 @@ impl Setup<'_> {
     }
 }
 
-/// A risk: whether a group has it, which of its servers are the cause, and its problem for a list of
-/// groups and one of servers. A risk with causes needs at least one.
+/// A risk: whether a group has it, which of its servers are the cause, and its problem for a list
+/// of groups and one of servers. A risk with causes needs at least one.
 struct Rule {
     applies: fn(&Setup<'_>) -> bool,
     is_cause: Option<fn(&Observation) -> bool>,

@@ -1,9 +1,9 @@
-//! Finds out what a lost metadata group did after the backup that has been [restored](super::restore).
+//! Finds out what a lost metadata group did after the backup that is [restored](super::restore).
 //!
-//! Each move, promotion and change of placement rules has left its epoch on its servers, as a fence.
-//! So the fences show whether a topology is the last one. Proxies may have a newer one than the
-//! backup. A slot is offline until a topology is found that no fence exceeds, and its master has
-//! shown its fence. An operator can also choose its owner.
+//! Each move, promotion and change of placement rules has left its epoch on its servers, as a
+//! fence. So the fences show whether a topology is the last one. Proxies may have a newer one than
+//! the backup. A slot is offline until a topology is found that no fence exceeds, and its master
+//! has shown its fence. An operator can also choose its owner.
 
 use std::collections::BTreeSet;
 
@@ -26,8 +26,8 @@ pub fn in_doubt(data: &pb::State) -> &[u32] {
     data.restored.as_ref().map_or(&[], |restored| &restored.in_doubt)
 }
 
-/// Whether a server that nobody knows of may have replaced a group's master. That leaves no fence on
-/// other groups, nor on a master that was down.
+/// Whether a server that nobody knows of may have replaced a group's master. That leaves no fence
+/// on other groups, nor on a master that was down.
 #[must_use]
 pub fn is_unconfirmed(data: &pb::State, group: u32) -> bool {
     let doubts = |it: &pb::Restored| {

@@ -1,8 +1,8 @@
 //! Keeps replicas outside a group from confirming its writes.
 //!
 //! WAIT returns only a number. So ROLE follows it in the same packet, and shows which replicas that
-//! number stands for. If too few of them are the group's own, the next WAIT asks for as many more as
-//! were not. A slow or dead outside replica therefore delays nothing.
+//! number stands for. If too few of them are the group's own, the next WAIT asks for as many more
+//! as were not. A slow or dead outside replica therefore delays nothing.
 
 use crate::engine::core::Server;
 use crate::resp::read;
