@@ -109,7 +109,10 @@ pub trait Drive {
                 }
                 Effect::Settled { epoch } => self.on_settled(node, epoch)?,
                 // The engines of a world do not share what they know of servers.
-                Effect::Busy { .. } | Effect::Flush(_) | Effect::Scripts { .. } => {}
+                Effect::CheckAcks { .. }
+                | Effect::Busy { .. }
+                | Effect::Flush(_)
+                | Effect::Scripts { .. } => {}
                 // A world has no sockets.
                 Effect::LocalAddress { .. } => {}
                 Effect::Surveyed { .. }

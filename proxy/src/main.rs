@@ -255,10 +255,7 @@ fn start_shards(
             shard: number,
             core: parts.places[number],
             settings: Settings::new(parts.config, bearer),
-            keepalive: (
-                parts.config.session_keepalive_period.non_zero(),
-                parts.config.backend_keepalive_period.non_zero(),
-            ),
+            probes: shard::Probes::of(parts.config),
             driver: parts.driver.clone(),
             tls: Arc::clone(&parts.tls),
             mailbox,

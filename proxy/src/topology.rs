@@ -59,6 +59,8 @@ pub struct Tenure {
     pub failover_epoch: Option<u64>,
     /// The master is down, and no replica can take over.
     pub is_stranded: bool,
+    /// A replica is taking over, without the master's help. Set from cluster version 5 on.
+    pub is_failing_over: bool,
 }
 
 /// One master and its replicas.

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 pub enum Setting {
     BarrierDeadline,
     FailoverAfter,
+    FailoverBusyWait,
     FailoverKeepDiverged,
     FailoverLagWait,
     FailoverMaxLag,
@@ -118,11 +119,13 @@ pub const OF_NEW_PRODUCTS: [(&str, &str); 2] =
     [("maint_notifications", "true"), ("script_keys", "refuse")];
 
 /// Every setting, sorted by name within its family.
-pub const SPECS: [Spec; 31] = specs! {
+pub const SPECS: [Spec; 32] = specs! {
     BarrierDeadline "barrier_deadline" V1 Values::Time(100 * MS, 60 * SECOND), "2s",
         "How long clients of a slot wait at a barrier before the change is rolled back";
     FailoverAfter "failover_after" V2 Values::Time(0, HOUR), "2s",
         "How long a master must be silent before a replica replaces it; 0 leaves that to operators";
+    FailoverBusyWait "failover_busy_wait" V5 Values::Time(0, HOUR), "10s",
+        "How long a master may be silent if a request that can take long was sent to it before";
     FailoverKeepDiverged "failover_keep_diverged" V2 Values::Flag, "false",
         "Leave a replaced master alone if it has writes that the new master lacks, or an older snapshot";
     FailoverLagWait "failover_lag_wait" V4 Values::Time(0, HOUR), "30s",

@@ -57,6 +57,7 @@ fn group(data: &pb::State, group: &pb::Group) -> Option<pb::TopologyGroup> {
     // Its process has turned out to be another server, and its name may lead to a third one.
     let has_no_process =
         data.version >= version::V5 && master.restarted && master.run_id.is_empty();
+    let is_failover = group.promotion.as_ref().is_some_and(|it| it.failover.is_some());
     Some(pb::TopologyGroup {
         id: group.id,
         master: master.address.clone(),
@@ -71,6 +72,7 @@ fn group(data: &pb::State, group: &pb::Group) -> Option<pb::TopologyGroup> {
         failover_epoch: group.failover_epoch,
         stranded: group.stranded,
         own_replicas: own_replicas::of(group).filter(|_| write_acks > 0),
+        failing_over: data.version >= version::V5 && promotion::parks(group) && is_failover,
     })
 }
 

@@ -414,10 +414,13 @@ pub struct Silence {
     /// waiting: then the proxy cannot tell whether the master would answer.
     #[prost(uint64, tag = "2")]
     pub ms: u64,
-    /// The proxy has sent the master a request that can take this long, such as a script. So the
-    /// silence may have a harmless reason.
+    /// Before the silence began, the proxy has sent the master a request that may take long, such as a
+    /// script. So the silence may have a harmless reason.
     #[prost(bool, tag = "3")]
     pub busy: bool,
+    /// How long the master has sent nothing at all; at least `ms`. 0 from proxies before 0.5.
+    #[prost(uint64, tag = "4")]
+    pub unheard_ms: u64,
 }
 /// The proxy stops in an orderly way, and has no connection to any server left.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1156,6 +1156,10 @@ pub struct TopologyGroup {
     /// seen replicas. Otherwise all count.
     #[prost(message, optional, tag = "12")]
     pub own_replicas: ::core::option::Option<OwnReplicas>,
+    /// Whether `promoting` is a failover. Requests then stop waiting for the master if it is silent.
+    /// Set from cluster version 5 on.
+    #[prost(bool, tag = "13")]
+    pub failing_over: bool,
 }
 /// The replicas of a group that a failover would ask for their data.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

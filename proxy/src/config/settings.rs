@@ -159,10 +159,10 @@ settings! {
         /// How often an idle server connection is checked with PING. 0 for never.
         (Live) backend_ping_period: Period = Period::from_secs(5), in ANY_TIME;
         /// How long a server may send no reply at all, not even to PING, before the requests that
-        /// wait for it fail. 0 for no limit. A server that is busy with a long command of this
-        /// proxy gets more time. See
+        /// wait for it fail. 0 for no limit. A server that may be busy with a request of this proxy
+        /// gets more time. See
         /// docs/operating/proxies.md#server-failures.
-        (Live) backend_ping_timeout: Period = Period::from_secs(1), in ANY_TIME;
+        (Live) backend_ping_timeout: Period = Period::from_secs(0), in ANY_TIME;
         /// How long requests wait for a replica to take the place of a master that is down. 0 fails
         /// them at once, and sends no read to a master twice. See
         /// docs/operating/failover.md#what-clients-notice.
@@ -197,12 +197,14 @@ settings! {
         /// DEBUG, and CODIS.SERVER with CONFIG, SLOWLOG, CLIENT, BGSAVE and similar commands. See
         /// docs/reference/commands.md.
         (Live) backend_admin_commands: bool = false;
-        /// How long a server connection is idle before the kernel probes it (TCP keepalive). 0 for
-        /// never. A new value applies to new connections.
+        /// How long a server connection is idle before the kernel probes it (TCP keepalive). The
+        /// kernel probes after 10 s at the latest. 0 for never. A new value applies to new
+        /// connections.
         (Live) backend_keepalive_period: Period = Period::from_secs(75), in KEEPALIVE;
         /// The number of databases on the servers. SELECT accepts numbers below it.
         (Restart) backend_number_databases: u32 = 16, in 1..=16_384;
-        /// How long connecting to a server may take, including the handshake.
+        /// How long connecting to a server may take, including the handshake, and how long its
+        /// machine may leave a request unacknowledged.
         (Live) backend_connect_timeout: Period =
             Period::from_secs(3), in Period::from_millis(1)..=YEAR;
         /// The longest pause between attempts to reconnect to a server. Pauses start short and grow

@@ -200,6 +200,13 @@ impl Engine {
         self.core.on_local_address(backend, address);
     }
 
+    /// The driver's answer to [`Effect::CheckAcks`].
+    pub fn on_unacknowledged(&mut self, backend: BackendId) {
+        let reason = "its machine acknowledges nothing within backend_connect_timeout";
+        self.core.fail_backend(backend, reason);
+        self.handle_events();
+    }
+
     /// The driver found that a backend's connection cannot be used any more. The driver closes it
     /// on its own and then calls `on_backend_closed`.
     pub fn on_backend_lost(&mut self, backend: BackendId, reason: &str) {

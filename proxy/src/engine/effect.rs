@@ -26,6 +26,12 @@ pub enum Effect {
         /// The backend.
         backend: BackendId,
     },
+    /// Call `on_unacknowledged` if the server's machine has acknowledged nothing on this backend's
+    /// connection for `backend_connect_timeout`, although something was sent.
+    CheckAcks {
+        /// The backend.
+        backend: BackendId,
+    },
     /// Close this session's connection, then call `on_client_closed`.
     CloseClient {
         /// The session.

@@ -175,7 +175,7 @@ impl Engine {
         self.pubsub.on_topology(&mut self.core, before, leaving);
         self.core.connect_masters();
         self.core.connect_fenced();
-        if asks_more {
+        if asks_more || topology.groups.iter().any(|group| group.tenure.is_failing_over) {
             self.core.schedule_backends();
         }
         self.core.wake_parked();

@@ -57,6 +57,9 @@ pub struct Settings {
     pub ping_us: u64,
     /// See `backend_ping_timeout`; 0 for no timeout.
     pub ping_timeout_us: u64,
+    /// After this time without a reply, a server counts as silent; 0 for never. Only tests change
+    /// it.
+    pub silent_us: u64,
     /// See `failover_wait`; 0 if requests do not wait.
     pub failover_wait_us: u64,
     /// See `replica_lag_max`; 0 for no limit.
@@ -129,6 +132,7 @@ impl Settings {
             reconnect_us_max: us(config.backend_reconnect_max.0),
             ping_us: us(config.backend_ping_period.0),
             ping_timeout_us: us(config.backend_ping_timeout.0),
+            silent_us: 500_000,
             failover_wait_us: us(config.failover_wait.0),
             replica_lag_us: us(config.replica_lag_max.0),
             databases: u16::try_from(config.backend_number_databases).unwrap_or(u16::MAX),
@@ -137,5 +141,11 @@ impl Settings {
                 .0
                 .map_or(u32::MAX, |limit| u32::try_from(limit.as_micros()).unwrap_or(u32::MAX)),
         }
+    }
+
+    /// How often a request without a reply is checked, in microseconds; 0 for never.
+    pub(crate) fn silence_step_us(&self) -> u64 {
+        let steps = [self.silent_us, self.ping_timeout_us.div_ceil(2)];
+        steps.into_iter().filter(|step| *step > 0).min().unwrap_or(0)
     }
 }

@@ -15,7 +15,6 @@ mod heavy;
 mod hello;
 mod intake;
 mod isolation;
-mod large;
 mod learned;
 mod lending;
 mod many;
@@ -26,6 +25,7 @@ mod server_user;
 mod sessions;
 mod settle;
 mod several;
+mod silence;
 mod sort;
 mod timeouts;
 mod tracking;
@@ -69,7 +69,7 @@ fn settings() -> Settings {
     settings.recv_timeout_us = 1_000_000;
     settings.send_timeout_us = 1_000_000;
     settings.ping_us = 0;
-    settings.ping_timeout_us = 0;
+    settings.silent_us = 0;
     settings.replica_lag_us = 0;
     // Otherwise HELLO would wait for the servers.
     settings.config.session_redis_version = "7.0.15".into();
@@ -290,7 +290,10 @@ impl Drive for Servers<'_> {
     fn observe(&mut self, _: usize, effect: &Effect) {
         if !matches!(
             effect,
-            Effect::Connect { .. } | Effect::CloseBackend { .. } | Effect::LocalAddress { .. }
+            Effect::Connect { .. }
+                | Effect::CloseBackend { .. }
+                | Effect::LocalAddress { .. }
+                | Effect::CheckAcks { .. }
         ) {
             self.left.push(effect.clone());
         }

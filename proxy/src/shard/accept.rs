@@ -191,7 +191,7 @@ impl Shard {
     }
 
     pub(super) fn add_client(&mut self, Accepted { socket, client, entrance, named }: Accepted) {
-        let peer = named.or(options::prepare_client(&socket, self.keepalive.0));
+        let peer = named.or(options::prepare_client(&socket, self.probes));
         let opened = self.engine.run(None, |engine| engine.on_client_enter(client, peer, entrance));
         let Some(session) = opened else {
             self.loads[self.number].fetch_sub(1, Ordering::Relaxed);

@@ -6,6 +6,7 @@ use crate::engine::Effect;
 use crate::ids::{BackendId, SessionId};
 use crate::messages::{Ask, ControlMessage};
 use crate::net::Token;
+use crate::net::uring::is_unacknowledged;
 use crate::resp::write;
 use std::time::Duration;
 
@@ -46,6 +47,7 @@ impl Shard {
                         self.work(None, |engine| engine.on_local_address(backend, address));
                     }
                 }
+                Effect::CheckAcks { backend } => self.check_acks(backend),
                 Effect::CloseClient { session } => self.close_client(session),
                 Effect::Pause { session } => {
                     if let Some(token) = self.connections.session(session) {
@@ -125,7 +127,7 @@ impl Shard {
 
     /// Starts a connection to a server, with TLS if the proxy uses it for servers.
     fn dial(&mut self, backend: BackendId, address: socket2::SockAddr) -> Result<Token, String> {
-        let socket = options::socket(&address, self.keepalive.1)
+        let socket = options::socket(&address, self.probes)
             .map_err(|error| format!("cannot make a socket: {error}"))?;
         let user = User::Backend(backend).to_number();
         let tls = self.tls.servers.as_ref().filter(|_| !address.is_unix());
@@ -134,6 +136,14 @@ impl Shard {
         self.sockets
             .connect_encrypted((socket, address), user, &dialing.config, name)
             .map_err(|error| format!("TLS: {error}"))
+    }
+
+    fn check_acks(&mut self, backend: BackendId) {
+        let limit = self.probes.unacknowledged_request_max;
+        let socket = self.connections.backend(backend).and_then(|it| self.sockets.descriptor(it));
+        if socket.is_some_and(|socket| is_unacknowledged(socket, limit)) {
+            self.work(None, |engine| engine.on_unacknowledged(backend));
+        }
     }
 
     fn close_backend(&mut self, backend: BackendId) {

@@ -23,10 +23,7 @@ impl Shard {
             ShardMessage::View(view) => self.insist(|engine| engine.on_view(&view)),
             ShardMessage::Topology(topology) => self.insist(|engine| engine.on_topology(&topology)),
             ShardMessage::Settings(config) => {
-                self.keepalive = (
-                    config.session_keepalive_period.non_zero(),
-                    config.backend_keepalive_period.non_zero(),
-                );
+                self.probes = super::Probes::of(&config);
                 if let Some(acceptor) = &mut self.acceptor {
                     acceptor.on_settings(&config);
                 }

@@ -26,6 +26,7 @@ pub use accept::Acceptor;
 pub use connections::{Connections, User};
 pub use guard::{Fault, Guarded};
 pub use mailbox::{Mailbox, ShardSender, mailbox};
+pub use options::Probes;
 
 use crate::engine::{Effect, Engine, Settings};
 use crate::ids::SessionId;
@@ -64,8 +65,8 @@ pub struct ShardConfig {
     pub core: Option<usize>,
     /// The engine's settings.
     pub settings: Settings,
-    /// TCP keepalive of clients and of backends; `None` disables it.
-    pub keepalive: (Option<Duration>, Option<Duration>),
+    /// How the kernel notices dead connections.
+    pub probes: Probes,
     /// How its sockets are driven.
     pub driver: Driver,
     /// Certificates and keys.
@@ -98,7 +99,7 @@ struct Shard {
     /// When the next failure to accept may be logged. There are ten failures per second while file
     /// descriptors are missing.
     accept_log_us: u64,
-    keepalive: (Option<Duration>, Option<Duration>),
+    probes: Probes,
     /// Lingering sockets with their deadlines in microseconds since `start`, the oldest first.
     lingering: VecDeque<(u64, Token)>,
     start: Instant,
@@ -188,7 +189,7 @@ impl Shard {
             acceptor,
             accept_again_us: None,
             accept_log_us: 0,
-            keepalive: config.keepalive,
+            probes: config.probes,
             lingering: VecDeque::new(),
             start: Instant::now(),
             now_us: 0,

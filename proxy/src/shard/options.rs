@@ -1,12 +1,49 @@
 //! Creates and configures sockets, and reads their addresses.
 
 use crate::clients::{ClientInfo, canonical};
+use crate::config::ProxyConfig;
 use socket2::{Domain, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
+
+/// A server connection is dead if the kernel gets no acknowledgement for this long.
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
+
+/// An idle server connection is probed after this time at the latest, and then twice as often.
+const IDLE_MAX: Duration = Duration::from_secs(10);
+
+/// How the kernel notices dead connections.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Probes {
+    /// When an idle connection is probed (TCP keepalive); `None` for never.
+    client_idle: Option<Duration>,
+    server_idle: Option<Duration>,
+    /// `TCP_USER_TIMEOUT` of server connections.
+    unacknowledged_max: Option<Duration>,
+    /// The same while a request waits, which the shard checks itself.
+    pub(super) unacknowledged_request_max: Duration,
+}
+
+impl Probes {
+    /// What a configuration asks for.
+    #[must_use]
+    pub fn of(config: &ProxyConfig) -> Self {
+        // The kernel also applies this limit to a server that is too busy to read.
+        let unacknowledged_max = match config.backend_send_timeout {
+            limit if limit > ProxyConfig::default().backend_send_timeout => Some(limit.0),
+            limit => limit.non_zero().and(Some(UNACKNOWLEDGED_MAX)),
+        };
+        Self {
+            client_idle: config.session_keepalive_period.non_zero(),
+            server_idle: config.backend_keepalive_period.non_zero().map(|it| it.min(IDLE_MAX)),
+            unacknowledged_max,
+            unacknowledged_request_max: config.backend_connect_timeout.0,
+        }
+    }
+}
 
 /// A server's address, unless it is a host name.
 pub(super) fn parse(address: &str) -> Option<SockAddr> {
@@ -20,10 +57,17 @@ pub(super) fn parse(address: &str) -> Option<SockAddr> {
 ///
 /// # Errors
 /// The process has no file descriptors left.
-pub(super) fn socket(address: &SockAddr, keepalive: Option<Duration>) -> io::Result<OwnedFd> {
+pub(super) fn socket(address: &SockAddr, probes: Probes) -> io::Result<OwnedFd> {
     let socket = Socket::new(address.domain(), Type::STREAM, None)?;
     if address.domain() != Domain::UNIX {
+        let keepalive = probes.server_idle.map(|idle| {
+            let interval = (idle / 2).max(Duration::from_secs(1));
+            TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(2)
+        });
         tune(SockRef::from(&socket), keepalive);
+        if let Err(error) = socket.set_tcp_user_timeout(probes.unacknowledged_max) {
+            tracing::debug!(%error, "cannot set a socket's options");
+        }
         // Closing resets the connection. Otherwise the kernel would go on sending requests whose
         // clients already have an error, also after this process has ended.
         socket.set_linger(Some(Duration::ZERO))?;
@@ -32,18 +76,18 @@ pub(super) fn socket(address: &SockAddr, keepalive: Option<Duration>) -> io::Res
 }
 
 /// Configures an accepted socket and returns the client's address.
-pub(super) fn prepare_client(socket: &OwnedFd, keepalive: Option<Duration>) -> Option<SocketAddr> {
+pub(super) fn prepare_client(socket: &OwnedFd, probes: Probes) -> Option<SocketAddr> {
     let socket = SockRef::from(socket);
     let peer = socket.peer_addr().ok().and_then(|peer| peer.as_socket())?;
-    tune(socket, keepalive);
+    let keepalive = |idle| TcpKeepalive::new().with_time(idle).with_interval(idle);
+    tune(socket, probes.client_idle.map(keepalive));
     Some(canonical(peer))
 }
 
 /// Sets TCP_NODELAY, and keepalive as configured. A connection without them still works.
-fn tune(socket: SockRef<'_>, keepalive: Option<Duration>) {
+fn tune(socket: SockRef<'_>, keepalive: Option<TcpKeepalive>) {
     let mut result = socket.set_tcp_nodelay(true);
-    if let Some(period) = keepalive {
-        let keepalive = TcpKeepalive::new().with_time(period).with_interval(period);
+    if let Some(keepalive) = keepalive {
         result = result.and_then(|()| socket.set_tcp_keepalive(&keepalive));
     }
     if let Err(error) = result {
@@ -80,7 +124,7 @@ mod tests {
     fn closing_a_connection_to_a_server_resets_it() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
         let address = SockAddr::from(listener.local_addr().expect("it is bound"));
-        let ours = Socket::from(socket(&address, None).expect("a descriptor is free"));
+        let ours = Socket::from(socket(&address, Probes::default()).expect("a descriptor is free"));
         ours.connect(&address).expect("it listens");
         let (mut theirs, _) = listener.accept().expect("it has connected");
         drop(ours);

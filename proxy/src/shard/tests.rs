@@ -51,7 +51,7 @@ impl Running {
             shard: 0,
             core: None,
             settings: Settings::new(&ProxyConfig::default(), "token"),
-            keepalive: (None, None),
+            probes: Probes::default(),
             driver: Driver::Uring(RingConfig::default()),
             tls: Arc::default(),
             mailbox,

@@ -292,10 +292,28 @@ pub struct MasterSilence {
     pub waited_us: u64,
     /// Time since anything was received from it, in microseconds.
     pub unheard_us: u64,
-    /// The shard has a request in flight that can take this long.
-    pub is_busy: bool,
+    /// The age of the oldest request in flight that may take long, in microseconds.
+    pub work_us: Option<u64>,
     /// The shard has a connection to it that is ready.
     pub is_connected: bool,
+}
+
+impl MasterSilence {
+    /// A server runs all requests that it has read before it replies. So a request can delay the
+    /// reply to one that was sent this much earlier, in microseconds.
+    const BATCH_US: u64 = 50_000;
+
+    /// How long the master has sent nothing while a request was waiting, in microseconds.
+    #[must_use]
+    pub fn silent_us(&self) -> u64 {
+        self.waited_us.min(self.unheard_us)
+    }
+
+    /// Whether a request that may take long was sent before the silence began.
+    #[must_use]
+    pub fn is_explained(&self) -> bool {
+        self.work_us.is_some_and(|work_us| work_us + Self::BATCH_US >= self.silent_us())
+    }
 }
 
 #[cfg(test)]

@@ -141,6 +141,7 @@ fn read_group(topology: &pb::Topology, group: &pb::TopologyGroup, datacenter: &s
             process: Process::of(&group.run_id),
             failover_epoch: topology.rules.is_some().then_some(group.failover_epoch),
             is_stranded: group.stranded,
+            is_failing_over: group.failing_over,
         },
     }
 }

@@ -37,6 +37,8 @@ pub(crate) struct Group {
     pub(crate) version: u32,
     /// The setting `failover_after`; zero if only operators change masters.
     pub(crate) after: Duration,
+    /// The setting `failover_busy_wait`.
+    pub(crate) busy_wait: Duration,
     pub(crate) keep_diverged: bool,
     /// The settings `failover_max_lag`, which may have no limit, and `failover_lag_wait`.
     pub(crate) lag_max: Option<Duration>,
@@ -72,6 +74,7 @@ impl Group {
             epoch: state.epoch,
             version: state.version,
             after: time(Setting::FailoverAfter),
+            busy_wait: time(Setting::FailoverBusyWait),
             lag_max: Some(time(Setting::FailoverMaxLag)).filter(|lag| !lag.is_zero()),
             lag_wait: time(Setting::FailoverLagWait),
             keep_diverged: settings::flag(state, Setting::FailoverKeepDiverged),

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::decide::lineage::{Last, first_tick, saved_tick};
 use super::group::Group;
-use super::observe::Facts;
+use super::observe::{Facts, Votes};
 use crate::server::Observation;
 
 /// See the module documentation.
@@ -25,7 +25,9 @@ pub(crate) struct Master {
     pub(crate) address: String,
     /// When it last answered. Before its first answer, when this leader began to watch it.
     pub(crate) answered: Instant,
-    /// The same, but only in the run that is admitted.
+    /// When the first check began that it has not answered.
+    pub(crate) unanswered: Option<Instant>,
+    /// When it last answered in the run that is admitted.
     pub(crate) served: Instant,
     /// Since when it has refused every connection.
     pub(crate) refuses: Option<Instant>,
@@ -89,10 +91,19 @@ pub(crate) fn is_within(at: Option<Instant>, length: Duration, now: Instant) -> 
 }
 
 impl Master {
+    /// When its silence began at the latest. It may have served clients for most of the time
+    /// between two checks.
+    pub(crate) fn silent_since(&self, votes: &Votes, now: Instant) -> Instant {
+        let latest = self.unanswered.unwrap_or(self.answered);
+        let of_proxies = votes.longest(|_| true).and_then(|silent| now.checked_sub(silent));
+        of_proxies.map_or(latest, |since| since.min(latest)).max(self.answered)
+    }
+
     fn new(address: &str, now: Instant) -> Master {
         Master {
             address: address.to_owned(),
             answered: now,
+            unanswered: None,
             served: now,
             refuses: None,
             run_id: String::new(),

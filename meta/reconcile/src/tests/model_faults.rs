@@ -130,8 +130,11 @@ async fn tell(world: &Shared, context: &Context<ModelMember, ModelServers>) {
     loop {
         let silences: Vec<Silence> = {
             let world = world.lock();
-            let silence =
-                |address: &String, ms| Silence { address: address.clone(), ms, busy: false };
+            let silence = |address: &String, ms| Silence {
+                address: address.clone(),
+                ms,
+                ..Silence::default()
+            };
             let silent = world.servers.iter().filter_map(|(address, server)| {
                 let ms = server.down_since?.elapsed().as_millis() as u64;
                 Some(silence(address, ms.max(1)))

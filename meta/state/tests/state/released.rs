@@ -95,17 +95,19 @@ fn raising_the_version_changes_no_route_and_no_setting() {
             assert_eq!(invariants::check(after.data()), Ok(()));
             assert_eq!(*after.topology(), topology::of(after.data()));
             assert_eq!(settings(&after), settings(before));
-            if before.version() == codis_state::version::V4 {
+            let fails_over = after.topology().groups.iter().any(|group| group.failing_over);
+            if before.version() == codis_state::version::V4 && !fails_over {
                 return assert_eq!(after.topology(), before.topology());
             }
-            // The only news for proxies are the rules and run ids, for which one epoch begins.
+            // The only news for proxies are the rules, run ids and failovers. One epoch begins.
             let report = pb::ScriptKeys::Report.into();
             let rules = (!before.topology().groups.is_empty())
                 .then(|| after.topology().rules.unwrap_or_default())
                 .map(|rules| pb::ProxyRules { script_keys: report, ..rules });
             let epoch = before.epoch() + u64::from(rules.is_some());
             let mut groups = before.topology().groups.clone();
-            for group in &mut groups {
+            for (group, after) in groups.iter_mut().zip(&after.topology().groups) {
+                group.failing_over = after.failing_over;
                 group.run_id.clone_from(&before.data().groups[&group.id].servers[0].run_id);
             }
             assert_eq!(

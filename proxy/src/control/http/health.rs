@@ -134,7 +134,7 @@ pub(crate) fn unreached_masters(snapshot: &Snapshot) -> usize {
     let silences = || snapshot.shards.iter().flat_map(|shard| &shard.silences);
     let is_long = |us: u64| Duration::from_micros(us) >= SILENT_MIN;
     let is_heard = |master: &str| {
-        silences().any(|it| it.address == master && (it.is_busy || !is_long(it.unheard_us)))
+        silences().any(|it| it.address == master && (it.is_explained() || !is_long(it.unheard_us)))
     };
     let waited = silences().filter(|it| is_long(it.waited_us)).map(|it| it.address.as_str());
     unreached.extend(waited.filter(|master| !is_heard(master)));

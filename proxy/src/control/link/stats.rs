@@ -194,17 +194,18 @@ fn silences<'a>(of_shards: impl Iterator<Item = &'a MasterSilence>) -> Vec<wire:
         let all = masters.entry(&silence.address).or_insert_with(|| silence.clone());
         all.waited_us = all.waited_us.max(silence.waited_us);
         all.unheard_us = all.unheard_us.min(silence.unheard_us);
-        all.is_busy |= silence.is_busy;
+        all.work_us = all.work_us.max(silence.work_us);
         all.is_connected |= silence.is_connected;
     }
     let mut silent: Vec<MasterSilence> = masters.into_values().collect();
     silent.retain(|silence| {
-        let is_lost = !silence.is_connected && silence.waited_us.min(silence.unheard_us) >= 1000;
+        let is_lost = !silence.is_connected && silence.silent_us() >= 1000;
         is_lost || Duration::from_micros(silence.unheard_us) >= UNHEARD_MIN
     });
     let silence = |silence: MasterSilence| wire::Silence {
-        ms: silence.waited_us.min(silence.unheard_us) / 1000,
-        busy: silence.is_busy,
+        ms: silence.silent_us() / 1000,
+        unheard_ms: silence.unheard_us / 1000,
+        busy: silence.is_explained(),
         address: silence.address,
     };
     silent.into_iter().map(silence).collect()
@@ -239,7 +240,7 @@ mod tests {
             address: address.to_owned(),
             waited_us: waited_ms * 1000,
             unheard_us: unheard_ms * 1000,
-            is_busy: address == "busy:1" && waited_ms > 0,
+            work_us: (address == "busy:1" && waited_ms > 0).then_some(waited_ms * 1000),
             is_connected: !address.starts_with("lost") && waited_ms != 30,
         };
         let shards = [

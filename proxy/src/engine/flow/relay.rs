@@ -111,7 +111,7 @@ impl Engine {
             target.append_buffer(&mut core.pool, unsent);
             core.note_large(session, backend);
             if bytes >= APART_BYTES_MIN {
-                core.note_apart(session, backend, bytes);
+                core.note_apart(session, backend);
             }
         }
         self.handle_events();

@@ -341,7 +341,7 @@ fn a_server_that_runs_an_endless_script_is_up_as_long_as_it_says_busy() {
     }
     assert_eq!(rig.replies(), "");
     assert!(asked > 10, "{asked}");
-    rig.to(22_000_000);
+    rig.to(30_000_000);
     assert!(rig.replies().starts_with("-ERR backend a:1: connection lost"));
 }
 
@@ -419,7 +419,7 @@ fn a_server_that_runs_its_part_of_a_long_transaction_is_not_given_up() {
         assert_eq!(rig.replies(), "", "{long}");
         let silences = rig.engine.core.silences();
         let master = silences.iter().find(|master| master.address == "b:1").expect("a master");
-        assert!(master.is_busy && master.waited_us > 2_000_000, "{long}: {master:?}");
+        assert!(master.is_explained() && master.waited_us > 2_000_000, "{long}: {master:?}");
         rig.says(b, "*2\r\n+OK\r\n+OK\r\n");
         rig.says(shared, "$-1\r\n");
         assert_eq!(rig.replies(), "$-1\r\n", "{long}");
@@ -429,8 +429,8 @@ fn a_server_that_runs_its_part_of_a_long_transaction_is_not_given_up() {
 
 #[test]
 fn a_server_that_is_busy_with_a_long_command_is_waited_for_by_all_shards() {
-    for (long, patience_ms) in [("*2 $4 SORT $1 k ", 30_000), ("*4 $4 EVAL $1 x $1 1 $1 k ", 5_000)]
-    {
+    for long in ["*2 $3 DEL $1 k ", "*4 $4 EVAL $1 x $1 1 $1 k "] {
+        let patience_ms = 30_000;
         let mut rig = impatient();
         let mut other = impatient();
         let shared = rig.backend("a:1", 0);

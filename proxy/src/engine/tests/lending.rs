@@ -52,7 +52,7 @@ fn a_command_runs_where_it_writes_and_leaves_no_lent_values_behind() {
     ];
     assert_eq!(rig.lines(a), run);
     rig.says(a, "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n");
-    let is_busy = rig.engine.core.silences().iter().any(|master| master.is_busy);
+    let is_busy = rig.engine.core.silences().iter().any(|master| master.is_explained());
     assert!(is_busy, "the union of large sets takes long");
     rig.says(a, "*3\r\n+OK\r\n:7\r\n:1\r\n");
     rig.turn();

@@ -19,6 +19,7 @@ mod ring;
 
 pub use allocator::return_large_buffers;
 pub(super) use buffers::receive_into;
+pub(crate) use options::is_unacknowledged;
 pub(super) use options::{peek_at, set_low_water};
 pub use probe::probe;
 pub use ring::{Ring, RingConfig};

@@ -3,6 +3,7 @@
 use rustix::io::Errno;
 use rustix::net::RecvFlags;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::time::Duration;
 
 /// Makes a socket count as readable only once it has this many bytes, or cannot get more.
 ///
@@ -35,4 +36,17 @@ fn set(socket: &OwnedFd, option: libc::c_int, value: usize) -> Result<(), Errno>
         0 => Ok(()),
         _ => Err(Errno::from_io_error(&std::io::Error::last_os_error()).unwrap_or(Errno::INVAL)),
     }
+}
+
+/// Whether the kernel is sending bytes again, and has had no acknowledgement for `limit`. A process
+/// that is busy or stopped does not cause that, even if its socket is full.
+pub(crate) fn is_unacknowledged(socket: &OwnedFd, limit: Duration) -> bool {
+    // SAFETY: the structure has only integers.
+    let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+    let (at, mut len) = ((&raw mut info).cast(), size_of::<libc::tcp_info>() as libc::socklen_t);
+    // SAFETY: the kernel writes at most `len` bytes to `info`. If it fails, the zeros stay.
+    unsafe {
+        libc::getsockopt(socket.as_raw_fd(), libc::SOL_TCP, libc::TCP_INFO, at, &raw mut len)
+    };
+    info.tcpi_retransmits > 0 && Duration::from_millis(info.tcpi_last_ack_recv.into()) >= limit
 }

@@ -1,18 +1,21 @@
 //! Decides whether a master is down.
+//!
+//! A refused connection shows that the process is gone, and an unanswered one that its machine is.
+//! A process that accepts connections and is silent may hang, or be busy. It counts as busy if work
+//! was sent to it before the silence began, but only up to `failover_busy_wait`.
 
 use std::time::Duration;
 
 use codis_problems::{Reason, reason};
 
-use crate::failover::observe::Votes;
+use crate::failover::observe::{Vote, Votes};
 
 /// Proxies report once a second. Until then, the leader cannot know that they reach a master that
 /// it does not.
 const REPORT_MAX: Duration = Duration::from_millis(1500);
 
-/// How long a master may be busy with one command until it counts as down. Clients of a proxy wait
-/// as long by default (`backend_recv_timeout`).
-const BUSY_MAX: Duration = Duration::from_secs(30);
+/// By how much the proxies' figures for the same silence may differ.
+const SKEW_MAX: Duration = Duration::from_millis(250);
 
 /// A process is probably gone after `failover_after` divided by this: 250 ms by default. Service
 /// managers restart a process after 100 ms.
@@ -21,12 +24,12 @@ const GONE_DIVISOR: u32 = 8;
 /// The facts about a master that does not answer the leader.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SilentMaster {
-    /// The time since it last answered the leader.
+    /// How long it has not answered the leader.
     pub(crate) silent: Duration,
     /// For how long nothing has listened at its address. A slow server would still listen, so half
     /// the timeout is enough.
     pub(crate) refused: Option<Duration>,
-    /// Its machine accepts connections, and a proxy has sent it a request that can take as long.
+    /// Its machine accepts connections, and a proxy has sent it a request that may take long.
     pub(crate) busy: bool,
     /// The reports of the connected proxies.
     pub(crate) votes: Votes,
@@ -34,6 +37,18 @@ pub(crate) struct SilentMaster {
     pub(crate) users: usize,
     /// The setting `failover_after`.
     pub(crate) after: Duration,
+    /// The setting `failover_busy_wait`.
+    pub(crate) busy_wait: Duration,
+}
+
+impl SilentMaster {
+    /// For how long work has explained the silence. A proxy that was idle when it began cannot know
+    /// that its request came too late for that, but the others do.
+    fn busy_for(&self) -> Option<Duration> {
+        let explained = self.votes.longest(|vote| vote.is_explained).filter(|_| self.busy)?;
+        let silent = self.votes.longest(|_| true)?.min(self.silent);
+        (explained + SKEW_MAX >= silent).then_some(silent)
+    }
 }
 
 /// The decision.
@@ -62,8 +77,8 @@ pub(crate) fn judge(looks: &SilentMaster) -> Liveness {
         return judge_early(looks);
     }
     let seconds = format!("{:.1}", looks.silent.as_secs_f64());
-    if looks.busy && looks.silent < BUSY_MAX.max(patience) {
-        return Liveness::Busy(reason!(ProbablyBusy { seconds, limit: BUSY_MAX.as_secs() }));
+    if looks.busy_for().is_some_and(|busy| busy < looks.busy_wait) {
+        return Liveness::Busy(reason!(ProbablyBusy { seconds, limit: looks.busy_wait.as_secs() }));
     }
     let asking = looks.votes.silent.len();
     if asking == 0 {
@@ -73,7 +88,13 @@ pub(crate) fn judge(looks: &SilentMaster) -> Liveness {
         };
     }
     // A proxy may have had no requests to send for a while, so its count of silence starts later.
-    let against = looks.votes.against(patience / 2);
+    // One that has had a reply meanwhile shows that the master is only too slow for the leader.
+    let has_heard = |vote: &Vote| {
+        looks.refused.is_none()
+            && vote.unheard.is_some_and(|it| it + vote.age + SKEW_MAX < patience)
+    };
+    let agrees = |vote: &&Vote| vote.has_waited(patience / 2) && !has_heard(vote);
+    let against = looks.votes.silent.iter().filter(agrees).count();
     let said = match looks.refused {
         Some(_) => reason!(DownAndRefusing { seconds, count: against, total: asking }),
         None => reason!(DownAndSilent { seconds, count: against, total: asking }),
@@ -105,10 +126,11 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     fn looks(silent: u32, refused: bool, votes: &[u32], users: usize) -> SilentMaster {
-        let silent_to = votes.iter().map(|silent| *silent * MS).collect();
-        let votes = Votes { silent: silent_to, idle: 1, busy: false };
-        let refused = refused.then_some(silent * MS);
-        SilentMaster { silent: silent * MS, refused, busy: false, votes, users, after: 2000 * MS }
+        let vote = |waited: &u32| Vote { waited: *waited * MS, ..Vote::default() };
+        let votes = Votes { silent: votes.iter().map(vote).collect(), idle: 1 };
+        let (silent, after, busy_wait) = (silent * MS, 2000 * MS, 10_000 * MS);
+        let refused = refused.then_some(silent);
+        SilentMaster { silent, refused, busy: false, votes, users, after, busy_wait }
     }
 
     fn word(verdict: &Liveness) -> &'static str {
@@ -154,11 +176,30 @@ mod tests {
     }
 
     #[test]
-    fn a_master_that_runs_a_long_command_is_replaced_only_if_it_does_not_end() {
-        for (silent, verdict) in
-            [(1999, "wait"), (2000, "busy"), (29_999, "busy"), (30_000, "down")]
-        {
-            let looks = SilentMaster { busy: true, ..looks(silent, false, &[silent, silent], 2) };
+    fn only_work_from_before_a_silence_explains_it_and_only_up_to_a_bound() {
+        for (silent, of_worker, of_other, verdict) in [
+            (1999, 1999, 1999, "wait"),
+            (2000, 2000, 2000, "busy"),
+            (9999, 9800, 9999, "busy"),
+            (10_000, 10_000, 10_000, "down"),
+            // The request was sent to a master that was already silent.
+            (2000, 1500, 2000, "down"),
+            // The master answers between long commands, but never in time for the leader.
+            (60_000, 3000, 3000, "busy"),
+            // The other proxy has its own trouble.
+            (3000, 3000, 60_000, "busy"),
+        ] {
+            let mut looks = looks(silent, false, &[of_worker, of_other], 2);
+            (looks.busy, looks.votes.silent[0].is_explained) = (true, true);
+            assert_eq!(word(&judge(&looks)), verdict, "{looks:?}");
+        }
+    }
+
+    #[test]
+    fn a_master_that_proxies_have_heard_within_the_timeout_is_not_down() {
+        for (unheard, verdict) in [(1500, "wait"), (1900, "down")] {
+            let mut looks = looks(2000, false, &[1500], 1);
+            looks.votes.silent[0].unheard = Some(unheard * MS);
             assert_eq!(word(&judge(&looks)), verdict, "{looks:?}");
         }
     }

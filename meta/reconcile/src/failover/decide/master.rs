@@ -88,7 +88,7 @@ fn last_served_unix_ms(Inputs { memory, facts, .. }: Inputs<'_>) -> u64 {
 fn answers(inputs: Inputs<'_>) -> Decided<Action> {
     let votes = inputs.facts.votes(&inputs.group.master.address)?;
     let (cut_off, all) = (votes.against(PROXY_SILENT_MAX), votes.silent.len());
-    if cut_off == 0 || votes.busy {
+    if cut_off == 0 || votes.is_busy() {
         return Ok(Action::Report(About::Master(inputs.group.id), None));
     }
     Ok(report!(inputs, MasterCutOffFromProxies { count: cut_off, total: all }))
@@ -131,13 +131,15 @@ fn unreachable(inputs: Inputs<'_>, refused: bool) -> Decided<Vec<Action>> {
         true => Previous::InUse,
         false => Previous::Away,
     };
+    let since = memory.master.silent_since(&votes, facts.now);
     match judge(&SilentMaster {
-        silent,
+        silent: if refused { silent } else { facts.now.saturating_duration_since(since) },
         refused: refused.then(|| elapsed(memory.master.refuses, facts.now)),
         busy: reach.busy,
         votes,
         users,
         after: group.after,
+        busy_wait: group.busy_wait,
     }) {
         Liveness::Wait => Ok(Vec::new()),
         Liveness::Gone(reason) => {

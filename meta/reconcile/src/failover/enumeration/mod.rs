@@ -61,6 +61,7 @@ impl Case {
             after: Duration::from_secs(2),
             lag_max: Some(Duration::from_secs(1)),
             lag_wait: Duration::from_secs(30),
+            busy_wait: Duration::from_secs(10),
             ..Group::default()
         }
     }

@@ -52,7 +52,7 @@ pub(crate) type Answer = Result<Observation, ServerError>;
 pub(crate) struct Reach {
     /// Otherwise no proxy uses it.
     pub(crate) has_slots: bool,
-    /// Its machine accepts connections, and a proxy has sent it a request that can take as long.
+    /// Its machine accepts connections, and a proxy has sent it a request that may take long.
     pub(crate) busy: bool,
 }
 

@@ -30,7 +30,7 @@ use crate::server::{HealthCheck, Masters, ServerError};
 use codis_raft::node::unix_ms;
 
 pub(crate) use facts::{Answer, Decided, Facts, Question, Reach};
-pub(crate) use reports::{Reports, Votes};
+pub(crate) use reports::{Reports, Vote, Votes};
 
 /// How often the tick is raised.
 const TICK_EVERY: Duration = Duration::from_secs(1);
@@ -68,7 +68,11 @@ pub(crate) async fn check_health<M, S: Masters>(
     let is_due = !master.run_id.is_empty() && master.ticked.elapsed() >= TICK_EVERY;
     let raise = is_due.then(|| (&*master.run_id, master.tick_min.max(master.last.tick + 1)));
     let check = context.servers.check_health(&master.address, raise);
-    let deadline = master.answered + group.after;
+    let deadline = match master.unanswered {
+        Some(_) => master.silent_since(&context.reports.of(&master.address), Instant::now()),
+        None => master.answered,
+    } + group.after;
+    master.unanswered.get_or_insert_with(Instant::now);
     // The call ends at the deadline, so that a master that hangs is judged without delay.
     let check = match Instant::now() < deadline {
         true => timeout_at(deadline, check).await.ok(),
@@ -81,13 +85,13 @@ pub(crate) async fn check_health<M, S: Masters>(
             (run_id, tick.filter(|tick| *tick > 0), offset)
         }
         Some(HealthCheck::ShutsDown) => {
-            master.answered = Instant::now();
+            (master.answered, master.unanswered) = (Instant::now(), None);
             return Health::ShutsDown;
         }
         Some(HealthCheck::Refused) => return Health::Refused,
         Some(HealthCheck::Silent) | None => return Health::Silent,
     };
-    master.answered = Instant::now();
+    (master.answered, master.unanswered) = (Instant::now(), None);
     if let Some(offset) = offset.filter(|_| run_id == master.run_id) {
         master.last.pass(master.answered, &offset);
     }
@@ -121,7 +125,7 @@ pub(super) async fn answer<M: Member, S: Masters>(
             let has_slots = move |state: &pb::State| state.slots.iter().any(|it| it.group == group);
             let has_slots = member.read_stale(has_slots).await?;
             // A machine that is down accepts no connections. A busy process has the kernel do that.
-            let may_be_busy = !refused && has_slots && context.reports.of(&master).busy;
+            let may_be_busy = !refused && has_slots && context.reports.of(&master).is_busy();
             let busy = may_be_busy && servers.accepts(&master).await;
             facts.reach = Some(Reach { has_slots, busy });
         }

@@ -29,18 +29,47 @@ struct Report {
 /// What the connected proxies report about one master.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Votes {
-    /// For each proxy that uses the master, how long it has not answered. Zero if it answers.
-    pub(crate) silent: Vec<Duration>,
+    /// One for each proxy that uses the master.
+    pub(crate) silent: Vec<Vote>,
     /// How many proxies have sent it no requests lately.
     pub(crate) idle: usize,
-    /// A proxy has sent it a request that can take as long as the silence.
-    pub(crate) busy: bool,
+}
+
+/// How long a master has not answered one proxy. The times are zero if it answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Vote {
+    /// Since a request has been waiting.
+    pub(crate) waited: Duration,
+    /// Since its last reply. Older proxies do not report that.
+    pub(crate) unheard: Option<Duration>,
+    /// The time since the report.
+    pub(crate) age: Duration,
+    /// A request that may take long was sent before the proxy's silence began.
+    pub(crate) is_explained: bool,
+}
+
+impl Vote {
+    /// Whether the proxy has got no answer for at least this long.
+    pub(crate) fn has_waited(&self, patience: Duration) -> bool {
+        self.waited >= patience && !self.waited.is_zero()
+    }
 }
 
 impl Votes {
     /// How many proxies have got no answer for at least this long.
     pub(crate) fn against(&self, patience: Duration) -> usize {
-        self.silent.iter().filter(|silent| **silent >= patience && !silent.is_zero()).count()
+        self.silent.iter().filter(|vote| vote.has_waited(patience)).count()
+    }
+
+    /// The longest silence by now, of the proxies that meet a condition.
+    pub(crate) fn longest(&self, meets: impl Fn(&Vote) -> bool) -> Option<Duration> {
+        let votes = self.silent.iter().filter(|vote| !vote.waited.is_zero() && meets(vote));
+        votes.map(|vote| vote.waited + vote.age).max()
+    }
+
+    /// Whether a proxy explains its own silence.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.silent.iter().any(|vote| vote.is_explained)
     }
 }
 
@@ -76,11 +105,16 @@ impl Reports {
         let mut votes = Votes::default();
         for report in proxies.values().filter(|report| now - report.at < CONNECTED_MAX) {
             let silence = report.silences.iter().find(|silence| silence.address == master);
-            votes.busy |= silence.is_some_and(|silence| silence.busy);
             match silence {
-                None => votes.silent.push(Duration::ZERO),
+                None => votes.silent.push(Vote::default()),
                 Some(silence) if silence.ms == 0 => votes.idle += 1,
-                Some(silence) => votes.silent.push(Duration::from_millis(silence.ms)),
+                Some(silence) => votes.silent.push(Vote {
+                    waited: Duration::from_millis(silence.ms),
+                    unheard: (silence.unheard_ms > 0)
+                        .then(|| Duration::from_millis(silence.unheard_ms)),
+                    age: now - report.at,
+                    is_explained: silence.busy,
+                }),
             }
         }
         votes
@@ -98,7 +132,8 @@ mod tests {
             [("b:1", 5, false), ("a:1", 0, false), ("a:1", 5, true), ("a:1", 205, false)]
         {
             let (began, address) = (Instant::now(), address.to_owned());
-            let report = async { reports.note("one", vec![Silence { address, ms, busy: false }]) };
+            let report =
+                async { reports.note("one", vec![Silence { address, ms, ..Silence::default() }]) };
             tokio::join!(biased; reports.await_silence("a:1", Instant::now() + limit), report);
             assert_eq!(began.elapsed() < limit, wakes, "{ms}");
         }
@@ -107,21 +142,23 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_last_report_of_each_proxy_counts_while_it_is_connected() {
         let reports = Reports::default();
-        let silence = |ms| vec![Silence { address: "a:1".to_owned(), ms, busy: ms == 1000 }];
+        let silence =
+            |ms| vec![Silence { address: "a:1".to_owned(), ms, busy: ms == 1000, unheard_ms: 0 }];
         reports.note("one", silence(100));
         reports.note("two", Vec::new());
         tokio::time::advance(Duration::from_secs(2)).await;
         reports.note("one", silence(2100));
         let votes = reports.of("a:1");
-        assert_eq!(votes.silent, [Duration::from_millis(2100), Duration::ZERO]);
+        assert_eq!(Vec::from_iter(votes.silent.iter().map(|it| it.waited.as_millis())), [2100, 0]);
         assert_eq!((votes.against(Duration::from_secs(1)), votes.against(Duration::ZERO)), (1, 1));
         tokio::time::advance(Duration::from_millis(1500)).await;
         assert_eq!(reports.of("a:1").silent.len(), 1, "the other one has gone");
         assert_eq!(reports.of("b:1").against(Duration::ZERO), 0);
         reports.note("one", silence(0));
-        assert_eq!(reports.of("a:1"), Votes { silent: Vec::new(), idle: 1, busy: false });
+        assert_eq!(reports.of("a:1"), Votes { silent: Vec::new(), idle: 1 });
         reports.note("two", silence(1000));
-        let silent = vec![Duration::from_secs(1)];
-        assert_eq!(reports.of("a:1"), Votes { silent, idle: 1, busy: true });
+        tokio::time::advance(Duration::from_millis(200)).await;
+        let explained = reports.of("a:1").longest(|vote| vote.is_explained);
+        assert_eq!(explained, Some(Duration::from_millis(1200)));
     }
 }

@@ -90,8 +90,8 @@ pub(crate) struct Backend {
     pub(crate) asked: bool,
     /// It gets no more requests and is removed once nothing is in flight.
     pub(crate) retired: bool,
-    /// Its last large request: when it was passed on, as [`InFlight::since_us`], and its bytes.
-    pub(crate) large: (u32, u32),
+    /// When its last large request was passed on, as [`InFlight::since_us`].
+    pub(crate) large_us: Option<u32>,
     /// Bytes of replies that the server has sent for clients that were gone.
     pub(crate) unwanted: usize,
     pub(crate) role: Role,
@@ -286,7 +286,7 @@ impl Backend {
             state: State::Idle,
             asked: false,
             retired: false,
-            large: (0, 0),
+            large_us: None,
             unwanted: 0,
             role: Role::Shared,
             is_twin: false,

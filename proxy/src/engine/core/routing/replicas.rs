@@ -3,10 +3,10 @@
 //! A replica that is loading its data replies with an error. So does one that has lost its master
 //! and may not return old data. Such a replica gets no reads for a while, and the read goes to the
 //! master. A replica that has not replied for a moment gets no further reads until it does. When it
-//! is given up or its connection is lost, its reads are [sent again](super::resend).
+//! stays silent or its connection is lost, its reads are [sent again](super::resend).
 //!
 //! A read is moved only if the session has nothing else in flight, so that it cannot overtake
-//! another request. Otherwise the client gets the error.
+//! another request. Otherwise the client gets the error, or waits for the replica.
 
 use crate::command;
 use crate::engine::core::{Body, Core, Flags, InFlight, Kind, Location, runs_script};
@@ -48,6 +48,23 @@ impl Core {
             return false;
         }
         replica.times.backoff_until_us = self.now_us + BACKOFF_US;
+        self.read_at_master(backend, entry)
+    }
+
+    /// Sends the reads that a silent replica has to the master, as far as they can be moved. The
+    /// replica's replies to them are dropped.
+    pub(crate) fn move_reads_to_master(&mut self, backend: BackendId) {
+        // The first one may have a part of its reply.
+        let first = usize::from(!self.backends[backend].is_between_pieces());
+        for place in first..self.backends[backend].in_flight.len() {
+            let entry = self.backends[backend].in_flight[place];
+            if self.read_at_master(backend, &entry) {
+                self.backends[backend].in_flight[place].kind = Kind::Swallow;
+            }
+        }
+    }
+
+    fn read_at_master(&mut self, backend: BackendId, entry: &InFlight) -> bool {
         let (Kind::Reply { session, .. } | Kind::Walk { session, .. }) = entry.kind else {
             return false;
         };

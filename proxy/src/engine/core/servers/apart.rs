@@ -40,14 +40,14 @@ impl Core {
             return Ok(());
         }
         self.lend_for_large(session, id, backends)?;
-        backends.iter().for_each(|backend| self.note_apart(session, *backend, bytes));
+        backends.iter().for_each(|backend| self.note_apart(session, *backend));
         Ok(())
     }
 
     /// Records that a large request is sent on this connection.
-    pub(crate) fn note_apart(&mut self, session: SessionId, backend: BackendId, bytes: usize) {
+    pub(crate) fn note_apart(&mut self, session: SessionId, backend: BackendId) {
         let target = &mut self.backends[backend];
-        target.large = (since_us(self.now_us), u32::try_from(bytes).unwrap_or(u32::MAX));
+        target.large_us = Some(since_us(self.now_us));
         if target.lease.apart {
             self.sessions[session].stall = Stall::Quiet;
         }

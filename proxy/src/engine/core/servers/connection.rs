@@ -271,6 +271,9 @@ impl Core {
                 if self.now_us < due {
                     return self.arm(backend, due);
                 }
+                if self.shares_silence(backend) {
+                    return self.arm(backend, self.now_us + self.settings.silent_us);
+                }
                 let reason = "no connection within backend_connect_timeout";
                 self.backends[backend].counters.timeouts += 1;
                 self.note_no_answer(backend, reason);

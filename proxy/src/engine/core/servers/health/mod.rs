@@ -8,7 +8,8 @@
 //! - [`renew`]: reconnects to a master that reports being a replica, in case its address leads
 //!   elsewhere now.
 //! - [`lag`]: allows reads from a replica only while it follows its group's master closely enough.
-//! - [`silence`]: gives up a server that does not respond, unless a long command explains it.
+//! - [`silence`]: decides how long requests wait for a server that does not respond. [`work`] says
+//!   which of them can be the cause, and [`script`] passes on the server's BUSY.
 //! - [`replicas`]: refuses writes while a master has fewer replicas than `write_acks` needs.
 //! - [`isolation`]: finds masters that may have been replaced while the proxy was cut off.
 //!
@@ -20,9 +21,11 @@ mod refused;
 mod renew;
 mod replicas;
 mod report;
+mod script;
 mod silence;
+mod work;
 pub(crate) use renew::is_read_only_error;
-pub(crate) use silence::command_of_exec;
+pub(crate) use work::command_of_exec;
 
 use crate::command::ids;
 use crate::engine::core::connections::in_flight::since_us;
