@@ -1,7 +1,7 @@
 # `make` alone lists the targets.
 .DEFAULT_GOAL := help
 .PHONY: help run test test-full lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
-	bench-backup bench-write-acks bench-instructions soak fleet clients fuzz \
+	bench-backup bench-overload bench-write-acks bench-instructions soak fleet clients fuzz \
 	proto commands settings problems metrics interfaces behaviour package fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
@@ -61,6 +61,9 @@ bench-moves: ## Compare slot moves with Valkey: keys per second, effect on clien
 
 bench-backup: ## Compare a backup and a restore with redis-cli --rdb and a server that loads the files; five minutes
 	@scripts/bench-cluster.sh backup
+
+bench-overload: ## Compare an overloaded Redis with one behind a proxy, for clients that retry; five minutes
+	@scripts/bench-cluster.sh overload
 
 bench-hot-keys: ## Compare one Redis with a proxy that caches hot keys; about seven minutes
 	@scripts/bench-hot-keys.sh

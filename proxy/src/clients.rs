@@ -55,6 +55,10 @@ cut_reasons! {
     Tls: "tls",
     /// A load balancer in `proxy_protocol_from` sent no valid header.
     ProxyProtocol: "proxy_protocol",
+    /// The client left while it waited for a slow server.
+    GaveUp: "gave_up",
+    /// The proxy was nearly full, and this client had waited longest for a slow server.
+    Crowded: "crowded",
 }
 
 /// What a port of the proxy appears to be.

@@ -254,7 +254,7 @@ fn start_shards(
         let config = ShardConfig {
             shard: number,
             core: parts.places[number],
-            settings: Settings::new(parts.config, bearer),
+            settings: Settings { shards: loads.len(), ..Settings::new(parts.config, bearer) },
             probes: shard::Probes::of(parts.config),
             driver: parts.driver.clone(),
             tls: Arc::clone(&parts.tls),

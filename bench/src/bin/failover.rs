@@ -224,8 +224,7 @@ fn codis(options: &Options) -> Bed {
     cluster.add_group(1, &Vec::from_iter(servers.iter().map(Redis::address)), 0..=1023);
     cluster.admin.run(&format!("config set write_acks {}", options.write_acks));
     let proxy = cluster.proxy_options(&options.programs.proxy).shards(2);
-    // The product's default. The test bed uses a longer timeout.
-    cluster.add_proxies(2, &proxy.set("backend_ping_timeout = \"1s\""));
+    cluster.add_proxies(2, &proxy);
     let addresses = [0, 1].map(|place: usize| cluster.proxies[place].address());
     let known = addresses.to_vec();
     let connect = move |writer: u64| Client::try_connect(&*addresses[(writer % 2) as usize]);

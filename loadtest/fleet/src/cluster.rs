@@ -108,7 +108,6 @@ impl Cluster {
         let proxies = [(); PROXIES].map(|()| ProxyOptions {
             product: PRODUCT.to_owned(),
             ports: Some((PROXY_PORT, PROXY_ADMIN_PORT)),
-            is_patient: false,
             site: site("codis-proxy", Arc::new(cluster.network.host())),
             ..product.proxy_options(&programs.join("codis-proxy")).shards(1)
         });

@@ -12,6 +12,7 @@ pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) setup: Setup,
     pub(crate) episodes: Vec<Episode>,
+    pub(crate) pressure: Option<Pressure>,
     pub(crate) rounds: Vec<Round>,
     pub(crate) import: Option<Import>,
     /// Seeds the choices of a continuous backup after the episodes, if there is one.
@@ -247,6 +248,14 @@ pub(crate) enum Victim {
     Proxy,
 }
 
+/// What keeps a running master from serving.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pressure {
+    Stall,
+    SlowPipeline,
+    FullDisk,
+}
+
 /// What happens to the data files of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Disk {
@@ -320,7 +329,11 @@ pub(crate) fn plan(seed: u64, installed: &[Release]) -> Plan {
     let is_calm = !setup.may_run_out_of_memory() && setup.replica_megabits.is_none();
     let changes_password = setup.password && is_calm && !setup.config_renamed;
     let name_faults = name_faults(&mut Rng::with_seed(seed.rotate_left(32) ^ 1), &mut setup);
-    Plan { seed, setup, episodes, rounds, import, backups, changes_password, name_faults }
+    let persists = u32::from(setup.persistence != Persistence::None);
+    let pressures =
+        [(1, Pressure::Stall), (1, Pressure::SlowPipeline), (2 * persists, Pressure::FullDisk)];
+    let pressure = Some(weighted(&mut Rng::with_seed(seed.rotate_left(32) ^ 2), &pressures));
+    Plan { seed, setup, episodes, pressure, rounds, import, backups, changes_password, name_faults }
 }
 
 /// Decides whether the servers have host names, and what then happens to these.
@@ -560,6 +573,7 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "seed {}: {:?}", self.seed, self.setup)?;
         self.episodes.iter().try_for_each(|episode| write!(f, "\n  {episode}"))?;
+        self.pressure.iter().try_for_each(|pressure| write!(f, "\n  {pressure:?}"))?;
         self.rounds.iter().try_for_each(|round| write!(f, "\n  {round:?}"))?;
         self.backups.iter().try_for_each(|_| write!(f, "\n  a continuous backup"))?;
         self.import.iter().try_for_each(|import| write!(f, "\n  {import:?}"))?;

@@ -143,7 +143,7 @@ impl Strike<'_> {
     }
 
     /// Whether this is a master that nothing keeps from being replaced.
-    fn must_fail_over(&self, address: &str) -> bool {
+    pub(crate) fn must_fail_over(&self, address: &str) -> bool {
         let servers = &self.status.group(self.gid).servers;
         let is_linked = |replica: &String| {
             let info = self.cluster.server(replica).info();
@@ -156,7 +156,7 @@ impl Strike<'_> {
     }
 
     /// Lets the fault last until the master is replaced, or else for a random time.
-    fn last(&mut self, must_fail_over: bool) -> Checked {
+    pub(crate) fn last(&mut self, must_fail_over: bool) -> Checked {
         if !must_fail_over {
             sleep(Duration::from_millis(self.rng.u64(300..5500)));
             return Ok(());

@@ -3,7 +3,9 @@
 use crate::backups;
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, kill, relaunch, say};
-use crate::draw::{Episode, Extras, NameFault, Operation, Persistence, Plan, Reshape, Round};
+use crate::draw::{
+    Episode, Extras, NameFault, Operation, Persistence, Plan, Pressure, Reshape, Round,
+};
 use crate::faults::{Damage, Strike, Survives};
 use crate::imports;
 use crate::ledger::{Allowance, Exposure};
@@ -69,6 +71,10 @@ pub(crate) fn run(
         let (known, result) = (history.minor.len(), history.run(episode));
         history.minor[known..].iter().for_each(|broken| say(&broken.to_string()));
         // A status that hides errors may be why the operator did not help.
+        history.watchdog.check().and(result)?;
+    }
+    if let Some(pressure) = plan.pressure {
+        let result = history.press(pressure, &mut Rng::with_seed(plan.seed));
         history.watchdog.check().and(result)?;
     }
     for round in &plan.rounds {
@@ -163,6 +169,31 @@ impl History {
         }
         let events = self.play(episode, groups, rng)?;
         self.settle(&events, rng)
+    }
+
+    /// Puts a master under pressure while clients write.
+    fn press(&mut self, pressure: Pressure, rng: &mut Rng) -> Checked {
+        let (cluster, status) = (&mut self.cluster, &self.healed.status);
+        let gid = status.slots[rng.usize(..status.slots.len())].gid;
+        let (failures, master) = (self.clients.failures(), status.master(gid).to_owned());
+        self.clients.resume();
+        let was_busy = Strike { cluster, status, gid, is_alone: true, rng }.press(pressure)?;
+        // A master with a full disk hands over all its writes.
+        let handed_over = (pressure == Pressure::FullDisk).then_some(gid);
+        self.settle(&Events { handed_over, ..Events::default() }, rng)?;
+        // These setups fail writes by themselves while replicas are late.
+        let setup = &self.cluster.setup;
+        let may_fail =
+            setup.write_acks || setup.replication.min_replicas || setup.may_run_out_of_memory();
+        match self.clients.failures() - failures {
+            _ if was_busy && self.healed.status.master(gid) != master => {
+                Err(Rule::Busy.broken(format!("{master} was replaced")))
+            }
+            count @ 1.. if was_busy && !may_fail => {
+                Err(Rule::Busy.broken(format!("{count} batches of writes have failed")))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Changes the product's shape while a fault strikes.

@@ -22,6 +22,7 @@ mod names;
 mod operations;
 mod operator;
 mod password;
+mod pressure;
 mod releases;
 mod rules;
 mod server;
@@ -69,6 +70,9 @@ struct Options {
     /// Skip everything of a seed but the moves of its host names
     #[arg(long)]
     only_names: bool,
+    /// Skip everything of a seed but its stall, slow pipeline or full disk
+    #[arg(long)]
+    only_pressure: bool,
     /// Do not fail if releases are missing, or if this machine allows no network namespace
     #[arg(long)]
     skip_missing: bool,
@@ -107,8 +111,12 @@ fn run_inside(options: &Options, installed: &Installed) -> bool {
     let mut plan = draw::plan(options.seed, &installed.releases());
     if options.only_names {
         plan.name_faults.retain(|fault| matches!(fault, NameFault::Move(_)));
-        let (episodes, rounds, import, backups, changes_password) = Default::default();
-        plan = Plan { episodes, rounds, import, backups, changes_password, ..plan };
+        let (episodes, pressure, rounds, import, backups, changes_password) = Default::default();
+        plan = Plan { episodes, pressure, rounds, import, backups, changes_password, ..plan };
+    }
+    if options.only_pressure {
+        let (episodes, rounds, import, backups, changes_password, name_faults) = Default::default();
+        plan = Plan { episodes, rounds, import, backups, changes_password, name_faults, ..plan };
     }
     println!("{plan}");
     let result = history::run(&plan, installed, &options.programs(), &options.folder(options.seed));
@@ -174,6 +182,7 @@ fn run_apart(options: &Options, seed: u64) -> Result<(), String> {
         .arg("--programs")
         .arg(options.programs())
         .args(options.only_names.then_some("--only-names"))
+        .args(options.only_pressure.then_some("--only-pressure"))
         .stdin(Stdio::null())
         .stderr(history.try_clone().expect("a file can be opened twice"))
         .stdout(history)

@@ -4,7 +4,7 @@ use crate::cluster::last_lines;
 use crate::draw::{Memory, Naming, Persistence, Place, Setup};
 use crate::releases::Release;
 use codis_testbed::{Client, Host, Process, Value, encode, eventually};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group, prlimit};
 use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -180,7 +180,9 @@ impl Server {
     /// Starts it, and waits until it accepts connections.
     pub(crate) fn start(&mut self) {
         // Its own process group lets a kill include the children that write snapshots.
-        let args = [&[self.program.display().to_string()], &self.args[..]].concat();
+        // With that signal ignored, a limit on its files acts like a full disk.
+        let start = ["env", "--ignore-signal=XFSZ", &self.program.display().to_string()];
+        let args = [&start.map(str::to_owned), &self.args[..]].concat();
         let (program, args) = self.host.command("setsid".as_ref(), &args);
         let mut process = Process::start(&program, &args, &self.file("log"));
         eventually("a server starts", || {
@@ -203,6 +205,13 @@ impl Server {
 
     pub(crate) fn thaw(&self) {
         self.signal(Signal::CONT);
+    }
+
+    /// Makes every write beyond this size of a file fail, as on a full disk.
+    pub(crate) fn limit_files(&self, bytes: Option<u64>) {
+        let limit = Rlimit { current: bytes, maximum: None };
+        let pid = self.pid().expect("it is running");
+        prlimit(Some(pid), Resource::Fsize, limit).expect("it is our own process");
     }
 
     /// Remembers its evictions, which a kill would erase.
@@ -275,9 +284,12 @@ impl Server {
         eventually("a server saves its data", || self.call(&["SAVE"]).is_ok());
     }
 
+    fn pid(&self) -> Option<Pid> {
+        Pid::from_raw(i32::try_from(self.process.as_ref()?.id()).ok()?)
+    }
+
     fn signal(&self, signal: Signal) {
-        let id = self.process.as_ref().and_then(|process| i32::try_from(process.id()).ok());
-        if let Some(group) = id.and_then(Pid::from_raw) {
+        if let Some(group) = self.pid() {
             // An error means that it has crashed, which the next request shows.
             let _ = kill_process_group(group, signal);
         }

@@ -49,9 +49,6 @@ pub struct ProxyOptions {
     pub both_families: bool,
     /// The port for clients and the admin port; `None` for free ones.
     pub ports: Option<(u16, u16)>,
-    /// Raise `backend_ping_timeout`, unless `config` mentions it. On a machine that runs many
-    /// tests, a server may not get its core for a second.
-    pub is_patient: bool,
     /// Where it runs.
     pub site: Site,
 }
@@ -76,7 +73,6 @@ impl ProxyOptions {
             both_families: false,
             members: Vec::new(),
             ports: None,
-            is_patient: true,
             site: Site::temporary("codis-proxy"),
         }
     }
@@ -273,14 +269,10 @@ impl Proxy {
 
 fn config(options: &ProxyOptions, folder: &Path, kind: &str, listen: &str, admin: &str) -> String {
     let ProxyOptions { config, product, members, tables, .. } = options;
-    let patience = match options.is_patient && !config.contains("backend_ping_timeout") {
-        true => "backend_ping_timeout = \"10s\"\n",
-        false => "",
-    };
     let meta = if members.is_empty() { "" } else { &format!("meta_addr = {members:?}\n") };
     let (open, data_dir) = (options.site.protected_mode(), folder.join("data"));
     format!(
-        "{config}{patience}{open}product_name = {product:?}\nproto_type = {kind:?}\nproxy_addr = \
+        "{config}{open}product_name = {product:?}\nproto_type = {kind:?}\nproxy_addr = \
          {listen:?}\nadmin_addr = {admin:?}\ndata_dir = {data_dir:?}\n{meta}{tables}"
     )
 }

@@ -24,6 +24,16 @@ table! { (Severity, Effect, Remedy);
          KILL or FUNCTION KILL"
         "组 {group} 的{role} {server} 正在运行一个迟迟不结束的脚本，并拒绝所有请求。\
          请向它发送 SCRIPT KILL 或 FUNCTION KILL";
+    ServerOverloaded { role, server, group, waiting, commands, clients } Risk Delays CheckServer
+        "{role} {server} of group {group} is overloaded, and {waiting} clients wait for it in proxies. It spends its \
+         time on {commands}, for {clients}. Make these requests cheaper or rarer, or move slots to other groups"
+        "组 {group} 的{role} {server} 已过载，{waiting} 个客户端正在代理中等待它。它的时间花在 {commands} 上，\
+         来自 {clients}。请降低这些请求的开销或频率，或将槽位迁移到其他组";
+    ServerSlow { role, server, group } Risk Delays CheckServer
+        "{role} {server} of group {group} answers late, but spends little time on the requests of proxies. Check its \
+         SLOWLOG and CLIENT LIST for direct clients, and its CPU, disk and network"
+        "组 {group} 的{role} {server} 响应迟缓，但它花在代理请求上的时间很少。请通过 SLOWLOG 和 CLIENT LIST \
+         查找直连客户端，并检查其 CPU、磁盘和网络";
     ServerAtMaxclients { role, server, group } Risk Errors CheckServer
         "{role} {server} of group {group} has reached its maxclients: the leader cannot check it, and requests that \
          need a new connection fail. Raise it"

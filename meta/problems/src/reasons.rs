@@ -64,6 +64,9 @@ table! { ();
         "it has not answered for {seconds} s, probably because it runs a script or another long command that a proxy \
          has sent. If so, it is replaced only after {limit} s"
         "它已有 {seconds} 秒没有响应，可能正在运行代理发来的脚本或其他耗时命令。若是如此，{limit} 秒后才会替换它";
+    CannotPersist {}
+        "it refuses all writes, because it cannot write to its disk"
+        "它无法写入磁盘，因此拒绝所有写入";
     StillLoading { seconds }
         "it was restarted, and has been loading its data for {seconds} s"
         "它已重启，加载数据已用时 {seconds} 秒";

@@ -27,12 +27,7 @@ impl Programs {
 
     /// The options of a proxy that follows these members.
     pub(crate) fn proxy_options(&self, members: &[String]) -> ProxyOptions {
-        let options = ProxyOptions::following(&self.path("codis-proxy"), members);
-        if self.run("codis-proxy --default-config").out.contains("backend_ping_timeout") {
-            return options;
-        }
-        // The first release lacks this key, and the testbed sets it unless it is mentioned.
-        options.set("# backend_ping_timeout")
+        ProxyOptions::following(&self.path("codis-proxy"), members)
     }
 
     /// Earlier releases have fewer programs.

@@ -199,6 +199,33 @@ pub struct Stats {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// The servers whose replies have been late for over a second.
+    #[prost(message, repeated, tag = "41")]
+    pub overloads: ::prost::alloc::vec::Vec<Overload>,
+}
+/// A server that cannot keep up with its requests.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Overload {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// How many clients wait in the proxy for their turn.
+    #[prost(uint64, tag = "2")]
+    pub waiting: u64,
+    /// What the server has spent its time on in the last seconds, the largest share first. The shares
+    /// do not include the requests of other proxies, or of direct clients.
+    #[prost(message, repeated, tag = "3")]
+    pub commands: ::prost::alloc::vec::Vec<LoadShare>,
+    /// A client is an IP address, followed by a slash and its name if it has one.
+    #[prost(message, repeated, tag = "4")]
+    pub clients: ::prost::alloc::vec::Vec<LoadShare>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoadShare {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Thousandths of the server's time.
+    #[prost(uint32, tag = "2")]
+    pub per_mille: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RefusedConnection {
@@ -421,6 +448,10 @@ pub struct Silence {
     /// How long the master has sent nothing at all; at least `ms`. 0 from proxies before 0.5.
     #[prost(uint64, tag = "4")]
     pub unheard_ms: u64,
+    /// The age of the oldest request in flight that may take long; 0 if there is none. It explains the
+    /// silence too if the master has answered another proxy since.
+    #[prost(uint64, tag = "5")]
+    pub work_ms: u64,
 }
 /// The proxy stops in an orderly way, and has no connection to any server left.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

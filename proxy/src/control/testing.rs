@@ -245,6 +245,7 @@ pub(crate) fn stats(shard: usize) -> ShardStats {
     };
     ShardStats {
         refused_connections: Vec::new(),
+        overloads: Vec::new(),
         shard,
         core: shard + 2,
         slot_loads: Vec::new(),

@@ -224,6 +224,35 @@ impl Engine {
             self.core.settle();
             self.handle_events();
         }
+        self.resume_sessions();
+        if !self.core.throttled.is_empty() {
+            self.take_turns();
+        }
+        if self.pause.is_draining() && !self.fans.are_writing() {
+            self.pause.drain(&mut self.core);
+        }
+        self.monitors.send_monitor_lines(&mut self.core);
+        self.traffic.on_turn(&mut self.core, &mut self.cache);
+    }
+
+    /// Lets sessions use the room that throttled connections have. A session may go on to another
+    /// one, which has had its turns already.
+    #[cold]
+    fn take_turns(&mut self) {
+        let mut is_due = true;
+        while std::mem::take(&mut is_due) {
+            for backend in self.core.throttled.clone() {
+                while let Some(session) = self.core.next_turn(backend) {
+                    self.resume(session);
+                    is_due = true;
+                }
+            }
+            self.resume_sessions();
+        }
+    }
+
+    #[inline(always)]
+    fn resume_sessions(&mut self) {
         loop {
             if self.core.resends.is_due {
                 self.core.resend();
@@ -234,11 +263,6 @@ impl Engine {
             let Some(session) = self.core.resumable.pop_front() else { break };
             self.resume(session);
         }
-        if self.pause.is_draining() && !self.fans.are_writing() {
-            self.pause.drain(&mut self.core);
-        }
-        self.monitors.send_monitor_lines(&mut self.core);
-        self.traffic.on_turn(&mut self.core, &mut self.cache);
     }
 
     /// When `on_tick` is due next, in microseconds on the engine's clock.

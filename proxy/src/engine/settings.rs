@@ -60,6 +60,11 @@ pub struct Settings {
     /// After this time without a reply, a server counts as silent; 0 for never. Only tests change
     /// it.
     pub silent_us: u64,
+    /// A reply is late if it takes this much longer than a round trip; `u32::MAX` for never. Only
+    /// tests change it.
+    pub late_us: u32,
+    /// How many shards share the clients.
+    pub shards: usize,
     /// See `failover_wait`; 0 if requests do not wait.
     pub failover_wait_us: u64,
     /// See `replica_lag_max`; 0 for no limit.
@@ -133,6 +138,8 @@ impl Settings {
             ping_us: us(config.backend_ping_period.0),
             ping_timeout_us: us(config.backend_ping_timeout.0),
             silent_us: 500_000,
+            late_us: 50_000,
+            shards: 1,
             failover_wait_us: us(config.failover_wait.0),
             replica_lag_us: us(config.replica_lag_max.0),
             databases: u16::try_from(config.backend_number_databases).unwrap_or(u16::MAX),

@@ -18,6 +18,7 @@ mod isolation;
 mod learned;
 mod lending;
 mod many;
+mod overload;
 mod placed;
 mod pubsub;
 mod replicas;
@@ -69,7 +70,7 @@ fn settings() -> Settings {
     settings.recv_timeout_us = 1_000_000;
     settings.send_timeout_us = 1_000_000;
     settings.ping_us = 0;
-    settings.silent_us = 0;
+    (settings.silent_us, settings.late_us) = (0, u32::MAX);
     settings.replica_lag_us = 0;
     // Otherwise HELLO would wait for the servers.
     settings.config.session_redis_version = "7.0.15".into();

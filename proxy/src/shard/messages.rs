@@ -27,7 +27,8 @@ impl Shard {
                 if let Some(acceptor) = &mut self.acceptor {
                     acceptor.on_settings(&config);
                 }
-                let settings = Settings::new(&config, &self.bearer);
+                let settings =
+                    Settings { shards: self.loads.len(), ..Settings::new(&config, &self.bearer) };
                 self.received_max = received_max(settings.clients_bytes_max, self.loads.len());
                 self.insist(|engine| engine.on_settings(settings.clone()));
             }

@@ -121,6 +121,21 @@ mod tests {
     use std::io::Read;
 
     #[test]
+    fn a_dead_connection_is_noticed_within_30_s_and_a_full_one_is_not_dead() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
+        let address = SockAddr::from(listener.local_addr().expect("it is bound"));
+        let probes = Probes::of(&ProxyConfig::default());
+        let ours = Socket::from(socket(&address, probes).expect("a descriptor is free"));
+        let times = [ours.tcp_keepalive_time().ok(), ours.tcp_user_timeout().ok().flatten()];
+        assert_eq!(times, [10, 20].map(|s| Some(Duration::from_secs(s))));
+        ours.connect(&address).expect("it listens");
+        ours.set_write_timeout(Some(Duration::from_millis(300))).expect("it is a socket");
+        while ours.send(&[0; 1 << 16]).is_ok() {}
+        let limit = Duration::from_millis(1);
+        assert!(!crate::net::uring::is_unacknowledged(&ours.into(), limit));
+    }
+
+    #[test]
     fn closing_a_connection_to_a_server_resets_it() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
         let address = SockAddr::from(listener.local_addr().expect("it is bound"));

@@ -101,6 +101,8 @@ metrics! {
         Counter requests: "codis_backend_requests_total";
         /// Requests that are waiting for the server's reply now.
         Gauge in_flight: "codis_backend_in_flight";
+        /// Clients that wait in the proxy now, because the server is slow.
+        Gauge waiting: "codis_backend_waiting_sessions";
         /// Bytes waiting to be sent to the server now.
         Gauge output_bytes: "codis_backend_output_bytes";
         /// Bytes read from the server.
@@ -265,6 +267,8 @@ pub struct ShardStats {
     pub backends: Vec<BackendStats>,
     /// One entry per master that the shard has connections to.
     pub silences: Vec<MasterSilence>,
+    /// One entry per connection whose server is overloaded.
+    pub overloads: Vec<codis_proto::link::v1::Overload>,
     /// Masters that have refused a connection lately.
     pub refused_connections: Vec<codis_proto::link::v1::RefusedConnection>,
     /// Masters that have lost replicas while the proxy is cut off from the metadata group.

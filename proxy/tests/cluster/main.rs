@@ -26,6 +26,7 @@ mod moves;
 mod names;
 mod notifications;
 mod old_copies;
+mod overload;
 mod placement;
 mod promotion;
 mod proxies;

@@ -84,6 +84,7 @@ impl World {
                 self.plan.server_faults + self.plan.fences + self.plan.failovers + self.plan.panics
                     > 0
             }
+            CutReason::GaveUp => !self.plan.calm,
             CutReason::Idle => settings.session_recv_timeout_s > 0,
             CutReason::Unread => settings.session_send_timeout_s > 0 && self.plan.unread,
             CutReason::Output => settings.output_bytes_hard < 1 << 20,

@@ -292,6 +292,8 @@ impl Plan {
         settings.reconnect_us_max = [25_000, 200_000][rng.usize(..2)];
         settings.ping_us = [0, 40_000, 1_000_000][rng.usize(..3)];
         settings.ping_timeout_us = [0, 120_000, 1_000_000][rng.usize(..3)];
+        settings.late_us = [20, 1_000, 50_000][seed as usize / 3 % 3];
+        settings.silent_us = [60_000, 500_000][seed as usize / 9 % 2];
         settings.replica_lag_us = [0, 800_000][rng.usize(..2)];
         settings.session_recv_timeout_s = 0;
         settings.session_send_timeout_s = 0;

@@ -322,6 +322,11 @@ impl Conn {
                 Ok(b":1\r\n".to_vec())
             }
             (b"PING", 3..) => Ok(b"+PONG\r\n".to_vec()),
+            (b"TIME", 3..) if context.rng.u8(..40) == 0 => Ok(b"-NOPERM not allowed\r\n".to_vec()),
+            (b"TIME", 3..) => {
+                let us = context.rng.u32(100_000..103_000);
+                Ok(format!("*2\r\n$1\r\n1\r\n$6\r\n{us}\r\n").into_bytes())
+            }
             // The proxy looks for big keys.
             (b"MEMORY", 3..) => Ok(match context.rng.u8(..3) {
                 0 => b"$-1\r\n".to_vec(),

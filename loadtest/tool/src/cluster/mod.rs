@@ -269,7 +269,6 @@ fn proxy_options(
     ProxyOptions {
         product: options.product.clone(),
         ports: Some((wished(options.ports.proxy, i), wished(options.ports.admin, i))),
-        is_patient: false,
         site: folder.site(format!("proxy {}", i + 1), &format!("proxy-{}", i + 1)),
         ..following.shards(options.shards).set(&options.proxy_config)
     }

@@ -1,7 +1,7 @@
 //! The load on a product, from what its proxies report every second.
 //!
-//! [`Meter`] computes rates from counters. The functions here merge the hot keys, big keys and busy
-//! clients of several shards or proxies.
+//! [`Meter`] computes rates from counters. The functions here merge the hot keys, big keys, busy
+//! clients and overloads of several shards or proxies.
 
 mod meter;
 
@@ -9,12 +9,16 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use codis_proto::admin::v1 as api;
-use codis_proto::link::v1::{BigKey, BusyClient, HotKey, KeyWriter, Stats};
+use codis_proto::link::v1::{BigKey, BusyClient, HotKey, KeyWriter, LoadShare, Overload, Stats};
 
 pub use meter::{Meter, Rates};
 
 /// How many clients that write a hot key are named.
 const WRITERS_MAX: usize = 3;
+
+/// How many commands and clients of an overloaded server are named, and from which share on.
+const SHARES_MAX: usize = 5;
+const SHARE_PER_MILLE_MIN: u32 = 1;
 
 /// The keys with the most requests, at most `max`, the most frequent first. If several lists have
 /// the same key, its rates are added up.
@@ -36,6 +40,36 @@ pub fn hot_keys<'a>(lists: impl IntoIterator<Item = &'a HotKey>, max: usize) -> 
         hot.writers.truncate(WRITERS_MAX);
     }
     keys
+}
+
+/// The reports of several shards or proxies, added up for each server.
+#[must_use]
+pub fn overloads<'a>(reports: impl IntoIterator<Item = &'a Overload>) -> Vec<Overload> {
+    let mut servers: BTreeMap<&str, Vec<&Overload>> = BTreeMap::new();
+    for report in reports {
+        servers.entry(&report.address).or_default().push(report);
+    }
+    let sum = |(address, all): (&str, Vec<&Overload>)| Overload {
+        address: address.to_owned(),
+        waiting: all.iter().map(|it| it.waiting).sum(),
+        commands: largest_shares(all.iter().flat_map(|it| &it.commands)),
+        clients: largest_shares(all.iter().flat_map(|it| &it.clients)),
+    };
+    servers.into_iter().map(sum).collect()
+}
+
+fn largest_shares<'a>(shares: impl Iterator<Item = &'a LoadShare>) -> Vec<LoadShare> {
+    let mut sums: BTreeMap<&str, u32> = BTreeMap::new();
+    for share in shares {
+        let sum = sums.entry(&share.name).or_default();
+        *sum = sum.saturating_add(share.per_mille).min(1000);
+    }
+    let share = |(name, per_mille): (&str, u32)| LoadShare { name: name.to_owned(), per_mille };
+    let mut shares: Vec<LoadShare> = sums.into_iter().map(share).collect();
+    shares.retain(|share| share.per_mille >= SHARE_PER_MILLE_MIN);
+    shares.sort_by_key(|share| Reverse(share.per_mille));
+    shares.truncate(SHARES_MAX);
+    shares
 }
 
 /// The clients of both lists that write a key. The rates of a client that is in both are added up.

@@ -179,6 +179,8 @@ impl Operations for FakeServers {
 
     fn heard(&self, _proxy: &str, _silences: Vec<codis_proto::link::v1::Silence>) {}
 
+    fn heard_late(&self, _addresses: Vec<String>) {}
+
     fn unstored_losses(&self) -> Vec<pb::DataLoss> {
         Vec::new()
     }

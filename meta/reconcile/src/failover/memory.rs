@@ -40,6 +40,8 @@ pub(crate) struct Master {
     pub(crate) ticked: Instant,
     /// Since when it has answered in a run or role that is not admitted.
     pub(crate) changed: Option<Instant>,
+    /// Since when polls have found that it refuses all writes because of its disk.
+    pub(crate) unwritable: Option<Instant>,
     /// Since when its admission has waited for evidence.
     pub(crate) waits: Option<Instant>,
     /// When it was last admitted again, for replicas that could not connect.
@@ -111,6 +113,7 @@ impl Master {
             tick_min: 0,
             ticked: now,
             changed: None,
+            unwritable: None,
             waits: None,
             readmitted: None,
         }
@@ -137,6 +140,13 @@ impl Memory {
             }
         }
         self.servers.retain(|address, _| address == master || group.replica(address).is_some());
+    }
+
+    /// Takes from the last poll whether the master can write.
+    pub(crate) fn read_disk(&mut self, facts: &Facts) {
+        let master = &mut self.master;
+        let fails = facts.polled(&master.address).is_some_and(Observation::cannot_persist);
+        master.unwritable = fails.then(|| master.unwritable.unwrap_or(facts.now));
     }
 
     /// Takes from the last poll what later passes may not be able to ask.

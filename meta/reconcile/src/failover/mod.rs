@@ -127,6 +127,7 @@ async fn pass<M: Member, S: Masters>(
 ) -> Result<bool, Lost> {
     let health = observe::check_health(context, group, &mut memory.master).await;
     let mut facts = observe::begin(context);
+    memory.read_disk(&facts);
     if health == Health::Ticked {
         memory.read_poll(group, &facts);
     }

@@ -135,6 +135,10 @@ impl Operations for Reconciler {
         self.context.reports.note(proxy, silences);
     }
 
+    fn heard_late(&self, addresses: Vec<String>) {
+        self.context.reports.note_overloaded(addresses);
+    }
+
     async fn weigh(&self, addr: &str, keys_max: u64) -> Result<Vec<SlotWeight>> {
         let Context { member, dialer, servers, .. } = &*self.context;
         let rules = Member::read_stale(member, |state| state.placement.clone()).await?;

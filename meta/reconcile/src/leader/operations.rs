@@ -73,6 +73,9 @@ pub trait Operations: Send + Sync + 'static {
     /// Records which masters do not answer a proxy. Proxies report this every second.
     fn heard(&self, proxy: &str, silences: Vec<Silence>);
 
+    /// Records which servers answer a proxy, but are overloaded.
+    fn heard_late(&self, addresses: Vec<String>);
+
     /// Counts the keys and bytes of each slot on a master. In each database, the first `keys_max`
     /// keys stand for all.
     async fn weigh(&self, addr: &str, keys_max: u64) -> Result<Vec<SlotWeight>>;

@@ -31,6 +31,10 @@
 //! arrives before that leaves a replica that does not follow. That is detected, and no write is
 //! lost, because the clients are back on the previous master.
 //!
+//! **A master that cannot write** to its disk may accept no key. Its marks are raised in their
+//! copies only, and the target must reach the offset that it reports after the barrier. A new
+//! leader cannot tell that, and rolls the promotion back.
+//!
 //! **A failover** uses the same steps, without the previous master: see [`previous`] and
 //! [`donor`]. A master that is about to exit has [`shutdown`].
 //!
@@ -293,12 +297,12 @@ async fn hand_over<M: Member, S: Masters>(
         let caught_up = match view.donor {
             Some(_) => {
                 view.refuse_incomplete(&seen)?;
-                Ok(())
+                Ok(Guard::Exactly(view.epoch))
             }
             None => catch_up(context, view, attempt).await,
         };
         let guard = match caught_up {
-            Ok(()) => Guard::Exactly(view.epoch),
+            Ok(guard) => guard,
             Err(reason) if !view.is_failover || attempt.waits_for_last_write() => {
                 return Err(reason.into());
             }
@@ -337,18 +341,22 @@ async fn keep_movers_off<M: Member, S: Servers>(
     Ok(())
 }
 
-/// Writes the order on the previous master or the donor, and checks whether the target has it.
+/// Writes the order on the previous master or the donor, and checks whether the target has it. If
+/// so, returns the condition under which the target may stop following.
 async fn catch_up<M: Member, S: Servers>(
     context: &Context<M, S>,
     view: &View,
     attempt: &Attempt,
-) -> Result<(), Reason> {
+) -> Result<Guard, Reason> {
     if !attempt.has_previous && view.donor.is_none() {
         return Err(reason!(NoAnswer { server: view.previous }));
     }
     let (previous, target) = look_at_both(context, view, attempt).await?;
     if target.order() == view.epoch {
-        return Ok(());
+        return Ok(Guard::Exactly(view.epoch));
+    }
+    if previous.cannot_persist() && target.has_all_of(&previous) {
+        return Ok(Guard::AtMost(view.epoch));
     }
     raise_order(context, attempt, view.source(), Marks { fence: 0, order: view.epoch }).await?;
     let offsets = previous.info.replication.offset.zip(target.info.replication.data_offset());

@@ -208,8 +208,15 @@ pub(crate) async fn raise<const N: usize>(
     for (name, least) in &mut marks {
         *least = copies.get(name).unwrap_or(0).max(*least);
     }
-    let held = write_marks(connection, &raise_marks("", secret, &marks)).await?;
-    numbers(held).ok_or_else(CallError::odd)
+    match write_marks(connection, &raise_marks("", secret, &marks)).await {
+        // Its disk is full. The keys follow when it can write again.
+        Err(CallError::Refused(why))
+            if Condition::CannotPersist.is_in(&why) && copies.are_kept() =>
+        {
+            Ok(marks.map(|(_, least)| least))
+        }
+        held => numbers(held?).ok_or_else(CallError::odd),
+    }
 }
 
 /// The keys in which the moves of cluster version 1 keep their state. Old snapshots have them.

@@ -88,6 +88,7 @@ impl RedisServers {
         let [fence, order, _] = if held.copies.is_master { held.numbers() } else { keys };
         let logins = read_settings(connection, &mut seen, &held.copies).await?;
         note_sentinels(connection, &mut seen).await?;
+        note_refused_writes(connection, &mut seen).await?;
         seen.findings.extend(self.findings(&held, &logins, marks.is_some()));
         let count = |reply: Value| reply.integer().and_then(|count| u64::try_from(count).ok());
         Ok(Observation {
@@ -130,6 +131,17 @@ impl RedisServers {
         ];
         all.into_iter().filter_map(|(finding, holds)| holds.then_some(finding)).collect()
     }
+}
+
+/// A master that refuses writes because of its disk refuses PING too.
+async fn note_refused_writes(connection: &mut Client, seen: &mut Observation) -> CallResult<()> {
+    if seen.has_failing_disk()
+        && let [Value::Error(why)] = &connection.ask(&[request(&["PING"])]).await?[..]
+        && Condition::CannotPersist.is_in(why)
+    {
+        seen.findings.insert(Finding::RefusesWrites);
+    }
+    Ok(())
 }
 
 /// Each sentinel subscribes to one channel of the servers that it watches.

@@ -18,6 +18,8 @@ pub(crate) enum Finding {
     NotAdmitted,
     /// It keeps no ACL users, and so no copies of its marks.
     NoUsers,
+    /// It answers MISCONF because of its disk.
+    RefusesWrites,
     /// It does not answer CONFIG.
     NoConfig,
     /// Its `requirepass` has no effect.

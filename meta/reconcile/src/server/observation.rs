@@ -220,6 +220,18 @@ impl Observation {
         self.has_aof() && self.info.persistence.is_last_append_ok == Some(false)
     }
 
+    /// Whether it is known to refuse all writes because of its disk.
+    pub(crate) fn cannot_persist(&self) -> bool {
+        self.has_failing_aof() || self.has(Finding::RefusesWrites)
+    }
+
+    /// Whether it may do so as a master. Its settings may be unknown.
+    pub(crate) fn has_failing_disk(&self) -> bool {
+        let settings = &self.settings;
+        let stops = settings.stops_on_failed_save != Some(false) && settings.saves() != Some(false);
+        self.has_failing_aof() || stops && self.info.persistence.is_last_save_ok == Some(false)
+    }
+
     /// Whether it may keep its data on disk. One that does not tell its settings may.
     pub(crate) fn may_persist(&self) -> bool {
         self.info.persistence.has_aof != Some(false) || self.settings.saves() != Some(false)

@@ -155,10 +155,7 @@ pub(crate) fn condition(role: &str, server: &str, group: u32, polled: &Polled) -
     if seen.has_failing_aof() {
         return Some(problem!(ServerAofFailed { role, server, group }));
     }
-    let settings = &seen.settings;
-    let stops = settings.stops_on_failed_save != Some(false) && settings.saves() != Some(false);
-    (persistence.is_last_save_ok == Some(false) && stops)
-        .then(|| problem!(ServerSnapshotFailed { role, server, group }))
+    seen.has_failing_disk().then(|| problem!(ServerSnapshotFailed { role, server, group }))
 }
 
 #[cfg(test)]

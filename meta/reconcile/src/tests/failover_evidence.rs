@@ -60,7 +60,7 @@ async fn a_snapshot_from_elsewhere_neither_wipes_the_replica_nor_is_wiped() {
 async fn a_master_that_only_a_proxy_cannot_reach_is_reported() {
     let (master, replica) = (redis(), redis());
     let (_meta, drive) = group(&master, &replica).await;
-    let silence = Silence { address: master.address(), ms: 9000, busy: false, unheard_ms: 0 };
+    let silence = Silence { address: master.address(), ms: 9000, ..Silence::default() };
     until("it is reported", async || {
         drive.heard("cut off", vec![silence.clone()]);
         drive.heard("connected", Vec::new());

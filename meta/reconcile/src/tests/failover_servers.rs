@@ -41,7 +41,7 @@ pub(super) async fn whole(meta: &Meta, replica: &Redis) {
     .await;
 }
 
-async fn leads(meta: &Meta, server: &Redis) {
+pub(super) async fn leads(meta: &Meta, server: &Redis) {
     let address = server.address();
     until("it is the master", async || {
         let group = meta.group_1().await;

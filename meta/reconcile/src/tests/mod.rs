@@ -6,6 +6,7 @@ mod config_files;
 mod contents;
 mod copies;
 mod failover;
+mod failover_disks;
 mod failover_evidence;
 mod failover_losses;
 mod failover_servers;

@@ -1,7 +1,8 @@
 //! `/metrics`: all counters for Prometheus.
 //!
 //! The number of series is bounded by the shards, the commands that the proxy knows, the servers of
-//! the topology, and the reasons in the code. No label contains anything that a client sends.
+//! the topology, the reasons in the code, and five clients per overloaded server. No label contains
+//! anything that a client sends.
 //!
 //! Most metrics are rows of [`crate::stats`]. Those here are not plain sums over connections.
 
@@ -16,6 +17,8 @@ use crate::stats::{
 use crate::topology::SlotState;
 use axum::extract;
 use axum::response::{IntoResponse, Response};
+use codis_member::load;
+use codis_proto::link::v1::Overload;
 use codis_service::exposition::{Labels, Page};
 use std::sync::Arc;
 
@@ -173,6 +176,15 @@ fn commands(page: &mut Page, snapshot: &Snapshot) {
     }
 }
 
+/// The overloaded servers. Their clients are IP addresses, without the names that they have sent.
+fn overloads(snapshot: &Snapshot) -> Vec<Overload> {
+    let mut all: Vec<_> = snapshot.shards.iter().flat_map(|it| it.overloads.clone()).collect();
+    for client in all.iter_mut().flat_map(|it| &mut it.clients) {
+        client.name.truncate(client.name.find('/').unwrap_or(client.name.len()));
+    }
+    load::overloads(&all)
+}
+
 fn servers(page: &mut Page, snapshot: &Snapshot) {
     let servers: Vec<_> = snapshot.totals.servers.iter().collect();
     let groups: Vec<String> = servers.iter().map(|(key, _)| key.group.to_string()).collect();
@@ -187,6 +199,24 @@ fn servers(page: &mut Page, snapshot: &Snapshot) {
         let metrics = servers.iter().map(|(_, server)| &server.metrics);
         labels.iter().map(<[_; 3]>::as_slice).zip(metrics)
     });
+    let overloads = overloads(snapshot);
+    let overload = |address: &str| overloads.iter().find(|it| it.address == address);
+    let name = "codis_backend_overloaded";
+    page.begin(Kind::Gauge, name, "Whether the server's replies have been late for over a second.");
+    for ((key, _), labels) in servers.iter().zip(&labels) {
+        page.sample(name, labels, u8::from(overload(&key.address).is_some()));
+    }
+    let name = "codis_backend_overload_ratio";
+    let help = "The share of an overloaded server's time, for the top commands and clients.";
+    page.begin(Kind::Gauge, name, help);
+    for it in &overloads {
+        for (kind, shares) in [("command", &it.commands), ("client", &it.clients)] {
+            for share in shares {
+                let labels = [("backend", &*it.address), ("kind", kind), ("name", &share.name)];
+                page.sample(name, &labels, f64::from(share.per_mille) / 1000.0);
+            }
+        }
+    }
     let name = "codis_backend_ping_seconds";
     page.begin(Kind::Gauge, name, "The slowest of the newest PINGs.");
     for ((_, server), labels) in servers.iter().zip(&labels) {

@@ -97,6 +97,7 @@ async fn count(state: &State) -> wire::Stats {
         knows_short_cursors: true,
         reaches_no_master: http::unreached_masters(&snapshot) > 0,
         failing: false,
+        overloads: load::overloads(snapshot.shards.iter().flat_map(|shard| &shard.overloads)),
         refused_connections: refused_connections(&snapshot.shards),
         unresolved_names: state.names.failures().into_iter().take(UNRESOLVED_MAX).collect(),
         kept_authentication: state.source.kept(),
@@ -205,6 +206,7 @@ fn silences<'a>(of_shards: impl Iterator<Item = &'a MasterSilence>) -> Vec<wire:
     let silence = |silence: MasterSilence| wire::Silence {
         ms: silence.silent_us() / 1000,
         unheard_ms: silence.unheard_us / 1000,
+        work_ms: silence.work_us.unwrap_or(0) / 1000,
         busy: silence.is_explained(),
         address: silence.address,
     };

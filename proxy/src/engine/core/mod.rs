@@ -35,6 +35,7 @@ use crate::engine::core::routing::split::{SpareParts, SplitRequest};
 use crate::engine::core::routing::tags::Tags;
 use crate::engine::core::servers::dedicated::Leases;
 use crate::engine::core::servers::failover::Failover;
+use crate::engine::core::servers::overload::Turn;
 use crate::engine::core::servers::processes::Processes;
 use crate::engine::core::servers::scripts::Scripts;
 use crate::engine::core::servers::table::Routes;
@@ -96,6 +97,9 @@ pub(crate) struct Core {
     pub(crate) resumable: VecDeque<SessionId>,
     /// Sessions that are waiting for a slot, or for a failover.
     pub(crate) parked: Vec<SessionId>,
+    /// The connections on which sessions take turns, and the present turn.
+    pub(crate) throttled: Vec<BackendId>,
+    turn: Option<Turn>,
     timers: BinaryHeap<Reverse<(u64, BackendId)>>,
     pub(crate) sweep_us: u64,
 
@@ -168,6 +172,8 @@ impl Core {
             dirty_backends: Vec::new(),
             resumable: VecDeque::new(),
             parked: Vec::new(),
+            throttled: Vec::new(),
+            turn: None,
             timers: BinaryHeap::new(),
             sweep_us: u64::MAX,
             keys: Vec::new(),

@@ -16,6 +16,7 @@ fn may_wake(session: &Session) -> bool {
     matches!(
         session.stall,
         Stall::Backend
+            | Stall::Turn
             | Stall::Parked
             | Stall::Learning
             | Stall::Held
@@ -59,6 +60,8 @@ impl Core {
     /// Rebuilds the work lists. A session or backend removed from a list may not have been handled.
     /// An unnecessary entry is harmless.
     pub(crate) fn rebuild_lists(&mut self) {
+        self.turn = None;
+        self.throttled.clear();
         self.dirty_sessions.clear();
         self.dirty_backends.clear();
         let resumable = mem::take(&mut self.resumable);
@@ -74,7 +77,7 @@ impl Core {
             }
         }
         for (id, backend) in self.backends.iter_mut() {
-            backend.dirty = true;
+            (backend.dirty, backend.throttle) = (true, None);
             self.dirty_backends.push(id);
         }
     }

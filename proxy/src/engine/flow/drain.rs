@@ -147,7 +147,7 @@ impl Engine {
             self.blocking.release_wait(&mut self.core, blocked, false);
         }
         for session in self.drain.hurry(&mut self.core) {
-            self.on_client_eof(session);
+            self.end_input(session);
         }
     }
 

@@ -3,6 +3,7 @@
 
 use crate::clients::CutReason;
 use crate::engine::Engine;
+use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::servers::apart::APART_BYTES_MIN;
 use crate::engine::core::{Core, Flags, Flow, Session, Stall};
 use crate::ids::SessionId;
@@ -28,12 +29,11 @@ impl Engine {
     /// Bytes have arrived from a client.
     pub fn on_client_bytes(&mut self, session: SessionId, bytes: &[u8]) {
         self.core.stats.shard.client_bytes_in += bytes.len() as u64;
-        let now_s = self.core.now_s();
         let Some(target) = self.core.sessions.get_mut(session) else { return };
         if target.flags.intersects(Flags::DEAD | Flags::CLOSING | Flags::EOF | Flags::LEAVING) {
             return self.on_late_bytes(session, bytes);
         }
-        target.count_received(bytes.len(), now_s);
+        target.count_received(bytes.len(), self.core.now_us);
         let rest = match runs_in_place(target, bytes) {
             true => bytes,
             false => self.continue_input(session, bytes),
@@ -90,8 +90,15 @@ impl Engine {
     }
 
     /// A client has sent its last byte. Its outstanding requests are still answered, unless they
-    /// are [held](crate::engine::core::connections::held).
+    /// are [held](crate::engine::core::connections::held), or it has given up on a
+    /// [slow server](crate::engine::core::servers::overload).
     pub fn on_client_eof(&mut self, session: SessionId) {
+        self.core.on_departure(session);
+        self.end_input(session);
+    }
+
+    /// Takes no more bytes from a client.
+    pub(super) fn end_input(&mut self, session: SessionId) {
         let Some(target) = self.core.sessions.get_mut(session) else { return };
         target.flags.insert(Flags::EOF);
         if target.stall == Stall::Blocked {
@@ -112,7 +119,7 @@ impl Engine {
         if target.flags.intersects(Flags::DEAD | Flags::CLOSING | Flags::EOF) {
             return;
         }
-        target.active_s = now_s;
+        (target.active_s, target.received_us) = (now_s, since_us(self.core.now_us));
         target.bytes_in += bytes.len() as u64;
         if target.stall != Stall::None {
             return keep_behind_stall(&mut self.core, session, bytes);

@@ -69,8 +69,7 @@ impl Engine {
     pub fn on_client_filled(&mut self, session: SessionId, count: usize) {
         if count > 0 {
             self.core.stats.shard.client_bytes_in += count as u64;
-            let now_s = self.core.now_s();
-            self.core.sessions[session].count_received(count, now_s);
+            self.core.sessions[session].count_received(count, self.core.now_us);
             self.run_input(session);
         }
     }

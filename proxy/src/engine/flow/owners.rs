@@ -32,6 +32,7 @@ impl Engine {
                 self.core.on_part(gather, part, reply);
             }
             Kind::Ping => self.core.on_pong(backend, entry),
+            Kind::Time => self.core.on_time(backend, entry, reply),
             Kind::Role => self.core.on_role(backend, entry, reply),
             Kind::Swallow => {
                 // It may be a client's request in a transaction.
@@ -136,6 +137,7 @@ impl Engine {
     ) {
         match entry.kind {
             Kind::Ping
+            | Kind::Time
             | Kind::Role
             | Kind::Cache
             | Kind::Swallow

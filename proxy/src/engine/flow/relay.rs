@@ -179,9 +179,8 @@ fn free_connection(
 /// Takes the start of a request from its session, whose other `bytes` the driver has read.
 fn take_head(core: &mut Core, session: SessionId, bytes: usize) -> Vec<u8> {
     core.stats.shard.client_bytes_in += bytes as u64;
-    let now_s = core.now_s();
     let target = &mut core.sessions[session];
-    target.count_received(bytes, now_s);
+    target.count_received(bytes, core.now_us);
     target.flags.insert(Flags::SENT_LARGE);
     target.partial = None;
     let mut head = std::mem::take(&mut target.input);

@@ -29,6 +29,9 @@ impl Engine {
         source.counters.bytes_in += bytes.len() as u64;
         source.times.heard_us = self.core.now_us;
         source.reply.follows_large = false;
+        if let Some(latency_us) = source.lateness(self.core.now_us, self.core.settings.late_us) {
+            self.core.on_late_reply(backend, latency_us);
+        }
         let mut position = 0;
         while position < bytes.len() {
             let source = &mut self.core.backends[backend];
@@ -226,6 +229,7 @@ impl Engine {
             // The server has all of this in its memory too, and it has no limit there.
             Kind::Functions => return source.reply.partial.extend_from_slice(piece),
             Kind::Ping
+            | Kind::Time
             | Kind::Role
             | Kind::Learn { .. }
             | Kind::Survey { .. }

@@ -57,7 +57,12 @@ impl Engine {
             );
             audit.waiting += usize::from(matches!(
                 session.stall,
-                Stall::Backend | Stall::Parked | Stall::Learning | Stall::Quiet | Stall::Acks
+                Stall::Backend
+                    | Stall::Turn
+                    | Stall::Parked
+                    | Stall::Learning
+                    | Stall::Quiet
+                    | Stall::Acks
             ));
             self.audit_session(id, session)?;
         }
@@ -135,6 +140,7 @@ impl Engine {
         for entry in owed.chain(self.core.resends.entries()) {
             match entry.kind {
                 Kind::Ping
+                | Kind::Time
                 | Kind::Role
                 | Kind::Learn { .. }
                 | Kind::Survey { .. }
@@ -242,6 +248,12 @@ impl Engine {
             Stall::Backend => {
                 self.core.backends.iter().any(|(_, backend)| backend.waiters.contains(&id))
             }
+            Stall::Turn => {
+                self.core.throttled.iter().map(|it| &self.core.backends[*it]).any(|it| {
+                    let mut waiting = it.throttle.iter().flat_map(|throttle| throttle.waiting());
+                    !it.in_flight.is_empty() && waiting.any(|session| session == id)
+                })
+            }
             Stall::Parked => self.core.parked.contains(&id),
             Stall::Learning => self.learned.is_waiting(id) || self.versions.is_waiting(id),
             Stall::Answer => session.flags.contains(Flags::ASKS) || self.trackers.seeks(id),
@@ -272,6 +284,7 @@ impl Engine {
                 || matches!(
                     entry.kind,
                     Kind::Role
+                        | Kind::Time
                         | Kind::Cache
                         | Kind::Swallow
                         | Kind::Unblock { .. }

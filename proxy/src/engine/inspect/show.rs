@@ -57,6 +57,12 @@ impl Engine {
                 .map(|(_, backend)| backend_stats(&self.core, backend))
                 .collect(),
             silences: self.core.silences(),
+            overloads: self
+                .core
+                .backends
+                .iter()
+                .filter_map(|(_, it)| self.core.overload(it))
+                .collect(),
             refused_connections: self.core.refused_connections(),
             isolated_masters: self.core.isolated_masters(),
             cross_slots: self.core.cross_slots.all().to_vec(),
@@ -156,6 +162,7 @@ fn backend_stats(
         state: backend.shown_state(),
         metrics: BackendMetrics {
             in_flight: backend.in_flight.len() as u64,
+            waiting: backend.throttle.as_ref().map_or(0, |it| it.waiting().len() as u64),
             output_bytes: backend.output.unsent() as u64,
             ..backend.counters
         },

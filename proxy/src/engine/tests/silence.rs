@@ -9,8 +9,8 @@ const PING: &str = "*1 $4 PING ";
 /// A proxy with the default limits on a silence.
 pub(super) fn patient() -> Rig {
     let defaults = Settings::new(&ProxyConfig::default(), "token");
-    let Settings { recv_timeout_us, send_timeout_us, silent_us, .. } = defaults;
-    Rig::new(Settings { recv_timeout_us, send_timeout_us, silent_us, ..settings() })
+    let Settings { recv_timeout_us, send_timeout_us, silent_us, late_us, .. } = defaults;
+    Rig::new(Settings { recv_timeout_us, send_timeout_us, silent_us, late_us, ..settings() })
 }
 
 impl Rig {

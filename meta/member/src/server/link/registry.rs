@@ -208,6 +208,7 @@ impl Registry {
                 commands: stats.commands.clone(),
                 kept_authentication: stats.kept_authentication.clone(),
                 refused_connections: stats.refused_connections.clone(),
+                overloads: stats.overloads.clone(),
                 unresolved_names: stats.unresolved_names.clone(),
                 ..*stats
             };

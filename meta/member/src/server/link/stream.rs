@@ -226,6 +226,8 @@ impl Stream {
             }
             Some(Body::Stats(mut stats)) => {
                 self.links.servers.heard(&self.token, std::mem::take(&mut stats.silences));
+                let overloaded = stats.overloads.iter().map(|it| it.address.clone());
+                self.links.servers.heard_late(overloaded.collect());
                 stats.failing = self.judge(stats.reaches_no_master);
                 self.takes_peers = stats.peer.is_some();
                 if let Some(attendance) = &self.attendance {

@@ -90,8 +90,8 @@ impl<'a> Election<'a> {
         self.choose().ok().filter(|it| is_clear && it.loss.is_none())
     }
 
-    /// The successor of a master that shuts down, once it has all writes of that master. Step 6 is
-    /// not needed, because no other replica can have more.
+    /// The successor of a master that still answers, once it has all writes of that master. Step 6
+    /// is not needed, because no other replica can have more.
     pub(crate) fn choose_complete(&self, master: &Observation) -> Option<Successor> {
         let (successor, data) = self.select(&self.eligible())?;
         // A replica that would need a donor is still catching up with the master.

@@ -43,8 +43,14 @@ pub(crate) struct SilentMaster {
 
 impl SilentMaster {
     /// For how long work has explained the silence. A proxy that was idle when it began cannot know
-    /// that its request came too late for that, but the others do.
+    /// that its request came too late for that, but the others do. And a proxy that has waited all
+    /// along cannot know that the master has answered another one since its request.
     fn busy_for(&self) -> Option<Duration> {
+        if let Some(unheard) = self.votes.unheard.filter(|_| self.busy)
+            && self.votes.work >= Some(unheard)
+        {
+            return Some(unheard);
+        }
         let explained = self.votes.longest(|vote| vote.is_explained).filter(|_| self.busy)?;
         let silent = self.votes.longest(|_| true)?.min(self.silent);
         (explained + SKEW_MAX >= silent).then_some(silent)
@@ -102,6 +108,8 @@ pub(crate) fn judge(looks: &SilentMaster) -> Liveness {
     match 2 * against > asking {
         true => Liveness::Down(said),
         false if looks.silent < patience + REPORT_MAX => Liveness::Wait,
+        // It would be too slow for any other leader too.
+        false if looks.votes.is_overloaded => Liveness::Wait,
         false => Liveness::LeaderAlone(said),
     }
 }
@@ -127,7 +135,7 @@ mod tests {
 
     fn looks(silent: u32, refused: bool, votes: &[u32], users: usize) -> SilentMaster {
         let vote = |waited: &u32| Vote { waited: *waited * MS, ..Vote::default() };
-        let votes = Votes { silent: votes.iter().map(vote).collect(), idle: 1 };
+        let votes = Votes { silent: votes.iter().map(vote).collect(), idle: 1, ..Votes::default() };
         let (silent, after, busy_wait) = (silent * MS, 2000 * MS, 10_000 * MS);
         let refused = refused.then_some(silent);
         SilentMaster { silent, refused, busy: false, votes, users, after, busy_wait }
@@ -193,6 +201,23 @@ mod tests {
             (looks.busy, looks.votes.silent[0].is_explained) = (true, true);
             assert_eq!(word(&judge(&looks)), verdict, "{looks:?}");
         }
+    }
+
+    #[test]
+    fn work_from_before_the_last_reply_to_another_proxy_explains_a_silence() {
+        for (work, verdict) in [(2700, "busy"), (1900, "down")] {
+            let mut looks = looks(3000, false, &[2000, 3000], 2);
+            (looks.votes.unheard, looks.votes.work) = (Some(2000 * MS), Some(work * MS));
+            looks.busy = true;
+            assert_eq!(word(&judge(&looks)), verdict, "{looks:?}");
+        }
+    }
+
+    #[test]
+    fn a_leader_stays_if_the_master_is_too_overloaded_to_answer_it() {
+        let mut looks = looks(60_000, false, &[0, 0], 2);
+        looks.votes.is_overloaded = true;
+        assert_eq!(judge(&looks), Liveness::Wait);
     }
 
     #[test]

@@ -32,6 +32,11 @@ const PROXY_SILENT_MAX: Duration = Duration::from_secs(3);
 
 /// The actions of one pass over a group.
 pub(crate) fn decide(inputs: Inputs<'_>, health: Health) -> Decided<Vec<Action>> {
+    if matches!(health, Health::Ticked | Health::Changed)
+        && let Some(failover) = unwritable(inputs)?
+    {
+        return Ok(vec![failover]);
+    }
     match health {
         Health::Healthy => Ok(Vec::new()),
         Health::Ticked => {
@@ -88,7 +93,7 @@ fn last_served_unix_ms(Inputs { memory, facts, .. }: Inputs<'_>) -> u64 {
 fn answers(inputs: Inputs<'_>) -> Decided<Action> {
     let votes = inputs.facts.votes(&inputs.group.master.address)?;
     let (cut_off, all) = (votes.against(PROXY_SILENT_MAX), votes.silent.len());
-    if cut_off == 0 || votes.is_busy() {
+    if cut_off == 0 || votes.is_busy() || votes.is_overloaded {
         return Ok(Action::Report(About::Master(inputs.group.id), None));
     }
     Ok(report!(inputs, MasterCutOffFromProxies { count: cut_off, total: all }))
@@ -179,6 +184,26 @@ fn shuts_down(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     let Some(master) = master.filter(|seen| seen.shuts_down()) else { return Ok(Vec::new()) };
     let successor = elect(inputs, &candidates(group, facts)?, |it| it.choose_complete(master));
     Ok(Vec::from_iter(successor.map(Action::HandOver)))
+}
+
+/// Replaces a master that has refused all writes for `failover_after` because of its disk. It still
+/// serves reads, so the successor must be able to write, and must have all its data. A master at
+/// `maxmemory` stays, because its replica has the same data.
+fn unwritable(inputs: Inputs<'_>) -> Decided<Option<Action>> {
+    let Inputs { group, memory, facts } = inputs;
+    let is_due = elapsed(memory.master.unwritable, facts.now) >= group.after;
+    if group.authority() != Authority::Leader || !is_due || group.replicas.is_empty() {
+        return Ok(None);
+    }
+    let Ok(master) = facts.server(&group.master.address)? else { return Ok(None) };
+    if !(master.cannot_persist() && master.is_admitted && master.is_run(&memory.master.run_id)) {
+        return Ok(None);
+    }
+    let mut candidates = candidates(group, facts)?;
+    candidates.retain(|one| one.seen().is_some_and(|seen| !seen.has_failing_disk()));
+    let successor = elect(inputs, &candidates, |it| it.choose_complete(master));
+    let reason = reason!(CannotPersist {});
+    Ok(successor.map(|successor| Action::FailOver { successor, cut_off: false, reason }))
 }
 
 /// The candidates of a failover. The data of one that could not be cut off may still grow.

@@ -157,6 +157,10 @@ fn take_back(
     };
     let Ok(master) = facts.server(&group.master.address)? else { return Ok(Vec::new()) };
     let mut actions = vec![Action::Report(About::Script(address.clone()), None)];
+    if gate::would_crash_as_replica(seen) && !seen.is_of_another(group.id) {
+        actions.push(Action::Fence { address: address.clone(), then: Vec::new() });
+        return Ok(actions);
+    }
     let has_more_keys = seen.is_master() && seen.keys_of_clients() > master.keys_of_clients();
     let snapshot = Snapshot {
         saved_tick: memory.server(address).saved_tick,

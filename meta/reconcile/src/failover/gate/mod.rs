@@ -24,5 +24,5 @@ pub(crate) use admission::{Admission, Restart, has_most, restart};
 pub(crate) use diverged::Snapshot;
 pub(crate) use replica::{
     Expendable, Ground, Objection, Return, Superseded, expendable, misplaced, replication_address,
-    returned, superseded,
+    returned, superseded, would_crash_as_replica,
 };

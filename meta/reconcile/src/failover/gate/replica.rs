@@ -173,6 +173,12 @@ impl From<&ServerError> for Objection {
     }
 }
 
+/// Whether a former master must stay as it is until its disk works again. From Redis 7.0 on, a
+/// replica exits if it cannot persist a write of its master.
+pub(crate) fn would_crash_as_replica(seen: &Observation) -> bool {
+    seen.is_master() && seen.cannot_persist()
+}
+
 /// Decides whether `server` may be told to follow the server at `master` now.
 pub(crate) fn expendable(
     group: &Group,
@@ -186,6 +192,9 @@ pub(crate) fn expendable(
         Ok(seen) => seen,
         Err(error) => return Ok(Err(error.into())),
     };
+    if matches!(ground, Ground::Promotion(_)) && would_crash_as_replica(seen) {
+        return Ok(Err(Objection::Wait(reason!(CannotPersist {}))));
+    }
     let link = facts.server(master)?.as_ref().map_err(Objection::from).and_then(|of| {
         may_lose_data(group, (server, seen), of, ground)?;
         Ok((can_replace((address, seen), (master, of), ground)?, of.stored_run_id().to_owned()))

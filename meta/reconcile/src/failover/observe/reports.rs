@@ -16,6 +16,8 @@ const CONNECTED_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     proxies: Mutex<BTreeMap<String, Report>>,
+    /// When a proxy has last reported a server as overloaded.
+    overloaded: Mutex<BTreeMap<String, Instant>>,
     /// The tasks that wait for news, by the address of their master.
     waiting: Mutex<BTreeMap<String, oneshot::Sender<()>>>,
 }
@@ -33,6 +35,12 @@ pub(crate) struct Votes {
     pub(crate) silent: Vec<Vote>,
     /// How many proxies have sent it no requests lately.
     pub(crate) idle: usize,
+    /// The time since the last reply to any proxy that reports a silence or is idle, and the age of
+    /// their oldest request that may take long. Older proxies report neither.
+    pub(crate) unheard: Option<Duration>,
+    pub(crate) work: Option<Duration>,
+    /// A proxy gets its replies late.
+    pub(crate) is_overloaded: bool,
 }
 
 /// How long a master has not answered one proxy. The times are zero if it answers.
@@ -67,9 +75,9 @@ impl Votes {
         votes.map(|vote| vote.waited + vote.age).max()
     }
 
-    /// Whether a proxy explains its own silence.
+    /// Whether a proxy waits for a request that may take long.
     pub(crate) fn is_busy(&self) -> bool {
-        self.silent.iter().any(|vote| vote.is_explained)
+        self.work.is_some() || self.silent.iter().any(|vote| vote.is_explained)
     }
 }
 
@@ -90,6 +98,13 @@ impl Reports {
         }
     }
 
+    /// Records that a proxy has just reported these servers as overloaded.
+    pub(crate) fn note_overloaded(&self, addresses: Vec<String>) {
+        let (mut overloaded, now) = (self.overloaded.lock(), Instant::now());
+        overloaded.retain(|_, at| now - *at < CONNECTED_MAX);
+        overloaded.extend(addresses.into_iter().map(|address| (address, now)));
+    }
+
     /// Waits until a proxy begins to report that a master is silent, or until `deadline`.
     pub(crate) async fn await_silence(&self, master: &str, deadline: Instant) {
         let (wake, woken) = oneshot::channel();
@@ -102,9 +117,15 @@ impl Reports {
     pub(crate) fn of(&self, master: &str) -> Votes {
         // When many masters fail together, this runs thousands of times per second.
         let (proxies, now) = (self.proxies.lock(), Instant::now());
-        let mut votes = Votes::default();
+        let is_overloaded =
+            self.overloaded.lock().get(master).is_some_and(|at| now - *at < CONNECTED_MAX);
+        let mut votes = Votes { is_overloaded, ..Votes::default() };
         for report in proxies.values().filter(|report| now - report.at < CONNECTED_MAX) {
             let silence = report.silences.iter().find(|silence| silence.address == master);
+            let by_now = |ms: u64| (ms > 0).then(|| Duration::from_millis(ms) + (now - report.at));
+            let unheard = silence.and_then(|it| by_now(it.unheard_ms));
+            votes.unheard = votes.unheard.into_iter().chain(unheard).min();
+            votes.work = votes.work.max(silence.and_then(|it| by_now(it.work_ms)));
             match silence {
                 None => votes.silent.push(Vote::default()),
                 Some(silence) if silence.ms == 0 => votes.idle += 1,
@@ -142,8 +163,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_last_report_of_each_proxy_counts_while_it_is_connected() {
         let reports = Reports::default();
-        let silence =
-            |ms| vec![Silence { address: "a:1".to_owned(), ms, busy: ms == 1000, unheard_ms: 0 }];
+        let silence = |ms| {
+            vec![Silence { address: "a:1".to_owned(), ms, busy: ms == 1000, ..Default::default() }]
+        };
         reports.note("one", silence(100));
         reports.note("two", Vec::new());
         tokio::time::advance(Duration::from_secs(2)).await;
@@ -155,7 +177,7 @@ mod tests {
         assert_eq!(reports.of("a:1").silent.len(), 1, "the other one has gone");
         assert_eq!(reports.of("b:1").against(Duration::ZERO), 0);
         reports.note("one", silence(0));
-        assert_eq!(reports.of("a:1"), Votes { silent: Vec::new(), idle: 1 });
+        assert_eq!(reports.of("a:1"), Votes { idle: 1, ..Votes::default() });
         reports.note("two", silence(1000));
         tokio::time::advance(Duration::from_millis(200)).await;
         let explained = reports.of("a:1").longest(|vote| vote.is_explained);

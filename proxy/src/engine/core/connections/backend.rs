@@ -8,6 +8,7 @@ use super::acting::Acting;
 use super::in_flight::Unconfirmed;
 use super::output::{Output, SEGMENT_BYTES_MAX, Segment};
 use super::pool::Pool;
+use crate::engine::core::servers::overload::Throttle;
 use crate::engine::core::{InFlight, Lane};
 use crate::engine::settings::Settings;
 use crate::ids::SessionId;
@@ -126,6 +127,10 @@ pub(crate) struct Backend {
     taken: u32,
     /// Sessions that wait for fewer requests to be in flight.
     pub(crate) waiters: Vec<SessionId>,
+    /// Its server is slow, so sessions take turns.
+    pub(crate) throttle: Option<Box<Throttle>>,
+    /// The shortest time that a reply has taken on the present connection, in microseconds.
+    pub(crate) round_trip_us: u32,
     /// Failed attempts since the last successful handshake.
     pub(crate) attempts: u32,
     pub(crate) backoff: Backoff,
@@ -241,6 +246,8 @@ pub(crate) struct Times {
     pub(crate) pinged_us: u64,
     /// A replica that reported it cannot answer is not read from until this time.
     pub(crate) backoff_until_us: u64,
+    /// Its server has refused TIME, so late replies do not throttle it until this time.
+    pub(crate) unthrottled_until_us: u64,
 }
 
 /// The handshake replies that need special treatment.
@@ -306,6 +313,8 @@ impl Backend {
             written: 0,
             taken: 0,
             waiters: Vec::new(),
+            throttle: None,
+            round_trip_us: 0,
             attempts: 0,
             backoff: Backoff::new(RECONNECT_MIN, Duration::MAX),
             refusal: None,
@@ -381,7 +390,10 @@ impl Backend {
 
     /// Whether the next request would be sent at once, with nothing before it.
     pub(crate) fn can_send_now(&self) -> bool {
-        self.state == State::Ready && !self.runs_on && self.output.unsent() == 0
+        self.state == State::Ready
+            && !self.runs_on
+            && self.throttle.is_none()
+            && self.output.unsent() == 0
     }
 
     /// Appends the start of a relayed request, of which the driver has sent `count` bytes. The

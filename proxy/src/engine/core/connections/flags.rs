@@ -75,6 +75,8 @@ bitflags::bitflags! {
         const KILLS = 1 << 32;
         /// CLIENT NO-EVICT ON.
         const NO_EVICT = 1 << 33;
+        /// The client has waited for a reply, and then sent its last byte.
+        const GAVE_UP = 1 << 34;
     }
 }
 

@@ -8,6 +8,7 @@
 //! of a connection arrives after its last byte. So a session that stalls is still read from, up to
 //! a limit.
 
+use super::in_flight::since_us;
 use crate::engine::core::{Core, Flags, Stall};
 use crate::engine::effect::Effect;
 use crate::ids::SessionId;
@@ -64,6 +65,8 @@ impl Core {
         if target.flags.contains(Flags::PAUSED)
             && (target.is_read_from() || self.reads_ahead(session))
         {
+            // What the client has sent meanwhile arrives only now, including its end.
+            self.sessions[session].received_us = since_us(self.now_us);
             let flags = &mut self.sessions[session].flags;
             flags.remove(Flags::PAUSED);
             if !flags.intersects(Flags::EOF | Flags::CLOSING | Flags::DEAD) {

@@ -26,6 +26,8 @@ pub(crate) enum Kind {
     Part { gather: u32, part: u16 },
     /// The reply to the proxy's own PING.
     Ping,
+    /// The reply to the proxy's own TIME; see [`crate::engine::core::servers::overload`].
+    Time,
     /// It reports the server's role: a master, or a replica and its master.
     Role,
     /// It describes a command: the one at this index of the list of learned commands.

@@ -2,7 +2,7 @@
 
 use crate::engine::Segment;
 use crate::engine::core::routing::split::SpareParts;
-use crate::engine::core::{Core, Flags, Session, State};
+use crate::engine::core::{Core, Flags, Session, Stall, State};
 use crate::ids::{BackendId, SessionId};
 use std::net::SocketAddr;
 
@@ -23,6 +23,9 @@ impl Core {
         session.window.limit(self.settings.session_requests_max);
         let session = self.sessions.insert(session);
         self.stats.shard.sessions_total += 1;
+        if !self.throttled.is_empty() {
+            self.make_room_for_session();
+        }
         if self.sweep_us == u64::MAX {
             self.schedule_sweep();
         }
@@ -30,6 +33,9 @@ impl Core {
     }
 
     pub(crate) fn remove_session(&mut self, session: SessionId) {
+        if self.sessions[session].stall == Stall::Turn {
+            self.leave_queue(session);
+        }
         self.sessions.remove(session);
         self.failover.end_session(session);
         if self.sessions.is_empty() {

@@ -1,5 +1,6 @@
 //! One client's connection: its input, its requests in order and its output.
 
+use super::in_flight::since_us;
 use super::lane::Row;
 use super::output::Output;
 use super::pool::Pool;
@@ -28,6 +29,8 @@ pub(crate) enum Stall {
     Output,
     /// The backend that it goes to has reached its limit of pending requests.
     Backend,
+    /// The backend that it goes to is throttled.
+    Turn,
     /// Its slot is locked or about to move, or its master is down and may be replaced.
     Parked,
     /// A server is being asked about its command.
@@ -128,6 +131,8 @@ pub(crate) struct Session {
     pub(crate) head: u32,
     /// The sequence of the next request.
     pub(crate) next: u32,
+    /// The sequence of the last request that has had its turn at a slow server.
+    pub(crate) admitted: Option<u32>,
     pub(crate) window: Window,
     pub(crate) heavy: Heavy,
     pub(crate) database: u16,
@@ -143,6 +148,8 @@ pub(crate) struct Session {
     pub(crate) opened_s: u32,
     pub(crate) active_s: u32,
     pub(crate) progress_s: u32,
+    /// When it was last read from, as [`InFlight::since_us`].
+    pub(crate) received_us: u32,
     /// Bytes read from the client, and sent to it.
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
@@ -173,6 +180,7 @@ impl Session {
             reorder: None,
             head: 0,
             next: 0,
+            admitted: None,
             window: Window::default(),
             heavy: Heavy::default(),
             database: 0,
@@ -185,6 +193,7 @@ impl Session {
             opened_s: now_s,
             active_s: now_s,
             progress_s: now_s,
+            received_us: 0,
             bytes_in: 0,
             bytes_out: 0,
             peer,
@@ -205,8 +214,8 @@ impl Session {
 
     /// Counts bytes from the client, before they are run.
     #[inline(always)]
-    pub(crate) fn count_received(&mut self, bytes: usize, now_s: u32) {
-        self.active_s = now_s;
+    pub(crate) fn count_received(&mut self, bytes: usize, now_us: u64) {
+        (self.active_s, self.received_us) = ((now_us / 1_000_000) as u32, since_us(now_us));
         self.bytes_in += bytes as u64;
         self.flags.remove(Flags::SENT_LARGE);
         self.flags.set(Flags::ONE_READ, self.in_flight() == 0);

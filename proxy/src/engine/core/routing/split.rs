@@ -238,8 +238,8 @@ impl Core {
             return self.send(call, backend);
         }
         for &backend in &plan.backends {
-            if self.is_full(backend) {
-                return self.wait_for(session, backend);
+            if let Some(flow) = self.await_room(session, backend) {
+                return flow;
             }
         }
         let bytes = request.bytes.len();

@@ -154,6 +154,7 @@ impl Core {
             return;
         }
         self.routes.forget_shortcuts();
+        self.end_throttle(backend);
         let target = &mut self.backends[backend];
         target.retired = true;
         tracing::info!(
@@ -179,7 +180,7 @@ impl Core {
     fn is_owed(&self, entry: &InFlight) -> bool {
         match self.asker_of(entry) {
             Some(session) => self.is_open(session) || !command::is_read_only(entry.command),
-            None => entry.kind != Kind::Ping,
+            None => !matches!(entry.kind, Kind::Ping | Kind::Time),
         }
     }
 

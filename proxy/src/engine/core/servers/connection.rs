@@ -167,17 +167,18 @@ impl Core {
         self.note_outage(backend);
         self.note_abandoned(backend, was_ready);
         let lost = self.drop_requests(backend, was_ready, reason);
-        self.end_left_sessions(&lost);
+        let waiting = self.end_throttle(backend);
+        self.end_left_sessions(&lost, &waiting);
         self.emit(Event::Lost(lost));
         self.wake_waiters(backend);
     }
 
     /// Requests that have waited behind those for a master that hangs were held too. They must not
     /// go to its successor if their client has left.
-    fn end_left_sessions(&mut self, lost: &Lost) {
+    fn end_left_sessions(&mut self, lost: &Lost, waiting: &[SessionId]) {
         let source = &self.backends[lost.backend];
         let askers = lost.requests.iter().filter_map(|entry| self.session_of(entry));
-        let sessions = askers.chain(source.waiters.iter().copied());
+        let sessions = askers.chain(source.waiters.iter().chain(waiting).copied());
         let left: Vec<SessionId> = sessions.filter(|session| self.has_left(*session)).collect();
         if !left.is_empty()
             && (!source.replica || !self.slots_in_flight_at(lost.backend).is_empty())
@@ -220,6 +221,7 @@ impl Core {
         if matches!(self.backends[backend].role, Role::Dedicated | Role::Tracker | Role::Receiver) {
             self.forget_dedicated(backend);
         }
+        self.end_throttle(backend);
         let target = &mut self.backends[backend];
         target.retired = true;
         match target.role {

@@ -95,9 +95,10 @@ impl Core {
     }
 
     /// [`Core::await_failover`] for a request that needs a dedicated connection to this master.
+    /// If the master is slow, the request waits for its turn, so that it holds no connection.
     pub(crate) fn await_master(&mut self, session: SessionId, server: u16) -> Option<Flow> {
         let backend = self.backend_at(server, Lane::own(0), 0);
-        self.await_failover(session, backend)
+        self.await_failover(session, backend).or_else(|| self.await_turn(session, backend))
     }
 
     /// Makes sure that everything that waits for a failover is offered again at this time.

@@ -424,6 +424,8 @@ impl Core {
         let target = &mut self.backends[backend];
         target.attempts = 0;
         target.resp2_only = false;
+        target.round_trip_us =
+            u32::try_from(self.now_us - target.times.since_us).unwrap_or(u32::MAX);
         target.times.since_us = self.now_us;
         target.times.pinged_us = self.now_us;
         target.last_error.clear();

@@ -15,6 +15,7 @@
 //! - [`notes`] names the channels that count subscribers.
 //! - [`flush`] has the requests that remove all keys.
 //! - [`user`] runs the scripts of restricted users.
+//! - [`overload`] lets requests for a slow server wait in the proxy.
 //! - [`health`] finds servers that hang, lag or have another role.
 
 pub(crate) mod abandoned;
@@ -29,6 +30,7 @@ pub(crate) mod heavy;
 mod identity;
 pub(crate) mod lookout;
 pub(crate) mod notes;
+pub(crate) mod overload;
 pub(crate) mod processes;
 pub(crate) mod requests;
 pub(crate) mod scripts;

@@ -63,6 +63,7 @@ impl Core {
         let server = &mut self.backends[backend];
         if server.state != State::Ready
             || server.runs_on
+            || server.throttle.is_some()
             || !server.has_room(&self.settings)
             || request.buffer.is_some()
         {
@@ -101,6 +102,9 @@ impl Core {
         let Call { session, id: command, request } = call;
         if !self.backends[backend].takes_requests() {
             return self.refuse_down(session, command, backend);
+        }
+        if let Some(flow) = self.await_turn(session, backend) {
+            return flow;
         }
         let mut own = [backend];
         if let Err(flow) = self.keep_apart(session, command, request.bytes.len(), &mut own) {

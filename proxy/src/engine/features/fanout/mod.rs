@@ -479,10 +479,7 @@ fn check(
             return Err(core.refuse_down(session, id, backend));
         }
     }
-    match backends.iter().find(|backend| core.is_full(**backend)) {
-        Some(&backend) => Err(core.wait_for(session, backend)),
-        None => Ok(()),
-    }
+    backends.iter().find_map(|backend| core.await_room(session, *backend)).map_or(Ok(()), Err)
 }
 
 /// The number of each master's group, and the connection to it. The error is how the request

@@ -461,10 +461,7 @@ fn connection_for(
     if !core.backends[backend].takes_requests() {
         return Err(core.refuse_down(session, id, backend));
     }
-    if core.is_full(backend) {
-        return Err(core.wait_for(session, backend));
-    }
-    Ok(backend)
+    core.await_room(session, backend).map_or(Ok(backend), Err)
 }
 
 /// Replies that a watched key has changed.

@@ -6,6 +6,7 @@ mod doubts;
 mod losses;
 mod names;
 mod outage;
+mod overload;
 mod parts;
 mod syncs;
 
@@ -87,6 +88,7 @@ pub(super) fn of(
     };
     troubles.retain(is_open);
     troubles.extend(refused_connections(status));
+    troubles.extend(overload::overloaded(status));
     // The server's own problem says so, for as long as that is true.
     troubles.retain(|it| !Code::ReplicaIsMaster.is_of(it));
     let (mut of_servers, mut of_groups) =
@@ -220,6 +222,12 @@ fn server(group: u32, it: &api::Server, wanted: Option<&api::Server>) -> Option<
     }
     if it.replaced && wanted.is_some() && it.facts.as_ref().is_some_and(|it| !it.error.is_empty()) {
         return Some(problem!(ReplicaReplaced { server, group }));
+    }
+    // A former master follows only when its disk works again.
+    let is_of_disk =
+        |it: &&Problem| Code::ServerAofFailed.is_of(it) || Code::ServerSnapshotFailed.is_of(it);
+    if let Some(of_disk) = polled.filter(is_of_disk).filter(|_| it.deposed.is_some()) {
+        return Some(of_disk.clone());
     }
     // It may have answered, and be unable to follow.
     if let (Some(deposed), Some(wanted)) = (&it.deposed, wanted)

@@ -527,9 +527,9 @@ impl Core {
                 self.end_loan(session);
                 return self.refuse_down(session, id, *backend);
             }
-            if self.is_full(*backend) {
+            if let Some(flow) = self.await_room(session, *backend) {
                 self.end_loan(session);
-                return self.wait_for(session, *backend);
+                return flow;
             }
         }
         for (place, question) in questions.iter().enumerate() {

@@ -25,7 +25,7 @@ mod script;
 mod silence;
 mod work;
 pub(crate) use renew::is_read_only_error;
-pub(crate) use work::command_of_exec;
+pub(crate) use work::{command_of_exec, may_take_long};
 
 use crate::command::ids;
 use crate::engine::core::connections::in_flight::since_us;

@@ -8,7 +8,8 @@
 //!   connection is broken if nothing is acknowledged for `backend_connect_timeout`.
 //! - `backend_recv_timeout` ends, or `backend_ping_timeout` if that is set.
 //!
-//! Reads of a silent replica go to another server, if they can.
+//! New requests [wait in the proxy](crate::engine::core::servers::overload) meanwhile. Reads of a
+//! silent replica go to another server, if they can.
 //!
 //! A silence is *explained* if a request that [may take long](may_take_long) was sent before it
 //! began. A later request cannot be its cause. The metadata group waits longer for such a master,
@@ -73,6 +74,9 @@ impl Core {
         let silent = waited.min(silence.unheard_us);
         if silent < step {
             return Some(now + step - silent);
+        }
+        if self.settings.silent_us > 0 {
+            self.throttle_silent(server);
         }
         let is_asked = self.ask_beside_script(server as u16, &connections);
         let is_explained = silence.is_explained() || is_asked;
@@ -233,11 +237,12 @@ impl Core {
         }
     }
 
-    /// Whether a connection attempt is late only because its server is silent on the established
-    /// connections too. It then waits for as long as they do.
+    /// Whether a connection attempt is late only because its server is silent or slow on the
+    /// established connections too. It then waits up to `backend_recv_timeout`, as they do.
     pub(crate) fn shares_silence(&mut self, backend: BackendId) -> bool {
         let Backend { server, retired, ref times, .. } = self.backends[backend];
-        if retired || self.settings.silent_us == 0 {
+        let is_over = (1..=self.now_us - times.since_us).contains(&self.settings.recv_timeout_us);
+        if retired || is_over || self.settings.silent_us == 0 {
             return false;
         }
         let server = &self.routes.servers[usize::from(server)];
@@ -248,7 +253,7 @@ impl Core {
         let since_us = times.since_us + self.settings.silent_us;
         let was_heard = |other: BackendId| self.backends[other].times.heard_us > since_us;
         let Some(witness) = server.shared().find(is_witness) else { return false };
-        if server.connections().any(was_heard) {
+        if server.connections().any(was_heard) && self.backends[witness].throttle.is_none() {
             return false;
         }
         if self.backends[witness].in_flight.is_empty() {
