@@ -62,7 +62,7 @@ bench-moves: ## Compare slot moves with Valkey: keys per second, effect on clien
 bench-backup: ## Compare a backup and a restore with redis-cli --rdb and a server that loads the files; five minutes
 	@scripts/bench-cluster.sh backup
 
-bench-overload: ## Compare an overloaded Redis with one behind a proxy, for clients that retry; five minutes
+bench-overload: ## Compare an overloaded Redis with one behind a proxy, for clients that retry; three minutes
 	@scripts/bench-cluster.sh overload
 
 bench-hot-keys: ## Compare one Redis with a proxy that caches hot keys; about seven minutes

@@ -6,6 +6,7 @@ use clap::Parser;
 use codis_bench::{Programs, describe_machine, median_of};
 use codis_testbed::{Client, Redis, RedisOptions, Value, encode, eventually};
 use hdrhistogram::Histogram;
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -25,10 +26,10 @@ struct Options {
     #[arg(long, value_delimiter = ',', default_values_t = [1, 2, 5])]
     loads: Vec<u32>,
     /// Seconds per run
-    #[arg(long, default_value_t = 10)]
+    #[arg(long, default_value_t = 5)]
     seconds: u64,
     /// Runs per load; the table has their medians
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 5)]
     rounds: u64,
 }
 
@@ -48,9 +49,18 @@ const NOT_FOUND: &[u8; 5] = b"$-1\r\n";
 /// The pause between two requests to the other group.
 const PROBE_PAUSE: Duration = Duration::from_millis(2);
 
-fn server() -> Redis {
+fn server(core: Option<usize>) -> Redis {
     let args = ["--repl-diskless-sync-delay", "0"].map(str::to_owned).to_vec();
-    Redis::start_with(RedisOptions { args, ..RedisOptions::default() })
+    Redis::start_with(RedisOptions { args, core, ..RedisOptions::default() })
+}
+
+/// Keeps a core free of this thread and its later children, if there are several. Returns that core.
+fn spare_core() -> Option<usize> {
+    let mut cores = sched_getaffinity(None).expect("the cores are known");
+    let last = (0..CpuSet::MAX_CPU).filter(|core| cores.is_set(*core)).skip(1).last()?;
+    cores.unset(last);
+    sched_setaffinity(None, &cores).expect("this thread can be pinned");
+    Some(last)
 }
 
 fn fill(mut client: Client) {
@@ -102,6 +112,7 @@ async fn offer(address: SocketAddr, per_s: f64, length: Duration, seed: u64) -> 
         running.spawn(request(address, pool.pop()));
         due += Duration::from_secs_f64(-(1.0 - random.f64()).ln() / per_s);
     }
+    running.shutdown().await;
     f64::from(answers) / length.as_secs_f64()
 }
 
@@ -128,7 +139,15 @@ fn beside_probe<T>(mut client: Client, work: impl FnOnce() -> T) -> (T, f64) {
 fn main() {
     let options = Options::parse();
     let length = Duration::from_secs(options.seconds);
-    let [alone, master, replica, other] = [(); 4].map(|()| server());
+    let machine = describe_machine(&[]);
+    // The overloaded servers have a core of their own, as if they were on another machine.
+    let core = spare_core();
+    let [master, replica, other] = [core, None, None].map(server);
+    let filled = || {
+        let alone = server(core);
+        fill(alone.client());
+        alone
+    };
     let follow = ["REPLICAOF", "127.0.0.1", &master.port().to_string()];
     assert_eq!(replica.client().call(&follow), Value::ok());
     let replication = || replica.client().run("INFO replication").text();
@@ -138,14 +157,13 @@ fn main() {
     cluster.add_group(2, &[other.address()], slot..=slot);
     let slot = crc32fast::hash(SLOW_KEY.as_bytes()) % 1024;
     cluster.add_group(1, &[master.address(), replica.address()], slot..=slot);
-    cluster.add_proxies(1, &cluster.proxy_options(&options.programs.proxy).shards(2));
+    cluster.add_proxies(1, &cluster.proxy_options(&options.programs.proxy).shards(1));
     let proxy = &cluster.proxies[0];
-    fill(alone.client());
     fill(proxy.client());
-    let capacity = capacity(&alone);
+    let capacity = capacity(&filled());
     let ((), idle_us) = beside_probe(proxy.client(), || sleep(length));
 
-    println!("{}\n", describe_machine(&[]));
+    println!("{machine}\n");
     println!(
         "The server does {capacity:.0} searches/s. Without load, the other group's p99 is {idle_us} µs.\n"
     );
@@ -156,21 +174,17 @@ fn main() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a runtime can be made");
     for load in options.loads {
-        let run = |address: String, server: &Redis, seed: u64| {
+        let run = |address: String, seed: u64| {
             let address = address.parse().expect("it is an IP address");
             let work = offer(address, f64::from(load) * capacity, length, seed);
-            let result = beside_probe(proxy.client(), || runtime.block_on(work));
-            // It still runs the requests of clients that have left.
-            let mut client = server.client();
-            client.set_patience(Duration::from_secs(600));
-            while client.run("INFO clients").text().lines().any(has_many_clients) {
-                sleep(TIMEOUT);
-            }
-            result
+            beside_probe(proxy.client(), || runtime.block_on(work))
         };
         let round = |seed| {
-            let (direct, codis) =
-                (run(alone.address(), &alone, seed), run(proxy.address(), &master, seed));
+            // It would still run the requests of clients that have left, so each round has its own.
+            let alone = filled();
+            let direct = run(alone.address(), seed);
+            drop(alone);
+            let codis = run(proxy.address(), seed);
             [direct.0, codis.0, direct.1, codis.1]
         };
         let rounds: Vec<[f64; 4]> = (0..options.rounds).map(round).collect();
@@ -179,10 +193,4 @@ fn main() {
             cluster.group.members[0].process().printed().matches("replaces its master").count();
         println!("| {load} × | {} | {failovers} |", [0, 1, 2, 3].map(cell).join(" | "));
     }
-}
-
-/// Whether a line of INFO counts more clients than those of Codis itself.
-fn has_many_clients(line: &str) -> bool {
-    let count = line.strip_prefix("connected_clients:").and_then(|it| it.parse::<u32>().ok());
-    count.is_some_and(|count| count > 10)
 }

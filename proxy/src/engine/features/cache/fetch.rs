@@ -5,7 +5,8 @@
 //! key from then on, so a change between the two replies is reported between them.
 
 use super::Cache;
-use super::entries::{Asked, Fetch, REPLY_BYTES_MAX};
+use super::asked::{Asked, Fetch};
+use super::entries::REPLY_BYTES_MAX;
 use super::read::Read;
 use crate::command::{CommandId, ids};
 use crate::engine::core::servers::table::Route;

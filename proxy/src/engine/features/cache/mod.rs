@@ -23,6 +23,7 @@
 //! Slots with hot keys have no shortcuts ([`crate::engine::core::routing::route`]), so their
 //! requests pass through here. Requests for other slots cost nothing extra.
 
+mod asked;
 mod entries;
 mod fetch;
 mod read;

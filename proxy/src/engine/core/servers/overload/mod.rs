@@ -39,12 +39,12 @@ pub(crate) struct Throttle {
     measurement: Measurement,
     load: Load,
     /// The first and the last reply that was late, or that sessions had to wait for.
-    strained_us: Option<(u64, u64)>,
+    late_replies_us: Option<(u64, u64)>,
 }
 
 impl Throttle {
-    fn strain(&mut self, now_us: u64) {
-        self.strained_us.get_or_insert((now_us, now_us)).1 = now_us;
+    fn note_late_reply(&mut self, now_us: u64) {
+        self.late_replies_us.get_or_insert((now_us, now_us)).1 = now_us;
     }
 
     /// The sessions that wait for their turn.
@@ -78,7 +78,7 @@ impl Core {
         let path = target.path(&self.settings);
         let limit = Limit::by_latency(target.in_flight.len(), latency_us, path);
         if let Some(throttle) = self.throttle(backend, limit) {
-            throttle.strain(now_us);
+            throttle.note_late_reply(now_us);
         }
     }
 
@@ -110,7 +110,7 @@ impl Core {
             self.throttled.push(backend);
             let (queue, measurement) = Default::default();
             let load = Load::new(self.now_us);
-            Box::new(Throttle { limit, queue, measurement, load, strained_us: None })
+            Box::new(Throttle { limit, queue, measurement, load, late_replies_us: None })
         }))
     }
 
@@ -121,7 +121,9 @@ impl Core {
         let late_us = u64::from(target.round_trip_us) + u64::from(self.settings.late_us);
         if throttle.queue.is_empty()
             && throttle.measurement.pending() == 0
-            && throttle.strained_us.is_none_or(|(_, last_us)| self.now_us >= last_us + LASTING_US)
+            && throttle
+                .late_replies_us
+                .is_none_or(|(_, last_us)| self.now_us >= last_us + LASTING_US)
             && target.waits_us(self.now_us).0.is_none_or(|waited_us| waited_us < late_us)
         {
             self.end_throttle(backend);
@@ -140,7 +142,7 @@ impl Core {
     /// What a connection knows about its server's overload, if there is one.
     pub(crate) fn overload(&self, target: &Backend) -> Option<Overload> {
         let throttle = target.throttle.as_ref()?;
-        let (first_us, last_us) = throttle.strained_us?;
+        let (first_us, last_us) = throttle.late_replies_us?;
         let lasts = last_us >= first_us + LASTING_US && self.now_us < last_us + 2 * LASTING_US;
         lasts.then(|| {
             let (commands, clients) = throttle.load.shares(self.now_us);

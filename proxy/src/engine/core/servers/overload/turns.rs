@@ -211,7 +211,7 @@ impl Core {
         if marks.is_empty() && sample.requests > 0 {
             throttle.limit.adapt(*sample, path);
             if throttle.waiting().len() > throttle.limit.allowed() {
-                throttle.strain(now_us);
+                throttle.note_late_reply(now_us);
             }
         }
     }
