@@ -8,6 +8,7 @@
 #   OF        a folder with the programs to test
 #   NAMES     if set, only the moves of each seed's host names
 #   PRESSURE  if set, only each seed's stall, slow pipeline or full disk
+#   MACHINES  if set, only the product whose machines and zones die
 set -euo pipefail
 [ -z "${OF:-}" ] || OF=$(realpath "$OF")
 cd "$(dirname "$0")/.."
@@ -28,4 +29,4 @@ cargo build --locked --workspace "${build[@]}"
 [ -z "${SEED:-}" ] || : "${SEEDS:=1}"
 exec "$target/debug/codis-fleet" --programs "${OF:-$target/debug}" --logs "$target/fleet" \
     --seed "${SEED:-0}" --seeds "${SEEDS:-100}" --jobs "${JOBS:-$((2 * $(nproc)))}" \
-    ${NAMES:+--only-names} ${PRESSURE:+--only-pressure}
+    ${NAMES:+--only-names} ${PRESSURE:+--only-pressure} ${MACHINES:+--only-machines}

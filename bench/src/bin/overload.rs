@@ -54,7 +54,7 @@ fn server(core: Option<usize>) -> Redis {
     Redis::start_with(RedisOptions { args, core, ..RedisOptions::default() })
 }
 
-/// Keeps a core free of this thread and its later children, if there are several. Returns that core.
+/// Keeps one of several cores free of this thread and its later children, and returns it.
 fn spare_core() -> Option<usize> {
     let mut cores = sched_getaffinity(None).expect("the cores are known");
     let last = (0..CpuSet::MAX_CPU).filter(|core| cores.is_set(*core)).skip(1).last()?;

@@ -10,6 +10,7 @@ use codis_testbed::{ProxyOptions, Ran, Site, even_slots};
 use parking_lot::Mutex;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
@@ -30,7 +31,7 @@ pub(crate) struct Cluster {
     pub(crate) folder: PathBuf,
     /// The groups in which the operator has given up a server's data since the last check.
     pub(crate) discarded: Mutex<Vec<u64>>,
-    pub(crate) network: Network,
+    pub(crate) network: Rc<Network>,
     pub(crate) names: NameServer,
 }
 
@@ -64,9 +65,8 @@ impl Cluster {
         setup: &Setup,
         installed: &Installed,
         programs: &Path,
-        folder: &Path,
+        (network, folder): (Rc<Network>, &Path),
     ) -> Checked<Self> {
-        let network = Network::new();
         let site = |program: &str, host: Arc<Host>| {
             let name = format!("{program}-{}", host.ip());
             Site { folder: Some(folder.join(&name)), name, host: Some(host) }
@@ -255,7 +255,7 @@ fn run(admin: &Admin, line: &str) -> Ran {
     ran
 }
 
-fn must(admin: &Admin, line: &str) -> Checked {
+pub(crate) fn must(admin: &Admin, line: &str) -> Checked {
     let mut failure = String::new();
     for _ in 0..3 {
         let ran = run(admin, line);

@@ -23,9 +23,11 @@ use crate::tools;
 use crate::traits::{self, Traits};
 use crate::transitions;
 use crate::watchdog::Watchdog;
+use codis_testbed::Network;
 use fastrand::Rng;
 use std::fs;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -62,10 +64,10 @@ pub(crate) fn run(
     plan: &Plan,
     installed: &Installed,
     programs: &Path,
-    folder: &Path,
+    site: (Rc<Network>, &Path),
 ) -> Checked<String> {
     let mut history =
-        History::begin(Cluster::start(&plan.setup, installed, programs, folder)?, plan)?;
+        History::begin(Cluster::start(&plan.setup, installed, programs, site)?, plan)?;
     for episode in &plan.episodes {
         say(&format!("EPISODE: {episode}"));
         let (known, result) = (history.minor.len(), history.run(episode));

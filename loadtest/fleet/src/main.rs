@@ -18,6 +18,7 @@ mod history;
 mod imports;
 mod ledger;
 mod losses;
+mod machines;
 mod names;
 mod operations;
 mod operator;
@@ -36,13 +37,14 @@ mod values;
 mod watchdog;
 
 use clap::Parser;
-use codis_testbed::{Sandbox, beside, not_tested};
+use codis_testbed::{Network, Sandbox, beside, not_tested};
 use draw::{NameFault, Plan};
 use parking_lot::Mutex;
 use releases::Installed;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
+use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -73,6 +75,9 @@ struct Options {
     /// Skip everything of a seed but its stall, slow pipeline or full disk
     #[arg(long)]
     only_pressure: bool,
+    /// Skip everything of a seed but the product whose machines die, which every fourth seed has
+    #[arg(long)]
+    only_machines: bool,
     /// Do not fail if releases are missing, or if this machine allows no network namespace
     #[arg(long)]
     skip_missing: bool,
@@ -118,8 +123,17 @@ fn run_inside(options: &Options, installed: &Installed) -> bool {
         let (episodes, rounds, import, backups, changes_password, name_faults) = Default::default();
         plan = Plan { episodes, rounds, import, backups, changes_password, name_faults, ..plan };
     }
-    println!("{plan}");
-    let result = history::run(&plan, installed, &options.programs(), &options.folder(options.seed));
+    let (programs, folder) = (options.programs(), options.folder(options.seed));
+    let (network, server) = (Rc::new(Network::new()), installed.program(plan.setup.groups[0][0]));
+    let machines = || machines::run(options.seed, &network, (&programs, server), &folder);
+    let has_machines = options.seed % 4 == 3 && !options.only_names && !options.only_pressure;
+    let result = if options.only_machines {
+        machines()
+    } else {
+        println!("{plan}");
+        let history = history::run(&plan, installed, &programs, (Rc::clone(&network), &folder));
+        history.and_then(|it| Ok(if has_machines { format!("{it}; {}", machines()?) } else { it }))
+    };
     match &result {
         Ok(summary) => println!("{summary}"),
         Err(broken) => println!("{broken}"),
@@ -183,6 +197,7 @@ fn run_apart(options: &Options, seed: u64) -> Result<(), String> {
         .arg(options.programs())
         .args(options.only_names.then_some("--only-names"))
         .args(options.only_pressure.then_some("--only-pressure"))
+        .args(options.only_machines.then_some("--only-machines"))
         .stdin(Stdio::null())
         .stderr(history.try_clone().expect("a file can be opened twice"))
         .stdout(history)

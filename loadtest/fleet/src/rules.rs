@@ -26,6 +26,7 @@ pub(crate) enum Rule {
     Backups,
     Shapes,
     Names,
+    Survives,
 }
 
 impl Rule {
@@ -47,6 +48,7 @@ impl Rule {
             Self::Backups => "a restore gives the data of its moment",
             Self::Shapes => "the product takes its declared shape, and clients get no error",
             Self::Names => "outdated or failing names need no operator, and status reports them",
+            Self::Survives => "the product survives what status says that it survives",
             Self::Passwords => "passwords stay secret and in force, and change without an error",
         }
     }

@@ -75,11 +75,15 @@ impl Rule {
     }
 }
 
-/// Settings as the metadata group takes them.
-fn texts(values: BTreeMap<String, Value>) -> Result<BTreeMap<String, String>, String> {
+/// Settings as the metadata group takes them. `booleans` are the words for false and true.
+fn texts(
+    values: BTreeMap<String, Value>,
+    booleans: [&str; 2],
+) -> Result<BTreeMap<String, String>, String> {
     let text = |(name, value)| match value {
         Value::String(text) => Ok((name, text)),
-        Value::Integer(_) | Value::Boolean(_) => Ok((name, value.to_string())),
+        Value::Integer(number) => Ok((name, number.to_string())),
+        Value::Boolean(is_on) => Ok((name, booleans[usize::from(is_on)].to_owned())),
         _ => Err(format!("{name} must be a text, a whole number, true or false")),
     };
     values.into_iter().map(text).collect()
@@ -112,8 +116,8 @@ pub(crate) fn parse(text: &str) -> Result<api::Declaration, String> {
         groups: Some(file.groups),
         replicas: file.replicas,
         servers: file.servers.into_iter().map(server).collect::<Result<_, String>>()?,
-        settings: texts(file.settings)?,
-        server_settings: texts(file.server_settings)?,
+        settings: texts(file.settings, ["false", "true"])?,
+        server_settings: texts(file.server_settings, ["no", "yes"])?,
         placement: placement.transpose()?,
     })
 }
@@ -197,6 +201,12 @@ notify-keyspace-events = "Ex""#;
         assert!(declared.placement.as_ref().is_some_and(|it| it.rules.len() > programs().len()));
         assert_eq!(show(&declared), FILE);
         assert_eq!(parse(&FILE.replace("write_acks = \"1\"", "write_acks = 1")), Ok(declared));
+    }
+
+    #[test]
+    fn a_boolean_is_spelt_as_redis_wants_it() {
+        let declared = parse(&format!("{FILE}\nactivedefrag = true\n")).expect("it is valid");
+        assert_eq!(declared.server_settings["activedefrag"], "yes");
     }
 
     #[test]

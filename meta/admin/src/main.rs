@@ -12,6 +12,7 @@ mod commands;
 mod compat;
 mod confirm;
 mod declaration;
+mod lists;
 mod output;
 mod top;
 

@@ -500,10 +500,22 @@ table! { (Severity, Effect, Remedy);
          memory and the master's release or a newer one, on another host and in another zone than the master"
         "组 {group} 的从节点 {server} 已宕机，且没有合适的备用服务器。请添加一台：\
          内存不少于 {size}，版本不低于主节点，且与主节点不在同一主机和可用区";
-    TooManyDown { count, total } Risk None ListGroups
-        "no replica is replaced, because {count} of {total} servers are down at once. Check the network, and \
-         remove servers that are gone for good"
-        "{total} 台服务器中有 {count} 台同时宕机，因此不会替换任何从节点。\
+    SpareTooSmall { server, size } Note None ListSpares
+        "the spare {server} could replace no server, because it needs at least {size} of memory"
+        "备用服务器 {server} 无法接替任何服务器，因为它至少需要 {size} 内存";
+    SpareTooOld { server } Note None ListSpares
+        "the spare {server} could replace no server, because its release cannot follow the masters"
+        "备用服务器 {server} 无法接替任何服务器，因为它的版本无法复制主节点";
+    SpareTooNear { server } Note None ListSpares
+        "the spare {server} could replace no server without joining a master on its own machine or in its own zone"
+        "备用服务器 {server} 无法接替任何服务器，否则它会与主节点位于同一机器或可用区";
+    SpareWithoutReplicas { server } Note None ListSpares
+        "the spare {server} could replace no server, because spares replace replicas, and no group has one"
+        "备用服务器 {server} 无法接替任何服务器，因为备用服务器只接替从节点，而所有组都没有从节点";
+    TooManyDown { count, total, machines } Risk None ListGroups
+        "no replica is replaced, because {count} of {total} servers are down at once, on {machines} machines. Check \
+         the network, and remove servers that are gone for good"
+        "{total} 台服务器中有 {count} 台同时宕机，涉及 {machines} 台机器，因此不会替换任何从节点。\
          请检查网络，并移除已永久失效的服务器";
     StepRefused { reason } Note None ListSpares
         "a step is retried: {reason}"
@@ -514,6 +526,15 @@ table! { (Severity, Effect, Remedy);
     AwaitsServer { server } Note None None
         "{server} is being prepared"
         "正在准备 {server}";
+    AwaitsDeadServer { server, group } Note None CheckServer
+        "{server} of group {group} is needed, but does not answer"
+        "需要组 {group} 的 {server}，但它没有响应";
+    SuccessorRemoved { server, group } Note None None
+        "no server leaves group {group}, because {server} was to join it and has been removed"
+        "组 {group} 的服务器不会离开，因为本应加入的 {server} 已被移除";
+    AwaitsTransfer { server, group } Note None None
+        "{server} is still needed in group {group}"
+        "组 {group} 仍需要 {server}";
     AwaitsReplica { server, group } Note None None
         "{server} is not in sync with the master of group {group} yet"
         "{server} 尚未与组 {group} 的主节点同步";
@@ -540,8 +561,20 @@ table! { (Severity, Effect, Remedy);
          release or a newer one"
         "键无法从 {source}（{version}）迁移到 {target}（{older}），后者无法读取：请使用相同或更新的版本";
     GroupsShareHost { groups } Note None None
-        "servers of group {groups} share a host, because there are too few hosts"
-        "组 {groups} 的服务器位于同一主机，因为主机数量不足";
+        "servers of group {groups} share a host. A server on another host could replace one"
+        "组 {groups} 的服务器位于同一主机。可用其他主机上的服务器替换其中之一";
+    PlanWithoutZones {} Note None None
+        "no server has a zone, so the servers of a group may be in the same one. If you have zones, give each server's"
+        "没有服务器设置可用区，因此同组的服务器可能位于同一可用区。如果有可用区，请为每台服务器指定";
+    PlanIgnoresMemory {} Note None None
+        "the groups differ in memory, but get equal shares. `--by bytes` balances by the share of maxmemory"
+        "各组内存不同，但分得的份额相同。`--by bytes` 会按 maxmemory 的占比均衡";
+    PlanSurvivesLess { places, groups } Note DataLoss None
+        "the product will no longer survive the loss of {places}, because of group {groups}"
+        "由于组 {groups}，产品将无法再承受失去 {places}";
+    PlanSettingRefused { reason } Note None None
+        "server_settings cannot be used: {reason}"
+        "无法使用 server_settings：{reason}";
     GroupsShareZone { groups } Note None None
         "servers of group {groups} share a zone, because there are too few servers in other zones"
         "组 {groups} 的服务器位于同一可用区，因为其他可用区的服务器不足";
@@ -573,6 +606,12 @@ table! { (Severity, Effect, Remedy);
     GroupsWithoutReplica { groups } Note DataLoss None
         "group {groups} has no replica, so no server can replace its master"
         "组 {groups} 没有从节点，因此没有服务器能接替其主节点";
+    GroupsOnOneMachine { groups } Note DataLoss ListGroups
+        "all servers of group {groups} are on one machine. Add a replica on another one"
+        "组 {groups} 的所有服务器位于同一台机器。请在其他机器上添加从节点";
+    GroupsInOneZone { groups } Note DataLoss ListGroups
+        "all servers of group {groups} are in one zone. Add a replica in another one"
+        "组 {groups} 的所有服务器位于同一可用区。请在其他可用区添加从节点";
     GroupsWithoutSuccessor { groups } Risk None ListGroups
         "no replica of group {groups} can replace its master, because all have replica-priority 0. Raise it on one"
         "组 {groups} 的从节点都无法接替主节点，因为 replica-priority 均为 0。\
@@ -1001,6 +1040,10 @@ table! { (Severity, Effect, Remedy);
          live, including its own. To keep them, raise its maxmemory"
         "组 {group}（{server}）将接收约 {needed}，可用空间为 {room}：它会淘汰设有过期时间的键，包括自己原有的键。\
          如要保留，请调高其 maxmemory";
+    MachineOverfilled { machine, needed, room } Note DataLoss None
+        "the servers on machine {machine} get about {needed} together, but it has only {room} left. Move fewer keys \
+         there, or add memory"
+        "机器 {machine} 上的服务器共将接收约 {needed}，但它只剩 {room}。请减少迁入的键，或增加内存";
     NoRoomInMaxmemory { group, server, needed, room } Note None CheckServer
         "the keys do not fit: group {group} ({server}) gets about {needed}, and has room for {room}. Move fewer slots \
          there, add a group, or raise its maxmemory"

@@ -139,6 +139,12 @@ table! { ();
         "create group {group} with the master {server}" "创建组 {group}，主节点为 {server}";
     StepAddReplica { server, group }
         "add {server} to group {group} as a replica" "将 {server} 作为从节点加入组 {group}";
+    StepTransfer { server, from, group }
+        "move {server} from group {from} to group {group}, once its old copy is not needed"
+        "待旧副本不再需要后，将 {server} 从组 {from} 移到组 {group}";
+    StepSpreadMaster { server, group }
+        "make {server} the master of group {group}, to spread the masters over the machines"
+        "将 {server} 提升为组 {group} 的主节点，使主节点分散到各台机器";
     StepKeepKeys { server, keys }
         "keep the {keys} keys of {server} as the product's data" "保留 {server} 的 {keys} 个键作为产品的数据";
     StepWipe { server, keys } "DELETE the {keys} keys of {server}" "删除 {server} 的 {keys} 个键";
@@ -163,6 +169,25 @@ table! { ();
     StepRemoveRules { rules } "remove the placement rules for {rules}" "移除放置规则：{rules}";
     StepOrderRules {} "change the order of the placement rules" "调整放置规则的顺序";
     StepContinue {} "take over from the change of shape that is under way" "接续正在进行的形态变更";
+
+    // The parts of the line that says what the product survives.
+    SurvivesMachines {} "Survives the loss of any one machine" "可承受失去任意一台机器";
+    SurvivesZones {} " or zone" "或任意一个可用区";
+    HasFailed {} "Has a failure now" "当前已有故障";
+    NotMachine { machine } "Does not survive the loss of machine {machine}" "无法承受失去机器 {machine}";
+    NorMachine { machine } ", nor of machine {machine}" "、机器 {machine}";
+    NotZone { zone } "; not of zone {zone}" "；无法承受失去可用区 {zone}";
+    NorZone { zone } ", nor of zone {zone}" "、可用区 {zone}";
+    NorMore { count } ", nor of {count} more" "及另外 {count} 处";
+    ZonesUnknown { machines }
+        "; unknown for zones, because {machines} has none" "；可用区情况未知，因为 {machines} 没有可用区";
+    PartsBegin {} " (" "（";
+    PartsAnd {} ", and " "，以及";
+    PartsEnd {} ")" "）";
+    PartGroups { groups } "group {groups}" "组 {groups}";
+    PartMembers { count, total } "{count} of {total} members" "{total} 个成员中的 {count} 个";
+    PartProxies {} "all proxies" "所有代理";
+    PartSentinels {} "too many sentinels" "过多的哨兵";
 
     // The state of a spare.
     SpareReady {} "ready" "就绪";

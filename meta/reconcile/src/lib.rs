@@ -28,6 +28,7 @@
 mod failover;
 mod fence;
 mod leader;
+mod machines;
 mod membership;
 pub mod moves;
 mod promotion;
@@ -56,6 +57,7 @@ pub use leader::error::{OperationError, OperationResult, Unfit};
 pub use leader::handle::{Reconciler, start};
 pub use leader::member::{Lost, Member};
 pub use leader::operations::Operations;
+pub use machines::Machines;
 pub use membership::join::Fit;
 pub use membership::spares::{Reset, only_copy};
 pub use moves::{KeySample, SlotWeight};

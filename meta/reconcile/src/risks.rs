@@ -1,6 +1,6 @@
 //! Finds the setups in which a guarantee does not hold, before that does harm.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
@@ -9,6 +9,7 @@ use codis_state::risks::is_acknowledged;
 use codis_state::settings::{self, Setting};
 use codis_state::version::V5;
 
+use crate::Machines;
 use crate::failover::decide::candidate::priority;
 use crate::failover::group::{Authority, Group};
 use crate::server::findings::Finding;
@@ -26,6 +27,9 @@ struct Setup<'a> {
     is_unconfirmed: bool,
     /// How many sentinels the product has.
     sentinels: usize,
+    /// All its servers are on one of the product's machines, or in one of its zones.
+    is_on_one_machine: bool,
+    is_in_one_zone: bool,
 }
 
 impl Setup<'_> {
@@ -69,7 +73,7 @@ macro_rules! rule {
     };
 }
 
-const RULES: [Rule; 17] = [
+const RULES: [Rule; 19] = [
     rule!(MastersUnconfirmed, |it| it.is_unconfirmed),
     rule!(SentinelsUnknown, |it| it.has_replicas() && it.any(|seen| seen.sentinels > it.sentinels)),
     rule!(WriteAcksWithSentinels, |it| it.has_acks() && it.group.has_sentinels),
@@ -91,6 +95,8 @@ const RULES: [Rule; 17] = [
         it.is_restored && it.any(|seen| seen.has(Finding::OutsideReplicas))
     }),
     rule!(GroupsWithoutReplica, |it| !it.has_replicas()),
+    rule!(GroupsOnOneMachine, |it| it.has_replicas() && it.is_on_one_machine),
+    rule!(GroupsInOneZone, |it| it.has_replicas() && it.is_in_one_zone && !it.is_on_one_machine),
     rule!(SentinelsDecide, |it| !it.has_acks() && it.has_replicas() && it.group.has_sentinels),
     rule!(WriteAcksNeedAllReplicas, |it| {
         it.has_acks() && it.group.replicas.len() == it.group.acks as usize
@@ -139,6 +145,10 @@ pub fn codes(group: u32) -> impl Iterator<Item = String> {
 /// One problem for each risk that nobody has acknowledged.
 #[must_use]
 pub fn open(state: &pb::State, poll: &BTreeMap<String, Polled>) -> Vec<Problem> {
+    let machines = Machines::polled(poll);
+    let machine = |it: &pb::Server| Some(machines.of(&it.address).to_owned());
+    let zone = |it: &pb::Server| Some(it.datacenter.to_lowercase()).filter(|it| !it.is_empty());
+    let (on_one_machine, in_one_zone) = (undivided(state, machine), undivided(state, zone));
     let setup = |id: &u32| {
         let group =
             Group::of(state, *id).filter(|_| state.slots.iter().any(|it| it.group == *id))?;
@@ -153,6 +163,8 @@ pub fn open(state: &pb::State, poll: &BTreeMap<String, Polled>) -> Vec<Problem> 
             is_restored,
             is_unconfirmed: recovery::is_unconfirmed(state, *id),
             sentinels: state.sentinels.len(),
+            is_on_one_machine: on_one_machine.contains(id),
+            is_in_one_zone: in_one_zone.contains(id),
         })
     };
     let setups: Vec<Setup<'_>> = state.groups.keys().filter_map(setup).collect();
@@ -165,6 +177,17 @@ pub fn open(state: &pb::State, poll: &BTreeMap<String, Polled>) -> Vec<Problem> 
         Problem { details: advice.into_iter().collect(), ..problem }
     };
     of_groups.chain(of_settings).map(with_advice).collect()
+}
+
+/// The groups whose servers are all in one place, if the product has servers in several.
+fn undivided(state: &pb::State, place: impl Fn(&pb::Server) -> Option<String>) -> BTreeSet<u32> {
+    let (mut all, mut groups) = (BTreeSet::new(), BTreeSet::new());
+    for group in state.groups.values() {
+        let places: BTreeSet<_> = group.servers.iter().map(&place).collect();
+        groups.extend((places.len() == 1 && !places.contains(&None)).then_some(group.id));
+        all.extend(places.into_iter().flatten());
+    }
+    if all.len() > 1 { groups } else { BTreeSet::new() }
 }
 
 fn found(rule: &Rule, setups: &[Setup<'_>], state: &pb::State) -> Option<Problem> {

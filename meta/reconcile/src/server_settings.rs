@@ -45,7 +45,7 @@ struct Refused {
     why: String,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct SettingsTarget {
     address: String,
     group: u32,
@@ -108,14 +108,17 @@ impl ServerSettings {
         }
     }
 
-    /// Finds out whether the servers accept `values`. They keep their present ones.
+    /// Finds out whether the servers and `others` accept `values`. They keep their present ones.
     pub(super) async fn try_out<M: Member, S: Servers>(
         &self,
         context: &Context<M, S>,
         values: &Values,
+        others: &[String],
     ) -> OperationResult<()> {
         let _changing = self.given.lock().await;
-        let servers = context.member.read_stale(servers_of).await?;
+        let mut servers = context.member.read_stale(servers_of).await?;
+        let other = |it: &String| SettingsTarget { address: it.clone(), ..Default::default() };
+        servers.extend(others.iter().map(other));
         let ask = |server: SettingsTarget| async move {
             let call = |mut kept: Kept| async move { try_on(&mut kept, values).await };
             let answer = self.connections.call(&server.address, "CONFIG SET", call).await;

@@ -20,9 +20,26 @@ pub fn next_number(data: &pb::State) -> u64 {
     data.goal.as_ref().map_or(0, |last| last.number).saturating_add(1)
 }
 
+/// The group that a server is to join.
+#[must_use]
+pub fn destination(goal: &pb::Goal, address: &str) -> Option<u32> {
+    goal.joins.iter().find(|join| join.address == address).map(|join| join.group)
+}
+
+/// The order to leave for a server of this group. One that changes its group has none in the new
+/// one.
+#[must_use]
+pub fn leave_of<'a>(goal: &'a pb::Goal, group: u32, address: &str) -> Option<&'a pb::goal::Leave> {
+    let leave = goal.leaves.iter().find(|leave| leave.address == address);
+    leave.filter(|_| destination(goal, address) != Some(group))
+}
+
 pub(super) fn set(data: &mut pb::State, change: &pb::GoalSet) -> Result<(), Refusal> {
     version::need(data, version::V4, "the shape of the product cannot be declared")?;
-    let goal = change.goal.clone().unwrap_or_default();
+    let mut goal = change.goal.clone().unwrap_or_default();
+    if data.version < version::V5 {
+        (goal.masters, goal.capacities) = Default::default();
+    }
     let number = next_number(data);
     Refusal::unless([0, number].contains(&goal.number), Code::EpochConflict, || {
         "another create, scale or apply has begun since this one was planned: plan it again".into()
@@ -61,10 +78,11 @@ pub fn cancel_moves_to(data: &mut pb::State, drained: &[u32]) {
 /// Refuses a goal with a step that could never be taken.
 fn check(data: &pb::State, goal: &pb::Goal) -> Result<(), Refusal> {
     let count = goal.joins.len().max(goal.leaves.len()).max(goal.drained.len());
+    let count = count.max(goal.masters.len()).max(goal.capacities.len());
     Refusal::unless(count <= SPARES_MAX, Code::LimitReached, || {
         format!("at most {SPARES_MAX} servers can join or leave at a time: take several steps")
     })?;
-    let joining = goal.joins.iter().map(|join| &join.address);
+    let joining = goal.joins.iter().map(|join| &join.address).chain(&goal.masters);
     let keeper = Some(&goal.keeper).filter(|keeper| !keeper.is_empty());
     for address in joining.chain(goal.leaves.iter().map(|leave| &leave.address)).chain(keeper) {
         address::canonical(address, Kind::TcpOrPath)?;
@@ -115,8 +133,8 @@ fn end(data: &mut pb::State, phase: Phase) {
 
 /// Follows a server to its new address.
 pub(super) fn rename(data: &mut pb::State, old: &str, new: &str) {
-    let Some(pb::Goal { joins, leaves, keeper, .. }) = &mut data.goal else { return };
-    let joining = joins.iter_mut().map(|join| &mut join.address);
+    let Some(pb::Goal { joins, leaves, keeper, masters, .. }) = &mut data.goal else { return };
+    let joining = joins.iter_mut().map(|join| &mut join.address).chain(masters);
     let all = joining.chain(leaves.iter_mut().map(|leave| &mut leave.address)).chain([keeper]);
     all.filter(|address| *address == old).for_each(|address| new.clone_into(address));
 }

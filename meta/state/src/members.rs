@@ -6,6 +6,7 @@
 use super::limits::{MEMBERS_SEEN_MAX, NAME_BYTES_MAX};
 use super::refusal::Refusal;
 use super::text;
+use super::version::V5;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 
@@ -14,6 +15,8 @@ pub(super) fn started(data: &mut pb::State, change: &pb::MemberStarted) -> Resul
         "the command names no member: report it".into()
     })?;
     text::check_text("member's version", &change.version, NAME_BYTES_MAX)?;
+    let zone = if data.version >= V5 { change.zone.clone() } else { String::new() };
+    text::check_text("member's zone", &zone, NAME_BYTES_MAX)?;
     let seen = &mut data.members_seen;
     let room = seen.contains_key(&change.id) || seen.len() < MEMBERS_SEEN_MAX;
     Refusal::unless(room, Code::LimitReached, || {
@@ -22,8 +25,7 @@ pub(super) fn started(data: &mut pb::State, change: &pb::MemberStarted) -> Resul
              restore a backup into a new group before adding more"
         )
     })?;
-    let record =
-        pb::MemberRecord { version: change.version.clone(), start_unix_ms: change.start_unix_ms };
-    seen.insert(change.id, record);
+    let (version, start_unix_ms) = (change.version.clone(), change.start_unix_ms);
+    seen.insert(change.id, pb::MemberRecord { version, start_unix_ms, zone });
     Ok(())
 }

@@ -112,6 +112,51 @@ pub struct Status {
     /// Not set by leaders before release 0.5.
     #[prost(message, optional, tag = "19")]
     pub risks: ::core::option::Option<Risks>,
+    /// Not set before slots are assigned, and by leaders before release 0.5.
+    #[prost(message, optional, tag = "20")]
+    pub survival: ::core::option::Option<Survival>,
+}
+/// The losses after which all slots accept writes again without an operator, and the metadata group
+/// has a majority.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Survival {
+    /// One line for people, and its parts for translations.
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub phrases: ::prost::alloc::vec::Vec<super::super::problem::v1::Phrase>,
+    #[prost(bool, tag = "3")]
+    pub any_machine: bool,
+    /// Not set if there are no zones, or if it depends on the machines in `without_zone`.
+    #[prost(bool, optional, tag = "4")]
+    pub any_zone: ::core::option::Option<bool>,
+    /// The losses that the product does not survive: machines first, then zones.
+    #[prost(message, repeated, tag = "5")]
+    pub fatal: ::prost::alloc::vec::Vec<FatalLoss>,
+    /// The machines whose zones must be known for `any_zone`.
+    #[prost(string, repeated, tag = "6")]
+    pub without_zone: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What fails with a machine or a zone. If it names neither, this has failed already.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FatalLoss {
+    #[prost(string, tag = "1")]
+    pub machine: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub zone: ::prost::alloc::string::String,
+    #[prost(uint32, repeated, tag = "3")]
+    pub gids: ::prost::alloc::vec::Vec<u32>,
+    /// If the metadata group has no majority then: how many voters are down, of how many.
+    #[prost(uint32, tag = "4")]
+    pub members_down: u32,
+    #[prost(uint32, tag = "5")]
+    pub members: u32,
+    /// Whether no proxy is left.
+    #[prost(bool, tag = "6")]
+    pub proxies: bool,
+    /// Whether too few sentinels are left for a failover.
+    #[prost(bool, tag = "7")]
+    pub sentinels: bool,
 }
 /// The problems that `RiskAcknowledge` can end.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -231,6 +276,10 @@ pub struct PlanShapeRequest {
     /// The servers whose data may be deleted.
     #[prost(string, repeated, tag = "3")]
     pub wipe: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The highest cluster version whose fields of a goal the caller sends back with the change; 0
+    /// counts as 4. The plan needs no later ones.
+    #[prost(uint32, tag = "4")]
+    pub caller_version: u32,
 }
 /// Nested message and enum types in `PlanShapeRequest`.
 pub mod plan_shape_request {
@@ -306,6 +355,11 @@ pub struct ShapePlan {
     /// As in MovesChecked.
     #[prost(message, repeated, tag = "8")]
     pub refused: ::prost::alloc::vec::Vec<PlacementSuggestion>,
+    #[prost(message, optional, tag = "9")]
+    pub memory: ::core::option::Option<MemoryPlan>,
+    /// What the product survives afterwards, if all its servers are up.
+    #[prost(message, optional, tag = "10")]
+    pub survival: ::core::option::Option<Survival>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddSpareRequest {
@@ -608,6 +662,9 @@ pub struct AddServerRequest {
     pub addr: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub datacenter: ::prost::alloc::string::String,
+    /// Accept a data center that differs from a known one only in letter case, as Codis does.
+    #[prost(bool, tag = "5")]
+    pub any_datacenter: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListSentinelsRequest {}
@@ -920,6 +977,48 @@ pub struct MovesChecked {
     /// The entries of `room` and `no_room`, with their codes.
     #[prost(message, repeated, tag = "6")]
     pub capacity: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+    /// Not set by leaders before release 0.5.
+    #[prost(message, optional, tag = "7")]
+    pub memory: ::core::option::Option<MemoryPlan>,
+}
+/// What a change does to the memory of servers. The figures are estimates from samples of keys.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MemoryPlan {
+    #[prost(message, repeated, tag = "1")]
+    pub transfers: ::prost::alloc::vec::Vec<memory_plan::Transfer>,
+    /// The servers of the groups that give keys, get keys, or get a server. Each master comes first.
+    #[prost(message, repeated, tag = "2")]
+    pub servers: ::prost::alloc::vec::Vec<memory_plan::Fill>,
+}
+/// Nested message and enum types in `MemoryPlan`.
+pub mod memory_plan {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Transfer {
+        #[prost(uint32, tag = "1")]
+        pub from_gid: u32,
+        #[prost(uint32, tag = "2")]
+        pub to_gid: u32,
+        /// Not set if it is unknown, like the figures below.
+        #[prost(uint64, optional, tag = "3")]
+        pub bytes: ::core::option::Option<u64>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Fill {
+        #[prost(string, tag = "1")]
+        pub addr: ::prost::alloc::string::String,
+        #[prost(uint32, tag = "2")]
+        pub gid: u32,
+        #[prost(string, tag = "3")]
+        pub zone: ::prost::alloc::string::String,
+        /// Its maxmemory, or else the memory of its machine.
+        #[prost(uint64, optional, tag = "4")]
+        pub limit_bytes: ::core::option::Option<u64>,
+        #[prost(uint64, optional, tag = "5")]
+        pub before_bytes: ::core::option::Option<u64>,
+        /// What it needs afterwards, without eviction.
+        #[prost(uint64, optional, tag = "6")]
+        pub after_bytes: ::core::option::Option<u64>,
+    }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetMovesRequest {}
@@ -1054,7 +1153,7 @@ pub mod rebalance_request {
     #[repr(i32)]
     pub enum By {
         Slots = 0,
-        /// By MEMORY USAGE. This needs a walk through the keys of all masters.
+        /// By MEMORY USAGE, as a share of maxmemory. This needs a walk through the keys of all masters.
         Bytes = 1,
         Keys = 2,
         /// By the requests that proxies have sampled in the last minutes. Weights are requests in 1,000
@@ -1107,6 +1206,9 @@ pub struct RebalancePlan {
     /// The calls that assign the offline slots.
     #[prost(message, repeated, tag = "6")]
     pub assignments: ::prost::alloc::vec::Vec<AssignSlotsRequest>,
+    /// Rebalance does not set it. codis-admin adds it from CheckMoves.
+    #[prost(message, optional, tag = "7")]
+    pub memory: ::core::option::Option<MemoryPlan>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlannedMove {
@@ -2064,6 +2166,28 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "EditPlacement"));
             self.inner.unary(req, path, codec).await
         }
+        /// Like CheckMoves, for the keys that a change of the rules would move. Since release 0.5.
+        pub async fn check_placement(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EditPlacementRequest>,
+        ) -> std::result::Result<tonic::Response<super::MovesChecked>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/CheckPlacement",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "CheckPlacement"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Suggests rules for the requests that proxies have refused lately because their keys were on
         /// several servers.
         pub async fn suggest_placement(
@@ -2911,6 +3035,11 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::EditPlacementRequest>,
         ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
+        /// Like CheckMoves, for the keys that a change of the rules would move. Since release 0.5.
+        async fn check_placement(
+            &self,
+            request: tonic::Request<super::EditPlacementRequest>,
+        ) -> std::result::Result<tonic::Response<super::MovesChecked>, tonic::Status>;
         /// Suggests rules for the requests that proxies have refused lately because their keys were on
         /// several servers.
         async fn suggest_placement(
@@ -4229,6 +4358,51 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = EditPlacementSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/CheckPlacement" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckPlacementSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::EditPlacementRequest>
+                    for CheckPlacementSvc<T> {
+                        type Response = super::MovesChecked;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EditPlacementRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::check_placement(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckPlacementSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

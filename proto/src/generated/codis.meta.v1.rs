@@ -362,7 +362,7 @@ pub struct Goal {
     /// Whether offline slots are assigned.
     #[prost(bool, tag = "6")]
     pub assigns: bool,
-    /// Whether slots move until all groups have the same number.
+    /// Whether slots move until each group has its share.
     #[prost(bool, tag = "7")]
     pub balances: bool,
     /// The master that comes with keys, and therefore gets all slots first; empty for none.
@@ -382,6 +382,16 @@ pub struct Goal {
     /// Not set if the rules stay.
     #[prost(message, optional, tag = "11")]
     pub placement: ::core::option::Option<goal::Rules>,
+    /// The following exist since cluster version 5. From then on, a server in `joins` may also be in
+    /// `leaves`: it changes its group.
+    ///
+    /// The replicas that become masters, if they are in step.
+    #[prost(string, repeated, tag = "12")]
+    pub masters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The memory of each group, in bytes. Slots are shared in this proportion; if it is empty,
+    /// equally.
+    #[prost(btree_map = "uint32, uint64", tag = "13")]
+    pub capacities: ::prost::alloc::collections::BTreeMap<u32, u64>,
 }
 /// Nested message and enum types in `Goal`.
 pub mod goal {
@@ -585,6 +595,9 @@ pub struct MemberRecord {
     pub version: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub start_unix_ms: u64,
+    /// Since cluster version 5.
+    #[prost(string, tag = "3")]
+    pub zone: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Slot {
@@ -2190,6 +2203,9 @@ pub struct MemberStarted {
     pub version: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub start_unix_ms: u64,
+    /// Ignored before cluster version 5.
+    #[prost(string, tag = "4")]
+    pub zone: ::prost::alloc::string::String,
 }
 /// An operator adds or removes a member of the group. This is for the history: Raft has the members.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

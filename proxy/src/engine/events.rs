@@ -246,6 +246,10 @@ impl Engine {
                     self.resume(session);
                     is_due = true;
                 }
+                while let Some(session) = self.core.next_watched_turn(backend) {
+                    self.resume(session);
+                    is_due = true;
+                }
             }
             self.resume_sessions();
         }

@@ -108,6 +108,7 @@ impl Session {
         let declared =
             api::Declaration { servers: servers.collect(), groups: Some(1), ..Default::default() };
         let request = api::PlanShapeRequest {
+            caller_version: codis_state::VERSION,
             mode: api::plan_shape_request::Mode::Apply.into(),
             declaration: Some(declared),
             wipe: Vec::new(),
@@ -146,8 +147,13 @@ impl Session {
             for (place, server) in group.servers.iter().enumerate() {
                 let (addr, datacenter) = (server.addr.clone(), server.datacenter.clone());
                 if known.is_none_or(|known| known.servers.len() <= place) {
-                    let request =
-                        api::AddServerRequest { call: self.named(), gid, addr, datacenter };
+                    let request = api::AddServerRequest {
+                        call: self.named(),
+                        gid,
+                        addr,
+                        datacenter,
+                        any_datacenter: true,
+                    };
                     let added = self.client.call(request, Api::add_server).await?;
                     added.notes.iter().for_each(|note| self.output.said(&format!("note: {note}")));
                 }

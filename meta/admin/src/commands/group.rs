@@ -238,7 +238,13 @@ impl Session {
                     self.take_over(&addr, taking.confirm).await?;
                 }
                 let call = self.change(wait);
-                let request = api::AddServerRequest { call, gid, addr: addr.clone(), datacenter };
+                let request = api::AddServerRequest {
+                    call,
+                    gid,
+                    addr: addr.clone(),
+                    datacenter,
+                    any_datacenter: false,
+                };
                 let changed = self.client.call(request, Api::add_server).await?;
                 self.changed(&format!("{addr} is a server of group {gid}"), &changed)
             }

@@ -3,6 +3,7 @@
 mod adopt;
 mod backup;
 mod config;
+mod goal;
 mod group;
 mod import;
 mod keys;

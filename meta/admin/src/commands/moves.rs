@@ -162,7 +162,8 @@ impl Session {
             Some(from) => format!("slots of group {from} will move to group {gid}"),
             None => format!("slots {beg} to {end} will move to group {gid}"),
         };
-        self.ask_before_moves(&request, &what, consent).await?;
+        let checked = self.check(&request).await?;
+        self.ask_before_moves(&checked, &what, consent)?;
         self.make_moves(request, &what, follow).await?;
         if !follow.wait {
             return Ok(());
@@ -178,20 +179,20 @@ impl Session {
         Ok(self.client.call(request.clone(), Api::check_moves).await?)
     }
 
-    /// Asks for confirmation if these moves would break requests or leave keys behind. If nobody
-    /// can be asked, only broken requests prevent the moves.
-    async fn ask_before_moves(
-        &mut self,
-        request: &api::MigrateSlotsRequest,
+    /// Shows what a check has found, and asks for confirmation if there is a risk. If nobody can be
+    /// asked, only broken requests prevent the moves.
+    pub(super) fn ask_before_moves(
+        &self,
+        checked: &api::MovesChecked,
         what: &str,
         consent: Consent,
     ) -> Result<(), Failure> {
-        let checked = self.check(request).await?;
+        output::memory(checked.memory.as_ref()).inspect(|table| self.output.said(table));
         refuse_without_room(&checked.no_room)?;
         for note in checked.room.iter().chain(&checked.notes) {
             self.output.said(&format!("note: {note}"));
         }
-        if let Some(parted) = parted(&checked) {
+        if let Some(parted) = parted(checked) {
             return confirm::ask(&format!("{parted}\n{what}"), consent.confirm);
         }
         let is_told = self.output.is_for_people() && !checked.notes.is_empty();
@@ -223,7 +224,7 @@ impl Session {
             let room = checked.capacity.into_iter().filter(|it| Code::RoomEnough.is_of(it));
             plan.problems.extend(room.chain(checked.problems));
             plan = plan.with_notes(parted.map(|details| problem!(PlanBreaksRequests { details })));
-            no_room = checked.no_room;
+            (no_room, plan.memory) = (checked.no_room, checked.memory);
         }
         let is_empty = plan.moves.is_empty() && plan.assignments.is_empty();
         let is_run = consent.confirm && !is_empty;
@@ -316,6 +317,14 @@ impl Session {
         }
     }
 
+    pub(super) fn warn_of_evictions(&self, evicted: u64) {
+        if evicted > 0 {
+            let keys = count(evicted, "key");
+            self.output
+                .said(&format!("warning: full targets have evicted {keys} during the moves"));
+        }
+    }
+
     async fn follow_to_the_end(&mut self, awaited: BTreeMap<u32, u32>) -> Result<(), Failure> {
         let first = self.moves().await?;
         let mut bar = MoveBar::new(self.output.is_for_people());
@@ -332,11 +341,7 @@ impl Session {
         }
         bar.finish();
         let Progress { evicted, unsafe_moves, .. } = Progress::of(&awaited, &first, &moves);
-        if evicted > 0 {
-            let keys = count(evicted, "key");
-            self.output
-                .said(&format!("warning: full targets have evicted {keys} during the moves"));
-        }
+        self.warn_of_evictions(evicted);
         refuse_lost(&unsafe_moves)?;
         let slots = self.list_slots().await?.slots;
         let is_there =

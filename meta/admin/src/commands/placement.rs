@@ -2,11 +2,13 @@
 
 use super::Session;
 use super::moves::refuse_lost;
+use super::shape::PLAN_TIME;
 use crate::cli::Consent;
 use crate::confirm::{self, Answer};
 use crate::{Failure, output};
 use clap::{Args, Subcommand};
 use codis_member::client::Api;
+use codis_problems::{Code, Problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use codis_state::placement::{programs, shown};
@@ -46,6 +48,8 @@ pub(crate) enum PlacementCommand {
         /// The rules of a well-known program
         #[arg(long, value_name = "NAME", conflicts_with_all = ["db", "keys"])]
         program: Option<String>,
+        #[command(flatten)]
+        consent: Consent,
         /// Do not wait until the rules are in effect
         #[arg(long)]
         detach: bool,
@@ -64,6 +68,8 @@ pub(crate) enum PlacementCommand {
         /// All rules
         #[arg(long, conflicts_with_all = ["db", "keys", "program"])]
         all: bool,
+        #[command(flatten)]
+        consent: Consent,
         /// Do not wait until the change is in effect
         #[arg(long)]
         detach: bool,
@@ -98,7 +104,7 @@ impl Session {
                 let text = || output::placement(&placement);
                 self.output.answer("codis.meta.v1.Placement", &placement, text)
             }
-            PlacementCommand::Add { keys, tag, program, detach } => {
+            PlacementCommand::Add { keys, tag, program, consent, detach } => {
                 let add = match (program, tag) {
                     (Some(program), _) => rules_of(&program)?,
                     (None, tag) => vec![meta::PlacementRule {
@@ -107,9 +113,9 @@ impl Session {
                         tag: tag.unwrap_or_default(),
                     }],
                 };
-                self.edit(Vec::new(), add, detach).await
+                self.edit(Vec::new(), add, consent, detach).await
             }
-            PlacementCommand::Remove { keys, program, all, detach } => {
+            PlacementCommand::Remove { keys, program, all, consent, detach } => {
                 let remove = match program {
                     Some(program) => rules_of(&program)?,
                     None if all => self.last_rules().await?,
@@ -124,7 +130,7 @@ impl Session {
                     self.output.said("there are no rules");
                     return Ok(());
                 }
-                self.edit(remove, Vec::new(), detach).await
+                self.edit(remove, Vec::new(), consent, detach).await
             }
             PlacementCommand::Cancel => {
                 let changed = self.edit_placement(Vec::new(), Vec::new()).await?;
@@ -157,7 +163,7 @@ impl Session {
             count => format!("this adds the {count} rules"),
         };
         match confirm::answer(&what, consent.confirm)? {
-            Answer::Yes => self.edit(Vec::new(), rules, detach).await,
+            Answer::Yes => self.edit(Vec::new(), rules, consent, detach).await,
             Answer::No => Err(Failure::Said("no rule was added".to_owned())),
             Answer::NobodyToAsk => {
                 self.output.said("no rule was added: use --confirm to add them");
@@ -206,8 +212,24 @@ impl Session {
         &mut self,
         remove: Vec<meta::PlacementRule>,
         add: Vec<meta::PlacementRule>,
+        consent: Consent,
         detach: bool,
     ) -> Result<(), Failure> {
+        let request =
+            api::EditPlacementRequest { call: None, remove: remove.clone(), add: add.clone() };
+        let checked = match self.client.call_for(PLAN_TIME, request, Api::check_placement).await {
+            Err(error) if error.code() == "UNIMPLEMENTED" => {
+                self.output.said("note: the leader's release cannot tell whether the keys fit");
+                api::MovesChecked::default()
+            }
+            checked => checked?,
+        };
+        let is_overflow = overflows(&checked);
+        let given = Consent { confirm: consent.confirm || is_overflow };
+        self.ask_before_moves(&checked, "keys will move to other groups", given)?;
+        if is_overflow {
+            confirm::ask("this change of the rules makes a server evict keys", consent.confirm)?;
+        }
         let mut changed = self.edit_placement(remove.clone(), add.clone()).await?;
         if detach {
             return self.changed("the change of the rules is queued", &changed);
@@ -257,6 +279,18 @@ impl Session {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
+}
+
+/// Whether a server that has room now would be too small. A full cache evicts keys anyway.
+fn overflows(checked: &api::MovesChecked) -> bool {
+    let evicts =
+        |it: &&Problem| Code::RoomByEviction.is_of(it) || Code::RoomByEvictionOfExpiring.is_of(it);
+    let evicting = checked.problems.iter().filter(evicts).filter_map(|it| it.subject.as_ref());
+    let mut servers = checked.memory.iter().flat_map(|plan| &plan.servers);
+    servers.any(|server| {
+        server.before_bytes() < server.limit_bytes() / 10 * 9
+            && evicting.clone().any(|it| it.server == server.addr)
+    })
 }
 
 /// The rules of a well-known program.

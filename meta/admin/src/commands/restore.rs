@@ -197,7 +197,7 @@ impl Session {
         }
         stops.interrupt(ask(consent.confirm)).await?;
         if !rules.1.is_empty() {
-            stops.interrupt(self.edit(rules.0, rules.1, false)).await?;
+            stops.interrupt(self.edit(rules.0, rules.1, consent, false)).await?;
         }
         // Keys that an interrupted restore has written are skipped.
         settings.on_conflict = match on_conflict {

@@ -2,6 +2,7 @@
 
 use super::Session;
 use crate::confirm::{self, Answer};
+use crate::lists::{self, List};
 use crate::{Failure, declaration, output};
 use api::plan_shape_request::Mode;
 use clap::Args;
@@ -11,7 +12,6 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use meta::command::Change;
 use meta::goal::Phase;
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -19,30 +19,17 @@ use std::time::{Duration, Instant};
 pub(super) const PLAN_TIME: Duration = Duration::from_secs(300);
 
 /// How often the progress is checked, and servers that are starting.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-
-/// Waits that are shorter than this are not mentioned.
-const QUIET: Duration = Duration::from_secs(1);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// How often a confirmed plan is made again because the topology has changed meanwhile.
 const PLANS_MAX: usize = 5;
 
-/// Parses `ADDR` or `ADDR=ZONE`.
-fn server(text: &str) -> Result<api::DeclaredServer, String> {
-    let text = codis_service::address::plain(text)?;
-    let (addr, zone) =
-        text.split_once('=').map_or((&*text, None), |(addr, zone)| (addr, Some(zone)));
-    let addr = codis_state::server_address(addr).map_err(|refusal| refusal.message)?;
-    Ok(api::DeclaredServer { addr, datacenter: zone.map(str::to_owned), gid: 0 })
-}
-
 /// How a plan is carried out.
 #[derive(Debug, Args)]
 pub(crate) struct Order {
-    /// Agree that this server's keys are deleted; --confirm alone deletes nothing
-    #[arg(long, value_name = "ADDR", value_delimiter = ',')]
-    #[arg(value_parser = codis_service::address::plain)]
-    wipe: Vec<String>,
+    /// Agree that this server's keys are deleted; --confirm alone deletes no last copy
+    #[arg(long, value_name = "ADDR", value_parser = lists::addresses)]
+    wipe: Vec<List<String>>,
     /// Do not ask for confirmation
     #[arg(long)]
     confirm: bool,
@@ -55,13 +42,16 @@ pub(crate) struct Order {
     /// Exit when the work has ended; this is the default
     #[arg(long, conflicts_with = "detach")]
     wait: bool,
+    /// Fail when one obstacle has lasted for this long; 0 for never. The leader keeps trying
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, conflicts_with = "detach")]
+    give_up_after: u64,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
     /// The Redis servers, each with its zone if it has one
-    #[arg(required = true, value_name = "ADDR[=ZONE]", value_parser = server)]
-    servers: Vec<api::DeclaredServer>,
+    #[arg(required = true, value_name = "ADDR[=ZONE]", value_parser = lists::servers)]
+    servers: Vec<List<api::DeclaredServer>>,
     /// Replicas per group
     #[arg(long, value_name = "N", default_value_t = 1)]
     replicas: u32,
@@ -73,9 +63,9 @@ pub(crate) struct Create {
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
 pub(crate) struct Scale {
     /// Servers to add; they form as many new groups as they can
-    #[arg(long, value_name = "ADDR[=ZONE]", num_args = 1.., value_parser = server)]
+    #[arg(long, value_name = "ADDR[=ZONE]", num_args = 1.., value_parser = lists::servers)]
     #[arg(group = "change")]
-    add: Vec<api::DeclaredServer>,
+    add: Vec<List<api::DeclaredServer>>,
     /// The number of groups. Surplus groups are drained, and their servers freed; new ones take
     /// spares
     #[arg(long, value_name = "N", group = "change")]
@@ -114,6 +104,7 @@ impl Session {
         &mut self,
         Create { servers, replicas, order }: Create,
     ) -> Result<(), Failure> {
+        let servers = lists::joined(servers);
         let declared = api::Declaration { servers, replicas: Some(replicas), ..Default::default() };
         self.reshape(Mode::Create, declared, order).await
     }
@@ -130,6 +121,7 @@ impl Session {
             let wait = crate::cli::Wait { no_wait: true };
             return self.make(Change::GoalCancel(meta::GoalCancel {}), wait).await;
         }
+        let servers = lists::joined(servers);
         let declared = api::Declaration { servers, groups, replicas, ..Default::default() };
         self.reshape(Mode::Scale, declared, order).await
     }
@@ -178,7 +170,8 @@ impl Session {
         let request = api::PlanShapeRequest {
             mode: mode.into(),
             declaration: Some(declared),
-            wipe: order.wipe,
+            wipe: lists::joined(order.wipe),
+            caller_version: codis_state::VERSION,
         };
         for attempt in 1.. {
             let plan = self.plan_shape(&request).await?;
@@ -221,72 +214,13 @@ impl Session {
                     };
                     return self.output.line("codis.admin.v1.Changed", &changed, text);
                 }
-                Ok(_) => return self.follow_goal(number).await,
+                Ok(_) => {
+                    return self
+                        .follow_goal(number, Duration::from_secs(order.give_up_after))
+                        .await;
+                }
             }
         }
         Ok(())
-    }
-
-    /// Waits for the end of a goal. Ctrl-C ends the wait, but not the work.
-    async fn follow_goal(&mut self, number: u64) -> Result<(), Failure> {
-        let left = |why: String| {
-            Failure::Said(format!(
-                "{why}. The leader continues without this command: `codis-admin status` shows the \
-                 progress. Keep all servers running"
-            ))
-        };
-        tokio::select! {
-            ended = self.follow_goal_to_the_end(number) => {
-                ended.map_err(|error| left(error.to_string()))?
-            }
-            _ = tokio::signal::ctrl_c() => Err(left("interrupted".to_owned())),
-        }
-    }
-
-    async fn follow_goal_to_the_end(
-        &mut self,
-        number: u64,
-    ) -> Result<Result<(), Failure>, ClientError> {
-        let (began, mut said) = (Instant::now(), BTreeSet::new());
-        loop {
-            let shape = self.shape().await?;
-            let goal = shape.goal.clone().unwrap_or_default();
-            let failed =
-                |why: &str| Ok(Err(Failure::Said(format!("{why}: see `codis-admin status`"))));
-            match goal.phase() {
-                _ if goal.number != number => {
-                    return failed("a later create, scale or apply has taken over the work");
-                }
-                Phase::Cancelled => return failed("the change was cancelled before its end"),
-                Phase::Reached => {
-                    return Ok(self
-                        .output
-                        .line("codis.admin.v1.Shape", &shape, || output::shape::reached(&shape)));
-                }
-                Phase::Running if began.elapsed() < QUIET => {}
-                Phase::Running => {
-                    let mut waits: Vec<String> = shape.waits.iter().map(output::problem).collect();
-                    let is_moving =
-                        |it| Code::AwaitsMoves.is_of(it) || Code::AwaitsOldCopies.is_of(it);
-                    if shape.waits.iter().any(is_moving) {
-                        let moves =
-                            self.client.call(api::GetMovesRequest {}, Api::get_moves).await?;
-                        let of_sources =
-                            moves.sources.iter().filter_map(|source| source.problem.as_ref());
-                        waits.extend(moves.problems.iter().chain(of_sources).map(output::problem));
-                        waits.extend(moves.paused.then(|| "moves are paused".to_owned()));
-                    }
-                    // Texts that differ only in their figures are one cause.
-                    let cause = |text: &String| {
-                        text.split(' ')
-                            .filter(|word| word.parse::<f64>().is_err())
-                            .collect::<String>()
-                    };
-                    waits.retain(|wait| said.insert(cause(wait)));
-                    waits.iter().for_each(|wait| self.output.said(&format!("waiting: {wait}")));
-                }
-            }
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
     }
 }

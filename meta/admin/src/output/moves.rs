@@ -202,6 +202,7 @@ pub(crate) fn plan(plan: &api::RebalancePlan, by: By) -> String {
     parts.extend(
         assigned.map(|it| format!("offline slots {} to {} go to group {}", it.beg, it.end, it.gid)),
     );
+    parts.extend(super::memory(plan.memory.as_ref()));
     parts.extend(plan.notes.iter().map(|note| format!("note: {note}")));
     parts.push(match plan.moves.len() {
         0 if !plan.assignments.is_empty() => "no keys have to move".to_owned(),

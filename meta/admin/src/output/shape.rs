@@ -15,6 +15,8 @@ pub(crate) fn plan(plan: &api::ShapePlan) -> String {
     };
     let mut lines = vec![title.to_owned()];
     lines.extend(plan.steps.iter().map(|step| format!("  {step}")));
+    lines.extend(super::memory(plan.memory.as_ref()));
+    lines.extend(plan.survival.as_ref().map(|survival| format!("afterwards: {}", survival.text)));
     lines.extend(plan.problems.iter().map(|note| format!("note: {}", super::problem(note))));
     if !plan.refused.is_empty() {
         lines.push(super::parted(&api::MovesChecked {

@@ -66,6 +66,9 @@ settings! {
         /// The founding members of the group, including this one, as "id@host:port". The list must
         /// be the same on each of them. Empty for a group of one member.
         (Restart) members: Vec<String> = Vec::new();
+        /// The zone of this member, from which status tells whether the product survives the loss
+        /// of a zone. If empty, it is the zone of the servers and proxies on its machine.
+        (Restart) zone: String = String::new();
 
         /// How long members wait for a silent leader before they elect another one. Each adds a
         /// random part, up to the same time again, so that they do not all start an election at

@@ -63,6 +63,7 @@ impl Plan {
             data_dir: config.data_dir.clone().into(),
             own: config.own_member(),
             founders: config.founding_members(),
+            zone: config.zone.clone(),
             settings: config.initial_settings(),
             times: config.ticks(),
             tls: tls(config)?,

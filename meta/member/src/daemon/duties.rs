@@ -6,6 +6,7 @@ use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
 use codis_state::placement;
 use codis_state::settings;
+use codis_state::version::V5;
 use pb::RefusalCode as Code;
 use pb::command::Change;
 use tokio::time::{Instant, sleep, timeout};
@@ -53,7 +54,17 @@ async fn begin(plan: &Plan, node: &Node) -> Result<(), String> {
         // Check again after any change, or after the pause if there was none.
         let _ = timeout(PAUSE, standing.changed()).await;
     }
-    say_started(node).await;
+    let is_upgrading =
+        async || node.read_stale(|state| state.data().version < V5).await == Ok(true);
+    let was_upgrading = is_upgrading().await;
+    say_started(plan, node).await;
+    // The older rules have ignored the zone.
+    if was_upgrading && !plan.zone.is_empty() {
+        while is_upgrading().await {
+            sleep(ATTEMPT).await;
+        }
+        say_started(plan, node).await;
+    }
     Ok(())
 }
 
@@ -87,11 +98,12 @@ async fn create_product(plan: &Plan, node: &Node) -> Result<(), String> {
 
 /// Records in the group that this member has begun, so that the loss of its log can be detected
 /// later.
-async fn say_started(node: &Node) {
+async fn say_started(plan: &Plan, node: &Node) {
     let change = pb::MemberStarted {
         id: node.id(),
         version: codis_service::release::VERSION.to_owned(),
         start_unix_ms: unix_ms(),
+        zone: plan.zone.clone(),
     };
     loop {
         let mut standing = node.standing();

@@ -42,6 +42,8 @@ pub struct Plan {
     pub own: Result<(u64, String), String>,
     /// The founding members. Empty for a group of one member.
     pub founders: BTreeMap<u64, String>,
+    /// The member's zone; empty for none.
+    pub zone: String,
     /// The settings of a new product that differ from their defaults.
     pub settings: BTreeMap<String, String>,
     /// The times of the member.

@@ -46,6 +46,7 @@ mod member_service;
 mod recovery;
 pub(crate) mod serving;
 pub(crate) mod shape;
+mod survival;
 mod tls;
 mod tries;
 mod upgrade;

@@ -20,13 +20,14 @@ use super::refused::stopping;
 use super::shape::Findings;
 use super::tries::Tries;
 use super::upgrade::Upgrade;
-use super::{recovery, votes};
+use super::{recovery, survival, votes};
 use crate::auth::{Guard, Token};
 use crate::config::HttpCompat;
 use crate::transport::{Hall, MemberService, Peers};
 use codis_problems::{problem, unavailable};
 use codis_raft::node::Node;
 use codis_reconcile::Operations;
+use codis_service::names::Names;
 
 /// What this member's pages show about it.
 #[derive(Debug, Clone)]
@@ -70,6 +71,8 @@ pub(crate) struct Serving {
     pub(super) upgrade: Arc<Upgrade>,
     pub(super) backups: Arc<Backups>,
     pub(super) shape: parking_lot::Mutex<Findings>,
+    /// The host names of members, proxies and sentinels.
+    pub(super) hosts: Arc<Names>,
     /// Background tasks; dropping the set ends them.
     _tasks: JoinSet<()>,
 }
@@ -178,7 +181,8 @@ impl Services {
         let live = Live::start(&node, &peers, &servers, &links, &mut tasks);
         let upgrade = Upgrade::start(&node, &peers, &links, &mut tasks);
         let backups = Backups::start(&node, &links, access, &mut tasks);
-        let finder = Finder::default();
+        let (finder, hosts) = (Finder::default(), Arc::<Names>::default());
+        tasks.spawn(survival::follow_names(node.clone(), Arc::clone(&hosts)));
         let serving = Serving {
             node,
             peers,
@@ -191,6 +195,7 @@ impl Services {
             upgrade,
             backups,
             shape: parking_lot::Mutex::default(),
+            hosts,
             _tasks: tasks,
         };
         self.stage.send_replace(Stage::Begun(Arc::new(serving)));

@@ -62,6 +62,7 @@ impl Group {
     pub(crate) fn plan(&self, id: u64) -> Plan {
         let address = self.founders[&id].clone();
         Plan {
+            zone: String::new(),
             product: "demo".into(),
             product_auth: Secret::new("secret"),
             listen: self.listens.get(&id).unwrap_or(&address).clone(),

@@ -108,6 +108,7 @@ async function create({ page, servers: [a, b] }) {
   const Servers = `${a.address}=east\n${b.address}=west`;
   await submit(page, 'Create groups', { Servers }, 'Show the plan');
   await dialog(page, 'The plan').getByText('assign 1024 slots').waitFor();
+  await dialog(page, 'The plan').getByText('Afterwards: Does not survive the loss of').waitFor();
   await submit(page, 'The plan', {}, 'Carry out');
   await told(page, 'The product has the planned shape.');
   assert.deepEqual((await serversOf(page, 1)).sort(), [a.address, b.address].sort());
@@ -120,6 +121,8 @@ async function addProxy({ page, proxy }) {
   await page.locator('tr', { hasText: proxy.clients }).getByText('✓ serving').waitFor();
   await send(proxy.clients, ...KEYS.map((key) => `SET ${key} value`));
   assert.ok(await hasKeys(proxy));
+  await go(page, 'Overview');
+  await page.locator('#survival').getByText('all proxies').waitFor();
 }
 
 async function scaleOut({ page, servers: [, , c, d] }) {
@@ -221,6 +224,8 @@ async function editRules({ page, proxy }) {
   const addRule = async () => {
     await press(page, 'Add a rule…');
     await submit(page, 'Add a rule', rule, 'Add');
+    await dialog(page, 'The plan').getByText('Used then').waitFor();
+    await submit(page, 'The plan', {}, 'Carry out');
   };
   await setting(page, { migration_disabled: 'true' });
   await go(page, 'Placement');
@@ -238,6 +243,7 @@ async function editRules({ page, proxy }) {
   await go(page, 'Placement');
   await press(row, 'Remove…');
   await submit(page, 'Remove the rule', {}, 'Remove');
+  await submit(page, 'The plan', {}, 'Carry out');
   await gone(row);
   assert.ok(await hasKeys(proxy));
 }

@@ -68,7 +68,12 @@ async fn a_new_leader_asks_the_servers_before_it_judges_them() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_reports_its_own_log_and_version() {
     let member = Member::alone().await;
-    let started = pb::MemberStarted { id: 1, version: "9.9".to_owned(), start_unix_ms: 1 };
+    let started = pb::MemberStarted {
+        id: 1,
+        version: "9.9".to_owned(),
+        start_unix_ms: 1,
+        ..Default::default()
+    };
     member.make(Change::MemberStarted(started)).await;
     for local in [true, false] {
         let request = api::GetMembersRequest { local };

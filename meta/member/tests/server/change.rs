@@ -45,6 +45,7 @@ async fn groups_servers_and_slots_are_created_and_removed() {
         gid: 1,
         addr: addr.into(),
         datacenter: "east".into(),
+        any_datacenter: false,
     };
     let old = problem!(ServerOld { server: "host-a:1", version: "3.2" });
     *member.servers.notes.lock() = vec![old.clone()];

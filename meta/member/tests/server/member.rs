@@ -111,6 +111,15 @@ impl Operations for FakeServers {
         weights.get(addr).cloned().ok_or_else(|| silent(addr))
     }
 
+    async fn weigh_by(
+        &self,
+        addr: &str,
+        _rules: &[codis_proto::meta::v1::PlacementRule],
+        keys_max: u64,
+    ) -> OperationResult<Vec<SlotWeight>> {
+        self.weigh(addr, keys_max).await
+    }
+
     async fn sample(&self, addr: &str) -> OperationResult<Vec<KeySample>> {
         let samples = self.samples.lock();
         samples.get(addr).cloned().ok_or_else(|| silent(addr))
@@ -153,7 +162,11 @@ impl Operations for FakeServers {
         Err(OperationError::NoServer)
     }
 
-    async fn try_settings(&self, _values: &BTreeMap<String, String>) -> OperationResult<()> {
+    async fn try_settings(
+        &self,
+        _values: &BTreeMap<String, String>,
+        _others: &[String],
+    ) -> OperationResult<()> {
         Err(OperationError::NoServer)
     }
 

@@ -103,8 +103,12 @@ impl Operations for Reconciler {
         join::prepare_master(&self.context, addr).await
     }
 
-    async fn try_settings(&self, values: &BTreeMap<String, String>) -> Result<()> {
-        self.settings.try_out(&self.context, values).await
+    async fn try_settings(
+        &self,
+        values: &BTreeMap<String, String>,
+        others: &[String],
+    ) -> Result<()> {
+        self.settings.try_out(&self.context, values, others).await
     }
 
     async fn enforce_settings(&self) -> Result<()> {
@@ -140,9 +144,19 @@ impl Operations for Reconciler {
     }
 
     async fn weigh(&self, addr: &str, keys_max: u64) -> Result<Vec<SlotWeight>> {
-        let Context { member, dialer, servers, .. } = &*self.context;
-        let rules = Member::read_stale(member, |state| state.placement.clone()).await?;
-        let placement = Placement::of(&rules.unwrap_or_default().rules).map_err(Reason::quote)?;
+        let rules =
+            Member::read_stale(&self.context.member, |state| state.placement.clone()).await?;
+        self.weigh_by(addr, &rules.unwrap_or_default().rules, keys_max).await
+    }
+
+    async fn weigh_by(
+        &self,
+        addr: &str,
+        rules: &[pb::PlacementRule],
+        keys_max: u64,
+    ) -> Result<Vec<SlotWeight>> {
+        let Context { dialer, servers, .. } = &*self.context;
+        let placement = Placement::of(rules).map_err(Reason::quote)?;
         let weighed = moves::weigh(dialer, &placement, (addr, &servers.password), keys_max).await;
         weighed.map_err(|why| OperationError::NotScanned("measure the slots", addr.into(), why))
     }

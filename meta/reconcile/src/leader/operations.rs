@@ -7,6 +7,7 @@ use std::sync::Arc;
 use codis_problems::Problem;
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
+use codis_proto::meta::v1 as pb;
 use codis_proto::meta::v1::DataLoss;
 use codis_service::names::Names;
 
@@ -49,8 +50,13 @@ pub trait Operations: Send + Sync + 'static {
     /// After an error, the reconciler retries by itself.
     async fn prepare_master(&self, addr: &str) -> Result<()>;
 
-    /// Finds out whether the servers accept these settings, without changing them.
-    async fn try_settings(&self, values: &BTreeMap<String, String>) -> Result<()>;
+    /// Finds out whether the servers of all groups, and `others`, accept these settings. None is
+    /// changed.
+    async fn try_settings(
+        &self,
+        values: &BTreeMap<String, String>,
+        others: &[String],
+    ) -> Result<()>;
 
     /// Gives every server the stored settings now. After an error, the reconciler retries.
     async fn enforce_settings(&self) -> Result<()>;
@@ -80,7 +86,15 @@ pub trait Operations: Send + Sync + 'static {
     /// keys stand for all.
     async fn weigh(&self, addr: &str, keys_max: u64) -> Result<Vec<SlotWeight>>;
 
-    /// Asks a master now about its memory.
+    /// The same as if these placement rules were in effect.
+    async fn weigh_by(
+        &self,
+        addr: &str,
+        rules: &[pb::PlacementRule],
+        keys_max: u64,
+    ) -> Result<Vec<SlotWeight>>;
+
+    /// Asks a server now about its memory.
     async fn memory(&self, addr: &str) -> Result<Memory>;
 
     /// Reads a representative sample of the keys in each database of a master.

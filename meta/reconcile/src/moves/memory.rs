@@ -55,7 +55,8 @@ pub struct Memory {
 
 impl Memory {
     /// Reads the sections `memory` and `keyspace` of INFO.
-    pub(super) fn read(Info { memory, keyspace, .. }: &Info) -> Self {
+    #[must_use]
+    pub fn read(Info { memory, keyspace, .. }: &Info) -> Self {
         let policy = memory.policy.as_ref().and_then(|policy| policy.split_once('-'));
         let (max_bytes, (keys, order)) = (memory.limit_bytes(), policy.unwrap_or_default());
         Self {

@@ -90,6 +90,19 @@ impl Observation {
         seen
     }
 
+    /// Whether its `replica-priority` and its disk allow a failover to it.
+    #[must_use]
+    pub fn may_be_master(&self) -> bool {
+        self.info.replication.priority.or(self.settings.priority) != Some(0)
+            && !self.has_failing_aof()
+    }
+
+    /// Its `min-replicas-to-write`, if that is in force.
+    #[must_use]
+    pub fn min_replicas(&self) -> Option<u64> {
+        self.settings.min_replicas
+    }
+
     /// The form for operators and their programs, which has 0 and empty texts for unknown facts.
     #[must_use]
     pub fn facts(&self) -> ServerFacts {

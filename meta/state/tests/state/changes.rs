@@ -215,7 +215,7 @@ pub(crate) fn shut_out(epoch: u64, tokens: &[&str]) -> Change {
 
 pub(crate) fn member(id: u64) -> Change {
     let version = "0.1.0".into();
-    Change::MemberStarted(pb::MemberStarted { id, version, start_unix_ms: 5 })
+    Change::MemberStarted(pb::MemberStarted { id, version, start_unix_ms: 5, ..Default::default() })
 }
 
 pub(crate) fn restore(backup: &pb::State) -> Change {

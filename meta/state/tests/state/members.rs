@@ -11,7 +11,7 @@ fn a_member_that_has_begun_is_remembered_and_no_proxy_sees_it() {
     let epoch = cluster.state.epoch();
     assert_eq!(cluster.ok(member(3)), epoch);
     let version = "0.2.0".into();
-    let again = pb::MemberStarted { id: 3, version, start_unix_ms: 9 };
+    let again = pb::MemberStarted { id: 3, version, start_unix_ms: 9, ..Default::default() };
     cluster.ok(Change::MemberStarted(again));
     let record = &cluster.state.data().members_seen[&3];
     assert_eq!((record.version.as_str(), record.start_unix_ms), ("0.2.0", 9));
@@ -54,7 +54,7 @@ fn a_member_has_an_id_and_a_version_that_can_be_shown() {
     let mut cluster = Cluster::with_groups(0);
     cluster.refused(Code::Malformed, member(0));
     let version = "0.1\n".into();
-    let change = pb::MemberStarted { id: 1, version, start_unix_ms: 1 };
+    let change = pb::MemberStarted { id: 1, version, start_unix_ms: 1, ..Default::default() };
     cluster.refused(Code::InvalidValue, Change::MemberStarted(change));
 }
 

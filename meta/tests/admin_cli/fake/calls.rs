@@ -197,6 +197,13 @@ impl Admin for Fake {
         self.read("suggest_placement", &request, |held| held.suggestions.clone())
     }
 
+    async fn check_placement(
+        &self,
+        request: Request<pb::EditPlacementRequest>,
+    ) -> Result<Response<pb::MovesChecked>, Status> {
+        self.read("check_placement", &request, |_| pb::MovesChecked::default())
+    }
+
     async fn check_moves(
         &self,
         request: Request<pb::MigrateSlotsRequest>,

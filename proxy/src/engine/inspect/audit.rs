@@ -251,7 +251,8 @@ impl Engine {
             Stall::Turn => {
                 self.core.throttled.iter().map(|it| &self.core.backends[*it]).any(|it| {
                     let mut waiting = it.throttle.iter().flat_map(|throttle| throttle.waiting());
-                    !it.in_flight.is_empty() && waiting.any(|session| session == id)
+                    let is_busy = it.throttle.as_ref().is_some_and(|it| it.has_transactions());
+                    (is_busy || !it.in_flight.is_empty()) && waiting.any(|session| session == id)
                 })
             }
             Stall::Parked => self.core.parked.contains(&id),

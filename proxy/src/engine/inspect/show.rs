@@ -162,7 +162,7 @@ fn backend_stats(
         state: backend.shown_state(),
         metrics: BackendMetrics {
             in_flight: backend.in_flight.len() as u64,
-            waiting: backend.throttle.as_ref().map_or(0, |it| it.waiting().len() as u64),
+            waiting: backend.throttle.as_ref().map_or(0, |it| it.waiting_count() as u64),
             output_bytes: backend.output.unsent() as u64,
             ..backend.counters
         },

@@ -227,3 +227,41 @@ fn a_request_with_several_steps_needs_one_turn() {
     slow.rig.turn();
     assert_eq!(slow.rig.lines(slow.shared), ["DUMP k", "PTTL k"]);
 }
+
+#[test]
+fn transactions_after_watch_take_turns_and_count_as_load() {
+    let mut slow = Slow::new();
+    let mut leases = Vec::new();
+    for _ in 0..3 {
+        slow.rig.next_client();
+        slow.rig.runs(&["WATCH k"]);
+        slow.batch();
+        slow.rig.serve();
+        let session = Some(slow.rig.session);
+        let mut all = slow.rig.engine.core.backends.iter();
+        let lease = all.find(|(_, it)| it.lease.lessee == session).expect("it watches").0;
+        slow.rig.sent(lease);
+        slow.rig.says(lease, "+OK\r\n");
+        leases.push((slow.rig.session, lease));
+    }
+    for (session, _) in &leases {
+        slow.rig.session = *session;
+        slow.rig.runs(&["MULTI", "LPOS k x", "EXEC"]);
+    }
+    for (at, (session, lease)) in leases.iter().enumerate() {
+        slow.rig.engine.finish_turn();
+        assert_eq!(slow.rig.lines(*lease), ["TIME", "MULTI", "LPOS k x", "EXEC", "TIME"]);
+        assert!(leases[at + 1..].iter().all(|(_, later)| slow.rig.sent(*later).is_empty()));
+        slow.pass_ms(600);
+        let time = |us| format!("*2\r\n$1\r\n1\r\n{}", bulk(us));
+        slow.rig.says(
+            *lease,
+            &format!("{}+OK\r\n+QUEUED\r\n*1\r\n:7\r\n{}", time("0"), time("590000")),
+        );
+        slow.rig.session = *session;
+        assert!(slow.rig.replies().ends_with("*1\r\n:7\r\n"));
+    }
+    let overloads = slow.rig.engine.stats().overloads;
+    let lpos = overloads[0].commands.iter().find(|it| it.name == "lpos");
+    assert!(lpos.is_some_and(|it| it.per_mille > 900), "{overloads:?}");
+}

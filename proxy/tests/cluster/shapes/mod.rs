@@ -4,6 +4,7 @@ mod adopt;
 mod declared;
 mod health;
 mod losses;
+mod machines;
 mod restores;
 mod risks;
 mod servers;
@@ -12,7 +13,7 @@ mod starts;
 
 use crate::bed::{PROXY, json, meta, patient};
 use codis_testbed::{
-    Admin, Cluster, MemberOptions, Redis, Traffic, Value, beside, eventually, sized,
+    Admin, Cluster, MemberOptions, Redis, RedisOptions, Traffic, Value, beside, eventually, sized,
 };
 use serde_json::Value as Json;
 use std::path::{Path, PathBuf};
@@ -36,7 +37,11 @@ fn start(members: usize) -> Cluster {
 
 /// The same with groups of two of `count` new servers.
 fn created(members: usize, count: usize) -> (Cluster, Vec<Redis>) {
-    let (cluster, servers) = (start(members), servers(count));
+    created_with(members, servers(count))
+}
+
+fn created_with(members: usize, servers: Vec<Redis>) -> (Cluster, Vec<Redis>) {
+    let cluster = start(members);
     cluster.admin.run(&format!("create {} --confirm", listed(&servers)));
     eventually("the proxy serves", || cluster.proxies[0].client().run("DBSIZE").error().is_none());
     (cluster, servers)
@@ -44,6 +49,14 @@ fn created(members: usize, count: usize) -> (Cluster, Vec<Redis>) {
 
 fn servers(count: usize) -> Vec<Redis> {
     (0..count).map(|_| Redis::start()).collect()
+}
+
+/// A server on each of these machines.
+fn servers_on(machines: &[usize]) -> Vec<Redis> {
+    let hosts = ["127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4"];
+    let args = ["--repl-diskless-sync-delay", "0"].map(str::to_owned).to_vec();
+    let options = |host| RedisOptions { host, args: args.clone(), ..RedisOptions::default() };
+    machines.iter().map(|machine| Redis::start_with(options(hosts[*machine]))).collect()
 }
 
 fn listed(servers: &[Redis]) -> String {

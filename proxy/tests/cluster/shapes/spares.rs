@@ -60,8 +60,8 @@ fn a_server_that_returns_with_keys_of_its_own_keeps_them() {
 }
 
 #[test]
-fn nothing_is_replaced_while_many_servers_are_down() {
-    let (cluster, mut servers) = created(1, 6);
+fn nothing_is_replaced_while_servers_of_many_machines_are_down() {
+    let (cluster, mut servers) = created_with(1, servers_on(&[1, 2, 2, 3, 3, 1]));
     let (admin, spare) = (&cluster.admin, Redis::start());
     admin.run(&format!("spare add --addr {}", spare.address()));
     admin.run("config set replace_after=0");
@@ -94,6 +94,7 @@ fn a_spare_with_too_little_memory_is_not_used() {
     admin.run("config set replace_after=1s");
     take(&mut servers, &groups(admin)[0].1[1]).kill();
     problem(admin, "NoSpareFits");
+    assert!(problem(admin, "SpareTooSmall")["text"].to_string().contains("at least 100"));
     assert!(is_ready(admin, &small.address()));
     admin.run(&format!("spare del --addr {}", small.address()));
     eventually("it has left", || admin.run("spare list").contains("there is no spare"));

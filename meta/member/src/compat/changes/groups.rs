@@ -27,7 +27,13 @@ impl Calls {
             }
             ["add", group, addr, ref datacenter @ ..] if datacenter.len() <= 1 => {
                 let (addr, datacenter) = (addr.to_owned(), datacenter.concat());
-                let request = api::AddServerRequest { call, gid: gid(group)?, addr, datacenter };
+                let request = api::AddServerRequest {
+                    call,
+                    gid: gid(group)?,
+                    addr,
+                    datacenter,
+                    any_datacenter: true,
+                };
                 done(self.services.add_server(Request::new(request)).await)
             }
             ["del", group, addr] => {

@@ -16,10 +16,11 @@ use tonic::{Request, Status};
 use super::misplaced;
 use super::owners::KeyOwners;
 use super::plain::OneChange;
-use super::room::{Capacity, Moves};
-use crate::server::refused;
+use super::room::Moves;
 use crate::server::serving::Serving;
+use crate::server::{refused, survival};
 use codis_reconcile::KeySample;
+use codis_reconcile::Machines;
 
 /// How long a script that used a key of another server is a problem, in milliseconds.
 const STRAY_MS: u64 = 3_600_000;
@@ -157,35 +158,25 @@ pub(super) async fn check_moves(
     request: Request<api::MigrateSlotsRequest>,
 ) -> Result<api::MovesChecked, Status> {
     let (_, change) = request.into_inner().take_apart();
+    let poll = serving.servers.polled();
     let read = serving.node.read(move |state| {
         let (data, after) = (state.data(), state.after(&change)?);
+        let facts = |address: &str| poll.get(address).map(|polled| &polled.last);
+        let lessened = survival::lessened((data, &after), &facts, &Machines::polled(&poll));
         let groups = (groups_after_moves(data), groups_after_moves(&after));
-        Ok::<_, Refusal>((KeyOwners::of(data), groups, Moves::between(data, &after)))
+        Ok::<_, Refusal>((KeyOwners::of(data), groups, Moves::between(data, &after), lessened))
     });
-    let (owners, (before, after), moves) = read.await?.map_err(refused::by_rule)?;
+    let (owners, (before, after), moves, lessened) = read.await?.map_err(refused::by_rule)?;
     let refused = broken(serving, &owners, &after)?;
     let givers = givers(&owners, &before, &after);
-    let (notes, verdicts) =
-        join(misplaced::notes(serving, &owners.rules, &givers), moves.judge(serving)).await;
+    let (notes, forecast) =
+        join(misplaced::notes(serving, &owners.rules, &givers), moves.forecast(serving)).await;
     let mut checked = api::MovesChecked { refused, ..Default::default() }.with_notes(notes?);
     let polled = serving.servers.polled();
     for (master, polled) in givers.values().filter_map(|master| polled.get_key_value(master)) {
         checked = checked.with_notes(codis_reconcile::risks::of_move(master, &polled.last));
     }
-    for verdict in verdicts {
-        match verdict {
-            Capacity::Warning(problem) => checked.note(problem),
-            Capacity::Fits(problem) => {
-                checked.room.push(problem.text.clone());
-                checked.capacity.push(problem);
-            }
-            Capacity::NoRoom(problem) => {
-                checked.no_room.push(problem.text.clone());
-                checked.capacity.push(problem);
-            }
-        }
-    }
-    Ok(checked)
+    Ok(forecast.added_to(checked.with_notes(lessened)))
 }
 
 /// The requests that work in the state `before`, but not once the moves of `after` have ended.

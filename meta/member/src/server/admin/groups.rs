@@ -13,6 +13,7 @@ use tonic::{Request, Status};
 use super::{change, view};
 use crate::server::refused;
 use crate::server::serving::Serving;
+use crate::server::shape::zones;
 use codis_reconcile::{Fit, OperationError, Unfit};
 
 pub(super) async fn list(
@@ -51,6 +52,11 @@ pub(super) async fn add_server(
 ) -> Result<api::Changed, Status> {
     let (gid, addr) = (request.get_ref().gid, request.get_ref().addr.clone());
     let address = server_address(&addr).map_err(refused::by_rule)?;
+    if !request.get_ref().any_datacenter {
+        let (server, zone) = (address.clone(), request.get_ref().datacenter.clone());
+        let check = move |state: &State| zones::check(state.data(), [(&*server, &*zone)].into());
+        serving.node.read_stale(check).await??;
+    }
     let checked = serving.servers.check_new_server(gid, &address).await;
     let Fit { notes, run_id } = checked.map_err(|why| {
         let status = not_fit(serving, format!("{address} cannot be added to group {gid}: {why}"));
@@ -60,7 +66,7 @@ pub(super) async fn add_server(
         }
     })?;
     let (metadata, _, request) = request.into_parts();
-    let api::AddServerRequest { call, gid: group, addr, datacenter } = request;
+    let api::AddServerRequest { call, gid: group, addr, datacenter, .. } = request;
     // The new server has no data yet. Operators enable replica reads in a second step.
     let replica_reads = false;
     let add = pb::ServerAdd { group, address: addr, datacenter, replica_reads, run_id };

@@ -29,7 +29,7 @@ mod problems;
 mod promote;
 mod proxies;
 pub(crate) mod rebalance;
-mod room;
+pub(super) mod room;
 mod sentinels;
 pub(crate) mod server_settings;
 pub(super) mod settings;
@@ -151,7 +151,8 @@ calls! {
     get_moves(api::GetMovesRequest) -> api::Moves = on_leader(moves::list);
     rebalance(api::RebalanceRequest) -> api::RebalancePlan = on_leader(rebalance::plan);
     get_placement(api::GetPlacementRequest) -> pb::Placement = here(placement::get);
-    edit_placement(api::EditPlacementRequest) -> api::Changed = here(placement::edit);
+    edit_placement(api::EditPlacementRequest) -> api::Changed = on_leader(placement::edit);
+    check_placement(api::EditPlacementRequest) -> api::MovesChecked = on_leader(placement::check);
     suggest_placement(api::SuggestPlacementRequest) -> api::PlacementSuggestions =
         on_leader(cross_slot::suggest);
     check_moves(api::MigrateSlotsRequest) -> api::MovesChecked = on_leader(cross_slot::check_moves);

@@ -5,6 +5,7 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::State;
 use codis_state::settings::{self, Setting};
+use pb::command::Change;
 use pb::slot_action::Phase;
 use tonic::{Request, Status};
 
@@ -19,16 +20,18 @@ pub(super) async fn migrate(
     request: Request<api::MigrateSlotsRequest>,
 ) -> Result<api::Changed, Status> {
     let (_, change) = request.get_ref().clone().take_apart();
-    // If the state refuses the change, this may be the retry of a call that has already run.
-    let moves =
-        move |state: &State| Some(Moves::between(state.data(), &state.after(&change).ok()?));
-    if let Some(moves) = serving.node.read_stale(moves).await?
-        && let Some(why) = moves.refusal(serving).await
-    {
-        return Err(groups::not_fit(serving, why));
-    }
+    refuse_without_room(serving, change).await?;
     let changed = change::one(serving, request).await?;
     Ok(changed.with_notes(serving.node.read_stale(|state| notes(state.data())).await?))
+}
+
+/// Refuses a change whose keys cannot fit into their targets.
+pub(super) async fn refuse_without_room(serving: &Serving, change: Change) -> Result<(), Status> {
+    // If the state refuses the change, this may be the retry of a call that has already run.
+    let moves =
+        move |state: &State| Some(Moves::of_change(state.data(), &state.after(&change).ok()?));
+    let Some(moves) = serving.node.read_stale(moves).await? else { return Ok(()) };
+    moves.refusal(serving).await.map_or(Ok(()), |why| Err(groups::not_fit(serving, why)))
 }
 
 /// The queue of moves, with the leader's progress figures.

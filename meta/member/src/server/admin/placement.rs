@@ -2,9 +2,13 @@
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use pb::command::Change;
 use tonic::{Request, Status};
 
-use super::change;
+use super::plain::OneChange as _;
+use super::room::Moves;
+use super::{change, moves};
+use crate::server::refused;
 use crate::server::serving::Serving;
 
 pub(super) async fn get(
@@ -18,14 +22,36 @@ pub(super) async fn edit(
     serving: &Serving,
     mut request: Request<api::EditPlacementRequest>,
 ) -> Result<api::Changed, Status> {
-    if request.get_ref().add.iter().any(is_of_whole_database) {
+    moves::refuse_without_room(serving, in_order(serving, request.get_mut()).await?).await?;
+    change::one(serving, request).await
+}
+
+/// Compares the keys that a change of the rules would move with the room on their targets.
+pub(super) async fn check(
+    serving: &Serving,
+    request: Request<api::EditPlacementRequest>,
+) -> Result<api::MovesChecked, Status> {
+    let change = in_order(serving, &mut request.into_inner()).await?;
+    let read = serving.node.read(move |state| {
+        state.after(&change).map(|after| Moves::of_change(state.data(), &after))
+    });
+    let moves = read.await?.map_err(refused::by_rule)?;
+    Ok(moves.forecast(serving).await.added_to(api::MovesChecked::default()))
+}
+
+/// Puts the rules of a request into their order, and returns its change.
+async fn in_order(
+    serving: &Serving,
+    edit: &mut api::EditPlacementRequest,
+) -> Result<Change, Status> {
+    if edit.add.iter().any(is_of_whole_database) {
         let rules = serving.node.read(|state| {
             let placement = state.data().placement.clone().unwrap_or_default();
             placement.change.map_or(placement.rules, |change| change.rules)
         });
-        put_first(&rules.await?, request.get_mut());
+        put_first(&rules.await?, edit);
     }
-    change::one(serving, request).await
+    Ok(edit.clone().take_apart().1)
 }
 
 fn is_of_whole_database(rule: &pb::PlacementRule) -> bool {

@@ -11,11 +11,12 @@ use futures_util::future::try_join_all;
 use pb::RefusalCode as Code;
 use tonic::{Request, Status};
 
-use super::plan::{self, Move, Slot};
+use super::plan::{self, Move, Sizes, Slot};
 use super::{groups, moves};
 use crate::server::refused;
 use crate::server::serving::Serving;
-use codis_reconcile::SlotWeight;
+use crate::server::shape::capacity;
+use codis_reconcile::{Machines, SlotWeight};
 
 /// The input of a plan.
 struct Look {
@@ -48,7 +49,15 @@ pub(super) async fn plan(
         By::Load => loads(serving, &look)?,
     };
     let mut slots = weighed(&look.slots, request.by(), &weights);
-    let groups: BTreeSet<u32> = look.masters.keys().copied().collect();
+    if request.by() == By::Bytes {
+        serving.servers.ask_all().await.map_err(|lost| Status::unavailable(lost.to_string()))?;
+    }
+    let mut capacities = capacities(serving).await?;
+    if request.by() != By::Bytes && (request.by() != By::Slots || drained == 0) {
+        look.notes.extend((!capacities.is_empty()).then(|| problem!(PlanIgnoresMemory {})));
+        capacities.clear();
+    }
+    let groups = plan::sizes(look.masters.keys().copied(), &capacities);
     let before = slots.clone();
     let assigns = request.assign_offline && drained == 0;
     let offline = if assigns { plan::rehome(&groups, &mut slots) } else { Vec::new() };
@@ -70,6 +79,7 @@ pub(super) async fn plan(
         moves,
         notes: texts(&look.notes),
         problems: look.notes,
+        memory: None,
     })
 }
 
@@ -77,11 +87,21 @@ pub(super) async fn plan(
 /// Moves from group 0 are offline slots to be assigned.
 pub(crate) async fn plan_all(serving: &Serving) -> Result<Vec<api::PlannedMove>, Status> {
     let look = serving.node.read(|state| look(state.data(), 0)).await?.map_err(refused::by_rule)?;
-    let groups: BTreeSet<u32> = look.masters.keys().copied().collect();
-    Ok(even_all(&groups, &look.slots))
+    Ok(even_all(&plan::sizes(look.masters.keys().copied(), &Sizes::new()), &look.slots))
 }
 
-fn even_all(groups: &BTreeSet<u32>, slots: &[pb::Slot]) -> Vec<api::PlannedMove> {
+/// The memory of the groups, as their servers have last reported it.
+async fn capacities(serving: &Serving) -> Result<Sizes, Status> {
+    let poll = serving.servers.polled();
+    let read = serving.node.read_stale(move |state| {
+        let groups = state.data().groups.values().filter(|group| !group.servers.is_empty());
+        let facts = |address: &str| poll.get(address).map(|polled| &polled.last);
+        capacity::of_groups(groups, &facts, &Machines::polled(&poll))
+    });
+    Ok(read.await?)
+}
+
+fn even_all(groups: &Sizes, slots: &[pb::Slot]) -> Vec<api::PlannedMove> {
     let mut slots = weighed(slots, By::Slots, &Weights::new());
     let mut moves = plan::rehome(groups, &mut slots);
     moves.extend(plan::even_slots(groups, &slots));
@@ -186,10 +206,10 @@ fn weighed(slots: &[pb::Slot], by: By, weights: &Weights) -> Vec<Slot> {
     (0..).zip(slots).map(one).collect()
 }
 
-fn shares(groups: &BTreeSet<u32>, slots: &[Slot], moves: &[Move]) -> Vec<api::GroupShare> {
+fn shares(groups: &Sizes, slots: &[Slot], moves: &[Move]) -> Vec<api::GroupShare> {
     let targets: BTreeMap<u32, u32> = moves.iter().map(|one| (one.slot, one.to)).collect();
     let empty = |gid: &u32| (*gid, api::GroupShare { gid: *gid, ..Default::default() });
-    let mut shares: BTreeMap<u32, api::GroupShare> = groups.iter().map(empty).collect();
+    let mut shares: BTreeMap<u32, api::GroupShare> = groups.keys().map(empty).collect();
     for slot in slots {
         if let Some(share) = shares.get_mut(&slot.group) {
             share.slots_before += 1;
@@ -215,7 +235,7 @@ mod tests {
             groups.iter().flat_map(|&(group, count)| vec![one(group); count]).collect()
         };
         let plan = |slots: &[pb::Slot]| -> Vec<(u32, u32, u32)> {
-            let moves = even_all(&[1, 2].into(), slots);
+            let moves = even_all(&[(1, 1), (2, 1)].into(), slots);
             moves.iter().map(|one| (one.slot, one.from, one.to)).collect()
         };
         let new = plan(&slots(&[(0, 6)]));

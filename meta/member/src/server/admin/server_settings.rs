@@ -31,7 +31,11 @@ pub(crate) async fn set(
     let mut changed = api::Changed { epoch, ..api::Changed::default() };
     if is_new {
         if !values.is_empty() {
-            serving.servers.try_settings(&values).await.map_err(|why| not_fit(serving, why))?;
+            serving
+                .servers
+                .try_settings(&values, &[])
+                .await
+                .map_err(|why| not_fit(serving, why))?;
         }
         changed = change::with(serving, &metadata, call, change).await?;
     }

@@ -10,13 +10,15 @@ use futures_util::{StreamExt as _, stream};
 use pb::command::Change;
 use tonic::{Request, Status};
 
-use super::room::{Capacity, Moves};
+use super::room::{Capacity, Forecast, Moves};
 use super::{change, cross_slot, groups};
 use crate::server::refused;
 use crate::server::serving::Serving;
 use crate::server::shape::plan::{self, Planned};
 use crate::server::shape::wanted::{self, Wanted};
 use crate::server::shape::world::{Condition, Looks};
+use crate::server::shape::zones;
+use crate::server::survival::Surroundings;
 
 /// How many servers are examined at a time.
 const EXAMINED_MAX: usize = 64;
@@ -156,21 +158,57 @@ async fn plan_once(
         return Ok(api::ShapePlan { epoch: data.epoch, obstacles, ..Default::default() });
     }
     let declared = request.declaration.unwrap_or_default();
-    let planned = plan::plan(&data, (&wanted, &declared), &facts, &looks);
+    let mut surroundings = Surroundings::of(serving).await?;
+    surroundings.machines = surroundings.machines.with(&looks);
+    let planned = plan::plan(&data, (&wanted, &declared), (&facts, &looks), &surroundings.machines);
     let Planned { mut plan, after } = planned.map_err(|why| groups::not_fit(serving, why))?;
-    if let Some(change) = plan.change.clone().map(Change::GoalSet) {
+    if let Some(change) = plan.change.clone() {
+        let goal = change.goal.clone().unwrap_or_default();
+        let change = Change::GoalSet(change);
         let tried = serving.node.read_stale(move |state| state.after(&change).map(drop)).await?;
         tried.map_err(refused::by_rule)?;
         plan.refused = cross_slot::broken_by(serving, &data, &after)?;
-        for verdict in Moves::between(&data, &after).judge(serving).await {
-            match verdict {
-                Capacity::Fits(note) | Capacity::Warning(note) => plan.note(note),
-                Capacity::NoRoom(obstacle) => plan.obstacles.push(obstacle),
-            }
-        }
+        plan.survival = surroundings
+            .survival_after(&after, &|address| plan::last_seen(&facts, &looks, address));
+        plan.obstacles.extend(refused_setting(serving, &goal).await);
+        check_memory(serving, (&data, &after), &goal, &mut plan).await;
         plan.change.take_if(|_| !plan.obstacles.is_empty());
     }
     Ok(plan)
+}
+
+/// Tries the server settings of a goal on the servers that are to get them.
+async fn refused_setting(serving: &Serving, goal: &pb::Goal) -> Option<Problem> {
+    if goal.server_settings.is_empty() {
+        return None;
+    }
+    let joining: Vec<String> = goal.joins.iter().map(|join| join.address.clone()).collect();
+    let reason = serving.servers.try_settings(&goal.server_settings, &joining).await.err()?;
+    Some(problem!(PlanSettingRefused { reason }))
+}
+
+/// Adds to a plan what it does to the memory of servers.
+async fn check_memory(
+    serving: &Serving,
+    (data, after): (&pb::State, &pb::State),
+    goal: &pb::Goal,
+    plan: &mut api::ShapePlan,
+) {
+    let by_rules = |after| Moves::by_rules((data, after), &goal.placement.as_ref()?.rules);
+    let whole = by_rules(after).unwrap_or_else(|| Moves::between(data, after));
+    let Forecast { mut verdicts, memory } = whole.forecast(serving).await;
+    // The rules change before slots move.
+    if let Some(first) = by_rules(data).filter(|_| after.slots != data.slots) {
+        let early = first.forecast(serving).await.verdicts.into_iter();
+        verdicts.extend(early.filter(|verdict| !matches!(verdict, Capacity::Fits(_))));
+    }
+    for verdict in verdicts {
+        match verdict {
+            Capacity::Fits(note) | Capacity::Warning(note) => plan.note(note),
+            Capacity::NoRoom(obstacle) => plan.obstacles.push(obstacle),
+        }
+    }
+    plan.memory = Some(memory);
 }
 
 pub(super) async fn add_spare(
@@ -183,6 +221,7 @@ pub(super) async fn add_spare(
         |problem: &Problem| attach(groups::not_fit(serving, problem.text.clone()), problem);
     let seen = examine(serving, &address).await.map_err(|obstacle| refuse(&obstacle))?;
     let data = serving.node.read(|state| state.data().clone()).await?;
+    zones::check(&data, [(&*address, &*datacenter)].into())?;
     if let Some(obstacle) = with_few_databases(serving, &data, vec![address.clone()]).await.first()
     {
         return Err(refuse(obstacle));

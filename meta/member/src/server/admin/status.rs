@@ -12,6 +12,7 @@ use tonic::{Request, Status};
 use super::{groups, members, problems, view};
 use crate::server::live::INFO_FIELDS;
 use crate::server::serving::Serving;
+use crate::server::survival;
 use codis_raft::node::unix_ms;
 
 /// The status for programs. It also lists the parts of problems.
@@ -91,6 +92,7 @@ async fn of(
             (status, rest, found, troubles)
         })
         .await?;
+    status.survival = survival::now(serving).await?;
     let member = serving.node.status().await?;
     status.members = Some(members::members(&member, &members::versions(&data)));
     let of_backups = super::data_backups::problems(&status);

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use codis_proto::admin::v1::{BackupStatus, ServerFacts};
+use codis_proto::admin::v1::{BackupStatus, ServerFacts, Survival};
 use codis_proto::meta::v1 as pb;
 use codis_service::exposition::Kind::{Counter, Gauge};
 use codis_service::exposition::Page;
@@ -20,6 +20,7 @@ use pb::{Presence, Slot};
 use super::move_metrics;
 use crate::server::backups::overdue_since;
 use crate::server::serving::{Services, Serving};
+use crate::server::survival;
 use codis_raft as raft;
 use codis_raft::node::{Gone, unix_ms};
 
@@ -89,11 +90,22 @@ async fn write_member(page: &mut Page, serving: &Serving) -> Result<(), Gone> {
     page.family(Gauge, "codis_meta_failover_step_timestamp_seconds", help, steps);
     write_servers(page, &counts, &serving.servers.facts());
     if status.role == raft::Role::Leader {
+        write_survival(page, survival::now(serving).await?.as_ref());
         move_metrics::write(page, &serving.servers.moves());
         let stored = serving.node.read_stale(|state| state.data().backups.clone()).await?;
         write_backups(page, &serving.backups.status(stored.unwrap_or_default()));
     }
     Ok(())
+}
+
+fn write_survival(page: &mut Page, survival: Option<&Survival>) {
+    let known = survival.map(|it| [("machine", Some(it.any_machine)), ("zone", it.any_zone)]);
+    let samples = known.into_iter().flatten().filter_map(|(loss, survives)| {
+        Some((vec![("loss", loss.to_owned())], u8::from(survives?)))
+    });
+    let help = "Whether the product survives the loss of any one machine or zone, if that is known; \
+                only on the leader.";
+    page.family(Gauge, "codis_meta_survives", help, samples);
 }
 
 fn write_backups(page: &mut Page, status: &BackupStatus) {

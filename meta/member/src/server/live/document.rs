@@ -61,6 +61,7 @@ pub(super) fn of(status: &api::Status, meter: &Meter) -> Value {
         ("members", status.members.as_ref().map_or(Value::Null, members)),
         ("backups", status.backups.as_ref().map_or(Value::Null, backups)),
         ("spares", status.spares.iter().map(spare).collect()),
+        ("survival", status.survival.as_ref().map_or(Value::Null, survival)),
         ("commands", commands(&meter.all())),
         ("slow", slow(proxies)),
         ("hot_keys", hot_keys(proxies)),
@@ -124,14 +125,21 @@ fn backups(status: &api::BackupStatus) -> Value {
     ])
 }
 
+fn survival(survival: &api::Survival) -> Value {
+    survival.phrases.iter().map(phrase).collect()
+}
+
+fn phrase(phrase: &codis_problems::Phrase) -> Value {
+    let text = codis_problems::english(phrase);
+    json!({ "code": phrase.code, "arguments": phrase.arguments, "text": text })
+}
+
 fn spare(spare: &api::Spare) -> Value {
-    let state = spare.state.clone().unwrap_or_default();
-    let text = codis_problems::english(&state);
     object([
         ("addr", json!(spare.addr)),
         ("datacenter", json!(spare.datacenter)),
         ("ready", json!(spare.ready)),
-        ("state", json!({ "code": state.code, "arguments": state.arguments, "text": text })),
+        ("state", phrase(&spare.state.clone().unwrap_or_default())),
         ("version", json!(spare.version)),
         ("memory", json!(spare.memory_bytes)),
     ])

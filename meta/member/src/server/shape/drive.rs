@@ -8,7 +8,7 @@ use codis_problems::problem;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::{ChangeError, unix_ms};
-use codis_reconcile::{Member, Reset};
+use codis_reconcile::{Machines, Member, Reset};
 use codis_state::{State, goal};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
@@ -107,7 +107,9 @@ async fn pass(
     let overdue = memory.silent.iter().filter(|(_, since)| now - **since >= LEAVE_MAX);
     let overdue: BTreeSet<String> = overdue.map(|(address, _)| address.clone()).collect();
     let shunned = memory.shunned.keys().cloned().collect();
-    let world = World { data, facts: &facts, looks: &looks, shunned: &shunned, unix_ms: unix_ms() };
+    let machines = &Machines::polled(&facts).with(&looks);
+    let (facts, looks, shunned) = (&*facts, &looks, &shunned);
+    let world = World { data, facts, looks, machines, shunned, unix_ms: unix_ms() };
 
     let mut syncs = SyncBudget::of(&world);
     let healing = heal::next(&world, &overdue, &mut syncs);

@@ -7,21 +7,15 @@
 
 use std::collections::BTreeSet;
 
-use codis_conventions::text::bytes;
 use codis_problems::problem;
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::{Observation, Reset, can_follow};
-use codis_state::settings::{self, Setting};
+use codis_reconcile::{Observation, Reset};
 use codis_state::spares::{is_replaced, members};
 use pb::command::Change;
 use pb::server_retire::Fate;
 
-use super::world::{Condition, Next, Step, SyncBudget, World, host, memory_limit};
-
-/// Nothing is replaced while at least this many servers are down, if they are also more than one in
-/// [`DOWN_SHARE`]. Then the cause is more likely a network or a zone than the servers.
-const DOWN_MANY: usize = 3;
-const DOWN_SHARE: usize = 4;
+use super::spares::replace;
+use super::world::{Condition, Next, Step, SyncBudget, World};
 
 /// Everything that the pool needs now. `overdue` are the leaving servers that have not answered for
 /// a while.
@@ -96,87 +90,4 @@ fn retire_replaced(world: &World<'_>, group: &pb::Group, next: &mut Next) {
             next.retire(server, Fate::Emptied);
         }
     }
-}
-
-/// Gives a spare to each group with a replica that has been down for `replace_after`.
-fn replace(world: &World<'_>, syncs: &mut SyncBudget, next: &mut Next) {
-    let data = world.data;
-    let after_ms = settings::number(data, Setting::ReplaceAfter).div_ceil(1000);
-    let is_offered = |(address, spare): &(&String, &pb::Spare)| {
-        !spare.leaves && spare.former.is_none() && world.reserved_for(address).is_none()
-    };
-    let mut pool: Vec<_> = data.spares.iter().filter(is_offered).collect();
-    if after_ms == 0 || pool.is_empty() {
-        return;
-    }
-    let leaves = codis_state::goal::running(data).map_or(&[][..], |goal| &goal.leaves);
-    let is_due = |server: &&pb::Server| {
-        world.down_ms(&server.address).is_some_and(|ms| ms >= after_ms)
-            && leaves.iter().all(|leave| leave.address != server.address)
-    };
-    let due = data.groups.values().filter_map(|group| {
-        Some((group, world.master(group)?, members(group).skip(1).find(is_due)?))
-    });
-    let due: Vec<_> = due.collect();
-    let all = || data.groups.values().flat_map(members);
-    let count = all().filter(|server| world.down_ms(&server.address).is_some()).count();
-    let total = all().count();
-    if !due.is_empty() && count >= DOWN_MANY && count * DOWN_SHARE > total {
-        return next.problems.push(problem!(TooManyDown { count, total }));
-    }
-    for (group, master, dead) in due {
-        let rated = pool.iter().enumerate().filter_map(|(place, (address, spare))| {
-            let seen = world.ready(address).filter(|_| !world.shunned.contains(*address))?;
-            Some((rate((address, spare), seen, (group, master), dead)?, place, seen))
-        });
-        match rated.min_by_key(|(rating, place, _)| (*rating, *place)) {
-            Some((_, place, seen)) if syncs.take(world, group.id) => {
-                next.steps.push(Step::Join(pb::SpareUse {
-                    address: pool.remove(place).0.clone(),
-                    group: group.id,
-                    run_id: seen.stored_run_id().to_owned(),
-                    syncs: true,
-                    replaces: dead.address.clone(),
-                }));
-            }
-            Some(_) => {}
-            None => {
-                let (server, size) = (&dead.address, bytes(memory_needed(master)));
-                next.problems.push(problem!(NoSpareFits { server, group: group.id, size }));
-            }
-        }
-    }
-}
-
-/// A replica may become the master, so it needs as much memory as that may use.
-fn memory_needed(master: &Observation) -> u64 {
-    let memory = &master.info.memory;
-    match memory.limit_bytes() {
-        None => memory.used_bytes.map_or(0, |used| used + used / 10),
-        _ => memory_limit(master),
-    }
-}
-
-/// How badly a spare suits a group; `None` if it must not be used. It shares the master's host or
-/// zone only if the dead replica did.
-fn rate(
-    (address, spare): (&str, &pb::Spare),
-    facts: &Observation,
-    (group, master): (&pb::Group, &Observation),
-    dead: &pb::Server,
-) -> Option<(usize, usize, bool, u64)> {
-    let on_host = |address: &str, other: &pb::Server| host(address) == host(&other.address);
-    let in_zone = |zone: &str, other: &pb::Server| !zone.is_empty() && zone == other.datacenter;
-    let first = group.servers.first()?;
-    let is_apart = (!on_host(address, first) || on_host(&dead.address, first))
-        && (!in_zone(&spare.datacenter, first) || in_zone(&dead.datacenter, first));
-    let others = || members(group).filter(|other| other.address != dead.address);
-    let fits =
-        is_apart && can_follow(facts, master) && memory_limit(facts) >= memory_needed(master);
-    fits.then(|| {
-        let hosts = others().filter(|other| on_host(address, other)).count();
-        let zones = others().filter(|other| in_zone(&spare.datacenter, other)).count();
-        // The master could not follow a newer release after a failover. Large spares are saved.
-        (hosts, zones, !can_follow(master, facts), memory_limit(facts))
-    })
 }

@@ -14,15 +14,18 @@
 //! a replica. Data is deleted only for a run of a server that an operator has named, or if it is
 //! the copy of a replica that is in step with its master.
 
+pub(super) mod capacity;
 mod drive;
 mod heal;
 mod layout;
 pub(super) mod plan;
+mod spares;
 mod steps;
 #[cfg(test)]
 mod tests;
 pub(super) mod wanted;
 pub(super) mod world;
+pub(super) mod zones;
 
 use codis_problems::Problem;
 use codis_proto::admin::v1 as api;

@@ -1,21 +1,25 @@
 //! The rules of the goal: its next steps, and what it waits for.
 //!
 //! Servers join first, and slots go only to groups whose new replicas are in step. Servers leave
-//! last, so a group never has fewer copies than it has before or after.
+//! last, so a group never has fewer copies than it has before or after. A server that changes its
+//! group leaves one, is emptied in the pool, and joins the other.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use codis_problems::problem;
+use codis_problems::{Code, Problem, Subject, problem};
 use codis_proto::meta::v1 as pb;
+use codis_reconcile::Observation;
+use codis_state::goal::{destination, leave_of};
 use codis_state::settings::{self, Setting};
 use codis_state::spares::members;
 use pb::command::Change;
 use pb::server_retire::Fate;
 
+use super::wanted::giver;
 use super::world::{Condition, Next, Step, SyncBudget, World, follows};
 use crate::server::admin::plan::{assignments, reshape};
 
-/// How long the master of a drained group must be down until nobody waits for it.
+/// How long a server that is to leave must be down until nobody waits for it.
 const DEAD_AFTER_MS: u64 = 5000;
 
 /// The goal is reached when this has neither steps nor problems.
@@ -27,10 +31,20 @@ pub(super) fn next(world: &World<'_>, goal: &pb::Goal, syncs: &mut SyncBudget) -
     }
     let growing = join(world, goal, syncs, &mut next);
     let staying = world.data.groups.values().filter(|group| !goal.drained.contains(&group.id));
-    for group in staying.filter(|group| !growing.contains(&group.id)) {
-        leave(world, goal, group, &mut next);
+    for group in staying.filter(|group| !growing.contains_key(&group.id)) {
+        match group.servers.iter().any(|it| leave_of(goal, group.id, &it.address).is_some()) {
+            true => leave(world, goal, group, &mut next),
+            false => promote(world, goal, group, &mut next),
+        }
     }
-    if growing.is_empty() {
+    for (id, _) in growing.iter().filter(|(_, wait)| **wait == Wait::ForDrain) {
+        world
+            .data
+            .groups
+            .get(id)
+            .inspect(|group| drop_dead_replicas(world, goal, group, &mut next));
+    }
+    if growing.values().all(|wait| *wait == Wait::ForDrain) {
         let is_new = |(name, value): &(&String, &String)| {
             world.data.server_settings.get(*name) != Some(value)
         };
@@ -48,7 +62,19 @@ pub(super) fn next(world: &World<'_>, goal: &pb::Goal, syncs: &mut SyncBudget) -
     let pending = world.data.spares.iter().filter(is_pending);
     let pending = pending.filter(|(address, _)| world.reserved_for(address).is_none());
     next.problems.extend(pending.map(|(server, _)| problem!(AwaitsServer { server })));
+    let dead: Vec<_> = next.problems.iter().filter_map(|wait| dead_server(world, wait)).collect();
+    next.problems.extend(dead);
     next
+}
+
+/// Names the server of a wait if it is down.
+fn dead_server(world: &World<'_>, wait: &Problem) -> Option<Problem> {
+    let Subject { gid: group, server, .. } = wait.subject.as_ref()?;
+    let server = match Code::AwaitsMaster.is_of(wait) {
+        true => &world.data.groups.get(group)?.servers.first()?.address,
+        false => Some(server).filter(|_| Code::AwaitsReplica.is_of(wait))?,
+    };
+    world.down_ms(server).map(|_| problem!(AwaitsDeadServer { server, group }))
 }
 
 /// Changes the product's settings. A higher `write_acks` waits for the replicas that it needs.
@@ -78,15 +104,24 @@ fn set(world: &World<'_>, goal: &pb::Goal, next: &mut Next) {
     }
 }
 
+/// What a group that is not complete waits for. The later one counts if it waits for both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Wait {
+    /// A server of a group that gives its slots away first.
+    ForDrain,
+    ForServer,
+}
+
 /// Takes servers from the pool into their groups. Returns the groups that are not complete yet.
 fn join(
     world: &World<'_>,
     goal: &pb::Goal,
     syncs: &mut SyncBudget,
     next: &mut Next,
-) -> BTreeSet<u32> {
-    let mut growing = BTreeSet::new();
-    for pb::goal::Join { address, group: id } in &goal.joins {
+) -> BTreeMap<u32, Wait> {
+    let mut growing = BTreeMap::new();
+    for join @ pb::goal::Join { address, group: id } in &goal.joins {
+        let mut wait = Wait::ForServer;
         let group = world.data.groups.get(id).filter(|group| !group.servers.is_empty());
         let joined = group.and_then(|it| it.servers.iter().position(|it| it.address == *address));
         let is_in_pool =
@@ -96,12 +131,16 @@ fn join(
             (Some(_), Some(0)) => next.problems.push(problem!(AwaitsMaster { group: id })),
             (Some(group), Some(at)) if world.is_in_step(group, &group.servers[at]) => continue,
             (Some(group), Some(at)) => await_replica(world, group, &group.servers[at], syncs, next),
-            _ if !is_in_pool => continue,
+            _ if !is_in_pool => {
+                let Some(giver) = giver(world.data, goal, join) else { continue };
+                next.problems.push(problem!(AwaitsTransfer { server: address, group: giver }));
+                wait = if goal.drained.contains(&giver) { Wait::ForDrain } else { wait };
+            }
             // Its master comes first.
-            (None, _) if growing.contains(id) => {}
+            (None, _) if growing.contains_key(id) => {}
             _ => take(world, goal, (address, *id), syncs, next),
         }
-        growing.insert(*id);
+        growing.entry(*id).and_modify(|known| *known = wait.max(*known)).or_insert(wait);
     }
     growing
 }
@@ -164,7 +203,7 @@ fn await_replica(
     next: &mut Next,
 ) {
     // It was empty when it joined, so keys that are marked as this group's came from its master.
-    let has_nothing_else = |seen: &&codis_reconcile::Observation| {
+    let has_nothing_else = |seen: &&Observation| {
         seen.marks.is_some() && (seen.keys_of_clients() == 0 || seen.group == group.id)
     };
     let master = world.master(group).filter(|_| is_unsynced(server));
@@ -182,27 +221,47 @@ fn await_replica(
     });
 }
 
+/// Frees the dead replicas that are to leave. Their successors come only after moves, which would
+/// wait for these replicas.
+fn drop_dead_replicas(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next) {
+    for server in group.servers.iter().skip(1).filter(|_| world.master(group).is_some()) {
+        let is_dead = world.down_ms(&server.address).is_some_and(|ms| ms >= DEAD_AFTER_MS);
+        if is_dead && leave_of(goal, group.id, &server.address).is_some_and(|it| !it.to_pool) {
+            next.retire(server, Fate::Freed);
+        }
+    }
+}
+
 /// Takes servers out of a group that stays, once all others are in step.
 fn leave(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next) {
-    let order = |server: &pb::Server| goal.leaves.iter().find(|it| it.address == server.address);
+    let order = |server: &pb::Server| leave_of(goal, group.id, &server.address);
     let Some(master) = group.servers.first() else { return };
-    if !group.servers.iter().any(|server| order(server).is_some()) {
-        return;
-    }
     if world.master(group).is_none() {
         return next.problems.push(problem!(AwaitsMaster { group: group.id }));
     }
-    let mut staying = members(group).skip(1).filter(|server| order(server).is_none());
+    // A spare has taken the place of one that is away.
+    let is_gone = |join: &&pb::goal::Join| {
+        group.servers.iter().all(|it| it.address != join.address)
+            && world.data.spares.get(&join.address).is_none_or(|it| it.former.is_none())
+    };
+    if let Some(gone) = goal.joins.iter().filter(|join| join.group == group.id).find(is_gone) {
+        return next
+            .problems
+            .push(problem!(SuccessorRemoved { server: gone.address, group: group.id }));
+    }
+    let staying = members(group).skip(1).filter(|server| order(server).is_none());
     let behind = staying.clone().find(|server| !world.is_in_step(group, server));
     next.problems
         .extend(behind.map(|it| problem!(AwaitsReplica { server: it.address, group: group.id })));
     if order(master).is_some() {
-        match staying.next().filter(|_| behind.is_none()) {
-            Some(successor) => {
-                let begin =
-                    pb::GroupPromoteBegin { group: group.id, target: successor.address.clone() };
-                next.change(Change::GroupPromoteBegin(begin));
-            }
+        let failure = Some(&group.promotion_failure).filter(|reason| !reason.is_empty());
+        next.problems.extend(failure.map(|reason| problem!(StepRefused { reason })));
+        let rank = |it: &&pb::Server| {
+            let is_willing = world.answer(&it.address).is_some_and(Observation::may_be_master);
+            (!goal.masters.contains(&it.address), !is_willing)
+        };
+        match staying.min_by_key(rank).filter(|_| behind.is_none()) {
+            Some(successor) => begin_promotion(group, successor, next),
             None => next.problems.push(problem!(AwaitsMaster { group: group.id })),
         }
         return;
@@ -211,14 +270,48 @@ fn leave(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next)
     {
         let is_empty =
             world.answer(&server.address).is_some_and(|facts| facts.keys_of_clients() == 0);
+        let is_transferred = destination(goal, &server.address).is_some();
+        let is_copy = (is_empty || is_transferred) && world.is_in_step(group, server);
         let fate = match leave.to_pool {
             false => Fate::Freed,
-            true if leave.wipe || (is_empty && world.is_in_step(group, server)) => Fate::Emptied,
+            true if leave.wipe || is_copy => Fate::Emptied,
             true => Fate::Pool,
         };
-        if behind.is_none() {
-            next.retire(server, fate);
+        // Clients keep a replica to read from.
+        let reader = staying.clone().max_by_key(|it| it.replica_reads);
+        let reader =
+            reader.filter(|it| is_transferred && server.replica_reads && !it.replica_reads);
+        match reader {
+            _ if behind.is_some() => {}
+            _ if is_transferred && fate != Fate::Emptied => {
+                next.problems
+                    .push(problem!(AwaitsReplica { server: server.address, group: group.id }));
+            }
+            Some(reader) => next.change(Change::ServerSetReplicaReads(pb::ServerSetReplicaReads {
+                group: group.id,
+                address: reader.address.clone(),
+                enabled: true,
+            })),
+            None => next.retire(server, fate),
         }
+    }
+}
+
+fn begin_promotion(group: &pb::Group, successor: &pb::Server, next: &mut Next) {
+    let begin = pb::GroupPromoteBegin { group: group.id, target: successor.address.clone() };
+    next.change(Change::GroupPromoteBegin(begin));
+}
+
+/// Gives a group the master that the goal prefers. That is not worth a wait, or a second attempt.
+fn promote(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next) {
+    let mut servers = group.servers.iter().enumerate();
+    let Some((at, server)) = servers.find(|(_, it)| goal.masters.contains(&it.address)) else {
+        return;
+    };
+    if group.promotion.is_some() {
+        next.problems.push(problem!(AwaitsMaster { group: group.id }));
+    } else if at > 0 && group.promotion_failure.is_empty() && world.is_in_step(group, server) {
+        begin_promotion(group, server, next);
     }
 }
 

@@ -8,7 +8,10 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::limits::{GROUP_SERVERS_MAX, SLOT_COUNT, SPARES_MAX};
 use codis_state::spares::members;
+use codis_state::version::V5;
 use codis_state::{goal, server_address};
+
+use super::zones;
 
 /// The size of the groups of a new product, unless the operator gives one.
 const SIZE_USUAL: usize = 2;
@@ -26,27 +29,44 @@ pub(in crate::server) struct Wanted {
     /// The servers whose data may be deleted.
     pub(super) wipe: BTreeSet<String>,
     pub(super) mode: Mode,
+    /// The goal may have the fields of cluster version 5: the members and the caller know them.
+    pub(super) has_v5_fields: bool,
     /// `create` has found a product that has changed since it was created.
     pub(super) is_outdated: bool,
 }
 
 /// The servers that the running goal has yet to put into their groups.
-pub(in crate::server) fn joiners(data: &pb::State) -> impl Iterator<Item = &pb::goal::Join> {
-    let waits = |join: &&pb::goal::Join| {
-        data.spares.get(&join.address).is_some_and(|it| !it.leaves && it.former.is_none())
+pub(in crate::server) fn joiners<'a>(
+    data: &'a pb::State,
+) -> impl Iterator<Item = &'a pb::goal::Join> {
+    let waits = |goal: &pb::Goal, join: &pb::goal::Join| match data.spares.get(&join.address) {
+        Some(spare) => !spare.leaves && spare.former.is_none(),
+        None => giver(data, goal, join).is_some(),
     };
-    goal::running(data).into_iter().flat_map(|goal| &goal.joins).filter(waits)
+    let of_goal = move |goal: &'a pb::Goal| goal.joins.iter().filter(move |it| waits(goal, it));
+    goal::running(data).into_iter().flat_map(of_goal)
+}
+
+/// The group that a server has yet to leave before it can join another one.
+pub(super) fn giver(data: &pb::State, goal: &pb::Goal, join: &pb::goal::Join) -> Option<u32> {
+    goal.leaves.iter().find(|leave| leave.address == join.address)?;
+    let has_it = |group: &&pb::Group| group.servers.iter().any(|it| it.address == join.address);
+    data.groups.values().find(has_it).map(|group| group.id).filter(|id| *id != join.group)
+}
+
+/// Whether the running goal takes a server out of a group.
+pub(super) fn leaves(data: &pb::State, group: u32, server: &pb::Server) -> bool {
+    goal::running(data).is_some_and(|goal| goal::leave_of(goal, group, &server.address).is_some())
 }
 
 /// The servers of each group once the goal is reached, the master first.
 fn membership(data: &pb::State) -> BTreeMap<u32, Vec<&str>> {
     let goal = goal::running(data);
-    let stays = |server: &&pb::Server| {
-        goal.is_none_or(|goal| goal.leaves.iter().all(|leave| leave.address != server.address))
-    };
-    let of_group = |group| members(group).filter(stays).map(|it| it.address.as_str()).collect();
-    let mut groups: BTreeMap<u32, Vec<&str>> =
-        data.groups.values().map(|group| (group.id, of_group(group))).collect();
+    let mut groups = BTreeMap::<u32, Vec<&str>>::new();
+    for group in data.groups.values() {
+        let staying = members(group).filter(|server| !leaves(data, group.id, server));
+        groups.insert(group.id, staying.map(|it| it.address.as_str()).collect());
+    }
     joiners(data).for_each(|join| groups.entry(join.group).or_default().push(&join.address));
     groups.retain(|id, servers| {
         !servers.is_empty() && goal.is_none_or(|it| !it.drained.contains(id))
@@ -124,13 +144,16 @@ impl Wanted {
                 return Err(format!("{} is listed twice", server.addr));
             }
         }
+        let zones = servers.iter().filter_map(|it| Some((&*it.addr, it.datacenter.as_deref()?)));
+        zones::check(data, zones.collect()).map_err(|clash| clash.to_string())?;
         let size = given.replicas.map(|replicas| replicas as usize + 1);
         if size > Some(GROUP_SERVERS_MAX) {
             return Err(format!("a group can have at most {} replicas", GROUP_SERVERS_MAX - 1));
         }
         let (groups, mode) = (given.groups.map(|groups| groups as usize), request.mode());
         let wipe = request.wipe.iter().map(canonical).collect::<Result<_, _>>()?;
-        let mut wanted = Self { servers, size, wipe, mode, ..Self::default() };
+        let has_v5_fields = data.version.min(request.caller_version) >= V5;
+        let mut wanted = Self { servers, size, wipe, mode, has_v5_fields, ..Self::default() };
         wanted.groups = match mode {
             Mode::Apply | Mode::Shrink => {
                 groups.ok_or("the declaration must give the number of groups")?
@@ -192,8 +215,18 @@ impl Wanted {
     /// Completes a request to scale, and returns the number of groups.
     fn scale(&mut self, data: &pb::State, groups: Option<usize>) -> Result<usize, String> {
         let present = membership(data);
+        let is_named = |address: &&str| self.servers.iter().any(|it| it.addr == *address);
+        let is_new = |id: &u32| data.slots.iter().all(|slot| slot.group != *id);
+        let mut named =
+            present.iter().filter(|(id, servers)| is_new(id) && servers.iter().any(is_named));
+        let grouped = present.values().flatten().count();
+        // A cancelled exchange has left a new group without the servers that others were to give.
+        let even =
+            Some(grouped / present.len().max(1)).filter(|size| size * present.len() == grouped);
+        let resumed = even.filter(|size| groups.is_none() && named.any(|(_, it)| it.len() < *size));
         self.add_known(data);
-        let (grouped, added) = (present.values().flatten().count(), self.added.len());
+        let added = self.added.len();
+        self.size = self.size.or(resumed.filter(|_| added == 0));
         Ok(groups.unwrap_or(match self.size {
             _ if added == 0 => present.len(),
             Some(size) => ((grouped + added) / size).max(present.len()).max(1),

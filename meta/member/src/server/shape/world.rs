@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use codis_problems::{Phrase, Problem, phrase, problem};
 use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::{Observation, Polled, Reset, only_copy};
-use codis_service::address::host_port;
+use codis_reconcile::{Machines, Observation, Polled, Reset, only_copy};
+use codis_state::goal;
 use pb::command::Change;
 
 /// How many syncs may run in groups with slots. Each makes a master fork and send all its data.
@@ -26,6 +26,7 @@ pub(super) struct World<'a> {
     pub(super) facts: &'a BTreeMap<String, Polled>,
     /// The servers of the pool, and those whose first sync has failed.
     pub(super) looks: &'a Looks,
+    pub(super) machines: &'a Machines,
     /// Spares that a group has refused lately.
     pub(super) shunned: &'a BTreeSet<String>,
     pub(super) unix_ms: u64,
@@ -116,18 +117,10 @@ pub(super) fn follows(replica: &Observation, master: &Observation) -> bool {
 }
 
 /// The memory that a server may use: its `maxmemory`, or else that of its machine; 0 if unknown.
-pub(super) fn memory_limit(seen: &Observation) -> u64 {
+pub(in crate::server) fn memory_limit(seen: &Observation) -> u64 {
     let memory = &seen.info.memory;
     let known = [memory.max_bytes, memory.machine_bytes].into_iter().flatten();
     known.filter(|bytes| *bytes > 0).min().unwrap_or(0)
-}
-
-/// The machine of a server, as far as its address shows it.
-pub(super) fn host(address: &str) -> &str {
-    match host_port(address) {
-        Ok(("localhost" | "127.0.0.1" | "::1", _)) | Err(_) => "localhost",
-        Ok((host, _)) => host,
-    }
 }
 
 impl<'a> World<'a> {
@@ -179,8 +172,7 @@ impl<'a> World<'a> {
 
     /// The group that the goal has a spare for.
     pub(super) fn reserved_for(&self, address: &str) -> Option<u32> {
-        let joins = &codis_state::goal::running(self.data)?.joins;
-        joins.iter().find(|join| join.address == address).map(|join| join.group)
+        goal::destination(goal::running(self.data)?, address)
     }
 
     /// A spare as operators see it.

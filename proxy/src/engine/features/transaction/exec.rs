@@ -4,7 +4,7 @@ use super::scripts::{QueuedScripts, must_wait_for_script};
 use super::{Later, Queued, Replay, Step, Transaction, Transactions};
 use crate::command::{CommandId, ids};
 use crate::config;
-use crate::engine::core::servers::health::command_of_exec;
+use crate::engine::core::servers::health::{command_of_exec, may_take_long};
 use crate::engine::core::servers::requests::{EXEC, MULTI};
 use crate::engine::core::{Body, Core, Destination, Flags, Flow, Kind, Location, Stall};
 use crate::engine::features::transaction::division::{refuse_queue, restricts_scripts};
@@ -150,7 +150,14 @@ impl Transactions {
                 }
                 core.reads_slots(session, &slots);
                 transaction.note_flushes(core, session);
-                self.send_queue(core, session, backend, transaction);
+                if watcher.is_some() {
+                    let command = transaction.commands().max_by_key(|id| may_take_long(*id));
+                    core.measure_watched((session, backend), command.unwrap_or(id), |core| {
+                        self.send_queue(core, session, backend, transaction);
+                    });
+                } else {
+                    self.send_queue(core, session, backend, transaction);
+                }
                 self.end_watch_by_exec(core, session);
                 if core.takes_several_connections(&slots) {
                     core.wait_for_answer(session);
@@ -441,6 +448,9 @@ fn connection_for(
     watcher: Option<BackendId>,
 ) -> Result<BackendId, Flow> {
     if let Some(lease) = watcher {
+        if let Some(flow) = core.await_watched_turn(session, lease) {
+            return Err(flow);
+        }
         let database = core.sessions[session].database;
         core.select_on(lease, database);
         // Slots that leave the server wait for the transaction.

@@ -7,6 +7,20 @@ use codis_proto::admin::v1::AssignSlotsRequest;
 pub(super) use codis_proto::admin::v1::PlannedMove as Move;
 use codis_proto::meta::v1 as pb;
 
+/// The groups that can take slots, each with its size. Their shares have these proportions.
+pub(super) type Sizes = BTreeMap<u32, u64>;
+
+/// The sizes of groups: their `capacities` if all have one, or else the same.
+pub(super) fn sizes(groups: impl Iterator<Item = u32> + Clone, capacities: &Sizes) -> Sizes {
+    let known = groups.clone().map(|id| Some((id, *capacities.get(&id).filter(|it| **it > 0)?)));
+    known.collect::<Option<_>>().unwrap_or_else(|| groups.map(|id| (id, 1)).collect())
+}
+
+/// A load as a part of a group's size, in a form that can be compared exactly.
+fn fill(load: u128, size: u64) -> u128 {
+    (load << u64::BITS) / u128::from(size)
+}
+
 /// A slot that is assigned to a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Slot {
@@ -20,10 +34,10 @@ pub(super) struct Slot {
     pub(super) moves: bool,
 }
 
-/// Plans the fewest moves after which the slot counts of any two groups differ by at most 1, as far
-/// as the running moves allow.
-pub(super) fn even_slots(groups: &BTreeSet<u32>, slots: &[Slot]) -> Vec<Move> {
-    let mut counts: BTreeMap<u32, usize> = groups.iter().map(|group| (*group, 0)).collect();
+/// Plans the fewest moves after which each group has its share of the slots, and at least one, as
+/// far as the running moves allow.
+pub(super) fn even_slots(groups: &Sizes, slots: &[Slot]) -> Vec<Move> {
+    let mut counts: BTreeMap<u32, usize> = groups.keys().map(|group| (*group, 0)).collect();
     let mut movable: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
     for slot in slots {
         *counts.entry(slot.group).or_default() += 1;
@@ -35,11 +49,17 @@ pub(super) fn even_slots(groups: &BTreeSet<u32>, slots: &[Slot]) -> Vec<Move> {
     loop {
         // From the fullest group to the emptiest. No group both gives and takes, because the two
         // meet in the middle.
+        let with = |group: &u32, more: usize| match (counts[group], groups.get(group)) {
+            (_, None) => u128::MAX,
+            (count, _) if count + more <= 1 => 0,
+            (count, Some(size)) => fill((count + more) as u128, *size),
+        };
         let fullest = movable.iter().filter(|(_, slots)| !slots.is_empty());
-        let fullest = fullest.map(|(group, _)| *group).max_by_key(|group| (counts[group], !*group));
-        let emptiest = groups.iter().copied().min_by_key(|group| (counts[group], *group));
+        let fullest =
+            fullest.map(|(group, _)| *group).max_by_key(|group| (with(group, 0), !*group));
+        let emptiest = groups.keys().copied().min_by_key(|group| (with(group, 1), *group));
         let (Some(from), Some(to)) = (fullest, emptiest) else { break };
-        if counts[&from] <= counts[&to] + 1 {
+        if with(&from, 0) <= with(&to, 1) {
             break;
         }
         let Some(slot) = movable.get_mut(&from).and_then(BTreeSet::pop_first) else { break };
@@ -62,7 +82,7 @@ fn in_ranges(mut moves: Vec<Move>) -> Vec<Move> {
 }
 
 /// Plans few moves after which no group exceeds the mean by more than the heaviest slot, as far as
-/// the running moves allow.
+/// the running moves allow. The mean of a group is its share of the total weight.
 ///
 /// Each step moves a slot from the heaviest group to the lightest. It chooses the largest slot that
 /// takes neither group past the mean, or else the smallest that keeps the giver above it. So groups
@@ -72,11 +92,12 @@ fn in_ranges(mut moves: Vec<Move>) -> Vec<Move> {
 /// Planning ends when no group exceeds the mean by more than an average slot. Once a group's
 /// surplus is at most the heaviest slot, slots lighter than a quarter of an average one stay: the
 /// gain is not worth a move.
-pub(super) fn even_weights(groups: &BTreeSet<u32>, slots: &[Slot]) -> Vec<Move> {
-    // Weights are multiplied by the number of groups, so that the mean is a whole number.
-    let parts = groups.len() as i128;
+pub(super) fn even_weights(groups: &Sizes, slots: &[Slot]) -> Vec<Move> {
+    // Weights are multiplied by the sum of the sizes, so that the means are whole numbers.
+    let parts: i128 = groups.values().map(|size| i128::from(*size)).sum();
     let total: i128 = slots.iter().map(|slot| i128::from(slot.weight)).sum();
-    let mut above: BTreeMap<u32, i128> = groups.iter().map(|group| (*group, -total)).collect();
+    let mut above: BTreeMap<u32, i128> =
+        groups.iter().map(|(group, size)| (*group, -total * i128::from(*size))).collect();
     let mut movable: BTreeMap<u32, BTreeSet<(i128, u32)>> = BTreeMap::new();
     for slot in slots {
         let weight = i128::from(slot.weight) * parts;
@@ -127,15 +148,16 @@ fn fitting(slots: &BTreeSet<(i128, u32)>, surplus: i128, missing: i128) -> Optio
 
 /// Plans the moves that empty `leaving` onto the other groups, as evenly as possible. No moves if
 /// there is no other group.
-pub(super) fn drain(groups: &BTreeSet<u32>, slots: &[Slot], leaving: u32) -> Vec<Move> {
-    let others = groups.iter().filter(|group| **group != leaving);
-    let mut loads: BTreeMap<u32, (u128, usize)> = others.map(|group| (*group, (0, 0))).collect();
+pub(super) fn drain(groups: &Sizes, slots: &[Slot], leaving: u32) -> Vec<Move> {
+    let mut loads: BTreeMap<u32, (u128, usize)> = BTreeMap::new();
     for slot in slots {
-        if let Some((weight, count)) = loads.get_mut(&slot.group) {
-            *weight += u128::from(slot.weight);
-            *count += 1;
-        }
+        let (weight, count) = loads.entry(slot.group).or_default();
+        (*weight, *count) = (*weight + u128::from(slot.weight), *count + 1);
     }
+    let others = groups.iter().filter(|(group, _)| **group != leaving);
+    let with_load =
+        |(id, size): (&u32, &u64)| (*id, *size, loads.get(id).copied().unwrap_or_default());
+    let mut others: Vec<_> = others.map(with_load).collect();
     let mut going: Vec<&Slot> =
         slots.iter().filter(|slot| slot.group == leaving && !slot.moves).collect();
     // Heavy slots first; the light ones then even out the differences.
@@ -143,7 +165,10 @@ pub(super) fn drain(groups: &BTreeSet<u32>, slots: &[Slot], leaving: u32) -> Vec
     let are_alike = going.windows(2).all(|pair| pair[0].weight == pair[1].weight);
     let mut moves = Vec::new();
     for slot in going {
-        let Some((to, load)) = loads.iter_mut().min_by_key(|(_, load)| **load) else { break };
+        let rank = |(_, size, (weight, count)): &&mut (u32, u64, (u128, usize))| {
+            (fill(weight + u128::from(slot.weight), *size), *count)
+        };
+        let Some((to, _, load)) = others.iter_mut().min_by_key(rank) else { break };
         load.0 += u128::from(slot.weight);
         load.1 += 1;
         moves.push(Move { slot: slot.number, from: leaving, to: *to });
@@ -153,8 +178,8 @@ pub(super) fn drain(groups: &BTreeSet<u32>, slots: &[Slot], leaving: u32) -> Vec
 
 /// Gives the slots of all other groups, and offline ones, to `groups`, as evenly as possible. Each
 /// group gets one contiguous range if the slots are contiguous. They then count as moving there.
-pub(super) fn rehome(groups: &BTreeSet<u32>, slots: &mut [Slot]) -> Vec<Move> {
-    let is_homeless = |slot: &Slot| !groups.contains(&slot.group) && !slot.moves;
+pub(super) fn rehome(groups: &Sizes, slots: &mut [Slot]) -> Vec<Move> {
+    let is_homeless = |slot: &Slot| !groups.contains_key(&slot.group) && !slot.moves;
     let counted = |slot: &Slot| Slot {
         weight: 1,
         group: if is_homeless(slot) { 0 } else { slot.group },
@@ -176,7 +201,7 @@ pub(super) fn rehome(groups: &BTreeSet<u32>, slots: &mut [Slot]) -> Vec<Move> {
 /// The offline slots that a goal assigns, and the slots that it then moves.
 pub(in crate::server) fn reshape(data: &pb::State, goal: &pb::Goal) -> (Vec<Move>, Vec<Move>) {
     let stays = |group: &&pb::Group| !group.servers.is_empty() && !goal.drained.contains(&group.id);
-    let groups: BTreeSet<u32> = data.groups.values().filter(stays).map(|group| group.id).collect();
+    let groups = sizes(data.groups.values().filter(stays).map(|group| group.id), &goal.capacities);
     let one = |(number, slot): (u32, &pb::Slot)| {
         let group = slot.action.as_ref().map_or(slot.group, |action| action.target);
         Slot { number, group, weight: 1, moves: false }

@@ -16,8 +16,12 @@ fn product(groups: u32, weights: impl Strategy<Value = u64>) -> impl Strategy<Va
 /// One group more than there are slots on, as after a new group was added.
 const GROUPS: u32 = 6;
 
-fn groups() -> BTreeSet<u32> {
-    (1..=GROUPS).collect()
+fn groups() -> Sizes {
+    sizes(1..=GROUPS, &Sizes::new())
+}
+
+fn equal<const N: usize>(groups: [u32; N]) -> Sizes {
+    sizes(groups.into_iter(), &Sizes::new())
 }
 
 /// The slots after the moves. Checks that each move is of a movable slot, from the group that it is
@@ -38,7 +42,7 @@ fn after(slots: &[Slot], moves: &[Move]) -> Vec<Slot> {
 }
 
 fn loads(slots: &[Slot], load: impl Fn(&Slot) -> u64) -> BTreeMap<u32, u64> {
-    let mut loads: BTreeMap<u32, u64> = groups().into_iter().map(|group| (group, 0)).collect();
+    let mut loads: BTreeMap<u32, u64> = groups().into_keys().map(|group| (group, 0)).collect();
     slots.iter().for_each(|slot| *loads.entry(slot.group).or_default() += load(slot));
     loads
 }
@@ -141,17 +145,17 @@ fn slots_that_are_already_moving_count_at_their_target() {
     let slots: Vec<Slot> = [(0, 1, false), (1, 1, false), (2, 2, true), (3, 2, true)]
         .map(|(number, group, moves)| slot(number, group, moves))
         .to_vec();
-    assert_eq!(even_slots(&BTreeSet::from([1, 2]), &slots), []);
-    let drained = drain(&BTreeSet::from([1, 2]), &slots, 1);
+    assert_eq!(even_slots(&equal([1, 2]), &slots), []);
+    let drained = drain(&equal([1, 2]), &slots, 1);
     assert_eq!(drained.len(), 2);
-    assert_eq!(drain(&BTreeSet::from([1]), &slots, 1), [], "there is nowhere to go");
+    assert_eq!(drain(&equal([1]), &slots, 1), [], "there is nowhere to go");
 }
 
 #[test]
 fn a_new_group_gets_its_share_from_every_other_group() {
     let slot = |number| Slot { number, group: number / 512 + 1, weight: 1, moves: false };
     let slots: Vec<Slot> = (0..1024).map(slot).collect();
-    let moves = even_slots(&BTreeSet::from([1, 2, 3]), &slots);
+    let moves = even_slots(&equal([1, 2, 3]), &slots);
     assert_eq!(moves.len(), 341);
     assert_eq!(moves[..2], [Move { slot: 0, from: 1, to: 3 }, Move { slot: 512, from: 2, to: 3 }]);
 }
@@ -159,7 +163,7 @@ fn a_new_group_gets_its_share_from_every_other_group() {
 #[test]
 fn slots_leave_a_group_in_one_range_per_target() {
     let slot = |number| Slot { number, group: 1, weight: 1, moves: false };
-    let (slots, groups) = (Vec::from_iter((0..1024).map(slot)), BTreeSet::from([1, 2, 3, 4]));
+    let (slots, groups) = (Vec::from_iter((0..1024).map(slot)), equal([1, 2, 3, 4]));
     for moves in [drain(&groups, &slots, 1), even_slots(&groups, &slots)] {
         assert_eq!(assignments(&moves).len(), 3);
     }

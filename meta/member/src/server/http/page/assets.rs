@@ -33,7 +33,7 @@ macro_rules! scripts {
 /// The name and content of each script, in the order in which they run.
 const SCRIPTS: &[(&str, &str)] = &scripts! {
     "live.js" "api.js" "dom.js" "words.js" "format.js" "dialogs.js" "tables.js" "polled.js"
-    "charts.js" "lookup.js" "slots.js" "groups.js" "spares.js" "shape.js" "problems.js"
+    "charts.js" "lookup.js" "memory.js" "slots.js" "groups.js" "spares.js" "shape.js" "problems.js"
     "overview.js" "placement.js" "proxies.js" "members.js" "backups.js" "settings.js" "history.js"
     "main.js"
 };

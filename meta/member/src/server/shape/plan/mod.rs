@@ -9,15 +9,17 @@ use codis_conventions::text::count;
 use codis_problems::{Notes as _, Phrase, Problem, english, phrase, problem};
 use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::{Polled, can_restore};
+use codis_reconcile::{Machines, Observation, Polled, can_restore};
 use codis_state::spares::members;
 use codis_state::{goal, placement, ranges, settings};
 
+use super::capacity;
 use super::layout::{Candidate, Seats};
 use super::wanted::Wanted;
 use super::world::{Condition, Looks};
 use crate::server::admin::plan::reshape;
 use crate::server::admin::settings::protections_lost;
+use crate::server::survival;
 
 /// A plan, and the groups, slots and settings that the product has at its end. Slots that would
 /// move have an action.
@@ -33,6 +35,7 @@ struct Planner<'a> {
     facts: &'a BTreeMap<String, Polled>,
     /// The wanted servers that are in no group.
     looks: &'a Looks,
+    machines: &'a Machines,
     /// The wanted servers, by address.
     listed: BTreeMap<&'a str, &'a api::DeclaredServer>,
     /// The servers in groups, by address.
@@ -48,8 +51,8 @@ struct Planner<'a> {
 pub(in crate::server) fn plan(
     data: &pb::State,
     (wanted, declared): (&Wanted, &api::Declaration),
-    facts: &BTreeMap<String, Polled>,
-    looks: &Looks,
+    (facts, looks): (&BTreeMap<String, Polled>, &Looks),
+    machines: &Machines,
 ) -> Result<Planned, String> {
     let grouped = data.groups.values().flat_map(|group| {
         group.servers.iter().map(|server| (server.address.as_str(), (group.id, server)))
@@ -59,6 +62,7 @@ pub(in crate::server) fn plan(
         wanted,
         facts,
         looks,
+        machines,
         listed: wanted.servers.iter().map(|server| (server.addr.as_str(), server)).collect(),
         grouped: grouped.collect(),
         kept: BTreeSet::new(),
@@ -94,7 +98,19 @@ pub(in crate::server) fn plan(
             ));
         }
     }
-    Ok(Planned { plan: planner.finish(&groups), after })
+    after.goal = Some(planner.goal.clone());
+    let seen = |address: &str| last_seen(facts, looks, address);
+    let lessened = survival::lessened((data, &after), &seen, machines);
+    Ok(Planned { plan: planner.finish(&groups).with_notes(lessened), after })
+}
+
+/// The last answer of a server.
+pub(in crate::server) fn last_seen<'a>(
+    facts: &'a BTreeMap<String, Polled>,
+    looks: &'a Looks,
+    address: &str,
+) -> Option<&'a Observation> {
+    looks.get(address).or(facts.get(address).map(|polled| &polled.last))
 }
 
 impl<'a> Planner<'a> {
@@ -107,11 +123,22 @@ impl<'a> Planner<'a> {
     where
         'a: 'b,
     {
-        let grouped = self.grouped.get(address).map(|(_, server)| server.datacenter.as_str());
-        let known = grouped.or_else(|| Some(&self.data.spares.get(address)?.datacenter));
+        let grouped = self.grouped.get(address);
+        let known = grouped.map(|(_, server)| server.datacenter.as_str());
+        let known = known.or_else(|| Some(&self.data.spares.get(address)?.datacenter));
         let declared = self.listed.get(address).and_then(|it| it.datacenter.as_deref());
-        let facts = self.looks.get(address).or(self.facts.get(address).map(|polled| &polled.last));
-        Candidate { address, zone: declared.or(known).unwrap_or_default(), facts }
+        let answers = self.facts.get(address).is_some_and(|polled| polled.error.is_none());
+        Candidate {
+            address,
+            machine: self.machines.of(address),
+            zone: declared.or(known).unwrap_or_default(),
+            facts: last_seen(self.facts, self.looks, address),
+            group: grouped.map_or(0, |(id, _)| *id),
+            is_sound: grouped.is_none_or(|(_, it)| it.in_step && it.deposed.is_none() && answers),
+            is_pinned: self.pin(address) != 0,
+            ..Candidate::default()
+        }
+        .with_traits()
     }
 
     fn refuse_twins(&self) -> Result<(), String> {
@@ -176,15 +203,19 @@ impl<'a> Planner<'a> {
 
     fn join(&mut self, groups: &BTreeMap<u32, Seats<'a>>) {
         for (&group, seats) in groups {
-            for Candidate { address: server, facts, .. } in &seats.joining {
+            for Candidate { address: server, facts, group: from, .. } in &seats.joining {
                 self.goal.joins.push(pb::goal::Join { address: (*server).to_owned(), group });
                 let is_master = seats.master.is_some_and(|master| master.address == *server);
-                self.step(match is_master {
-                    true => phrase!(StepCreateGroup { group, server }),
-                    false => phrase!(StepAddReplica { server, group }),
-                });
+                if *from != 0 {
+                    self.step(phrase!(StepTransfer { server, from, group }));
+                }
+                if is_master {
+                    self.step(phrase!(StepCreateGroup { group, server }));
+                } else if *from == 0 {
+                    self.step(phrase!(StepAddReplica { server, group }));
+                }
                 let libraries = facts.and_then(|seen| seen.info.memory.libraries);
-                if libraries > Some(0) && !is_master && !self.kept.contains(server) {
+                if libraries > Some(0) && *from == 0 && !is_master && !self.kept.contains(server) {
                     self.plan.note(problem!(ServerLosesFunctions { server }));
                 }
                 if *server == self.goal.keeper {
@@ -193,6 +224,17 @@ impl<'a> Planner<'a> {
                         keys: facts.map_or(0, |it| it.keys_of_clients())
                     }));
                 }
+            }
+        }
+        for (group, seats) in groups {
+            let Some((Candidate { address: server, .. }, master)) =
+                seats.successor.zip(seats.master)
+            else {
+                continue;
+            };
+            self.goal.masters.push(server.to_owned());
+            if seats.all().any(|it| it.address == master.address) {
+                self.step(phrase!(StepSpreadMaster { server, group }));
             }
         }
         let Some(running) = goal::running(self.data) else { return };
@@ -215,11 +257,14 @@ impl<'a> Planner<'a> {
         for (&id, seats) in groups {
             let server = |it: &Candidate<'_>| pb::Server {
                 address: it.address.to_owned(),
+                datacenter: it.zone.to_owned(),
                 ..Default::default()
             };
             let group =
                 after.groups.entry(id).or_insert_with(|| pb::Group { id, ..Default::default() });
-            group.servers = seats.staying.iter().chain(&seats.joining).map(server).collect();
+            group.servers = seats.all().map(server).collect();
+            let master = seats.successor.or(seats.master).map(|it| it.address);
+            group.servers.sort_by_key(|it| Some(it.address.as_str()) != master);
         }
         after
     }
@@ -288,6 +333,13 @@ impl<'a> Planner<'a> {
         self.goal.assigns =
             grows && (running.assigns || (!data.has_served && homes == BTreeSet::from([0])));
         self.goal.balances = grows && (running.balances || after.groups.values().any(is_idle));
+        let is_kept =
+            |it: &&pb::Group| !it.servers.is_empty() && !self.goal.drained.contains(&it.id);
+        let seen = |address: &str| last_seen(self.facts, self.looks, address);
+        if self.wanted.has_v5_fields {
+            let kept = after.groups.values().filter(is_kept);
+            self.goal.capacities = capacity::of_groups(kept, &seen, self.machines);
+        }
         let (offline, moves) = reshape(after, &self.goal);
         if !offline.is_empty() {
             self.step(phrase!(StepAssign { count: offline.len() }));
@@ -347,6 +399,10 @@ impl<'a> Planner<'a> {
     }
 
     fn order_to_leave(&mut self, server: &str, group: u32, (is_listed, group_stays): (bool, bool)) {
+        if goal::destination(&self.goal, server).is_some() {
+            let address = server.to_owned();
+            return self.goal.leaves.push(pb::goal::Leave { address, to_pool: true, wipe: false });
+        }
         let to_pool = is_listed && self.wanted.mode != Mode::Scale;
         let wipe = to_pool && self.wanted.wipe.contains(server);
         let keys = self.facts.get(server).map_or(0, |polled| polled.last.keys_of_clients());
@@ -363,12 +419,13 @@ impl<'a> Planner<'a> {
     }
 
     fn finish(mut self, groups: &BTreeMap<u32, Seats<'a>>) -> api::ShapePlan {
-        let those = |has: fn(&Seats<'a>) -> u64| {
-            let ids = ranges(groups.iter().filter(|(_, seats)| has(seats) > 0).map(|(id, _)| *id));
+        let those = |kind: usize| {
+            let ids =
+                ranges(groups.iter().filter(|(_, it)| it.pairs()[kind] > 0).map(|(id, _)| *id));
             (!ids.is_empty()).then_some(ids)
         };
-        let hosts = those(Seats::on_one_host).map(|groups| problem!(GroupsShareHost { groups }));
-        let zones = those(Seats::in_one_zone).map(|groups| problem!(GroupsShareZone { groups }));
+        let hosts = those(0).map(|groups| problem!(GroupsShareHost { groups }));
+        let zones = those(1).map(|groups| problem!(GroupsShareZone { groups }));
         if goal::running(self.data).is_some() {
             self.step(phrase!(StepContinue {}));
         }
@@ -377,6 +434,11 @@ impl<'a> Planner<'a> {
             if is_silent && self.listed.contains_key(server) {
                 self.plan.note(problem!(PlanHasSilentServer { server, group }));
             }
+        }
+        let mut servers = groups.values().flat_map(Seats::all);
+        let is_spread = groups.values().any(|it| it.taken() > 1 && it.pairs()[0] == 0);
+        if self.grouped.is_empty() && is_spread && servers.all(|it| it.zone.is_empty()) {
+            self.plan.note(problem!(PlanWithoutZones {}));
         }
         if self.wanted.is_outdated {
             self.plan.note(problem!(ProductExists {}));

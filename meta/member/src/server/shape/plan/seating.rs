@@ -2,21 +2,40 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use codis_conventions::text::count;
-use codis_problems::problem;
+use codis_conventions::text::{bytes, count};
+use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::plan_shape_request::Mode;
 use codis_proto::meta::v1 as pb;
+use codis_reconcile::can_follow;
 use codis_state::goal;
 use codis_state::spares::members;
+use codis_state::version::V5;
 
 use super::Planner;
-use crate::server::shape::layout::{self, Candidate, Seats};
-use crate::server::shape::wanted::{joiners, usual_size};
-use crate::server::shape::world::{Condition, follows};
+use crate::server::shape::layout::{self, Candidate, Seats, masters};
+use crate::server::shape::wanted::{joiners, leaves, usual_size};
+use crate::server::shape::world::{Condition, follows, memory_limit};
+
+/// Why a joining server cannot follow the master of its group.
+fn unfit(group: u32, seats: &Seats<'_>) -> Option<Problem> {
+    let Candidate { address: server, facts, .. } = seats.misfit()?;
+    let master = seats.master.or(seats.joining.first().copied()).and_then(|it| it.facts);
+    let why = match facts.zip(master).filter(|it| can_follow(it.0, it.1)) {
+        Some((replica, master)) => format!(
+            "it has {} of memory, and the master uses {}. Raise its maxmemory, or move slots away \
+             from that group first",
+            bytes(memory_limit(replica)),
+            bytes(master.info.memory.used_bytes.unwrap_or(0))
+        ),
+        None => "its release cannot read the master's snapshots".to_owned(),
+    };
+    let reason = format!("{server} cannot be a replica in group {group}: {why}");
+    Some(problem!(NewServerUnfit { server, reason }))
+}
 
 impl<'a> Planner<'a> {
     /// The group that a server is bound to; 0 for none. A spare may have taken its place there.
-    fn pin(&self, address: &str) -> u32 {
+    pub(super) fn pin(&self, address: &str) -> u32 {
         let is_away = self.data.spares.get(address).is_some_and(|spare| spare.former.is_some());
         let is_replaced = self.grouped.get(address).is_some_and(|(id, _)| {
             members(&self.data.groups[id]).all(|server| server.address != address)
@@ -46,7 +65,12 @@ impl<'a> Planner<'a> {
             present.retain(|group| is_listed(group));
             chosen.retain(|id| present.iter().any(|group| group.id == *id));
         }
-        present.sort_by_cached_key(|group| (!is_listed(group), !has_slots(group)));
+        let is_whole =
+            |group: &pb::Group| members(group).all(|it| self.listed.contains_key(&*it.address));
+        let was_drained = |id| goal::running(self.data).is_some_and(|it| it.drained.contains(&id));
+        present.sort_by_cached_key(|it| {
+            (!is_listed(it), !has_slots(it), was_drained(it.id), !is_whole(it))
+        });
         let new =
             (1..).filter(|id| self.data.groups.get(id).is_none_or(|it| it.servers.is_empty()));
         let new = new.take(if self.wanted.mode == Mode::Shrink { 0 } else { 2 * wanted });
@@ -61,37 +85,86 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The seats of a group, with those of its servers that stay.
-    fn seats_of(&self, id: u32, usual: usize) -> Seats<'a> {
-        let group = self.data.groups.get(&id).filter(|group| !group.servers.is_empty());
-        let present = || group.into_iter().flat_map(members);
-        let pinned = self.listed.keys().filter(|address| self.pin(address) == id).count();
-        let awaited = joiners(self.data)
-            .filter(|join| join.group == id && self.listed.contains_key(&*join.address));
-        // A server that waits for its successor shares a seat with it.
-        let leaves = || goal::running(self.data).into_iter().flat_map(|goal| &goal.leaves);
-        let keeps_seat = |server: &&pb::Server| leaves().all(|it| it.address != server.address);
-        let size = group.map_or(usual, |_| present().filter(keeps_seat).count() + awaited.count());
-        let size = self.wanted.size.unwrap_or(size.max(pinned));
-        let mut staying: Vec<_> =
-            present().filter(|it| self.listed.contains_key(&*it.address)).collect();
-        let master = present().next().map(|master| self.candidate(&master.address));
-        staying.sort_by_key(|it| {
-            let is_master = master.is_some_and(|master| master.address == it.address);
-            (self.pin(&it.address) != id, !is_master, !it.in_step)
+    /// The seats of the chosen groups, with those of their servers that stay, and those that a
+    /// running goal brings.
+    fn seats(&self, usual: usize) -> Result<BTreeMap<u32, Seats<'a>>, String> {
+        let (data, ids) = (self.data, self.choose_groups()?);
+        let awaited: Vec<_> =
+            joiners(data).filter(|join| self.listed.contains_key(&*join.address)).collect();
+        // A repeated command keeps the seats. So does any during an exchange, where they depend on
+        // each other.
+        let running = goal::running(data).filter(|goal| {
+            let is_transfer = |it: &pb::goal::Leave| goal::destination(goal, &it.address).is_some();
+            let is_known = |(address, _): (&&str, _)| {
+                let zone = self.candidate(address).zone;
+                self.grouped.contains_key(address)
+                    || data.spares.get(*address).is_some_and(|spare| spare.datacenter == zone)
+            };
+            self.wanted.mode != Mode::Shrink
+                && (goal.leaves.iter().any(is_transfer)
+                    || goal.keeper.is_empty()
+                        && data.has_served
+                        && self.listed.iter().all(is_known))
         });
-        let staying: Vec<_> =
-            staying.into_iter().take(size).map(|it| self.candidate(&it.address)).collect();
-        let size = if self.wanted.mode == Mode::Shrink { staying.len() } else { size };
-        Seats { size, master, staying, ..Seats::default() }
+        let is_on_its_way = |join: &&&'a pb::goal::Join| {
+            let is_possible = |goal: &pb::Goal| match self.grouped.get(&*join.address) {
+                Some((from, _)) => ids.contains(from) != goal.drained.contains(from),
+                None => self.looks.contains_key(&join.address) && self.pin(&join.address) == 0,
+            };
+            ids.contains(&join.group) && running.is_some_and(is_possible)
+        };
+        let transfers: Vec<_> = awaited.iter().filter(is_on_its_way).copied().collect();
+        let pins: Vec<u32> = self.listed.keys().map(|address| self.pin(address)).collect();
+        let seats_of = |id: u32| {
+            let group = data.groups.get(&id).filter(|group| !group.servers.is_empty());
+            let present = || group.into_iter().flat_map(members);
+            let pinned = pins.iter().filter(|pin| **pin == id).count();
+            // A server that waits for its successor shares a seat with it.
+            let seated = present().filter(|it| !leaves(data, id, it)).count();
+            let awaited = awaited.iter().filter(|join| join.group == id).count();
+            let size = group.map_or(usual, |_| seated + awaited);
+            let size = self.wanted.size.unwrap_or(size.max(pinned));
+            let is_given =
+                |it: &&pb::Server| transfers.iter().any(|join| join.address == it.address);
+            let listed = present().filter(|it| self.listed.contains_key(&*it.address));
+            let master = present().next().map(|master| self.candidate(&master.address));
+            let gives = present().any(|it| is_given(&it));
+            let mut seats = Seats { size, master, gives, ..Seats::default() };
+            seats.keep(
+                listed.filter(|it| !is_given(it)).map(|it| self.candidate(&it.address)).collect(),
+            );
+            if self.wanted.mode == Mode::Shrink {
+                seats.size = seats.staying.len();
+            }
+            let coming = transfers.iter().filter(|join| join.group == id);
+            for join in coming.take(seats.size - seats.taken()) {
+                seats.fix(self.candidate(&join.address));
+            }
+            (id, seats)
+        };
+        Ok(ids.iter().copied().map(seats_of).collect())
+    }
+
+    /// The servers that lose their seats, and could take others. Slots wait for new groups, so
+    /// these cannot wait for the servers of drained ones.
+    fn unseated(&self, groups: &BTreeMap<u32, Seats<'a>>) -> Vec<Candidate<'a>> {
+        let seated: BTreeSet<&str> =
+            groups.values().flat_map(Seats::all).map(|it| it.address).collect();
+        let has_new = groups.values().any(|seats| seats.master.is_none());
+        let is_free = |it: &Candidate<'_>| match groups.get(&it.group) {
+            Some(seats) => it.is_sound && seats.taken() == seats.size,
+            None => !has_new && self.facts.get(it.address).is_some_and(|it| it.error.is_none()),
+        };
+        let all = self.data.groups.values().flat_map(members).map(|it| it.address.as_str());
+        let all = all.filter(|it| self.listed.contains_key(it) && !seated.contains(it));
+        all.map(|address| self.candidate(address)).filter(is_free).collect()
     }
 
     /// Decides which servers each group has.
     pub(super) fn seat(&mut self) -> Result<BTreeMap<u32, Seats<'a>>, String> {
         let (usual, wanted) = (usual_size(self.data), self.wanted);
-        let ids = self.choose_groups()?.into_iter();
-        let mut groups: BTreeMap<u32, Seats<'a>> =
-            ids.map(|id| (id, self.seats_of(id, usual))).collect();
+        let mut groups = self.seats(usual)?;
+        let may_transfer = self.data.version >= V5;
         for (address, (id, _)) in &self.grouped {
             let pin = self.pin(address);
             if ![0, *id].contains(&pin) {
@@ -107,17 +180,32 @@ impl<'a> Planner<'a> {
         };
         let outside = wanted.servers.iter().map(|server| server.addr.as_str()).filter(is_usable);
         let mut pool: Vec<_> = outside.map(|address| self.candidate(address)).collect();
+        let fixed: BTreeSet<&str> =
+            groups.values().flat_map(|it| &it.joining).map(|it| it.address).collect();
+        pool.retain(|it| !fixed.contains(it.address));
         self.seat_fixed(&mut groups, &mut pool)?;
         // A spare with keys is no reason to refuse a plan that does not need it.
         let is_spoilt = |it: &Candidate<'_>| {
+            let condition = self.looks.get(it.address).map(Condition::of);
             !wanted.wipe.contains(it.address)
-                && Condition::of(&self.looks[it.address]).obstacle("").is_some()
+                && condition.is_some_and(|it| it.obstacle("").is_some())
         };
         pool.sort_by_key(|it| is_spoilt(it) && !wanted.added.contains(it.address));
         let free: usize = groups.values().map(|seats| seats.size - seats.taken()).sum();
+        let is_silent = |it: &&pb::goal::Join| {
+            !self.looks.contains_key(&it.address) && !self.grouped.contains_key(&*it.address)
+        };
+        let usable = pool.iter().filter(|it| !is_spoilt(it) || wanted.added.contains(it.address));
+        let (usable, unseated) = (usable.count(), self.unseated(&groups));
+        if may_transfer && (usable + 1..=usable + unseated.len()).contains(&free) {
+            pool.truncate(usable);
+            for server in &unseated {
+                groups.entry(server.group).and_modify(|seats| seats.gives = true);
+            }
+            pool.extend(unseated);
+        }
         if pool.len() < free {
-            if let Some(join) = joiners(self.data).find(|it| !self.looks.contains_key(&it.address))
-            {
+            if let Some(join) = joiners(self.data).find(is_silent) {
                 return Err(format!(
                     "{} is to join group {}, but does not answer: start it, or run `codis-admin \
                      scale --cancel` first",
@@ -142,15 +230,28 @@ impl<'a> Planner<'a> {
         let choice = pool.iter().filter(|it| wanted.added.is_empty() && !is_spoilt(it)).count();
         pool.truncate(free.max(choice));
         let (ids, mut seats): (Vec<u32>, Vec<Seats<'a>>) = groups.into_iter().unzip();
-        layout::fill(&mut seats, &mut pool);
-        for (id, misfit) in ids.iter().zip(&seats).filter_map(|(id, it)| Some((id, it.misfit()?))) {
-            let server = misfit.address;
-            let reason = format!(
-                "{server} cannot be a replica in group {id}: its release cannot read the master's \
-                 snapshots, or it has less memory than the master uses"
-            );
-            self.plan.obstacles.push(problem!(NewServerUnfit { server, reason }));
+        let has_drained = pool.iter().any(|it| it.group != 0 && !ids.contains(&it.group));
+        layout::fill(&mut seats, &mut pool, may_transfer && !has_drained);
+        if seats.iter().any(Seats::is_blocked) {
+            let why = "groups would wait for each other's servers: run `codis-admin scale --cancel` first";
+            return Err(why.to_owned());
         }
+        // A plan that changes no group changes no master.
+        let staying: usize = seats.iter().map(|it| it.staying.len()).sum();
+        let changes = free > 0
+            || staying < self.data.groups.values().flat_map(members).count()
+            || goal::running(self.data).is_some_and(|goal| !goal.masters.is_empty());
+        let may_promote = |at: usize| {
+            let group = self.data.groups.get(&ids[at]);
+            let is_quiet = group.is_some_and(|it| it.promotion_failure.is_empty());
+            wanted.has_v5_fields
+                && changes
+                && is_quiet
+                && wanted.mode != Mode::Shrink
+                && self.data.sentinels.is_empty()
+        };
+        masters::spread(&mut seats, may_promote);
+        self.plan.obstacles.extend(ids.iter().zip(&seats).filter_map(|(id, it)| unfit(*id, it)));
         Ok(ids.into_iter().zip(seats).collect())
     }
 
@@ -175,8 +276,10 @@ impl<'a> Planner<'a> {
             is_intact(&replica)
                 && replica.facts.zip(master.facts).is_some_and(|(it, of)| follows(it, of))
         };
+        let is_replica = |it: &&Candidate<'a>| it.facts.is_some_and(|seen| seen.is_linked());
+        let replicas: Vec<_> = pool.iter().filter(is_replica).copied().collect();
         let is_leader = |it: &&Candidate<'a>| {
-            Some(it.address) == keeper || pool.iter().any(|other| leads(it, other))
+            Some(it.address) == keeper || replicas.iter().any(|other| leads(it, other))
         };
         let leaders: Vec<Candidate<'a>> = pool.iter().filter(is_leader).copied().collect();
         let mut seated = BTreeSet::new();
@@ -196,7 +299,8 @@ impl<'a> Planner<'a> {
             keeper.into_iter().filter(|it| seated.contains(it)).collect();
         self.goal.keeper = kept.first().copied().unwrap_or_default().to_owned();
         let mut others: Vec<_> = pool.iter().filter(|it| !seated.contains(it.address)).collect();
-        others.sort_by_key(|it| self.pin(it.address) == 0);
+        others.retain(|it| it.is_pinned || is_replica(it));
+        others.sort_by_key(|it| !it.is_pinned);
         for server in others {
             let pin = self.pin(server.address);
             let is_led =

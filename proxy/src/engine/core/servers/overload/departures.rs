@@ -32,7 +32,9 @@ impl Core {
             return;
         };
         if let Some(throttle) = &mut self.backends[*backend].throttle {
-            throttle.queue.note_timeout(waited_us.into(), self.now_us);
+            for queue in throttle.queues_mut() {
+                queue.note_timeout(waited_us.into(), self.now_us);
+            }
         }
         self.cut(session, CutReason::GaveUp);
     }
@@ -69,7 +71,9 @@ impl Core {
     pub(crate) fn leave_queue(&mut self, session: SessionId) {
         for backend in &self.throttled {
             let throttle = self.backends[*backend].throttle.as_mut();
-            if throttle.is_some_and(|throttle| throttle.queue.remove(session)) {
+            if throttle
+                .is_some_and(|it| it.queues_mut().into_iter().any(|queue| queue.remove(session)))
+            {
                 return;
             }
         }
@@ -81,8 +85,11 @@ impl Core {
     pub(crate) fn make_room_for_session(&mut self) {
         let share = self.settings.config.proxy_max_clients / self.settings.shards;
         let throttles = self.throttled.iter().filter_map(|it| self.backends[*it].throttle.as_ref());
-        let waiting: usize = throttles.clone().map(|it| it.waiting().len()).sum();
-        let oldest = throttles.filter_map(|it| it.queue.oldest()).min_by_key(|(_, since)| *since);
+        let waiting: usize = throttles.clone().map(|it| it.waiting_count()).sum();
+        let oldest = throttles
+            .flat_map(|it| it.queues())
+            .filter_map(|queue| queue.oldest())
+            .min_by_key(|(_, since)| *since);
         if let Some((session, since_us)) = oldest
             && self.sessions.len() > share - share / FREE_DIVISOR
             && waiting > share / FREE_DIVISOR

@@ -9,23 +9,27 @@
 //!
 //! - [`departures`]: closes sessions whose clients have given up.
 //! - [`load`]: records which commands and clients cause the load.
+//! - [`watched`]: the turns of transactions on dedicated connections.
 
 mod departures;
 mod limit;
 mod load;
 mod queue;
 mod turns;
+mod watched;
 
 pub(crate) use turns::Turn;
 
+use crate::command::ids;
 use crate::engine::core::connections::in_flight::since_us;
-use crate::engine::core::{Backend, Core, Role, Stall, State};
+use crate::engine::core::{Backend, Core, InFlight, Lane, Role, Stall, State};
 use crate::ids::{BackendId, SessionId};
 use codis_proto::link::v1::Overload;
 use limit::Limit;
 use load::Load;
 use queue::Queue;
 use turns::Measurement;
+use watched::Watched;
 
 /// A server that has been late for this long is overloaded. One that has been on time for this long
 /// is no longer throttled. In microseconds.
@@ -37,6 +41,7 @@ pub(crate) struct Throttle {
     limit: Limit,
     queue: Queue,
     measurement: Measurement,
+    watched: Watched,
     load: Load,
     /// The first and the last reply that was late, or that sessions had to wait for.
     late_replies_us: Option<(u64, u64)>,
@@ -47,9 +52,26 @@ impl Throttle {
         self.late_replies_us.get_or_insert((now_us, now_us)).1 = now_us;
     }
 
+    fn queues(&self) -> [&Queue; 2] {
+        [&self.queue, &self.watched.queue]
+    }
+
+    fn queues_mut(&mut self) -> [&mut Queue; 2] {
+        [&mut self.queue, &mut self.watched.queue]
+    }
+
     /// The sessions that wait for their turn.
-    pub(crate) fn waiting(&self) -> impl ExactSizeIterator<Item = SessionId> {
-        self.queue.sessions()
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = SessionId> {
+        self.queues().into_iter().flat_map(Queue::sessions)
+    }
+
+    pub(crate) fn waiting_count(&self) -> usize {
+        self.queues().iter().map(|queue| queue.sessions().len()).sum()
+    }
+
+    /// Whether it waits for replies on dedicated connections.
+    pub(crate) fn has_transactions(&self) -> bool {
+        self.watched.is_running()
     }
 }
 
@@ -75,6 +97,16 @@ impl Core {
         {
             return;
         }
+        if target.role == Role::Dedicated {
+            // Other requests on such a connection may block, or be large.
+            let is_of_transaction =
+                |it: &InFlight| [ids::WATCH, ids::MULTI, ids::TIME].contains(&it.command);
+            if target.in_flight.front().is_some_and(is_of_transaction) && !target.retired {
+                let shared = self.backend_at(target.server, Lane::own(0), 0);
+                self.on_late_reply(shared, latency_us);
+            }
+            return;
+        }
         let path = target.path(&self.settings);
         let limit = Limit::by_latency(target.in_flight.len(), latency_us, path);
         if let Some(throttle) = self.throttle(backend, limit) {
@@ -92,6 +124,7 @@ impl Core {
                 self.end_throttle(backend);
             } else if let Some(throttle) = self.throttle(backend, Limit::default()) {
                 throttle.limit.close();
+                throttle.watched.limit.close();
                 if self.backends[backend].in_flight.is_empty() {
                     self.ping(backend);
                 }
@@ -108,9 +141,9 @@ impl Core {
         }
         Some(target.throttle.get_or_insert_with(|| {
             self.throttled.push(backend);
-            let (queue, measurement) = Default::default();
+            let (queue, measurement, watched) = Default::default();
             let load = Load::new(self.now_us);
-            Box::new(Throttle { limit, queue, measurement, load, late_replies_us: None })
+            Box::new(Throttle { limit, queue, measurement, watched, load, late_replies_us: None })
         }))
     }
 
@@ -119,7 +152,8 @@ impl Core {
         let target = &self.backends[backend];
         let Some(throttle) = &target.throttle else { return };
         let late_us = u64::from(target.round_trip_us) + u64::from(self.settings.late_us);
-        if throttle.queue.is_empty()
+        if throttle.waiting_count() == 0
+            && !throttle.has_transactions()
             && throttle.measurement.pending() == 0
             && throttle
                 .late_replies_us
@@ -146,7 +180,7 @@ impl Core {
         let lasts = last_us >= first_us + LASTING_US && self.now_us < last_us + 2 * LASTING_US;
         lasts.then(|| {
             let (commands, clients) = throttle.load.shares(self.now_us);
-            let (address, waiting) = (target.address.to_string(), throttle.waiting().len() as u64);
+            let (address, waiting) = (target.address.to_string(), throttle.waiting_count() as u64);
             Overload { address, waiting, commands, clients }
         })
     }

@@ -20,10 +20,6 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
-    }
-
     pub(super) fn sessions(&self) -> impl ExactSizeIterator<Item = SessionId> {
         self.waiting.iter().map(|(session, _)| *session)
     }

@@ -13,7 +13,7 @@ use crate::command::ids;
 use crate::engine::core::connections::backend::Refusal;
 use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::servers::health::may_take_long;
-use crate::engine::core::{Core, Flow, InFlight, Kind, Stall};
+use crate::engine::core::{Core, Flow, InFlight, Kind, Role, Stall};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::read;
 use std::collections::VecDeque;
@@ -26,6 +26,8 @@ const TURNS_MEASURED_MAX: usize = 8;
 
 /// For how long late replies throttle no connection whose server refuses TIME, in microseconds.
 const REFUSED_US: u64 = 60_000_000;
+
+pub(super) const TIME: &[u8] = b"*1\r\n$4\r\nTIME\r\n";
 
 /// The turn of a session on a connection.
 #[derive(Debug, Clone, Copy)]
@@ -61,7 +63,7 @@ impl Measurement {
 }
 
 /// The reply to TIME, in microseconds.
-fn time_us(reply: &[u8]) -> Option<u64> {
+pub(super) fn time_us(reply: &[u8]) -> Option<u64> {
     let number = |part| str::from_utf8(read::text(part)?).ok()?.parse::<u64>().ok();
     let mut parts = read::elements(reply)?;
     number(parts.next()?)?.checked_mul(1_000_000)?.checked_add(number(parts.next()?)?)
@@ -129,7 +131,7 @@ impl Core {
             return None;
         }
         loop {
-            let share = room / throttle.waiting().len().max(1);
+            let share = room / throttle.queue.sessions().len().max(1);
             let session = throttle.queue.pop(self.now_us)?;
             if self.sessions.get(session).is_some_and(|it| it.stall == Stall::Turn) {
                 return Some((session, u32::try_from(share).unwrap_or(u32::MAX).max(1)));
@@ -179,24 +181,29 @@ impl Core {
     fn mark(&mut self, backend: BackendId, source: Option<Source>) {
         let Some(measurement) = self.measurement(backend) else { return };
         measurement.marks.push_back(source);
-        self.ask(backend, ids::TIME, Kind::Time, b"*1\r\n$4\r\nTIME\r\n");
+        self.ask(backend, ids::TIME, Kind::Time, TIME);
+    }
+
+    /// Ends the throttle of a server that has refused TIME, unless its error will pass.
+    pub(super) fn on_time_refused(&mut self, backend: BackendId, error: &[u8]) {
+        if Refusal::of(error).is_none() {
+            self.backends[backend].times.unthrottled_until_us = self.now_us + REFUSED_US;
+            self.end_throttle(backend);
+        }
     }
 
     /// Handles the reply to the proxy's own TIME.
     pub(crate) fn on_time(&mut self, backend: BackendId, entry: &InFlight, reply: &[u8]) {
         let (now_us, target) = (self.now_us, &mut self.backends[backend]);
+        if target.role != Role::Shared {
+            return self.on_watched_time(backend, entry, reply);
+        }
         let Some(clock_us) = time_us(reply) else {
-            if let Some(throttle) =
-                target.throttle.as_mut().filter(|_| Refusal::of(reply).is_some())
-            {
-                // The error will pass, and only spoils this sample.
-                throttle.measurement.marks.pop_front();
-                throttle.measurement.sample.requests = 0;
-                return;
+            if let Some(measurement) = self.measurement(backend) {
+                measurement.marks.pop_front();
+                measurement.sample.requests = 0;
             }
-            target.times.unthrottled_until_us = now_us + REFUSED_US;
-            self.end_throttle(backend);
-            return;
+            return self.on_time_refused(backend, reply);
         };
         let path = target.path(&self.settings);
         let Some(throttle) = &mut target.throttle else { return };
@@ -210,7 +217,7 @@ impl Core {
         throttle.load.add(source, work_us, now_us);
         if marks.is_empty() && sample.requests > 0 {
             throttle.limit.adapt(*sample, path);
-            if throttle.waiting().len() > throttle.limit.allowed() {
+            if throttle.queue.sessions().len() > throttle.limit.allowed() {
                 throttle.note_late_reply(now_us);
             }
         }

@@ -6,7 +6,7 @@ import { bytes, count, micros, moment, span, whole } from './format.js';
 import { groups, product } from './live.js';
 import { problemItem } from './problems.js';
 import { movesPanel } from './slots.js';
-import { notesOf, t } from './words.js';
+import { notesOf, said, t } from './words.js';
 
 /** How many of the latest failovers are named below the charts. */
 const FAILOVERS_MAX = 10;
@@ -44,6 +44,8 @@ function health(redraw) {
         [t('Groups'), groups().length], [t('Servers'), servers],
         [t('Proxies'), product.proxy_count ?? 0], [t('Members'), members],
       ].map(([name, number]) => `${name} ${whole(number)}`).join(' · '))),
+    product.survival
+      && h('p', { id: 'survival' }, product.survival.map((phrase) => said(phrase)).join('')),
     backups(),
     all.length > 0
       && h('ul', { class: 'warnings' },

@@ -4,6 +4,7 @@ import { askMember, change } from './api.js';
 import { ask, changer, details, reason, report, tell } from './dialogs.js';
 import { h } from './dom.js';
 import { whole } from './format.js';
+import { memoryPlan } from './memory.js';
 import { polled } from './polled.js';
 import { table } from './tables.js';
 import { notesOf, said, t, translated } from './words.js';
@@ -21,9 +22,23 @@ import { notesOf, said, t, translated } from './words.js';
 
 const currentPlacement = polled('GetPlacement');
 
-/** @param {{ add?: Rule[], remove?: Rule[] }} edit */
-const editRules = async (edit) =>
-  report(t('The rules change when their keys have moved.'), await change('EditPlacement', edit));
+/**
+ * Changes the rules. If keys go to other groups, it shows the plan and asks first.
+ * @param {{ add?: Rule[], remove?: Rule[] }} edit
+ * @returns {Promise<string>} Empty if it asks.
+ */
+async function editRules(edit) {
+  const run = async () =>
+    report(t('The rules change when their keys have moved.'), await change('EditPlacement', edit));
+  const checked = await askMember('CheckPlacement', edit);
+  if (!checked.memory?.transfers.length && !checked.problems.length) return run();
+  const notes = [...checked.capacity, ...checked.problems].map((note) => said(note));
+  setTimeout(() => ask({
+    title: t('The plan'), action: t('Carry out'), danger: checked.problems.length > 0,
+    text: [memoryPlan(checked.memory), ...notes], run,
+  }));
+  return '';
+}
 
 /** @param {Rule} rule */
 const ruleCells = ({ database, keys, tag }) =>
@@ -72,7 +87,7 @@ function cancelRules() {
  */
 function suggestionItem({ rules, remedy, phrase, requests, relocations }, close) {
   const add = () => editRules({ add: rules })
-    .then((done) => { tell(done); close(); }, (error) => tell(reason(error), 'bad'));
+    .then((done) => { if (done) tell(done); close(); }, (error) => tell(reason(error), 'bad'));
   const commands = new Set(requests.map(({ command }) => command.toUpperCase()));
   const keys = relocations.reduce((sum, one) => sum + one.keys, 0);
   return h('div', {},

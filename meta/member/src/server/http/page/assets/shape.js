@@ -4,10 +4,11 @@ import { askMember, change, make, Refused } from './api.js';
 import { ask, changer, details, reason, redrawDialogs, report, tell } from './dialogs.js';
 import { h } from './dom.js';
 import { groups, product } from './live.js';
+import { memoryPlan } from './memory.js';
 import { detailList } from './problems.js';
 import { brokenRequests, movesPanel } from './slots.js';
 import { wipeLabel } from './spares.js';
-import { said, t } from './words.js';
+import { language, said, t } from './words.js';
 
 /** @typedef {import('./problems.js').Problem} Problem */
 
@@ -20,6 +21,8 @@ import { said, t } from './words.js';
  * @property {Problem[]} problems
  * @property {Problem[]} obstacles
  * @property {object[]} refused
+ * @property {import('./memory.js').MemoryPlan} [memory]
+ * @property {{ text: string, phrases: object[] }} [survival]
  */
 
 /**
@@ -34,6 +37,9 @@ import { said, t } from './words.js';
 
 /** How often a confirmed plan is sent, if the topology changes meanwhile and the plan does not. */
 const PLANS_MAX = 5;
+
+/** The page sends a goal back as it is, with the fields of this version too. */
+const CLUSTER_VERSION = 5;
 
 /** How often the page asks whether the leader has finished. */
 const GOAL_EVERY_MS = 500;
@@ -116,6 +122,9 @@ function reviewContent(review, close) {
       ? h('ol', { class: 'steps' },
         made.steps.map((step, at) => h('li', {}, said(made.phrases[at], step))))
       : !made.obstacles.length && t('There is nothing to do: the product has this shape.'),
+    memoryPlan(made.memory),
+    made.survival && h('p', {}, t('Afterwards: {0}', language === 'zh'
+      ? made.survival.phrases.map((phrase) => said(phrase, '')).join('') : made.survival.text)),
     made.problems.map((note) => h('p', { class: 'warn small' }, said(note))),
     brokenRequests(made.refused),
     obstacles.map((one) => h('p', { class: 'bad' }, said(one)))),
@@ -145,7 +154,8 @@ async function reviewShape(mode, { servers, groups: count, replicas }) {
     groups: count ? Number(count) : undefined,
     replicas: replicas ? Number(replicas) : undefined,
   };
-  const asked = { request: { mode, declaration }, filled: new Map(), wipe: new Set() };
+  const request = { mode, declaration, caller_version: CLUSTER_VERSION };
+  const asked = { request, filled: new Map(), wipe: new Set() };
   const review = { ...asked, plan: await planShape(asked), calls: 0, error: '' };
   // An address that is wrong is best corrected in the form.
   const { steps, obstacles } = review.plan;

@@ -6,6 +6,7 @@ import { ask, changer, mayChange, reason, report, tell } from './dialogs.js';
 import { h } from './dom.js';
 import { bytes, count, micros, ranges, span, whole } from './format.js';
 import { groups, product, slots } from './live.js';
+import { memoryPlan } from './memory.js';
 import { lookupPanel } from './lookup.js';
 import { failingGroups } from './problems.js';
 import { notesOf, said, t, translated } from './words.js';
@@ -201,6 +202,7 @@ async function look(made, redraw) {
   try {
     const checked = await askMember('CheckMoves', { moves: mine.moves });
     mine.refused = checked.refused;
+    mine.memory = checked.memory;
     mine.notes = [...mine.notes, ...notesOf(checked)];
   } catch (error) {
     mine.error = reason(error);
@@ -301,6 +303,7 @@ function planPanel(redraw) {
         keys: t('Keys before and after'), load: t('Requests per second before and after'),
       }[unit]), h('tbody', {},
       shares.filter((share) => share.before !== share.after || shares.length < 12).map(row)))),
+    memoryPlan(plan.memory),
     notes.map((note) => h('p', { class: 'warn small' }, said(note))),
     brokenRequests(refused),
     error && h('p', { class: 'alert', role: 'alert' }, error),

@@ -1,53 +1,19 @@
+mod fleets;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use codis_problems::{Problem, Reason, problem};
 use codis_proto::admin::v1::{self as api, plan_shape_request::Mode};
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::{Marks, Observation, Polled, ServerError};
+use codis_reconcile::{Machines, Marks, Observation, Polled, ServerError};
 use codis_state::VERSION;
 
 use super::heal;
-use super::layout::{self, Candidate, Seats};
 use super::plan::plan;
 use super::wanted::Wanted;
 use super::world::{Looks, Step, SyncBudget, World};
 
 const MINUTE_MS: u64 = 60_000;
-
-/// The fewest pairs that must be alike, if these many servers of each kind fill `groups` groups.
-fn fewest_pairs(counts: impl Iterator<Item = u64>, groups: u64) -> u64 {
-    let pairs = |count: u64| count * count.saturating_sub(1) / 2;
-    let spread = |count: u64| {
-        let (each, more) = (count / groups, count % groups);
-        more * pairs(each + 1) + (groups - more) * pairs(each)
-    };
-    counts.map(spread).sum()
-}
-
-#[test]
-fn no_layout_has_fewer_servers_of_a_group_on_one_host_or_in_one_zone() {
-    for seed in 0..400 {
-        let mut rng = fastrand::Rng::with_seed(seed);
-        let (groups, size, kinds) = (rng.usize(1..8), rng.usize(1..5), rng.u8(1..6));
-        let of_kind: Vec<u8> = (0..groups * size).map(|_| rng.u8(..kinds)).collect();
-        let by_host = seed % 2 == 0;
-        let named = |(number, kind): (usize, &u8)| match by_host {
-            true => (format!("host{kind}:{}", number + 1), String::new()),
-            false => (format!("host{number}:1"), format!("zone{kind}")),
-        };
-        let names: Vec<(String, String)> = of_kind.iter().enumerate().map(named).collect();
-        let mut pool: Vec<_> =
-            names.iter().map(|(address, zone)| Candidate { address, zone, facts: None }).collect();
-        let mut seats: Vec<_> = (0..groups).map(|_| Seats { size, ..Seats::default() }).collect();
-        layout::fill(&mut seats, &mut pool);
-        let seated: BTreeSet<_> =
-            seats.iter().flat_map(|it| &it.joining).map(|it| it.address).collect();
-        assert_eq!((seated.len(), pool.len()), (groups * size, 0), "seed {seed}");
-        let counts = (0..kinds).map(|kind| of_kind.iter().filter(|it| **it == kind).count() as u64);
-        let pairs: u64 = seats.iter().map(|it| it.on_one_host() + it.in_one_zone()).sum();
-        assert_eq!(pairs, fewest_pairs(counts, groups as u64), "seed {seed}");
-    }
-}
 
 /// Groups whose masters `mN:1` are in the east, and whose replicas `rN:1` are in the west.
 struct Product {
@@ -106,15 +72,23 @@ impl Product {
         let servers = servers.iter().map(server).collect();
         let declared = api::Declaration { servers, ..Default::default() };
         let declaration = Some(declared.clone());
-        let request = api::PlanShapeRequest { mode: mode.into(), declaration, wipe: Vec::new() };
+        let request =
+            api::PlanShapeRequest { mode: mode.into(), declaration, ..Default::default() };
         let wanted = Wanted::of(&self.data, &request)?;
-        Ok(plan(&self.data, (&wanted, &declared), &self.facts, &self.looks)?.plan)
+        Ok(plan(
+            &self.data,
+            (&wanted, &declared),
+            (&self.facts, &self.looks),
+            &Machines::default(),
+        )?
+        .plan)
     }
 
     /// The spares that are used at this time, and the codes of the problems.
     fn healed(&self, unix_ms: u64) -> (Vec<String>, Vec<String>) {
         let (Self { data, facts, looks }, none) = (self, BTreeSet::new());
-        let world = World { data, facts, looks, shunned: &none, unix_ms };
+        let world =
+            World { data, facts, looks, machines: &Machines::default(), shunned: &none, unix_ms };
         let next = heal::next(&world, &none, &mut SyncBudget::of(&world));
         let used = next.steps.into_iter().map(|step| match step {
             Step::Join(join) => join.address,
@@ -131,13 +105,15 @@ fn a_spare_needs_the_memory_the_release_another_host_and_another_zone() {
     product.spare("old:1", "west", facts("6.2.14", 100));
     product.spare("near:1", "east", facts("7.0.15", 100));
     product.spare("m1:2", "west", facts("7.0.15", 100));
-    assert_eq!(product.healed(10 * MINUTE_MS), (vec![], vec!["NoSpareFits".to_owned()]));
+    let (used, problems) = product.healed(10 * MINUTE_MS);
+    assert!(used.is_empty());
+    assert_eq!(problems, ["SpareTooNear", "SpareTooOld", "SpareTooSmall", "NoSpareFits"]);
     product.spare("newer:1", "west", facts("8.0.0", 100));
     assert_eq!(product.healed(10 * MINUTE_MS).0, ["newer:1"]);
     product.spare("huge:1", "west", facts("7.0.15", 1000));
     product.spare("right:1", "north", facts("7.0.15", 100));
     assert_eq!(product.healed(10 * MINUTE_MS).0, ["right:1"]);
-    assert_eq!(product.healed(10 * MINUTE_MS - 1), (vec![], vec![]));
+    assert!(product.healed(10 * MINUTE_MS - 1).0.is_empty());
     product.data.settings.insert("replace_after".to_owned(), "0".to_owned());
     assert_eq!(product.healed(100 * MINUTE_MS), (vec![], vec![]));
 }
@@ -151,6 +127,40 @@ fn few_replicas_are_replaced_at_a_time_and_none_if_many_are_down() {
         assert_eq!(healed.0.len(), used, "{dead} are down");
         assert_eq!(healed.1, problems);
     }
+}
+
+#[test]
+fn the_servers_of_one_machine_are_one_failure() {
+    let mut product = Product::new(3, 3);
+    for (id, group) in &mut product.data.groups {
+        let old = std::mem::replace(&mut group.servers[1].address, format!("dead:{id}"));
+        let polled = product.facts.remove(&old).expect("it is polled");
+        product.facts.insert(format!("dead:{id}"), polled);
+    }
+    (1..4).for_each(|port| product.spare(&format!("s:{port}"), "", facts("7.0.15", 100)));
+    assert_eq!(product.healed(10 * MINUTE_MS).0, ["s:1", "s:2", "s:3"]);
+}
+
+#[test]
+fn a_group_leaves_a_spare_to_another_that_has_no_choice() {
+    let mut product = Product::new(2, 2);
+    product.spare("a:1", "west", facts("7.0.15", 100));
+    product.spare("m2:2", "west", facts("7.0.15", 100));
+    assert_eq!(product.healed(10 * MINUTE_MS), (vec!["a:1".into(), "m2:2".into()], vec![]));
+}
+
+#[test]
+fn a_zone_that_differs_only_in_letter_case_is_refused_unless_a_server_has_it() {
+    let mut product = Product::new(1, 0);
+    let refusal = |product: &Product, given: &[(&str, &str)]| {
+        let checked = super::zones::check(&product.data, given.iter().copied().collect());
+        checked.err().map(|clash| clash.to_string())
+    };
+    assert!(refusal(&product, &[("a:1", "East")]).is_some_and(|it| it.contains("letter case")));
+    assert!(refusal(&product, &[("a:1", "north"), ("b:1", "NORTH ")]).is_some());
+    assert_eq!(refusal(&product, &[("m1:1", "East"), ("a:1", "East")]), None, "it is renamed");
+    product.spare("s:1", "East", facts("7.0.15", 100));
+    assert_eq!(refusal(&product, &[("s:1", "East"), ("m1:1", "east")]), None);
 }
 
 #[test]
