@@ -91,6 +91,11 @@ impl<'a> Planner<'a> {
         let (data, ids) = (self.data, self.choose_groups()?);
         let awaited: Vec<_> =
             joiners(data).filter(|join| self.listed.contains_key(&*join.address)).collect();
+        // A replica that comes with its master is seated with that.
+        let brings_data = |join: &&pb::goal::Join| {
+            let spare = data.spares.get(&join.address).filter(|it| it.expendable_run.is_empty());
+            spare.and(self.looks.get(&join.address)).is_some_and(|seen| !seen.is_master())
+        };
         // A repeated command keeps the seats. So does any during an exchange, where they depend on
         // each other.
         let running = goal::running(data).filter(|goal| {
@@ -101,6 +106,7 @@ impl<'a> Planner<'a> {
                     || data.spares.get(*address).is_some_and(|spare| spare.datacenter == zone)
             };
             self.wanted.mode != Mode::Shrink
+                && !awaited.iter().any(brings_data)
                 && (goal.leaves.iter().any(is_transfer)
                     || goal.keeper.is_empty()
                         && data.has_served

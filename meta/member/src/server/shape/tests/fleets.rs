@@ -457,7 +457,6 @@ fn slots_are_shared_by_the_memory_of_each_groups_smallest_server() {
     assert_eq!(shares, [256, 768]);
 }
 
-/// See docs/performance.md.
 #[test]
 #[ignore = "it only measures"]
 #[expect(clippy::print_stdout, reason = "the figures are its result")]

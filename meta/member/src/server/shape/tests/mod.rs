@@ -191,6 +191,23 @@ fn a_repeated_command_keeps_the_replica_that_has_yet_to_join() {
 }
 
 #[test]
+fn a_repeated_command_accepts_a_replica_that_came_with_its_master() {
+    let mut product = Product::new(2, 0);
+    product.data.groups.entry(2).and_modify(|group| group.servers.truncate(1));
+    let seen = |role| {
+        let info = format!("role:{role}\nmaster_link_status:up\nmaster_replid:a");
+        let mut seen = Observation::of_info(&info);
+        seen.marks = Some(Marks::default());
+        seen
+    };
+    product.facts.insert("m2:1".into(), seen("master").into());
+    product.spare("r2:1", "west", seen("slave"));
+    let joins = ["m2:1", "r2:1"].map(|it| pb::goal::Join { address: it.into(), group: 2 });
+    product.data.goal = Some(pb::Goal { joins: joins.to_vec(), ..pb::Goal::default() });
+    assert_eq!(product.planned(Mode::Scale, &[]).expect("a plan").obstacles, []);
+}
+
+#[test]
 fn a_replica_and_its_successor_count_as_one() {
     let mut product = Product::new(1, 0);
     product.spare("new:1", "west", facts("7.0.15", 100));
