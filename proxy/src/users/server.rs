@@ -7,8 +7,8 @@ use codis_service::hex::hex;
 use sha2::{Digest, Sha256};
 
 /// Commands that the proxy itself sends on a connection of such a user. Scripts cannot misuse them:
-/// except for PING, EXISTS and COMMAND GETKEYS, they are not allowed in scripts.
-const ALWAYS: [&str; 10] = [
+/// except for PING, EXISTS, TIME and COMMAND GETKEYS, they are not allowed in scripts.
+const ALWAYS: [&str; 11] = [
     "+multi",
     "+exec",
     "+discard",
@@ -19,6 +19,7 @@ const ALWAYS: [&str; 10] = [
     "+command|getkeys",
     "+ping",
     "+exists",
+    "+time",
 ];
 
 /// Commands that delete the reserved keys or move them to another database, regardless of the key

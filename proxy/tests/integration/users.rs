@@ -145,9 +145,9 @@ fn scripting() -> Cluster {
     let servers = vec![Redis::start_with_password("sesame"), Redis::start_with_password("sesame")];
     let users = format!(
         "product_auth = \"sesame\"\nusers = [{{ name = \"app\", passwords = [\"{HASH}\"], commands \
-         = \"+@all\", keys = [\"app:*\", \"%R~shared:*\"], channels = [\"news\"] }}, {{ name = \
-         \"calm\", passwords = [\"{HASH}\"], commands = \"+@all -@dangerous -xgroup|destroy -delex \
-         +sort\", keys = [\"*\"], channels = [\"*\"] }}]"
+         = \"+@all -time\", keys = [\"app:*\", \"%R~shared:*\"], channels = [\"news\"] }}, {{ name \
+         = \"calm\", passwords = [\"{HASH}\"], commands = \"+@all -@dangerous -xgroup|destroy \
+         -delex +sort\", keys = [\"*\"], channels = [\"*\"] }}]"
     );
     Cluster::over(servers, |options| options.set(&users))
 }
@@ -275,4 +275,25 @@ fn scripts_of_a_user_run_again_after_its_server_has_lost_the_user() {
         });
     }
     codis_testbed::eventually("the script runs", || eval(&mut app, get) == Value::NullBulk);
+}
+
+#[test]
+fn the_proxy_measures_a_slow_server_on_the_connection_of_a_restricted_user() {
+    let cluster = scripting();
+    let mut app = cluster.client();
+    app.run("AUTH app secret");
+    let slow = "for _ = 1, 3e7 do end return 1";
+    let calls_time = |server: &codis_testbed::Redis| {
+        let mut server = server.client();
+        server.run("AUTH sesame");
+        let stats = server.run("INFO commandstats").text();
+        assert_eq!(server.run("ACL LOG"), Value::Array(Vec::new()));
+        stats.contains("cmdstat_time:") && !stats.contains("cmdstat_time:calls=0")
+    };
+    codis_testbed::eventually("it measures the work", || {
+        assert_eq!(eval(&mut app, "return 1"), Value::Integer(1));
+        assert_eq!(eval(&mut app, slow), Value::Integer(1));
+        assert_eq!(eval(&mut app, "return 1"), Value::Integer(1));
+        cluster.backends.iter().any(calls_time)
+    });
 }
