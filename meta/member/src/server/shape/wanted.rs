@@ -59,10 +59,13 @@ pub(super) fn leaves(data: &pb::State, group: u32, server: &pb::Server) -> bool 
     goal::running(data).is_some_and(|goal| goal::leave_of(goal, group, &server.address).is_some())
 }
 
-/// The servers of each group once the goal is reached, the master first.
-fn membership(data: &pb::State) -> BTreeMap<u32, Vec<&str>> {
+/// The servers of each group, the master first.
+type Membership<'a> = BTreeMap<u32, Vec<&'a str>>;
+
+/// The groups once the goal is reached.
+fn membership(data: &pb::State) -> Membership<'_> {
     let goal = goal::running(data);
-    let mut groups = BTreeMap::<u32, Vec<&str>>::new();
+    let mut groups = Membership::new();
     for group in data.groups.values() {
         let staying = members(group).filter(|server| !leaves(data, group.id, server));
         groups.insert(group.id, staying.map(|it| it.address.as_str()).collect());
@@ -215,23 +218,55 @@ impl Wanted {
     /// Completes a request to scale, and returns the number of groups.
     fn scale(&mut self, data: &pb::State, groups: Option<usize>) -> Result<usize, String> {
         let present = membership(data);
-        let is_named = |address: &&str| self.servers.iter().any(|it| it.addr == *address);
-        let is_new = |id: &u32| data.slots.iter().all(|slot| slot.group != *id);
-        let mut named =
-            present.iter().filter(|(id, servers)| is_new(id) && servers.iter().any(is_named));
-        let grouped = present.values().flatten().count();
-        // A cancelled exchange has left a new group without the servers that others were to give.
-        let even =
-            Some(grouped / present.len().max(1)).filter(|size| size * present.len() == grouped);
-        let resumed = even.filter(|size| groups.is_none() && named.any(|(_, it)| it.len() < *size));
+        let listed: BTreeSet<String> = self.servers.iter().map(|it| it.addr.clone()).collect();
         self.add_known(data);
-        let added = self.added.len();
-        self.size = self.size.or(resumed.filter(|_| added == 0));
+        if groups.or(self.size).is_none()
+            && let Some((groups, size)) = self.resumed(data, &present, &listed)?
+        {
+            self.size = Some(size);
+            return Ok(groups);
+        }
+        let (grouped, added) = (present.values().flatten().count(), self.added.len());
         Ok(groups.unwrap_or(match self.size {
             _ if added == 0 => present.len(),
             Some(size) => ((grouped + added) / size).max(present.len()).max(1),
             None => (present.len() + added / usual_size(data)).max(1),
         }))
+    }
+
+    /// The number and the size of the groups, if a cancelled goal has placed the listed servers in
+    /// part. What new groups lack is then in the pool, or in the groups that were to give it.
+    fn resumed(
+        &self,
+        data: &pb::State,
+        present: &Membership<'_>,
+        listed: &BTreeSet<String>,
+    ) -> Result<Option<(usize, usize)>, String> {
+        let has_slots = |id: u32| data.slots.iter().any(|slot| slot.group == id);
+        let (old, new): (Vec<_>, Vec<_>) = present.iter().partition(|(id, _)| has_slots(**id));
+        let Some(least) = old.iter().map(|it| it.1.len()).min() else { return Ok(None) };
+        let short = new.iter().find(|(_, servers)| {
+            servers.len() < least && servers.iter().any(|address| listed.contains(*address))
+        });
+        let added = self.added.len();
+        if short.is_none() && (added == listed.len() || added.is_multiple_of(least)) {
+            return Ok(None);
+        }
+        // Only a group that exists may take spares: a listed server may be one after a failure.
+        let placed = present.values().flatten().count() + added;
+        let possible = placed..=if short.is_some() { self.servers.len() } else { placed };
+        let fits = |size: &usize| {
+            listed.len().is_multiple_of(*size)
+                && possible.contains(&(size * old.len() + listed.len()))
+        };
+        match ((2..=least).rev().find(fits), short) {
+            (Some(size), _) => Ok(Some((present.len().max(old.len() + listed.len() / size), size))),
+            (None, Some((id, _))) => Err(format!(
+                "group {id} has fewer servers than the others: add a server, or give --groups and \
+                 --replicas"
+            )),
+            (None, None) => Ok(None),
+        }
     }
 
     /// Takes the listed servers for additions to those that the product has.

@@ -65,7 +65,7 @@ impl Surroundings {
         Ok(Self { machines, voters, silent_sentinels })
     }
 
-    /// The members, the proxies and the sentinels. A product without proxies has other problems.
+    /// The members, the proxies if any has registered, and the sentinels.
     fn parts(&self, data: &pb::State) -> Vec<Part> {
         let process = |address: &str, zone: &str| Process {
             machine: self.machines.of(address).to_owned(),
@@ -80,7 +80,7 @@ impl Surroundings {
         let mut parts = vec![part(Kind::Members(all), voters.collect(), all / 2 + 1)];
         let online = data.proxies.values().filter(|it| it.presence() == pb::Presence::Online);
         let proxies: Vec<_> = online.map(|it| process(&it.proxy_addr, &it.datacenter)).collect();
-        parts.extend((!proxies.is_empty()).then(|| part(Kind::Proxies, proxies, 1)));
+        parts.extend((!data.proxies.is_empty()).then(|| part(Kind::Proxies, proxies, 1)));
         if !data.sentinels.is_empty() {
             let quorum = settings::number(data, Setting::SentinelQuorum) as usize;
             let working = data.sentinels.keys().filter(|it| !self.silent_sentinels.contains(*it));
@@ -88,10 +88,6 @@ impl Surroundings {
             parts.push(part(Kind::Sentinels, processes, quorum.max(data.sentinels.len() / 2 + 1)));
         }
         parts
-    }
-
-    fn judge(&self, data: &pb::State, groups: Vec<Part>) -> Option<api::Survival> {
-        (!groups.is_empty()).then(|| judge([groups, self.parts(data)].concat()))
     }
 
     /// What the product survives with the servers that work now.
@@ -109,7 +105,7 @@ impl Surroundings {
             })
         };
         let ids = data.slots.iter().map(|slot| slot.group).collect();
-        self.judge(data, groups((data, ids), &facts, &self.machines, works))
+        judge_with(groups((data, ids), &facts, &self.machines, works), self.parts(data))
     }
 
     /// What it survives at the end of a plan.
@@ -118,8 +114,16 @@ impl Surroundings {
         after: &pb::State,
         facts: Facts<'_>,
     ) -> Option<api::Survival> {
-        self.judge(after, planned(after, facts, &self.machines))
+        let mut others = self.parts(after);
+        // Proxies that are all down would hide what the plan does.
+        others.retain(|part| part.kind != Kind::Proxies || !part.processes.is_empty());
+        judge_with(planned(after, facts, &self.machines), others)
     }
+}
+
+/// A product without slots has nothing to lose.
+fn judge_with(groups: Vec<Part>, others: Vec<Part>) -> Option<api::Survival> {
+    (!groups.is_empty()).then(|| judge([groups, others].concat()))
 }
 
 /// What the product survives now. Only the leader knows that.

@@ -97,3 +97,16 @@ fn a_master_and_the_only_replica_with_a_confirmed_write_must_not_share_a_machine
     product.set("write_acks", "1");
     assert_eq!(product.survival().text, "Does not survive the loss of machine a (group 1)");
 }
+
+#[test]
+fn a_product_whose_last_proxy_is_gone_survives_nothing() {
+    for presence in [pb::Presence::Lost, pb::Presence::Stopped] {
+        let mut product = product(&["a=e b=w"], "a b c=n", "a b");
+        product.data.proxies.values_mut().for_each(|proxy| proxy.set_presence(presence));
+        let survival = product.survival();
+        assert_eq!(survival.text, "Has a failure now (all proxies)");
+        assert_eq!((survival.any_machine, survival.any_zone), (false, Some(false)));
+        let planned = product.surroundings.survival_after(&product.data, &|_| None);
+        assert!(planned.expect("it has slots").any_machine);
+    }
+}

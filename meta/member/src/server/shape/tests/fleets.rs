@@ -1,7 +1,5 @@
 //! Plans for random fleets, with unequal machines, zones and memory.
 
-use std::time::Instant;
-
 use codis_reconcile::SlotWeight;
 use codis_reconcile::moves::Memory;
 use codis_state::{State, goal};
@@ -125,6 +123,26 @@ impl Fleet {
         };
         let request = api::PlanShapeRequest {
             declaration: Some(declared.clone()),
+            caller_version: VERSION,
+            ..Default::default()
+        };
+        let (wanted, (poll, looks)) = (Wanted::of(&self.data, &request)?, self.seen());
+        plan(&self.data, (&wanted, &declared), (&poll, &looks), &Machines::default())
+    }
+
+    /// Plans `scale --add`.
+    fn plan_scale(&self, added: &[Server]) -> Result<Planned, String> {
+        let server = |it: &Server| api::DeclaredServer {
+            addr: it.address.clone(),
+            datacenter: Some(it.zone.clone()),
+            gid: 0,
+        };
+        let declared =
+            api::Declaration { servers: added.iter().map(server).collect(), ..Default::default() };
+        let (mode, declaration) = (Mode::Scale.into(), Some(declared.clone()));
+        let request = api::PlanShapeRequest {
+            mode,
+            declaration,
             caller_version: VERSION,
             ..Default::default()
         };
@@ -417,29 +435,46 @@ fn a_dead_replica_does_not_hold_up_the_drain_that_frees_its_successor() {
 }
 
 #[test]
-fn a_command_that_is_repeated_after_a_cancel_completes_the_exchange() {
-    let mut fleet = small_fleet();
-    for (address, group) in [("new:1", 3), ("new:2", 1)] {
-        fleet.servers.push(Server { address: address.into(), ..fleet.servers[0].clone() });
-        fleet.pool(address.into());
-        fleet.take(Step::Join(pb::SpareUse {
-            address: address.into(),
-            group,
-            ..Default::default()
-        }));
+fn a_command_that_is_repeated_after_a_cancel_at_any_step_completes_the_exchange() {
+    for (size, groups, more) in [(2, 1, 1), (2, 2, 1), (2, 4, 2), (3, 1, 1), (3, 3, 1), (3, 4, 2)] {
+        for cancelled_at in 0..6 {
+            let mut fleet = Fleet::new(0, &[100]);
+            (fleet.size, fleet.zones) = (size, 0);
+            fleet.grow(groups, 1);
+            let server =
+                |port| Server { address: format!("new:{port}"), ..fleet.servers[0].clone() };
+            let added: Vec<_> = (1..=more * size).map(server).collect();
+            fleet.servers.extend(added.clone());
+            let change = |fleet: &Fleet| fleet.plan_scale(&added).map(|it| it.plan.change);
+            let mut step = 0;
+            fleet.carry_out(change(&fleet).expect("a plan").expect("no obstacle"), |fleet| {
+                if step == cancelled_at {
+                    let cancelled = fleet.data.goal.take();
+                    let repeated = change(fleet).unwrap_or_else(|refusal| {
+                        let is_as_before = fleet.layout().iter().all(|it| it.len() == size);
+                        assert!(is_as_before && refusal.starts_with("no group has"), "{refusal}");
+                        None
+                    });
+                    fleet.data.goal = repeated.map_or(cancelled, |it| it.goal);
+                }
+                step += 1;
+            });
+            let sizes = Vec::from_iter(fleet.layout().iter().map(Vec::len));
+            assert_eq!(sizes, vec![size; groups + more], "cancelled at step {cancelled_at}");
+        }
     }
-    let server = |addr: &str| api::DeclaredServer { addr: addr.into(), ..Default::default() };
-    let declared =
-        api::Declaration { servers: ["new:1", "new:2"].map(server).into(), ..Default::default() };
-    let (mode, declaration) = (Mode::Scale.into(), Some(declared.clone()));
-    let request = api::PlanShapeRequest { mode, declaration, ..Default::default() };
-    let (wanted, (poll, looks)) = (Wanted::of(&fleet.data, &request).expect("valid"), fleet.seen());
-    let planned = plan(&fleet.data, (&wanted, &declared), (&poll, &looks), &Machines::default());
-    fleet.carry_out(planned.expect("a plan").plan.change.expect("no obstacle"), |_| {});
-    let addresses =
-        |group: &Vec<&Server>| Vec::from_iter(group.iter().map(|it| it.address.clone()));
-    let layout: Vec<_> = fleet.layout().iter().map(addresses).collect();
-    assert_eq!(layout, [["m1:1", "new:2"], ["m3:1", "m4:1"], ["new:1", "m2:1"]]);
+}
+
+#[test]
+fn a_new_group_that_lacks_a_replica_gets_no_slots_from_a_repeated_command() {
+    let mut fleet = small_fleet();
+    let new = Server { address: "new:1".into(), ..fleet.servers[0].clone() };
+    fleet.servers.push(new.clone());
+    fleet.pool(new.address.clone());
+    let address = new.address.clone();
+    fleet.take(Step::Join(pb::SpareUse { address, group: 3, ..Default::default() }));
+    let refusal = fleet.plan_scale(&[new]).err().unwrap_or_default();
+    assert!(refusal.starts_with("group 3 has fewer servers"), "{refusal}");
 }
 
 #[test]
@@ -455,22 +490,4 @@ fn slots_are_shared_by_the_memory_of_each_groups_smallest_server() {
     let mut shares = [1, 2].map(|id| fleet.bytes_of(&fleet.data, id));
     shares.sort_unstable();
     assert_eq!(shares, [256, 768]);
-}
-
-#[test]
-#[ignore = "it only measures"]
-#[expect(clippy::print_stdout, reason = "the figures are its result")]
-fn the_time_of_plans_for_a_thousand_servers() {
-    let mut longest = [0.0_f64; 2];
-    for seed in 0..6 {
-        let mut fleet = Fleet::new(seed, &[100, 200]);
-        for (count, longest) in [1002, 102].into_iter().zip(&mut longest) {
-            fleet.buy(count, 16);
-            let began = Instant::now();
-            let planned = fleet.plan(fleet.servers.len() / fleet.size).expect("a plan");
-            *longest = longest.max(began.elapsed().as_secs_f64());
-            fleet.carry_out(planned.plan.change.expect("no obstacle"), |_| {});
-        }
-    }
-    println!("1,002 new servers: {:.2} s; 102 more: {:.2} s", longest[0], longest[1]);
 }
