@@ -195,11 +195,11 @@ impl World {
         let asked = &mut self.ledger.asked[client];
         let transactions = &mut self.ledger.transactions[client];
         let mut sheet = Sheet { asked, transactions, node, epoch };
-        for _ in 0..burst {
-            if target.outbox.len() > 100_000 || target.expected.len() >= target.window {
-                break;
-            }
-            if target.finished {
+        for count in 0.. {
+            // A client that closes long after its last request may count as one that has given up.
+            let ends_at_once = self.plan.calm && target.script.left == 0;
+            let is_full = target.outbox.len() > 100_000 || target.expected.len() >= target.window;
+            if target.finished || !ends_at_once && (count == burst || is_full) {
                 break;
             }
             let made = if target.script.left > 0 {

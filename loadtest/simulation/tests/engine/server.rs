@@ -240,6 +240,10 @@ impl Conn {
                     false => b"%1\r\n$5\r\nproto\r\n:3\r\n".to_vec(),
                 })
             }
+            // The connection that asks beside a long script has no greeting but the password.
+            (b"PING", greeted) if (greeted == 0) == context.auth.is_empty() && greeted < 2 => {
+                Ok(b"+PONG\r\n".to_vec())
+            }
             (b"CLIENT", 0 | 1) if args[1] == b"INFO" => {
                 Ok(bulk(format!("id={0} addr=proxy:{0}\n", self.id + 1).as_bytes()))
             }
