@@ -317,12 +317,12 @@ impl Core {
                 }
             };
             let target = &mut self.backends[backend];
-            if !target.takes_requests() {
-                return Err(self.refuse_down(session, command, backend));
-            }
             // `target.part` may be left over from an earlier plan. The list of this plan tells
             // whether it is valid.
             if plan.backends.get(usize::from(target.part)) != Some(&backend) {
+                if !target.takes_requests() {
+                    return Err(self.refuse_down(session, command, backend));
+                }
                 target.part = plan.backends.len() as u16;
                 plan.backends.push(backend);
             }

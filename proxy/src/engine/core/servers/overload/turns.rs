@@ -79,7 +79,13 @@ impl Core {
 
     /// Makes a session's next request wait if a connection is throttled, unless it is its turn. A
     /// request needs only one turn, even if it has several steps or servers.
+    #[inline(always)]
     pub(crate) fn await_turn(&mut self, session: SessionId, backend: BackendId) -> Option<Flow> {
+        if self.throttled.is_empty() { None } else { self.queue_for_turn(session, backend) }
+    }
+
+    #[inline(never)]
+    fn queue_for_turn(&mut self, session: SessionId, backend: BackendId) -> Option<Flow> {
         let throttle = self.backends[backend].throttle.as_mut()?;
         let target = &mut self.sessions[session];
         let is_its = |turn: Turn| {
