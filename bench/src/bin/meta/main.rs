@@ -1,12 +1,14 @@
 //! Measures the metadata group: how long a change takes to reach every shard, how many changes per
 //! second are possible, what 1,000 proxies cost the leader, the size of a large state, the
-//! restart time of a member, and what many servers cost an idle leader. Prints Markdown.
+//! restart time of a member, the time of a large plan, and what many servers cost an idle leader.
+//! Prints Markdown.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
 
 mod calls;
 mod group;
 mod idle;
 mod large;
+mod plans;
 mod streams;
 
 use clap::Parser;
@@ -39,6 +41,9 @@ struct Options {
     /// Measure only the idle leader
     #[arg(long)]
     idle: bool,
+    /// Measure only the plans
+    #[arg(long, conflicts_with = "idle")]
+    plans: bool,
     /// Measure nothing: start a member with 500 groups and 1,000 proxies, print its address, and
     /// wait until the standard input ends
     #[arg(long)]
@@ -57,10 +62,14 @@ fn main() {
     }
     println!("# The metadata group\n\n{}.\n", describe_machine(&[]));
     runtime.block_on(async {
+        if options.plans {
+            return plans::measure(&options.programs).await;
+        }
         if !options.idle {
             reach_of_changes(&options).await;
             cost_of_streams(&options).await;
             large::measure(&options.programs).await;
+            plans::measure(&options.programs).await;
         }
         let duration = Duration::from_secs(options.seconds);
         idle::measure(&options.programs, &options.groups, duration).await;
