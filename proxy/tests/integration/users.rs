@@ -283,7 +283,7 @@ fn the_proxy_measures_a_slow_server_on_the_connection_of_a_restricted_user() {
     let mut app = cluster.client();
     app.run("AUTH app secret");
     let slow = "for _ = 1, 3e7 do end return 1";
-    let calls_time = |server: &codis_testbed::Redis| {
+    let calls_time = |server: &Redis| {
         let mut server = server.client();
         server.run("AUTH sesame");
         let stats = server.run("INFO commandstats").text();
