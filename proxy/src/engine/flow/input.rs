@@ -372,9 +372,9 @@ fn put_back(core: &mut Core, session: SessionId, mut input: Vec<u8>, used: usize
     if used == input.len() || target.flags.intersects(Flags::DEAD | Flags::CLOSING) {
         return core.pool.put_buffer(input);
     }
-    // To move a long rest for each request would take longer than to run the requests.
+    // To move a long rest for each request or turn would take longer than to run the requests.
     let left = input.len() - used;
-    if left >= LARGE_BYTES && used < left {
+    if (left >= LARGE_BYTES || target.stall == Stall::Turn) && used < left {
         (target.input, target.run) = (input, used);
         return;
     }
