@@ -41,9 +41,9 @@ async fn the_eviction_of_the_mark_restarts_no_move_and_evicted_keys_are_counted(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flush_of_a_target_that_evicts_restarts_the_move() {
-    let (copied, ..) = move_to_a_full_cache("FLUSHDB").await;
-    // The flush may be noticed before the first copy is complete.
-    assert!(copied > 45_000, "{copied}");
+    // Valkey would free the memory later, and refuse copies meanwhile. That restarts a move too.
+    let (copied, ..) = move_to_a_full_cache("FLUSHDB SYNC").await;
+    assert_eq!(copied, 80_000);
 }
 
 #[tokio::test(flavor = "multi_thread")]
