@@ -241,7 +241,7 @@ impl Engine {
     fn take_turns(&mut self) {
         let mut is_due = true;
         while std::mem::take(&mut is_due) {
-            for backend in self.core.throttled.clone() {
+            for backend in self.core.turn_order() {
                 while let Some(session) = self.core.next_turn(backend) {
                     self.resume(session);
                     is_due = true;

@@ -28,17 +28,21 @@ impl Slow {
 
     /// The server runs what the proxy sends now. Returns the clients' commands.
     fn batch(&mut self) -> Vec<String> {
+        self.batch_of(self.shared)
+    }
+
+    fn batch_of(&mut self, backend: BackendId) -> Vec<String> {
         self.rig.engine.finish_turn();
         let (mut now_us, mut replies) = (self.rig.engine.core.now_us, String::new());
         let mut names: Vec<String> =
-            requests(&self.rig.sent(self.shared)).into_iter().map(|it| it[0].clone()).collect();
+            requests(&self.rig.sent(backend)).into_iter().map(|it| it[0].clone()).collect();
         for name in &names {
             now_us += if name == "LPOS" { 10_000 } else { 1 };
             let [s, us] = [now_us / 1_000_000, now_us % 1_000_000].map(|it| bulk(&it.to_string()));
             replies += &if name == "TIME" { format!("*2\r\n{s}{us}") } else { "$-1\r\n".into() };
         }
         self.rig.to(now_us);
-        self.rig.says(self.shared, &replies);
+        self.rig.says(backend, &replies);
         names.retain(|name| !["TIME", "PING"].contains(&name.as_str()));
         names
     }
@@ -82,6 +86,29 @@ fn a_long_pipeline_takes_turns_with_other_clients() {
     slow.rig.turn();
     slow.rig.ask(GET);
     assert_eq!(slow.rig.words(slow.shared), GET, "the throttle has ended");
+}
+
+#[test]
+fn a_turn_is_valid_on_other_connections_only_for_cheap_requests() {
+    for (other, is_cheap) in [("*2 $3 GET $1 l ", true), ("*3 $4 LPOS $1 l $1 x ", false)] {
+        let mut slow = Slow::new();
+        slow.rig.change(2, &[("l", ON_B)]);
+        let second = slow.rig.backend("b:1", 0);
+        slow.rig.ask(&"*3 $4 LPOS $1 l $1 x ".repeat(8));
+        assert_eq!(slow.batch_of(second).len(), 8);
+        for (request, backend) in [(GET, slow.shared), (other, second)] {
+            slow.rig.ask(request);
+            assert_eq!(slow.batch_of(backend).len(), 1);
+        }
+        slow.pass_ms(10);
+        slow.rig.ask(&format!("{GET}{}", other.repeat(7)));
+        slow.rig.turn();
+        let expected = match is_cheap {
+            true => vec!["GET l"; 7],
+            false => [&["TIME"][..], &["LPOS l x"; 4], &["TIME"]].concat(),
+        };
+        assert_eq!(slow.rig.lines(second), expected);
+    }
 }
 
 #[test]

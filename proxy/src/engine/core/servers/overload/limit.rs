@@ -12,6 +12,9 @@ use crate::engine::core::Backend;
 /// the wanted delay.
 const WORK_SHARE_MIN: f64 = 0.05;
 
+/// Requests are cheap if the server takes at most this time for each, in microseconds.
+const CHEAP_US: f64 = 20.0;
+
 /// The times that a connection aims at, in microseconds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Path {
@@ -58,6 +61,10 @@ impl Limit {
 
     pub(super) fn allowed(&self) -> usize {
         self.allowed.max(1)
+    }
+
+    pub(super) fn has_cheap_requests(&self) -> bool {
+        self.work_us < CHEAP_US * self.requests
     }
 
     /// Allows only one request, until the next sample.

@@ -4,22 +4,33 @@
 //! waiting sessions get equal parts of the room that the limit leaves. So a long pipeline does not
 //! starve the others.
 //!
+//! A turn for each request would cost the proxy more than a cheap request costs the server. So a
+//! turn of cheap requests has a least length, and is valid on every connection that has room for
+//! them.
+//!
 //! The requests of such a batch leave together, and a server runs them in a row. So TIME before and
 //! after them measures its work, whatever the network and its other clients do.
 
+use super::Throttle;
 use super::limit::Sample;
 use super::load::Source;
 use crate::command::ids;
 use crate::engine::core::connections::backend::Refusal;
 use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::servers::health::may_take_long;
-use crate::engine::core::{Core, Flow, InFlight, Kind, Role, Stall};
+use crate::engine::core::{Backend, Core, Flow, InFlight, Kind, Role, Stall};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::read;
 use std::collections::VecDeque;
 
 /// The shortest time between two measured batches, in microseconds.
 const MEASURE_EVERY_US: u64 = 5_000;
+
+/// For how long a measurement tells that requests are cheap, in microseconds.
+const CHEAP_FOR_US: u64 = 200_000;
+
+/// The shortest turn of cheap requests.
+const CHEAP_REQUESTS_MIN: usize = 32;
 
 /// How many turns of a batch are measured separately.
 const TURNS_MEASURED_MAX: usize = 8;
@@ -62,6 +73,17 @@ impl Measurement {
     }
 }
 
+impl Throttle {
+    /// How many more requests the limit allows.
+    fn room(&self, in_flight: usize) -> usize {
+        self.limit.allowed().saturating_sub(in_flight.saturating_sub(self.measurement.pending()))
+    }
+
+    fn is_cheap(&self, now_us: u64) -> bool {
+        self.limit.has_cheap_requests() && now_us < self.measurement.began_us + CHEAP_FOR_US
+    }
+}
+
 /// The reply to TIME, in microseconds.
 pub(super) fn time_us(reply: &[u8]) -> Option<u64> {
     let number = |part| str::from_utf8(read::text(part)?).ok()?.parse::<u64>().ok();
@@ -86,11 +108,13 @@ impl Core {
 
     #[inline(never)]
     fn queue_for_turn(&mut self, session: SessionId, backend: BackendId) -> Option<Flow> {
-        let throttle = self.backends[backend].throttle.as_mut()?;
-        let target = &mut self.sessions[session];
+        let Backend { throttle, in_flight, .. } = &mut self.backends[backend];
+        let (throttle, target) = (throttle.as_mut()?, &mut self.sessions[session]);
         let is_its = |turn: Turn| {
-            (turn.session, turn.backend) == (session, backend)
+            turn.session == session
                 && target.next.wrapping_sub(turn.first) < turn.requests
+                && (turn.backend == backend
+                    || throttle.is_cheap(self.now_us) && throttle.room(in_flight.len()) > 0)
         };
         if target.admitted == Some(target.next) || self.turn.is_some_and(is_its) {
             target.admitted = Some(target.next);
@@ -99,6 +123,17 @@ impl Core {
         target.stall = Stall::Turn;
         throttle.queue.push(session, self.now_us);
         Some(Flow::Wait)
+    }
+
+    /// The throttled connections, in the order of their turns. A turn may take room on later ones,
+    /// so the one with the longest wait is first.
+    pub(crate) fn turn_order(&self) -> Vec<BackendId> {
+        let mut order = self.throttled.clone();
+        order.sort_by_key(|backend| {
+            let oldest = self.backends[*backend].throttle.as_ref().and_then(|it| it.queue.oldest());
+            oldest.map_or(u64::MAX, |(_, since_us)| since_us)
+        });
+        order
     }
 
     /// Ends the present turn on a connection, and begins the next one if there is room. The caller
@@ -127,20 +162,20 @@ impl Core {
         let target = &mut self.backends[backend];
         let has_room = target.has_room(&self.settings);
         let throttle = target.throttle.as_mut()?;
-        let in_flight = target.in_flight.len().saturating_sub(throttle.measurement.pending());
         let room = match target.runs_on {
             // They are refused.
             true => usize::MAX,
-            false => throttle.limit.allowed().saturating_sub(in_flight) * usize::from(has_room),
+            false => throttle.room(target.in_flight.len()) * usize::from(has_room),
         };
         if room == 0 {
             return None;
         }
+        let least = if throttle.is_cheap(self.now_us) { CHEAP_REQUESTS_MIN.min(room) } else { 1 };
         loop {
-            let share = room / throttle.queue.sessions().len().max(1);
+            let share = least.max(room / throttle.queue.sessions().len().max(1));
             let session = throttle.queue.pop(self.now_us)?;
             if self.sessions.get(session).is_some_and(|it| it.stall == Stall::Turn) {
-                return Some((session, u32::try_from(share).unwrap_or(u32::MAX).max(1)));
+                return Some((session, u32::try_from(share).unwrap_or(u32::MAX)));
             }
         }
     }
