@@ -21,6 +21,7 @@ if [ "$part" = moves ]; then
     fi
     set -- --valkey "$VALKEY" "$@"
 fi
+[ "$part" != backup ] || scripts/servers.sh install seaweedfs
 cargo build --release --locked --workspace --bins
 bin=$target/release
 programs=(--meta "$bin/codis-meta" --proxy "$bin/codis-proxy" --admin "$bin/codis-admin")

@@ -1,7 +1,8 @@
 //! Follows a server as a replica does, for moves, imports and backups.
 //!
 //! The server treats the connection as a replica. WAIT never counts it, because it acknowledges no
-//! data. But it counts for `min-replicas-to-write`, because it reports that it is alive.
+//! data. But it counts for `min-replicas-to-write`, because it reports that it is alive. It leaves
+//! when the server begins to [shut down](crate::shutdown).
 
 use std::io;
 use std::pin::pin;
@@ -11,10 +12,15 @@ use codis_replication::link::ACKNOWLEDGEMENT;
 use codis_replication::{Link, LinkError, Start};
 
 use crate::net::Connection;
+use crate::shutdown::ShutdownWatch;
 use crate::socket::Socket;
 
 /// A server drops replicas that are silent for `repl-timeout`, and expects a report every second.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
+
+/// The last writes of a server that shuts down are read until it is quiet, but not for long.
+const LAST_QUIET: Duration = Duration::from_millis(50);
+const LAST_READ_MAX: Duration = Duration::from_secs(1);
 
 /// How long a follower waits for its server.
 #[derive(Debug, Clone, Copy)]
@@ -51,12 +57,16 @@ pub enum FollowError {
     /// The server's backlog lacks the offset, or it has another history.
     #[error("it offers a snapshot instead of the rest of its replication stream")]
     CannotResume,
+    /// The server waits until the follower is dropped.
+    #[error("it is shutting down")]
+    ShuttingDown,
 }
 
 /// A connection on which a server sends a snapshot, its replication stream, or both.
 #[derive(Debug)]
 pub struct Follower<C> {
     connection: C,
+    shutdown: ShutdownWatch<C>,
     /// It has the server's answer to PSYNC. Further bytes come from [`Follower::fill`].
     pub link: Link,
     timeouts: Timeouts,
@@ -69,18 +79,22 @@ pub struct Follower<C> {
 }
 
 impl<C: Connection> Follower<C> {
-    /// Asks a server for its data, on a connection that has logged in.
+    /// Asks a server for its data, with two connections that have logged in.
     pub async fn start(
-        connection: C,
+        [connection, second]: [C; 2],
         start: Start,
         timeouts: Timeouts,
     ) -> Result<Self, FollowError> {
+        let shutdown = ShutdownWatch::start(second, timeouts.start.min(timeouts.silence)).await?;
+        if shutdown.noticed_at.is_some() {
+            return Err(FollowError::ShuttingDown);
+        }
         // A server closes the connection after such a snapshot. Unread reports would make that a
         // reset, which discards the snapshot's end.
         let reports = !matches!(start, Start::SnapshotAlone { .. });
         let until = connection.now().saturating_add(timeouts.start);
         let (link, unread, silent, alive_at) = (Link::new(start), Vec::new(), Duration::ZERO, None);
-        let mut follower = Self { connection, link, timeouts, unread, silent, alive_at };
+        let mut follower = Self { connection, shutdown, link, timeouts, unread, silent, alive_at };
         while follower.link.next()?.is_none() {
             let output = follower.link.take_output();
             if !output.is_empty() {
@@ -102,11 +116,11 @@ impl<C: Connection> Follower<C> {
 
     /// Asks for the stream `id` after `offset`. The link then has the id under which it goes on.
     pub async fn resume(
-        connection: C,
+        connections: [C; 2],
         (id, offset): (String, u64),
         timeouts: Timeouts,
     ) -> Result<Self, FollowError> {
-        let follower = Self::start(connection, Start::Behind { id, offset }, timeouts).await?;
+        let follower = Self::start(connections, Start::Behind { id, offset }, timeouts).await?;
         if follower.gets_snapshot() { Err(FollowError::CannotResume) } else { Ok(follower) }
     }
 
@@ -129,9 +143,9 @@ impl<C: Connection> Follower<C> {
         }
         let until = self.connection.now().saturating_add(timeout);
         loop {
-            let next_report = self.keep_alive().await;
+            let next_duty = self.attend().await?;
             let asked = self.connection.now();
-            let wait = until.saturating_sub(asked).min(next_report);
+            let wait = until.saturating_sub(asked).min(next_duty);
             let bytes =
                 self.connection.receive(wait.min(self.timeouts.silence - self.silent)).await?;
             let now = self.connection.now();
@@ -140,9 +154,23 @@ impl<C: Connection> Follower<C> {
             if self.silent >= self.timeouts.silence {
                 return Err(FollowError::Silent(std::mem::take(&mut self.silent)));
             }
+            if self.shutdown.noticed_at.is_some() && self.silent >= LAST_QUIET {
+                return Err(FollowError::ShuttingDown);
+            }
             if !bytes.is_empty() || now >= until {
+                self.shutdown.hear(&bytes);
                 return Ok(bytes);
             }
+        }
+    }
+
+    /// Does what the server needs of its follower. Returns the time until that is due again.
+    async fn attend(&mut self) -> Result<Duration, FollowError> {
+        let pause = self.keep_alive().await.min(self.shutdown.step().await);
+        match self.shutdown.noticed_at {
+            None => Ok(pause),
+            Some(at) if self.connection.now() < at + LAST_READ_MAX => Ok(pause.min(LAST_QUIET)),
+            Some(_) => Err(FollowError::ShuttingDown),
         }
     }
 
@@ -162,13 +190,16 @@ impl<C: Connection> Follower<C> {
 }
 
 impl Follower<Socket> {
-    /// Goes on reporting while `work` keeps the caller from reading.
-    pub async fn alive_during<T>(&mut self, work: impl Future<Output = T>) -> T {
+    /// Goes on reporting while `work` keeps the caller from reading. Fails if the server shuts down.
+    pub async fn alive_during<T>(
+        &mut self,
+        work: impl Future<Output = T>,
+    ) -> Result<T, FollowError> {
         let mut work = pin!(work);
         loop {
-            let pause = self.keep_alive().await;
+            let pause = self.attend().await?;
             if let Ok(done) = tokio::time::timeout(pause, &mut work).await {
-                return done;
+                return Ok(done);
             }
         }
     }
@@ -178,6 +209,7 @@ impl Follower<Socket> {
 mod tests {
     use super::*;
     use crate::{Dialer, Net};
+    use codis_testbed::{Redis, eventually};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
     use tokio::time::{sleep, timeout};
 
@@ -188,10 +220,10 @@ mod tests {
     ) -> (Result<Follower<Socket>, FollowError>, DuplexStream) {
         let (ours, mut server) = duplex(4096);
         server.write_all(sent.as_bytes()).await.expect("it has room");
-        (
-            Follower::start(Socket::new(Box::new(ours), None), start, Timeouts::default()).await,
-            server,
-        )
+        let (second, mut info) = duplex(4096);
+        info.write_all(b"$0\r\n\r\n").await.expect("it has room");
+        let sockets = [ours, second].map(|it| Socket::new(Box::new(it), None));
+        (Follower::start(sockets, start, Timeouts::default()).await, server)
     }
 
     async fn reports(server: &mut DuplexStream) -> usize {
@@ -207,7 +239,7 @@ mod tests {
         let mut follower = follower.expect("it continues");
         assert_eq!((follower.link.id(), follower.link.received()), ("b", Some(7)));
         assert_eq!(follower.receive(Duration::MAX).await.expect("it has arrived"), b"rest");
-        follower.alive_during(sleep(Duration::from_millis(69_500))).await;
+        follower.alive_during(sleep(Duration::from_millis(69_500))).await.expect("it runs");
         assert_eq!(reports(&mut server).await, 70);
         let error = follower.fill(Duration::MAX).await.expect_err("it is silent");
         assert_eq!(error.to_string(), "it sent nothing for 60 s");
@@ -234,13 +266,55 @@ mod tests {
         assert!(matches!(follower.fill(Duration::MAX).await, Err(FollowError::Lost(_))));
     }
 
+    async fn dial(server: &Redis) -> [Socket; 2] {
+        let dial = async || Dialer::default().dial(&server.address(), Duration::MAX).await;
+        [dial().await, dial().await].map(|socket| socket.expect("it is up"))
+    }
+
+    #[tokio::test]
+    async fn a_server_that_shuts_down_is_read_to_its_end_left_and_not_followed_again() {
+        let server = Redis::start();
+        let mut client = server.client();
+        if client.run("CONFIG SET shutdown-timeout 600").error().is_some() {
+            return codis_testbed::not_applicable("the server does not wait for replicas");
+        }
+        client.run("CONFIG SET repl-diskless-sync-delay 0");
+        let start = async || {
+            let start = Start::Snapshot { settings: Vec::new() };
+            Follower::start(dial(&server).await, start, Timeouts::default()).await
+        };
+        let mut follower = start().await.expect("it begins");
+        let read = async |follower: &mut Follower<Socket>| {
+            follower.fill(Duration::from_millis(10)).await?;
+            while follower.link.next()?.is_some() {}
+            Ok(())
+        };
+        client.run("SET last write");
+        while follower.link.offset() == 0 {
+            read(&mut follower).await.expect("it runs");
+        }
+        assert_eq!(client.run("WAIT 1 1").integer(), 0);
+        let mut stopper = server.client();
+        stopper.send(codis_testbed::encode(&["SHUTDOWN", "NOSAVE"]));
+        let error = loop {
+            if let Err(error) = read(&mut follower).await {
+                break error;
+            }
+        };
+        assert!(matches!(error, FollowError::ShuttingDown), "{error}");
+        let end = format!("master_repl_offset:{}\r", follower.link.offset());
+        assert!(client.run("INFO replication").text().contains(&end));
+        assert!(matches!(start().await, Err(FollowError::ShuttingDown)));
+        drop(follower);
+        eventually("it exits", || std::net::TcpStream::connect(server.address()).is_err());
+    }
+
     #[tokio::test]
     async fn a_server_without_the_offset_cannot_be_resumed() {
-        let server = codis_testbed::Redis::start();
+        let server = Redis::start();
         server.client().run("CONFIG SET repl-diskless-sync-delay 0");
-        let socket =
-            Dialer::default().dial(&server.address(), Duration::MAX).await.expect("it is up");
-        let resumed = Follower::resume(socket, ("a".into(), 7), Timeouts::default()).await;
+        let resumed =
+            Follower::resume(dial(&server).await, ("a".into(), 7), Timeouts::default()).await;
         assert!(matches!(resumed, Err(FollowError::CannotResume)), "{resumed:?}");
     }
 }

@@ -11,6 +11,7 @@ mod follower;
 mod login;
 mod net;
 pub mod resp;
+mod shutdown;
 mod socket;
 mod value;
 

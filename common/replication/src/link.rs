@@ -5,6 +5,7 @@
 //! second. Without it, the master closes the link (`repl-timeout`), and sends no commands after a
 //! snapshot that it made without its disk.
 
+use codis_conventions::info::Replication;
 use codis_conventions::server_errors::Condition;
 
 use crate::rdb::{self, RdbError, RdbReader};
@@ -55,6 +56,27 @@ pub struct Temporary {
     pub during: &'static str,
     /// The value before and after it.
     pub usual: String,
+}
+
+impl Temporary {
+    /// The settings that [`Self::for_speed`] needs.
+    pub const USUAL: [&str; 3] =
+        ["repl-diskless-sync-delay", "repl-diskless-sync", "rdbcompression"];
+
+    /// What makes a server's snapshot faster. It would wait 5 s for more replicas, and compressing
+    /// strings takes longer than sending them. But without compression it can be ten times as
+    /// large, so it must not become the `dump.rdb` of the server, or of a replica that waits.
+    #[must_use]
+    pub fn for_speed(
+        [delay, diskless, compression]: [String; 3],
+        server: &Replication,
+    ) -> Vec<Self> {
+        let mut settings = vec![Self { name: Self::USUAL[0], during: "0", usual: delay }];
+        if diskless == "yes" && server.replicas.iter().all(|replica| replica.is_online) {
+            settings.push(Self { name: Self::USUAL[2], during: "no", usual: compression });
+        }
+        settings
+    }
 }
 
 /// Why a link has failed.
@@ -510,6 +532,17 @@ mod tests {
             }
         }
         (sent, events)
+    }
+
+    #[test]
+    fn a_snapshot_that_may_reach_a_disk_stays_compressed() {
+        for (diskless, state, count) in
+            [("yes", "online", 2), ("no", "online", 1), ("yes", "wait_bgsave", 1)]
+        {
+            let server = Replication::parse(&format!("slave0:ip=a,port=1,state={state}"));
+            let settings = Temporary::for_speed(["5", diskless, "yes"].map(str::to_owned), &server);
+            assert_eq!(settings.len(), count, "{diskless} {state}");
+        }
     }
 
     #[test]

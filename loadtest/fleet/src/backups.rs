@@ -1,10 +1,12 @@
-//! A continuous backup during a move, a failover and the death of the leader. Then random moments
-//! are restored, and compared with the record of the [`transfers`].
+//! A continuous backup during a move, a failover and the death of the leader. With half of the
+//! seeds, it also runs through all episodes before. Then random moments are restored, and compared
+//! with the record of the [`transfers`].
 
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, last_lines, say};
 use crate::draw::{Disk, Fault, Victim};
 use crate::faults::Strike;
+use crate::ledger::Exposure;
 use crate::operator;
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::transfers::{self, Pair, Transfers, unix_ms};
@@ -16,60 +18,109 @@ use std::time::{Duration, Instant};
 
 const MOMENTS: usize = 20;
 
+/// How far a healthy replica may be behind, in milliseconds.
+const LAG_MS: u64 = 1000;
+
 /// The database that moments are restored to.
 const DATABASE: &str = "9";
 
-/// Runs it, and returns a summary.
-pub(crate) fn run(cluster: &mut Cluster, clients: &Clients, choices: u64) -> Checked<String> {
-    let rng = &mut Rng::with_seed(choices);
-    let url = format!("\"file://{}\"", cluster.folder.join("backups").display());
-    // The two keys of a pair are in different halves.
-    migrate(cluster, 0..=511, 1)?;
-    migrate(cluster, 512..=1023, 2)?;
-    operator::heal(cluster, clients)?;
-    let transfers = Transfers::start(cluster.proxies.iter().map(|it| it.address.clone()).collect());
-    let every = if rng.bool() { "1h" } else { "10s" };
-    cluster.must(&format!("backup schedule --to {url} --every {every} --continuous"))?;
-    let began_ms = catch_up(cluster)?;
-    let mut victims = [None, Some(Victim::Master), Some(Victim::Leader)];
-    rng.shuffle(&mut victims);
-    // The times in which Redis itself may have lost writes.
-    let mut losses = Vec::new();
-    for victim in victims {
-        let (from_ms, before) = (unix_ms(), operator::heal(cluster, clients)?);
-        clients.resume();
-        sleep(Duration::from_millis(rng.u64(1000..2000)));
-        let (gid, status) = (rng.u64(1..=2), &before.status);
-        let is_alone = status.group(gid).servers.len() == 1 || cluster.setup.config_renamed;
-        match victim.filter(|victim| *victim == Victim::Leader || !is_alone) {
-            Some(victim) => {
-                let fault = Fault::Kill(victim, Disk::Kept);
-                Strike { cluster, status, gid, is_alone: true, rng }.run(fault)?;
-            }
-            None => migrate(cluster, 400..=623, gid)?,
-        }
-        let after = operator::heal(cluster, clients)?;
-        if after.replication_ids != before.replication_ids && !cluster.setup.write_acks {
-            losses.push((from_ms, unix_ms()));
-        }
-        catch_up(cluster)?;
+/// Writes that Redis itself may have lost. All times are in milliseconds since 1970.
+struct Lost {
+    /// Earlier moments have them.
+    after_ms: u64,
+    written: (u64, u64),
+}
+
+/// A backup that is running.
+pub(crate) struct Backup {
+    url: String,
+    transfers: Transfers,
+    began_ms: u64,
+    losses: Vec<Lost>,
+    rng: Rng,
+}
+
+/// Whether the backup with these choices begins before the episodes.
+pub(crate) fn begins_early(choices: u64) -> bool {
+    choices.is_multiple_of(2)
+}
+
+fn unix_ms_of(moment: Instant) -> u64 {
+    unix_ms() - moment.elapsed().as_millis() as u64
+}
+
+impl Backup {
+    pub(crate) fn begin(cluster: &Cluster, choices: u64) -> Checked<Self> {
+        let mut rng = Rng::with_seed(choices);
+        let url = format!("\"file://{}\"", cluster.folder.join("backups").display());
+        let transfers =
+            Transfers::start(cluster.proxies.iter().map(|it| it.address.clone()).collect());
+        let every = if rng.bool() { "1h" } else { "10s" };
+        cluster.must(&format!("backup schedule --to {url} --every {every} --continuous"))?;
+        Ok(Self { url, transfers, began_ms: catch_up(cluster)?, losses: Vec::new(), rng })
     }
-    let (ended_ms, pairs) = (unix_ms(), transfers.stop());
-    cluster.must("backup schedule --off")?;
-    cluster.must(&format!("backup verify --from {url}"))?;
-    let (mut restored, mut gaps) = (0, 0);
-    while restored < MOMENTS {
-        let at_ms = rng.u64(began_ms..ended_ms);
-        match restore(cluster, &url, at_ms)? {
-            Some(moment_ms) => {
-                compare(cluster, &pairs, moment_ms, &losses)?;
-                restored += 1;
-            }
-            None if gaps < 10 * MOMENTS => gaps += 1,
-            None => return Err(Rule::Backups.broken("hardly any time can be restored")),
-        }
+
+    /// Notes what an episode that began after `healed` may have lost.
+    pub(crate) fn expose(&mut self, healed: Instant, exposures: &[Exposure]) {
+        self.losses.extend(exposures.iter().map(|exposure| Lost {
+            after_ms: unix_ms_of(healed),
+            // Unlike other clients, the transfers go on while the product heals.
+            written: (exposure.from.map_or(0, |from| unix_ms_of(from) - LAG_MS), unix_ms()),
+        }));
     }
-    Ok(format!("{restored} moments of {} pairs restored, {gaps} others are in gaps", pairs.len()))
+
+    /// Causes its own faults, and restores. Returns a summary.
+    pub(crate) fn finish(mut self, cluster: &mut Cluster, clients: &Clients) -> Checked<String> {
+        self.strike(cluster, clients)?;
+        let Self { url, transfers, began_ms, losses, mut rng } = self;
+        let (ended_ms, pairs) = (unix_ms(), transfers.stop());
+        cluster.must("backup schedule --off")?;
+        cluster.must(&format!("backup verify --from {url}"))?;
+        let (mut restored, mut gaps) = (0, 0);
+        while restored < MOMENTS {
+            match restore(cluster, &url, rng.u64(began_ms..ended_ms))? {
+                Some(moment_ms) => {
+                    compare(cluster, &pairs, moment_ms, &losses)?;
+                    restored += 1;
+                }
+                None if gaps < 10 * MOMENTS => gaps += 1,
+                None => return Err(Rule::Backups.broken("hardly any time can be restored")),
+            }
+        }
+        let (pairs, seconds) = (pairs.len(), (ended_ms - began_ms) / 1000);
+        Ok(format!(
+            "{restored} moments in {seconds} s of {pairs} pairs restored, {gaps} others are in gaps"
+        ))
+    }
+
+    fn strike(&mut self, cluster: &mut Cluster, clients: &Clients) -> Checked {
+        // The two keys of a pair are in different halves.
+        migrate(cluster, 0..=511, 1)?;
+        migrate(cluster, 512..=1023, 2)?;
+        let rng = &mut self.rng;
+        let mut victims = [None, Some(Victim::Master), Some(Victim::Leader)];
+        rng.shuffle(&mut victims);
+        for victim in victims {
+            let (from_ms, before) = (unix_ms(), operator::heal(cluster, clients)?);
+            clients.resume();
+            sleep(Duration::from_millis(rng.u64(1000..2000)));
+            let (gid, status) = (rng.u64(1..=2), &before.status);
+            let is_alone = status.group(gid).servers.len() == 1 || cluster.setup.config_renamed;
+            match victim.filter(|victim| *victim == Victim::Leader || !is_alone) {
+                Some(victim) => {
+                    let fault = Fault::Kill(victim, Disk::Kept);
+                    Strike { cluster, status, gid, is_alone: true, rng }.run(fault)?;
+                }
+                None => migrate(cluster, 400..=623, gid)?,
+            }
+            let after = operator::heal(cluster, clients)?;
+            if after.replication_ids != before.replication_ids && !cluster.setup.write_acks {
+                self.losses.push(Lost { after_ms: from_ms, written: (from_ms, unix_ms()) });
+            }
+            catch_up(cluster)?;
+        }
+        Ok(())
+    }
 }
 
 /// Moves the slots that the group does not have yet.
@@ -101,14 +152,11 @@ fn catch_up(cluster: &Cluster) -> Checked<u64> {
 
 /// Restores a time, and returns the moment that it has got. `None` if the time is in a gap.
 fn restore(cluster: &Cluster, url: &str, at_ms: u64) -> Checked<Option<u64>> {
-    let mut session = Session::to(&cluster.proxies[0].address);
-    let emptied = session.call(&["SELECT", DATABASE]).and_then(|_| session.call(&["FLUSHDB"]));
-    emptied.map_err(|error| Rule::Heals.broken(error))?;
     let at = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(at_ms) * 1_000_000);
     let at = at.ok().and_then(|at| at.format(&time::format_description::well_known::Rfc3339).ok());
     let server = cluster.installed.program(cluster.setup.groups[0][0]).display();
     let ran = cluster.run(&format!(
-        "--json backup restore --from {url} --at {} --filter {} --db 0={DATABASE} --confirm \
+        "--json backup restore --from {url} --at {} --filter {} --db 0={DATABASE} --exact --confirm \
          --replay-server \"{server}\"",
         at.expect("it is a time of today"),
         transfers::PATTERN
@@ -122,7 +170,7 @@ fn restore(cluster: &Cluster, url: &str, at_ms: u64) -> Checked<Option<u64>> {
     }
 }
 
-fn compare(cluster: &Cluster, pairs: &[Pair], moment_ms: u64, losses: &[(u64, u64)]) -> Checked {
+fn compare(cluster: &Cluster, pairs: &[Pair], moment_ms: u64, losses: &[Lost]) -> Checked {
     let mut session = Session::to(&cluster.proxies[0].address);
     session.call(&["SELECT", DATABASE]).map_err(|error| Rule::Heals.broken(error))?;
     let keys = pairs.iter().flat_map(|pair| &pair.keys).map(String::as_str);
@@ -133,7 +181,8 @@ fn compare(cluster: &Cluster, pairs: &[Pair], moment_ms: u64, losses: &[(u64, u6
             true => 0,
             false => values[at].text().parse().unwrap_or(i64::MAX),
         };
-        let may_have_lost = losses.iter().any(|time| pair.is_during(*time));
+        let may_have_lost =
+            losses.iter().any(|lost| lost.after_ms <= moment_ms && pair.is_during(lost.written));
         let checked = pair.check([amount(0), amount(1)], moment_ms, may_have_lost);
         checked.map_err(|how| Rule::Backups.broken(format!("at {moment_ms}, {how}")))?;
     }

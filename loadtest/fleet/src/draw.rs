@@ -15,7 +15,7 @@ pub(crate) struct Plan {
     pub(crate) pressure: Option<Pressure>,
     pub(crate) rounds: Vec<Round>,
     pub(crate) import: Option<Import>,
-    /// Seeds the choices of a continuous backup after the episodes, if there is one.
+    /// Seeds the choices of a continuous backup, if there is one.
     pub(crate) backups: Option<u64>,
     pub(crate) changes_password: bool,
     /// After the import. Empty unless the servers have host names.
@@ -575,7 +575,11 @@ impl fmt::Display for Plan {
         self.episodes.iter().try_for_each(|episode| write!(f, "\n  {episode}"))?;
         self.pressure.iter().try_for_each(|pressure| write!(f, "\n  {pressure:?}"))?;
         self.rounds.iter().try_for_each(|round| write!(f, "\n  {round:?}"))?;
-        self.backups.iter().try_for_each(|_| write!(f, "\n  a continuous backup"))?;
+        if let Some(choices) = self.backups {
+            let when =
+                if crate::backups::begins_early(choices) { "from the start" } else { "at the end" };
+            write!(f, "\n  a continuous backup {when}")?;
+        }
         self.import.iter().try_for_each(|import| write!(f, "\n  {import:?}"))?;
         self.name_faults.iter().try_for_each(|fault| write!(f, "\n  {fault:?}"))
     }

@@ -1,6 +1,6 @@
 //! The history of one seed: episodes, each followed by healing and a check of all data.
 
-use crate::backups;
+use crate::backups::{self, Backup};
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, kill, relaunch, say};
 use crate::draw::{
@@ -44,6 +44,8 @@ struct History {
     evicted: u64,
     /// Broken rules that do not end the history, so that they cannot hide a loss.
     minor: Vec<Broken>,
+    /// A continuous backup that runs through the episodes.
+    backup: Option<Backup>,
     /// The totals for the summary.
     items_checked: u64,
     remedies: u64,
@@ -68,6 +70,8 @@ pub(crate) fn run(
 ) -> Checked<String> {
     let mut history =
         History::begin(Cluster::start(&plan.setup, installed, programs, site)?, plan)?;
+    let early = plan.backups.filter(|choices| backups::begins_early(*choices));
+    history.backup = early.map(|choices| Backup::begin(&history.cluster, choices)).transpose()?;
     for episode in &plan.episodes {
         say(&format!("EPISODE: {episode}"));
         let (known, result) = (history.minor.len(), history.run(episode));
@@ -85,7 +89,11 @@ pub(crate) fn run(
         history.watchdog.check().and(result)?;
     }
     history.minor.pop().map_or(Ok(()), Err)?;
-    let backed_up = plan.backups.map(|it| backups::run(&mut history.cluster, &history.clients, it));
+    let backed_up = plan.backups.map(|choices| {
+        let backup =
+            history.backup.take().map_or_else(|| Backup::begin(&history.cluster, choices), Ok);
+        backup?.finish(&mut history.cluster, &history.clients)
+    });
     let backed_up = backed_up.transpose()?.map(|it| format!("; {it}")).unwrap_or_default();
     let imported = plan.import.map(|import| imports::run(&mut history.cluster, import));
     let imported = imported.transpose()?.map(|summary| format!("; {summary}")).unwrap_or_default();
@@ -137,6 +145,7 @@ impl History {
             saved,
             evicted: 0,
             minor: Vec::new(),
+            backup: None,
             items_checked: 0,
             remedies: 0,
         };
@@ -270,6 +279,7 @@ impl History {
         let healed = operator::heal(&mut self.cluster, &self.clients)?;
         self.remedies += healed.remedies;
         let exposures = self.exposures(events, &healed);
+        self.backup.iter_mut().for_each(|backup| backup.expose(self.healed.at, &exposures));
         let before = std::mem::replace(&mut self.healed, healed).status;
         // A server takes its last evictions with it when it is killed.
         let uncounted = if events.damages.is_empty() { 0 } else { 100 };

@@ -5,7 +5,8 @@
 //! [`Cluster`] puts these together to a whole product; each of its processes is a [`Node`].
 //! [`CodisServer`] emulates the Redis of Codis 3.2. [`Relay`] sits between two programs, and cuts,
 //! delays or swallows their traffic. A [`Sandbox`] can have machines ([`Host`]) whose cables can be
-//! cut, disks ([`SmallDisk`]) that can be filled, and a [`NameServer`]. [`Seeds`] runs simulations.
+//! cut, disks ([`SmallDisk`]) that can be filled, and a [`NameServer`]. [`S3`] is a store for backups.
+//! [`Seeds`] runs simulations.
 //!
 //! This is test equipment: it panics with a clear message if something cannot be set up. Only
 //! [`Cluster`] and [`Node`] also return errors, because `codis-loadtest cluster` reports them. It
@@ -28,6 +29,8 @@ mod proxy;
 mod redis;
 mod relay;
 mod releases;
+mod s3;
+mod s3_relay;
 mod sandbox;
 mod seeds;
 mod traffic;
@@ -51,6 +54,8 @@ pub use proxy::{Proxy, ProxyOptions, SlotRange, slots_over};
 pub use redis::{Redis, RedisOptions};
 pub use relay::Relay;
 pub use releases::{installed_release, release_for};
+pub use s3::S3;
+pub use s3_relay::S3Faults;
 pub use sandbox::{Sandbox, SmallDisk};
 pub use seeds::{Seeds, caught, env_number, first_seed, for_each, is_single_seed};
 pub use traffic::{Told, Traffic};

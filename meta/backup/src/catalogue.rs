@@ -1,16 +1,27 @@
 //! The series in a store, and the times that they can restore.
 
 use crate::format::{Flush, Head, MARK_AGE_MS_MAX, Mark, OWNER_FILE, Owner, Segment};
-use crate::names::{self, SegmentName, SeriesName};
-use crate::{BackupError, Kind, Layout, Result, Store, moment};
+use crate::names::{SegmentName, SeriesName};
+use crate::{BackupError, Kind, Layout, Result, Series, Store, moment};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
-use std::collections::BTreeMap;
 
 /// How many requests to a store run together.
 pub(crate) const REQUESTS_MAX: usize = 8;
 
 /// A series that is being made has stored a segment of its log after this long.
 const LOG_BEGINS_MS_MAX: u64 = 60_000;
+
+/// Series that overlap have the same flush at most this far apart, in milliseconds.
+const SAME_FLUSH_MS: u64 = 500;
+
+/// What a list shows besides the names of the files.
+#[derive(Debug, Default)]
+pub struct Contents {
+    /// For each series of the catalogue, what is wrong with it.
+    pub damages: Vec<Option<BackupError>>,
+    /// Each one once. Its `before_ms` is a full second if that is before it too.
+    pub flushes: Vec<Flush>,
+}
 
 /// The content of a store.
 #[derive(Debug)]
@@ -19,22 +30,6 @@ pub struct Catalogue {
     pub owner: Result<Owner>,
     /// The oldest first.
     pub series: Vec<Series>,
-}
-
-/// What the names of its files say about a series.
-#[derive(Debug, Clone)]
-pub struct Series {
-    /// Its folder.
-    pub name: SeriesName,
-    /// The size of its files.
-    pub bytes: u64,
-    /// The number of a segment that is missing. Later times cannot be restored.
-    pub missing: Option<u64>,
-    pub(crate) log: Vec<SegmentName>,
-    /// The highest number of its writers.
-    pub(crate) writer: u64,
-    /// The sizes of its other files.
-    pub(crate) others: BTreeMap<String, u64>,
 }
 
 /// A moment that can be restored.
@@ -59,107 +54,6 @@ impl Point<'_> {
     #[must_use]
     pub fn layout(&self) -> &Layout {
         &self.mark.layout
-    }
-}
-
-impl Series {
-    pub(crate) async fn read(store: &Store, name: SeriesName) -> Result<Self> {
-        let mut files = BTreeMap::from_iter(store.list(&name.to_string()).await?.files);
-        let first = Self::of(name, files.clone());
-        if first.missing.is_none() {
-            return Ok(first);
-        }
-        // A list may have a segment that was written meanwhile, and lack the one before it.
-        let number = |file: &str| SegmentName::parse(file).map(|segment| segment.number);
-        let last = files.keys().filter_map(|file| number(file)).max();
-        let again = store.list(&first.name.to_string()).await?.files;
-        files.extend(again.into_iter().filter(|(file, _)| number(file) <= last));
-        Ok(Self::of(first.name, files))
-    }
-
-    fn of(name: SeriesName, files: BTreeMap<String, u64>) -> Self {
-        let bytes = files.values().sum();
-        let (mut segments, mut others) = (Vec::new(), BTreeMap::new());
-        for (file, size) in files {
-            match SegmentName::parse(&file) {
-                Some(segment) => segments.push(segment),
-                None => _ = others.insert(file, size),
-            }
-        }
-        let writer = segments.iter().map(|segment| segment.writer).max().unwrap_or(0);
-        let (log, missing) = names::chain(segments);
-        Self { name, bytes, missing, log, writer, others }
-    }
-
-    /// The series of a store, without their content.
-    pub(crate) async fn names(store: &Store) -> Result<Vec<SeriesName>> {
-        let folders = store.list("").await?.folders;
-        let mut names: Vec<_> = folders.iter().filter_map(|it| SeriesName::parse(it)).collect();
-        names.sort();
-        Ok(names)
-    }
-
-    /// The first and the last mark of each time without a gap, in milliseconds since 1970.
-    #[must_use]
-    pub fn ranges(&self) -> Vec<(u64, u64)> {
-        let mut ranges: Vec<(u64, u64)> = Vec::new();
-        for segment in self.log.iter().filter(|segment| segment.has_marks()) {
-            match ranges.last_mut() {
-                Some((_, last)) if segment.first_ms.saturating_sub(*last) <= MARK_AGE_MS_MAX => {
-                    *last = segment.last_ms;
-                }
-                _ => ranges.push((segment.first_ms, segment.last_ms)),
-            }
-        }
-        ranges
-    }
-
-    /// Its FLUSHALL and FLUSHDB commands.
-    ///
-    /// # Errors
-    /// A segment cannot be read.
-    pub async fn flushes(&self, store: &Store) -> Result<Vec<Flush>> {
-        let mut flushes = Vec::new();
-        for name in self.log.iter().filter(|name| name.has_flush) {
-            let marks = Segment::read(store, &self.name, *name).await?.head.marks;
-            flushes.extend(marks.into_iter().flat_map(|mark| mark.flushes));
-        }
-        Ok(flushes)
-    }
-
-    /// Fails unless the snapshots of these tracks are there, with their sizes.
-    pub(crate) fn check_snapshots(&self, store: &Store, head: &Head) -> Result<()> {
-        for snapshot in head.tracks.values().filter_map(|track| track.snapshot.as_ref()) {
-            let what = match self.others.get(&snapshot.file) {
-                Some(size) if *size == snapshot.bytes => continue,
-                Some(size) => format!("has {size} bytes instead of {}", snapshot.bytes),
-                None => "is missing".to_owned(),
-            };
-            return Err(store.damaged(&self.name.file(&snapshot.file), what));
-        }
-        Ok(())
-    }
-
-    /// A quick check of its last moment, which reads no snapshot.
-    ///
-    /// # Errors
-    /// A file is missing or has the wrong size.
-    pub async fn check(&self, store: &Store) -> Result<()> {
-        if let Some(number) = self.missing {
-            let what = format!("lacks segment {number} of its log, so the rest cannot be restored");
-            return Err(store.damaged(&self.name.to_string(), what));
-        }
-        let Some(last) = self.log.iter().rfind(|name| name.has_marks()) else { return Ok(()) };
-        self.check_snapshots(store, &Segment::read(store, &self.name, *last).await?.head)
-    }
-
-    /// The same for a series that was completed, and so must have a moment.
-    pub(crate) async fn check_complete(&self, store: &Store) -> Result<()> {
-        self.check(store).await?;
-        match self.ranges().is_empty() {
-            true => Err(store.damaged(&self.name.to_string(), "is missing, or has lost its log")),
-            false => Ok(()),
-        }
     }
 }
 
@@ -215,11 +109,51 @@ impl Catalogue {
         }
     }
 
+    /// Checks each series, and reads its flushes.
+    pub async fn contents(&self, store: &Store) -> Contents {
+        let mut contents = Contents::default();
+        for series in &self.series {
+            let (checked, flushes) = tokio::join!(self.check(store, series), series.flushes(store));
+            contents.damages.push(checked.err().or(flushes.clone().err()));
+            let known = contents.flushes.len();
+            for flush in flushes.unwrap_or_default() {
+                let is_same = |it: &Flush| {
+                    it.is_like(&flush) && it.unix_ms.abs_diff(flush.unix_ms) < SAME_FLUSH_MS
+                };
+                if !contents.flushes[..known].iter().any(is_same) {
+                    let second = moment::next_second(flush.before_ms);
+                    let before_ms = if second < flush.unix_ms { second } else { flush.before_ms };
+                    contents.flushes.push(Flush { before_ms, ..flush });
+                }
+            }
+        }
+        contents
+    }
+
+    /// Fails if a series is damaged, and has or may have had a later moment than this.
+    async fn check_newer(&self, store: &Store, series: &Series, older_ms: u64) -> Result<()> {
+        let is_newer = match series.last_ms {
+            0 => series.name > SeriesName::new(older_ms, Kind::Continuous),
+            last_ms => last_ms > older_ms,
+        };
+        let is_cut =
+            series.missing.is_some() && series.ranges().last().is_some_and(|it| it.1 == older_ms);
+        if !is_newer && !is_cut {
+            return Ok(());
+        }
+        self.check(store, series).await.map_err(|error| match error {
+            BackupError::Damaged { url, what } => {
+                BackupError::NotNewest { why: format!("{url} {what}"), older_ms }
+            }
+            error => error,
+        })
+    }
+
     /// The last moment that is not after `at`, or the last of all. Where series overlap, `only`
     /// chooses one by its name.
     ///
     /// # Errors
-    /// There is none just before that time.
+    /// There is none just before that time. Without a time, a later one is damaged.
     pub async fn point(
         &self,
         store: &Store,
@@ -229,7 +163,8 @@ impl Catalogue {
         let limit = at.unwrap_or(u64::MAX);
         let chosen =
             self.series.iter().filter(|it| only.is_none_or(|to| it.name.to_string() == to));
-        let segments = chosen.flat_map(|it| it.log.iter().map(move |segment| (it, *segment)));
+        let segments =
+            chosen.clone().flat_map(|it| it.log.iter().map(move |segment| (it, *segment)));
         let (before, after): (Vec<_>, Vec<_>) = segments
             .filter(|(_, segment)| segment.has_marks())
             .partition(|(_, segment)| segment.first_ms <= limit);
@@ -242,9 +177,8 @@ impl Catalogue {
             let later = after.iter().map(|(_, segment)| segment.first_ms).min();
             return Err(no_point(store, at, [earlier, later]));
         };
-        if let (None, Some(_)) = (at, series.missing) {
-            // Its last moment is not the one that the operator expects.
-            series.check(store).await?;
+        for other in chosen.filter(|_| at.is_none()) {
+            self.check_newer(store, other, name.last_ms).await?;
         }
         let mut head = Segment::read(store, &series.name, name).await?.head;
         let mark = std::mem::take(&mut head.marks).into_iter().rfind(|it| it.unix_ms <= limit);

@@ -1,5 +1,6 @@
 //! Why a backup or a restore has failed.
 
+use crate::moment;
 use std::fmt::Display;
 use std::path::Path;
 
@@ -26,6 +27,36 @@ pub enum BackupError {
         url: String,
         /// What is wrong with it.
         what: String,
+    },
+    /// More writes wait for a store than the leader keeps.
+    #[error("cannot keep all writes in {url}: it is slower than they are")]
+    Behind {
+        /// The store.
+        url: String,
+    },
+    /// A store has just failed to take a snapshot.
+    #[error(
+        "{cause}. No server makes another snapshot before {}, unless the disk gets more room, or \
+         you repeat `codis-admin backup schedule`",
+        moment::text(*until_ms)
+    )]
+    Resting {
+        /// The error of the store.
+        cause: Box<Self>,
+        /// In milliseconds since 1970.
+        until_ms: u64,
+    },
+    /// The newest moment cannot be restored, and nobody has chosen an older one.
+    #[error(
+        "a newer backup exists, but cannot be restored: {why}. To take the newest moment that can \
+         be, add --at '{}'",
+        moment::text(*older_ms)
+    )]
+    NotNewest {
+        /// What is wrong with the newer one.
+        why: String,
+        /// In milliseconds since 1970.
+        older_ms: u64,
     },
     /// A server cannot be used now.
     #[error("server {address}: {why}")]

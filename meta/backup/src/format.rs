@@ -188,6 +188,12 @@ pub struct Flush {
 }
 
 impl Flush {
+    /// `None` if a master has restarted.
+    #[must_use]
+    pub fn command(&self) -> Option<&'static str> {
+        self.restart_of.is_none().then_some(if self.all { "FLUSHALL" } else { "FLUSHDB" })
+    }
+
     /// Whether both have destroyed the same data.
     #[must_use]
     pub fn is_like(&self, other: &Self) -> bool {

@@ -97,6 +97,16 @@ impl Layout {
         self.runs().filter(|run| run.group == 0).count()
     }
 
+    /// Tells whether a group served a key of a database, so that a backup knows if it existed.
+    ///
+    /// # Errors
+    /// A placement rule is invalid.
+    pub fn served(&self) -> crate::Result<impl Fn(u64, &[u8]) -> bool + use<>> {
+        let role = |run: &SlotRun| if run.group == 0 { KeyRole::Stray } else { KeyRole::Own };
+        let sorter = self.sorter_by(role)?;
+        Ok(move |database, key: &[u8]| sorter.role(database, key) == KeyRole::Own)
+    }
+
     /// The run of each slot.
     fn runs(&self) -> impl Iterator<Item = &SlotRun> {
         self.slots.iter().flat_map(|run| std::iter::repeat_n(run, run.count)).take(SLOT_COUNT)
@@ -130,12 +140,15 @@ impl Layout {
     }
 
     pub(crate) fn sorter(&self, group: u32) -> crate::Result<Sorter> {
-        let role = |run: &SlotRun| match run.group {
+        self.sorter_by(|run| match run.group {
             0 => KeyRole::Stray,
             owner if owner == group => KeyRole::Own,
             _ if self.has_other_rules || run.copies_at.contains(&group) => KeyRole::Copy,
             _ => KeyRole::Stray,
-        };
+        })
+    }
+
+    fn sorter_by(&self, role: impl Fn(&SlotRun) -> KeyRole) -> crate::Result<Sorter> {
         let mut slots: Vec<KeyRole> = self.runs().map(role).collect();
         slots.resize(SLOT_COUNT, KeyRole::Stray);
         Ok(Sorter { placement: Placement::of(&self.rules())?, slots })

@@ -5,7 +5,7 @@
 //! one moment. A single backup is a series that ends with its first mark.
 //!
 //! - [`capture`] runs on the leader, and writes series.
-//! - [`Catalogue`] lists them, and [`restore`] reads them.
+//! - [`Catalogue`] lists each [`Series`], and [`restore`] reads them.
 //! - [`format`](mod@format) and `names` are the stored format, `layout` the topology in it, and
 //!   `store` reaches folders and S3.
 
@@ -17,10 +17,12 @@ mod layout;
 pub mod moment;
 mod names;
 pub mod restore;
+mod series;
 mod store;
 
-pub use catalogue::{Catalogue, Point, Series};
+pub use catalogue::{Catalogue, Contents, Point};
 pub use error::{BackupError, Result};
 pub use layout::Layout;
 pub use names::{Kind, SeriesName};
-pub use store::Store;
+pub use series::Series;
+pub use store::{Retries, Store};

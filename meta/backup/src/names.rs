@@ -108,6 +108,31 @@ impl fmt::Display for SegmentName {
     }
 }
 
+/// A file that says how far a log is stored without a hole: `last-WRITER-NUMBER-TIME`. It has its
+/// own name as its content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct EndName {
+    /// Those of the segment.
+    pub(crate) writer: u64,
+    pub(crate) number: u64,
+    /// The time of the last mark so far; 0 if there is none.
+    pub(crate) marked_ms: u64,
+}
+
+impl EndName {
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let numbers = name.strip_prefix("last-")?.split('-').map(|it| it.parse().ok());
+        let [writer, number, marked_ms] = numbers.collect::<Option<Vec<u64>>>()?.try_into().ok()?;
+        Some(Self { writer, number, marked_ms }).filter(|parsed| parsed.to_string() == name)
+    }
+}
+
+impl fmt::Display for EndName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "last-{}-{}-{}", self.writer, self.number, self.marked_ms)
+    }
+}
+
 /// The segments that make up a log, in their order, and the number of one that is missing. The log
 /// then ends before it.
 pub(crate) fn chain(mut all: Vec<SegmentName>) -> (Vec<SegmentName>, Option<u64>) {

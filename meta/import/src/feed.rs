@@ -14,6 +14,7 @@ use codis_replication::link::{Link, LinkError, Start};
 use parking_lot::Mutex;
 use std::io;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch::Receiver;
@@ -45,6 +46,10 @@ impl From<FollowError> for FeedError {
             error => Self::Follow(error),
         }
     }
+}
+
+async fn connect(server: &Server) -> Result<[Socket; 2], FollowError> {
+    Ok([log_in(server).await?, log_in(server).await?])
 }
 
 /// A link that a separate task reads.
@@ -79,8 +84,8 @@ impl Feed {
         start: Start,
         folder: &Path,
     ) -> Result<(Self, bool), FeedError> {
-        let socket = log_in(&source.server()).await.map_err(FollowError::Lost)?;
-        let follower = Follower::start(socket, start.clone(), Timeouts::default()).await?;
+        let sockets = connect(&source.server()).await?;
+        let follower = Follower::start(sockets, start.clone(), Timeouts::default()).await?;
         let (link, is_snapshot) = (follower.link.clone(), follower.gets_snapshot());
         // A snapshot that nobody has asked for is of another history.
         if !is_snapshot || matches!(start, Start::Snapshot { .. }) {
@@ -165,7 +170,12 @@ impl Reader {
             self.look_ahead(&bytes);
             // The spool's limit counts only the length.
             bytes.shrink_to_fit();
-            follower.alive_during(self.spool.push(bytes)).await;
+            let mut push = pin!(self.spool.push(bytes));
+            if let Err(error) = follower.alive_during(&mut push).await {
+                drop(follower);
+                push.await;
+                return error.into();
+            }
         }
     }
 
@@ -199,7 +209,7 @@ impl Reader {
             let server = changes.borrow_and_update().clone();
             let resumed = async {
                 let position = (self.source.history(), offset);
-                Follower::resume(log_in(&server).await?, position, Timeouts::default()).await
+                Follower::resume(connect(&server).await?, position, Timeouts::default()).await
             };
             let is_refused = match resumed.await {
                 Ok(follower) => {

@@ -45,16 +45,17 @@ pub(crate) async fn run(lane: &mut Lane, shared: &Shared, args: &[&[u8]]) -> Res
 
 /// Whether the target has a library with this code. `None` if it has none with that name.
 pub(crate) async fn is_loaded(lane: &mut Lane, code: &[u8]) -> Result<Option<bool>> {
-    // It begins with `#!lua name=NAME`.
-    let mut words = first_line(code).split(u8::is_ascii_whitespace);
-    let Some(name) = words.find_map(|word| word.strip_prefix(b"name=")) else {
-        return Ok(None);
-    };
+    let Some(name) = name(code) else { return Ok(None) };
     let list: &[&[u8]] = &[b"FUNCTION", b"LIST", b"LIBRARYNAME", name, b"WITHCODE"];
     let libraries = lane.call(0, list).await?.into_list();
     let code = Value::Bytes(code.to_vec());
     let fields: Vec<Value> = libraries.into_iter().flat_map(Value::into_list).collect();
     Ok((!fields.is_empty()).then(|| fields.contains(&code)))
+}
+
+/// The name of a library, which begins with `#!lua name=NAME`.
+pub(crate) fn name(code: &[u8]) -> Option<&[u8]> {
+    first_line(code).split(u8::is_ascii_whitespace).find_map(|word| word.strip_prefix(b"name="))
 }
 
 fn first_line(text: &[u8]) -> &[u8] {

@@ -5,7 +5,7 @@
 
 use crate::lane::Lane;
 use crate::wire::scanned;
-use crate::{ImportError, Result, Settings};
+use crate::{ImportError, Result, Scope, Settings};
 use codis_conventions::info::keyspace;
 use crc_fast::{CrcAlgorithm, Digest};
 use std::io::ErrorKind;
@@ -34,6 +34,39 @@ fn path(settings: &Settings) -> PathBuf {
     settings.state.with_added_extension("own")
 }
 
+/// Lists the target's keys that are in the scope. A key may come twice.
+pub(crate) struct TargetScan<'a> {
+    pub(crate) lane: Lane,
+    scope: &'a Scope,
+    /// The cursor is in the last one.
+    databases: Vec<u64>,
+    cursor: Option<Vec<u8>>,
+}
+
+impl<'a> TargetScan<'a> {
+    pub(crate) async fn new(settings: &'a Settings) -> Result<Self> {
+        let (mut lane, scope) = (Lane::new(settings.proxies.clone().into(), 0), &settings.scope);
+        let info =
+            ImportError::of_target(lane.call(0, &[b"INFO", b"keyspace"]).await?)?.into_text();
+        let mut databases: Vec<u64> = keyspace(&info).map(|(database, _)| database).collect();
+        databases.retain(|database| !scope.sources_of(*database).is_empty());
+        databases.reverse();
+        Ok(Self { lane, scope, databases, cursor: None })
+    }
+
+    /// The next keys, and their database.
+    pub(crate) async fn next(&mut self) -> Result<Option<(u64, Vec<Vec<u8>>)>> {
+        let Some(&database) = self.databases.last() else { return Ok(None) };
+        let at = self.cursor.as_deref().unwrap_or(b"0");
+        let reply = self.lane.call(database, &[b"SCAN", at, b"COUNT", b"1000"]).await?;
+        let mut keys;
+        (self.cursor, keys) = scanned(ImportError::of_target(reply)?);
+        self.databases.pop_if(|_| self.cursor.is_none());
+        keys.retain(|key| self.scope.takes(key));
+        Ok(Some((database, keys)))
+    }
+}
+
 impl OwnKeys {
     fn new(mut hashes: Vec<u64>) -> Self {
         hashes.sort_unstable();
@@ -43,23 +76,9 @@ impl OwnKeys {
 
     /// Lists the keys that the import may write, and saves them.
     pub(crate) async fn scan(settings: &Settings) -> Result<Self> {
-        let (mut lane, mut hashes) = (Lane::new(settings.proxies.clone().into(), 0), Vec::new());
-        let info =
-            ImportError::of_target(lane.call(0, &[b"INFO", b"keyspace"]).await?)?.into_text();
-        for (database, _) in
-            keyspace(&info).filter(|(it, _)| !settings.scope.sources_of(*it).is_empty())
-        {
-            let mut cursor = Some(b"0".to_vec());
-            while let Some(at) = cursor.take() {
-                let reply = lane.call(database, &[b"SCAN", &at, b"COUNT", b"1000"]).await?;
-                let keys;
-                (cursor, keys) = scanned(ImportError::of_target(reply)?);
-                hashes.extend(
-                    keys.iter()
-                        .filter(|key| settings.scope.takes(key))
-                        .map(|key| hash(database, key)),
-                );
-            }
+        let (mut scan, mut hashes) = (TargetScan::new(settings).await?, Vec::new());
+        while let Some((database, keys)) = scan.next().await? {
+            hashes.extend(keys.iter().map(|key| hash(database, key)));
         }
         let saved = match hashes.is_empty() {
             true => std::fs::remove_file(path(settings)),

@@ -450,6 +450,52 @@ pub struct BackupStatus {
     pub ordered: ::core::option::Option<BackupWork>,
     #[prost(message, optional, tag = "5")]
     pub scheduled: ::core::option::Option<BackupWork>,
+    /// The newest moment that this leader has seen in the store of a continuous schedule.
+    #[prost(uint64, optional, tag = "6")]
+    pub newest_unix_ms: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListBackupsRequest {
+    /// The store of the schedule, or that of a backup in BackupStatus.
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupList {
+    /// Every time in each of them can be restored. They may overlap.
+    #[prost(message, repeated, tag = "1")]
+    pub ranges: ::prost::alloc::vec::Vec<BackupRange>,
+    #[prost(message, repeated, tag = "2")]
+    pub flushes: ::prost::alloc::vec::Vec<BackupFlush>,
+    /// What is wrong with the store's files.
+    #[prost(string, repeated, tag = "3")]
+    pub damages: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupRange {
+    /// The backup's folder in the store.
+    #[prost(string, tag = "1")]
+    pub series: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub from_unix_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub to_unix_ms: u64,
+}
+/// An event that may have destroyed data.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupFlush {
+    #[prost(uint64, tag = "1")]
+    pub unix_ms: u64,
+    /// FLUSHALL or FLUSHDB; empty if the master of `group` has restarted.
+    #[prost(string, tag = "2")]
+    pub command: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "3")]
+    pub database: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "4")]
+    pub group: ::core::option::Option<u32>,
+    /// The last time before it that can be restored; 0 if there is none.
+    #[prost(uint64, tag = "5")]
+    pub before_unix_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupWork {
@@ -2654,6 +2700,28 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "GetBackups"));
             self.inner.unary(req, path, codec).await
         }
+        /// The times that a store can restore, as the leader sees it. The reply may be a while old.
+        pub async fn list_backups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListBackupsRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupList>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/ListBackups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "ListBackups"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get_settings(
             &mut self,
             request: impl tonic::IntoRequest<super::GetSettingsRequest>,
@@ -3152,6 +3220,11 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::GetBackupsRequest>,
         ) -> std::result::Result<tonic::Response<super::BackupStatus>, tonic::Status>;
+        /// The times that a store can restore, as the leader sees it. The reply may be a while old.
+        async fn list_backups(
+            &self,
+            request: tonic::Request<super::ListBackupsRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupList>, tonic::Status>;
         async fn get_settings(
             &self,
             request: tonic::Request<super::GetSettingsRequest>,
@@ -5331,6 +5404,49 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetBackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/ListBackups" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListBackupsSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::ListBackupsRequest>
+                    for ListBackupsSvc<T> {
+                        type Response = super::BackupList;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListBackupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::list_backups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListBackupsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -194,7 +194,7 @@ fn members(admin: &Admin) -> Vec<Json> {
 }
 
 /// The id of the leader.
-fn leader(admin: &Admin) -> usize {
+pub fn leader(admin: &Admin) -> usize {
     let status = json(admin, "meta status");
     let id = status["leader"].as_u64().unwrap_or_else(|| panic!("no leader in {status}"));
     usize::try_from(id).expect("ids of tests are small")

@@ -1,6 +1,8 @@
 //! Measures a backup and a restore, beside `redis-cli --rdb` and a server that loads those files.
-//! Prints a Markdown table.
+//! Then [`bucket`] measures the lag of a continuous backup. Prints Markdown tables.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
+
+mod bucket;
 
 use clap::Parser;
 use codis_bench::{Programs, describe_machine, median_of};
@@ -24,6 +26,9 @@ struct Options {
     /// Number of rounds; the table has medians
     #[arg(long, default_value_t = 3)]
     rounds: usize,
+    /// For how many seconds clients write during the continuous backup
+    #[arg(long, default_value_t = 30)]
+    seconds: u64,
 }
 
 const ROWS: [&str; 10] = [
@@ -56,6 +61,7 @@ fn main() {
         };
         println!("| {title} |{}", columns.iter().map(cell).collect::<String>());
     }
+    bucket::measure(&options.programs, options.seconds);
 }
 
 fn measure(options: &Options, megabytes: u64) -> Vec<[f64; 10]> {

@@ -6,7 +6,7 @@ use crate::cli::Consent;
 use crate::output::backups::{self, Listed};
 use crate::{Failure, confirm, output};
 use clap::{Args, Subcommand};
-use codis_backup::{BackupError, Catalogue, Store};
+use codis_backup::{BackupError, Catalogue, Retries, Store};
 use codis_conventions::text::count;
 use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
@@ -15,6 +15,7 @@ use codis_service::config::Period;
 use codis_state::backups::{Location, TIME_S_MAX};
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
 /// How often the leader is asked about a backup, and how often its progress is printed.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -69,7 +70,7 @@ pub(crate) enum BackupCommand {
     Verify(Source),
     /// Write the data of a moment into this product
     #[command(after_help = "Examples:
-  codis-admin backup restore --from s3://bucket/shop --at '2027-01-05 14:03:26Z'
+  codis-admin backup restore --from s3://bucket/shop --at '2027-01-05 14:03:26Z' --exact
   codis-admin backup restore --from file:///var/backups/shop --filter 'user:*' --db 0=3 --confirm
 
 It shows a plan first. Run it again to continue after an interruption.")]
@@ -86,14 +87,26 @@ It shows a plan first. Run it again to continue after an interruption.")]
 pub(crate) struct Source {
     /// The store: file:///FOLDER on this machine, or s3://BUCKET/PREFIX
     #[arg(long, value_name = "URL", value_parser = url)]
-    from: String,
+    pub(super) from: String,
 }
 
 impl Source {
     pub(super) async fn open(&self) -> Result<(Store, Catalogue), Failure> {
-        let store = Store::open(&self.from)?;
+        let retries = Retries::default();
+        let store = Store::open(&self.from, &retries)?;
+        tokio::spawn(report_retries(retries.error.subscribe(), retries.limit));
         let catalogue = Catalogue::read(&store).await?;
         Ok((store, catalogue))
+    }
+}
+
+/// Says why the command waits.
+async fn report_retries(mut errors: watch::Receiver<Option<String>>, limit: Duration) {
+    let limit = Period(limit);
+    while let Ok(Some(error)) = errors.wait_for(Option::is_some).await.map(|it| it.clone()) {
+        let error = codis_import::printable(&error);
+        eprintln!("warning: a request to the store is repeated, for at most {limit}: {error}");
+        tokio::time::sleep(SAY_EVERY * 6).await;
     }
 }
 

@@ -15,6 +15,7 @@ mod proxy;
 mod recover;
 mod release;
 mod restore;
+mod restore_settings;
 mod risk;
 mod sentinel;
 mod shape;

@@ -3,19 +3,20 @@
 use super::Session;
 use super::backup::Source;
 use super::import::{NAMED_MAX, OnConflict, Scope, lacking, which};
+use super::restore_settings::Missing;
 use super::stops::Stops;
 use crate::cli::Consent;
-use crate::output::backups::{self, Listed, Plan};
+use crate::output::backups::Listed;
+use crate::output::restore::{self, Plan};
 use crate::{Failure, confirm};
 use clap::Args;
 use codis_backup::restore::Options;
-use codis_backup::{Layout, moment};
-use codis_conventions::shell;
+use codis_backup::{BackupError, Catalogue, Layout, moment};
 use codis_conventions::text::count;
-use codis_import::{Differences, Progress, Settings};
+use codis_import::{Coverage, Differences, Progress, Settings, Surplus};
 use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
-use codis_proto::meta::v1::PlacementRule;
+use codis_proto::meta::v1::BackupResult;
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
@@ -65,6 +66,11 @@ pub(crate) struct Restore {
     #[arg(long, value_enum, default_value_t = OnConflict::Stop)]
     on_conflict: OnConflict,
 
+    /// Overwrite keys with other values, and delete those that the moment did not have, as far as
+    /// --filter and --only-db include them
+    #[arg(long)]
+    exact: bool,
+
     /// Compare all data at the end; by default, only counts and a sample unless they raise doubts
     #[arg(long)]
     verify: bool,
@@ -102,25 +108,67 @@ fn cannot_write(path: &Path, error: impl std::fmt::Display) -> Failure {
 }
 
 impl Moment {
+    fn takes_database(&self, database: u64) -> bool {
+        self.only_db.is_empty() || self.only_db.contains(&database)
+    }
+
+    fn takes_libraries(&self, scope: &codis_import::Scope) -> bool {
+        scope.takes_all() && self.only_db.is_empty()
+    }
+
+    /// Fails if the product knows of a later moment in this store. Returns a note on one elsewhere.
+    fn check_newest(
+        &self,
+        (catalogue, found_ms): (&Catalogue, u64),
+        known: &[BackupResult],
+    ) -> Result<Option<String>, BackupError> {
+        // The store may be mounted under another name here.
+        let is_here = |url: &str| {
+            let is_listed = |it: &BackupResult| {
+                it.url == url
+                    && catalogue.series.iter().any(|one| one.name.to_string() == it.series)
+            };
+            url.trim_end_matches('/') == self.source.from.trim_end_matches('/')
+                || known.iter().any(is_listed)
+        };
+        let newer = known.iter().filter(|it| it.unix_ms > found_ms);
+        let Some(newest) = newer.max_by_key(|it| (is_here(&it.url), it.unix_ms)) else {
+            return Ok(None);
+        };
+        let BackupResult { url, series, unix_ms, .. } = newest;
+        let made =
+            format!("the product has stored {series} in {url}, up to {}", moment::text(*unix_ms));
+        if !is_here(url) {
+            return Ok(Some(format!("{}, which is newer", codis_import::printable(&made))));
+        }
+        let hint =
+            if url.starts_with("file:") { ". It may be on the disk of another member" } else { "" };
+        let why = format!("{made}, but the store here lacks that{hint}");
+        Err(BackupError::NotNewest { why, older_ms: found_ms })
+    }
+
     /// Writes the data to a file in a folder. Returns what it has, and the settings of its time.
+    /// `known` are the backups that the product remembers.
     async fn export(
         &self,
-        scope: &codis_import::Scope,
+        (scope, known): (&codis_import::Scope, &[BackupResult]),
         file: (&File, &Path),
     ) -> Result<(Plan, Layout), Failure> {
         let (store, catalogue) = self.source.open().await?;
         let point = catalogue.point(&store, self.at, self.name.as_deref()).await?;
+        let is_chosen = self.at.is_some() || self.name.is_some();
+        let newer =
+            self.check_newest((&catalogue, point.unix_ms()), if is_chosen { &[] } else { known })?;
         let options = Options {
-            takes: &|database, key| {
-                (self.only_db.is_empty() || self.only_db.contains(&database)) && scope.takes(key)
-            },
-            takes_libraries: scope.takes_all() && self.only_db.is_empty(),
+            takes: &|database, key| self.takes_database(database) && scope.takes(key),
+            takes_libraries: self.takes_libraries(scope),
             replay_server: self.replay_server.as_deref(),
             folder: &self.spool_dir,
         };
         let exported = codis_backup::restore::export(&store, &point, &options, file).await?;
         let mut plan = Plan::new(catalogue.product(), &point, exported);
-        if self.at.is_none() && self.name.is_none() {
+        if !is_chosen {
+            plan.newer = newer;
             plan.last_flush = Listed::of(&store, &catalogue).await.last_flush();
         }
         Ok((plan, point.layout().clone()))
@@ -128,11 +176,13 @@ impl Moment {
 }
 
 /// Asks in a thread of its own, so that signals are handled meanwhile.
-async fn ask(is_given: bool) -> Result<(), Failure> {
+async fn ask(is_exact: bool, is_given: bool) -> Result<(), Failure> {
+    let what = match is_exact {
+        true => "this writes the keys to the product, and deletes the others",
+        false => "this writes the keys to the product",
+    };
     let (answer, answered) = oneshot::channel();
-    std::thread::spawn(move || {
-        answer.send(confirm::ask("this writes the keys to the product", is_given))
-    });
+    std::thread::spawn(move || answer.send(confirm::ask(what, is_given)));
     answered.await.unwrap_or_else(|_| Err(Failure::Said("nothing was done".to_owned())))
 }
 
@@ -149,8 +199,10 @@ impl Session {
         let folder = rdb.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
         let file =
             tempfile::NamedTempFile::new_in(folder).map_err(|it| cannot_create(&rdb, &it))?;
-        let (plan, _) =
-            Stops::new()?.interrupt(moment.export(&scope, (file.as_file(), folder))).await?;
+        let (mut plan, layout) =
+            Stops::new()?.interrupt(moment.export((&scope, &[]), (file.as_file(), folder))).await?;
+        let missing = Missing::of(&layout, &[], None);
+        (plan.rules, plan.settings) = (missing.rule_commands(), missing.settings);
         file.as_file().sync_all().map_err(|error| cannot_write(&rdb, error))?;
         file.persist_noclobber(&rdb).map_err(|error| cannot_write(&rdb, error.error))?;
         self.output.json_line(&plan);
@@ -159,34 +211,59 @@ impl Session {
     }
 
     pub(super) async fn restore_data(&mut self, restore: Restore) -> Result<(), Failure> {
-        let Restore { moment, scope, on_conflict, verify, consent, .. } = restore;
+        let Restore { moment, scope, mut on_conflict, exact, verify, consent, .. } = restore;
+        if exact && on_conflict == OnConflict::Skip {
+            let text = "--exact overwrites keys, so it cannot be used with --on-conflict skip";
+            return Err(Failure::Said(text.to_owned()));
+        } else if exact {
+            on_conflict = OnConflict::Replace;
+        }
         let folder = &moment.spool_dir;
         let new = Settings::new(self.proxies(&scope).await?, folder);
-        let mut settings = Settings { scope: which(&scope)?, verify, ..new };
+        let settings = Settings { scope: which(&scope)?, verify, ..new };
+        // With --to, there may be no metadata group to ask.
+        let known = if scope.to.is_empty() { self.known_backups().await? } else { Vec::new() };
         // It has no name, so that it is gone however this process ends.
         let file = tempfile::tempfile_in(folder).map_err(|it| cannot_create(folder, &it))?;
         let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
         let mut stops = Stops::new()?;
         let (mut plan, layout) =
-            stops.interrupt(moment.export(&settings.scope, (&file, folder))).await?;
+            stops.interrupt(moment.export((&settings.scope, &known), (&file, folder))).await?;
         plan.move_databases(|database| settings.scope.database(database))?;
         let conflicts =
             stops.interrupt(async { Ok(codis_import::conflicts(&path, &settings).await?) });
         let conflicts = conflicts.await?;
-        let mut rules = (Vec::new(), Vec::new());
-        if conflicts.is_none()
-            && scope.filter.is_empty()
-            && scope.db.is_empty()
-            && moment.only_db.is_empty()
-            && scope.to.is_empty()
-        {
-            rules = self.missing_rules(&layout).await?;
-            plan.settings = self.missing_settings(&layout).await?;
+        let was_served = layout.served()?;
+        let coverage = Coverage {
+            key: &|database, key| moment.takes_database(database) && was_served(database, key),
+            libraries: moment.takes_libraries(&settings.scope),
+        };
+        let compare = async {
+            // An empty product has nothing to lose, but it may have libraries.
+            if conflicts.is_none() && !exact {
+                return Ok((None, Differences::default()));
+            }
+            let surplus = Surplus::of(&path, &settings, coverage).await?;
+            let found = surplus.find().await?;
+            Ok((Some(surplus), found))
+        };
+        let (surplus, found) = stops.interrupt(compare).await?;
+        let mut missing = match scope.to.is_empty() {
+            true => self.missing(&layout).await?,
+            false => Missing::of(&layout, &[], None),
+        };
+        let is_whole = scope.filter.is_empty() && scope.db.is_empty() && moment.only_db.is_empty();
+        let gets_rules = conflicts.is_none() && is_whole && scope.to.is_empty();
+        if gets_rules {
+            plan.new_rules = missing.rules.len();
+        } else {
+            plan.rules = missing.rule_commands();
         }
-        (plan.conflicts, plan.new_rules) = (conflicts, rules.1.len());
+        plan.settings = std::mem::take(&mut missing.settings);
+        (plan.conflicts, plan.surplus) = (conflicts, Some(found));
         self.output.json_line(&plan);
         self.output.said(&plan.text());
-        self.output.said(&backups::target(&plan, on_conflict.into()));
+        self.output.said(&restore::target(&plan, on_conflict.into(), exact));
         if plan.is_empty() {
             let text = "there is nothing to restore: choose another time or filter. `codis-admin \
                         backup list` shows the time before each flush";
@@ -195,25 +272,53 @@ impl Session {
         if on_conflict == OnConflict::Stop {
             self.refuse_conflicts(plan.conflicts.as_ref(), "nothing was done")?;
         }
-        stops.interrupt(ask(consent.confirm)).await?;
-        if !rules.1.is_empty() {
-            stops.interrupt(self.edit(rules.0, rules.1, consent, false)).await?;
+        stops.interrupt(ask(exact, consent.confirm)).await?;
+        if plan.new_rules > 0 {
+            stops.interrupt(self.edit(missing.replaced, missing.rules, consent, false)).await?;
         }
+        let mut deleted = None;
+        if let Some(surplus) = surplus.as_ref().filter(|_| exact) {
+            // First, because the servers may need the room.
+            deleted = Some(stops.interrupt(async { Ok(surplus.delete().await?) }).await?.count);
+        }
+        self.write_keys(&path, &settings, on_conflict, plan.conflicts.is_some()).await?;
+        let remaining = match &surplus {
+            Some(surplus) => Stops::new()?.interrupt(async { Ok(surplus.find().await?) }).await?,
+            None => Differences::default(),
+        };
+        self.output.said(&plan.result(deleted, &remaining));
+        if exact && remaining.count > 0 {
+            return Err(Failure::Said(format!(
+                "applications have written {} during the restore: stop them, and repeat it",
+                count(remaining.count, "new item")
+            )));
+        }
+        self.output.said("nothing is missing");
+        Ok(())
+    }
+
+    async fn write_keys(
+        &mut self,
+        path: &Path,
+        settings: &Settings,
+        chosen: OnConflict,
+        has_keys: bool,
+    ) -> Result<(), Failure> {
         // Keys that an interrupted restore has written are skipped.
-        settings.on_conflict = match on_conflict {
-            OnConflict::Stop if plan.conflicts.is_some() => codis_import::OnConflict::Skip,
+        let on_conflict = match chosen {
+            OnConflict::Stop if has_keys => codis_import::OnConflict::Skip,
             chosen => chosen.into(),
         };
-        let progress = Arc::new(Progress::default());
-        let work = codis_import::import_own_file(&path, &settings, progress.clone());
+        let (settings, progress) =
+            (Settings { on_conflict, ..settings.clone() }, Arc::new(Progress::default()));
+        let work = codis_import::import_own_file(path, &settings, progress.clone());
         // Nobody listens to this channel, so the first signal ends it.
         self.show(work, &progress, &watch::Sender::new(false)).await?;
         lacking(&progress)?;
-        if on_conflict == OnConflict::Stop && progress.seen().skipped > 0 {
-            let conflicts = codis_import::conflicts(&path, &settings).await?;
+        if chosen == OnConflict::Stop && progress.seen().skipped > 0 {
+            let conflicts = codis_import::conflicts(path, &settings).await?;
             self.refuse_conflicts(conflicts.as_ref(), "all others are restored")?;
         }
-        self.output.said("nothing is missing");
         Ok(())
     }
 
@@ -222,38 +327,29 @@ impl Session {
         found.named.iter().take(NAMED_MAX).for_each(|conflict| self.output.said(conflict));
         Err(Failure::Said(format!(
             "the product has {} with another value than the backup; {outcome}. Use --on-conflict \
-             skip to keep them, --on-conflict replace to overwrite them, --only-db or \
-             --filter to restore less, or --db to restore into another database",
+             skip to keep them, --on-conflict replace to overwrite them, --exact to also delete newer \
+             keys, --only-db or --filter to restore less, or --db to restore into another database",
             count(found.count, "item")
         )))
     }
 
-    /// The placement rules to remove and to add, so that the product has those of the backup.
-    async fn missing_rules(
-        &mut self,
-        layout: &Layout,
-    ) -> Result<(Vec<PlacementRule>, Vec<PlacementRule>), Failure> {
-        let (mut present, mut missing) = (self.get_placement().await?.rules, layout.rules());
-        missing.retain(|rule| !present.contains(rule));
-        present.retain(|it| {
-            missing.iter().any(|new| (new.database, &new.keys) == (it.database, &it.keys))
-        });
-        Ok((present, missing))
+    /// The last good backups that the product remembers, each with its newest moment.
+    async fn known_backups(&mut self) -> Result<Vec<BackupResult>, Failure> {
+        let status = match self.client.call(api::GetBackupsRequest {}, Api::get_backups).await {
+            // Members before release 0.4 make no backups.
+            Err(error) if error.code() == "UNIMPLEMENTED" => return Ok(Vec::new()),
+            status => status?,
+        };
+        let mut stored = status.stored.unwrap_or_default();
+        if let Some(last) = &mut stored.last_scheduled {
+            last.unix_ms = last.unix_ms.max(status.newest_unix_ms.unwrap_or(0));
+        }
+        let all = [stored.last_good, stored.last_ordered, stored.last_scheduled].into_iter();
+        Ok(all.flatten().filter(|result| result.failure.is_empty()).collect())
     }
 
-    /// The commands that give the product the settings of the backup. They may not suit its groups.
-    async fn missing_settings(&mut self, layout: &Layout) -> Result<Vec<String>, Failure> {
-        let present = self.client.call(api::GetSettingsRequest {}, Api::get_settings).await?;
-        let own = present.settings.iter().filter_map(|setting| {
-            let value = layout.settings.get(&setting.name).unwrap_or(&setting.default);
-            (*value != setting.value).then_some(("config set", &setting.name, value))
-        });
-        let servers = layout.server_settings.iter();
-        let servers = servers.filter(|(name, value)| present.servers.get(*name) != Some(value));
-        let all = own.chain(servers.map(|(name, value)| ("config servers set", name, value)));
-        let line = |(command, name, value): (&str, &String, &String)| {
-            format!("codis-admin {command} {}", shell::word(&format!("{name}={value}")))
-        };
-        Ok(all.map(line).collect())
+    async fn missing(&mut self, layout: &Layout) -> Result<Missing, Failure> {
+        let settings = self.client.call(api::GetSettingsRequest {}, Api::get_settings).await?;
+        Ok(Missing::of(layout, &self.get_placement().await?.rules, Some(&settings)))
     }
 }

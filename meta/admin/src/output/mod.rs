@@ -13,6 +13,7 @@ mod losses;
 mod memory;
 mod moves;
 mod progress;
+pub(crate) mod restore;
 mod risks;
 pub(crate) mod shape;
 mod tables;

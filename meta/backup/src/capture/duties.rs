@@ -1,9 +1,11 @@
 //! Makes the backups that the replicated state asks for, and records their results there.
 
 use super::run::Running;
-use super::{Shared, retention};
-use crate::{BackupError, Kind, Result, Series, SeriesName, Store, moment};
+use super::takeover::take_over;
+use super::{Shared, View, retention};
+use crate::{BackupError, Kind, Series, SeriesName, moment};
 use codis_proto::meta::v1 as pb;
+use codis_service::backoff::Backoff;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -18,6 +20,12 @@ const LOG_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long a series continues beside its successor, so that its last marks are stored.
 const OVERLAP: Duration = Duration::from_secs(3);
 
+/// The longest pause after a failure that has cost the servers nothing.
+const HARMLESS_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// How often a store that fails is searched for expired backups.
+const PRUNE_EVERY: Duration = Duration::from_secs(20);
+
 /// How often the last scheduled backup is looked for in its store.
 const WATCH_EVERY: Duration = Duration::from_secs(60);
 
@@ -27,13 +35,24 @@ struct Made {
     result: pb::BackupResult,
 }
 
-/// Writes a series up to its first mark. If that fails, its files are deleted.
-async fn make(shared: &Arc<Shared>, url: &str, kind: Kind) -> Result<Made> {
-    let view = shared.product.view(true).await?;
-    if view.layout.owners().next().is_none() {
-        return Err("no group has slots".to_owned().into());
+/// Why a series was not made.
+struct Failed {
+    error: BackupError,
+    has_forked: bool,
+}
+
+impl From<BackupError> for Failed {
+    fn from(error: BackupError) -> Self {
+        Self { error, has_forked: false }
     }
-    let store = view.claim(url).await?;
+}
+
+/// Writes a series up to its first mark. If that fails, its files are deleted.
+async fn make(shared: &Arc<Shared>, url: &str, kind: Kind) -> Result<Made, Failed> {
+    if shared.product.view(true).await?.layout.owners().next().is_none() {
+        return Err(BackupError::from("no group has slots".to_owned()).into());
+    }
+    let store = shared.claim(url, kind).await?;
     let series = SeriesName::new(moment::now(), kind);
     let mut running = Running::begin(shared, &store, series.clone()).await?;
     match running.first_mark().await {
@@ -42,16 +61,24 @@ async fn make(shared: &Arc<Shared>, url: &str, kind: Kind) -> Result<Made> {
             Ok(Made { running, result: pb::BackupResult { url: url.to_owned(), ..result } })
         }
         Err(error) => {
+            let has_forked = running.run.has_forked.load(Relaxed);
             running.end().await;
             // What stays is deleted after a later backup.
             let _ = retention::delete(&store, &series).await;
-            Err(error)
+            let is_of_store =
+                matches!(error, BackupError::Store { .. } | BackupError::Behind { .. });
+            if has_forked && is_of_store && kind != Kind::Manual {
+                shared.setback.note(&store, &error).await;
+            }
+            Err(Failed { error, has_forked })
         }
     }
 }
 
 async fn record(shared: &Shared, result: &pb::BackupResult) {
-    while let Err(error) = shared.product.record(result.clone()).await {
+    loop {
+        shared.unless_retired().await;
+        let Err(error) = shared.product.record(result.clone()).await else { return };
         tracing::warn!("the result of a backup is not recorded yet: {error}");
         sleep(PAUSE_MIN).await;
     }
@@ -60,7 +87,8 @@ async fn record(shared: &Shared, result: &pb::BackupResult) {
 /// Deletes what the good backup `newest` makes needless.
 async fn prune(shared: &Shared, newest: &pb::BackupResult, keep: Option<Duration>) {
     let pruned = async {
-        let store = shared.product.view(true).await?.claim(&newest.url).await?;
+        let kind = if keep.is_some() { Kind::Scheduled } else { Kind::Manual };
+        let store = shared.claim(&newest.url, kind).await?;
         let running: Vec<_> = shared.runs().iter().map(|run| run.series.clone()).collect();
         let oldest_ms = keep.map_or(0, |it| moment::now().saturating_sub(it.as_millis() as u64));
         retention::prune(&store, &newest.series, &running, oldest_ms).await
@@ -76,7 +104,7 @@ async fn until_lost(shared: &Shared, backup: Option<&pb::BackupResult>) -> Backu
     let Some((url, name)) = named else { return std::future::pending().await };
     loop {
         let checked = async {
-            let store = shared.product.view(true).await?.claim(url).await?;
+            let store = shared.claim(url, name.kind).await?;
             Series::read(&store, name.clone()).await?.check_complete(&store).await
         };
         match checked.await {
@@ -95,7 +123,7 @@ pub(super) async fn make_ordered(shared: Arc<Shared>) {
                 running.end().await;
                 result
             }
-            Err(error) => {
+            Err(Failed { error, .. }) => {
                 tracing::error!("the backup to {url} has failed: {error}");
                 let (url, failure) = (url.clone(), error.to_string());
                 pb::BackupResult { url, failure, unix_ms: moment::now(), ..Default::default() }
@@ -109,28 +137,66 @@ pub(super) async fn make_ordered(shared: Arc<Shared>) {
     }
 }
 
+/// Whether a new schedule goes on with the snapshots and the log of the old one.
+fn continues(new: &pb::BackupSchedule, old: &pb::BackupSchedule) -> bool {
+    (&new.url, new.continuous) == (&old.url, old.continuous)
+}
+
 pub(super) async fn follow_schedules(shared: Arc<Shared>) {
     loop {
         let view = shared.until(|view| view.backups.schedule.is_some()).await;
-        let Some(schedule) = &view.backups.schedule else { continue };
+        let Some(plan) = &view.backups.schedule else { continue };
+        let is_same = |new: &pb::BackupSchedule| continues(new, plan);
         tokio::select! {
-            () = follow(&shared, schedule, view.backups.last_scheduled.clone()) => {}
-            _ = shared.until(|view| view.backups.schedule.as_ref() != Some(schedule)) => {}
+            biased;
+            _ = shared.until(|view| !view.backups.schedule.as_ref().is_some_and(is_same)) => {}
+            () = follow(&shared, plan.clone(), view.backups.last_scheduled.clone()) => {}
+            () = keep_pruning(&shared) => {}
         }
         shared.failure.lock().clear();
+        shared.setback.clear();
         shared.newest_ms.store(0, Relaxed);
+    }
+}
+
+/// Deletes expired backups after each base and each new schedule, and while the store fails,
+/// because it may be full of them.
+async fn keep_pruning(shared: &Shared) {
+    loop {
+        let view = shared.view();
+        let pb::Backups { schedule, last_scheduled, .. } = &view.backups;
+        if let (Some(plan), Some(last)) = (schedule, last_scheduled) {
+            prune(shared, last, Some(Duration::from_secs(plan.keep_s))).await;
+        }
+        let is_failing = || {
+            !shared.failure.lock().is_empty()
+                || shared.retried(Kind::Scheduled).is_some()
+                || shared.runs().iter().any(|run| !run.work().trouble.is_empty())
+        };
+        let fails = async {
+            while !is_failing() {
+                sleep(PAUSE_MIN).await;
+            }
+        };
+        tokio::select! {
+            () = async { sleep(PRUNE_EVERY).await; fails.await } => {}
+            _ = shared.until(|view| view.backups.schedule != *schedule) => {}
+            _ = shared.until(|view| view.backups.last_scheduled != *last_scheduled) => {
+                if schedule.as_ref().is_some_and(|plan| plan.continuous) {
+                    sleep(OVERLAP + PAUSE_MIN).await;
+                }
+            }
+        }
     }
 }
 
 /// Makes a base whenever one is due. `last` is the previous one.
 async fn follow(
     shared: &Arc<Shared>,
-    plan: &pb::BackupSchedule,
+    mut plan: pb::BackupSchedule,
     mut last: Option<pb::BackupResult>,
 ) {
     let kind = if plan.continuous { Kind::Continuous } else { Kind::Scheduled };
-    let keep = Some(Duration::from_secs(plan.keep_s));
-    let every = Duration::from_secs(plan.every_s);
     // It has one task, if any, which continues the last series.
     let mut log = JoinSet::new();
     if plan.continuous {
@@ -139,18 +205,34 @@ async fn follow(
             log.spawn(continue_log(Arc::clone(shared), plan.url.clone(), series, None));
         }
     }
-    let mut pause = PAUSE_MIN;
+    let (mut pauses, mut pause) = (Backoff::new(PAUSE_MIN, BASE_PAUSE_MAX), Duration::ZERO);
     loop {
-        let age_ms = last.as_ref().map(|last| moment::now().saturating_sub(last.unix_ms));
-        let left =
-            age_ms.map_or(Duration::ZERO, |it| every.saturating_sub(Duration::from_millis(it)));
-        tokio::select! {
-            () = sleep(left) => {}
-            _ = log.join_next(), if plan.continuous => {}
-            damage = until_lost(shared, last.as_ref()), if !plan.continuous => {
-                tracing::error!("the last backup is lost, so another one is made: {damage}");
-                *shared.failure.lock() = damage.to_string();
+        let every = Duration::from_secs(plan.every_s);
+        let due = async {
+            sleep(std::mem::take(&mut pause).min(every)).await;
+            let age_ms = last.as_ref().map(|last| moment::now().saturating_sub(last.unix_ms));
+            let left = every.saturating_sub(age_ms.map_or(every, Duration::from_millis));
+            tokio::select! {
+                () = sleep(left) => {}
+                _ = log.join_next(), if plan.continuous => {}
+                damage = until_lost(shared, last.as_ref()), if !plan.continuous => {
+                    tracing::error!("the last backup is lost, so another one is made: {damage}");
+                    *shared.failure.lock() = damage.to_string();
+                }
             }
+        };
+        let is_set_again = |view: &View| {
+            view.backups.schedule.as_ref().is_some_and(|it| *it != plan && continues(it, &plan))
+        };
+        let changed = tokio::select! {
+            biased;
+            view = shared.until(is_set_again) => view.backups.schedule.clone(),
+            () = due => None,
+        };
+        if let Some(changed) = changed {
+            plan = changed;
+            shared.setback.clear();
+            continue;
         }
         match make(shared, &plan.url, kind).await {
             Ok(Made { running, result }) => {
@@ -161,24 +243,23 @@ async fn follow(
                 } else {
                     running.end().await;
                 }
-                record(shared, &result).await;
+                record(shared, last.insert(result)).await;
                 shared.failure.lock().clear();
+                shared.setback.clear();
+                pauses.reset();
                 if !former.is_empty() {
                     sleep(OVERLAP).await;
                 }
-                drop(former);
-                prune(shared, last.insert(result), keep).await;
-                pause = PAUSE_MIN;
             }
-            Err(error) => {
+            Err(Failed { error, has_forked }) => {
                 tracing::error!("the backup to {} has failed: {error}", plan.url);
                 *shared.failure.lock() = error.to_string();
-                // The store may be full of backups that have expired meanwhile.
-                if let Some(last) = &last {
-                    prune(shared, last, keep).await;
+                // The setback spaces out the snapshots for a store that fails.
+                let is_harmless = !has_forked || matches!(error, BackupError::Store { .. });
+                pause = pauses.failed();
+                if is_harmless {
+                    pause = pause.min(HARMLESS_PAUSE_MAX);
                 }
-                sleep(pause).await;
-                pause = (pause * 2).min(BASE_PAUSE_MAX).min(every);
             }
         }
     }
@@ -198,8 +279,9 @@ async fn continue_log(
             if let Some(running) = first.take() {
                 return Ok(running);
             }
-            let store: Store = shared.product.view(true).await?.claim(&url).await?;
-            Running::resume(&shared, &store, name.clone()).await
+            shared.unless_retired().await;
+            let takeover = take_over(&shared, &url, &name).await?;
+            Ok(Running::resume(&shared, name.clone(), takeover))
         };
         let error = match running.await {
             Ok(mut running) => running.failure().await,

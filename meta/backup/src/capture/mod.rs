@@ -1,8 +1,9 @@
 //! Makes backups, on the leader.
 //!
 //! - `duties` starts what the replicated state asks for, and `retention` deletes old series.
-//! - A `run` writes one series. It has a `track` for each group, which follows the master and takes
-//!   a `snapshot`. Their writes go to the `log`.
+//! - A `run` writes one series. It has a `track` for each group, which reads the master's `stream`
+//!   and takes a `snapshot`. Their writes go to the `log`, and `uploads` stores that.
+//! - `takeover` continues the run of another leader. `setback` spaces out snapshots that fail.
 //! - `cut` finds the offsets for a mark. `server` is a connection to a server.
 
 mod cut;
@@ -11,11 +12,15 @@ mod log;
 mod retention;
 mod run;
 mod server;
+mod setback;
 mod snapshot;
+mod stream;
+mod takeover;
 mod track;
+mod uploads;
 
 use crate::format::Owner;
-use crate::{Kind, Layout, Result, Store};
+use crate::{Kind, Layout, Result, Retries, Store};
 use codis_client::Dialer;
 use codis_proto::admin::v1::BackupWork;
 use codis_proto::link::v1::order::What;
@@ -25,11 +30,12 @@ use parking_lot::Mutex;
 pub use retention::{Shortening, shortened_retention};
 use run::Run;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Semaphore, watch};
+use tokio::time::{sleep, timeout};
 
 /// How many servers make a snapshot at a time. Each keeps a core of the leader busy, and half of
 /// its cores stay free.
@@ -37,6 +43,9 @@ const SNAPSHOTS_MAX: usize = 2;
 
 /// The threads of backups yield to those of Raft and failovers.
 const NICENESS: i32 = 5;
+
+/// How long a leader that retires waits for the store to take its last segments.
+const DRAIN_MAX: Duration = Duration::from_secs(5);
 
 /// What backups need of the leader.
 pub trait Product: Send + Sync + 'static {
@@ -96,8 +105,8 @@ impl View {
     ///
     /// # Errors
     /// It cannot be written, or has the backups of another product.
-    pub async fn claim(&self, url: &str) -> Result<Store> {
-        let store = Store::open(url)?;
+    pub async fn claim(&self, url: &str, retries: &Retries) -> Result<Store> {
+        let store = Store::open(url, retries)?;
         self.owner.claim(&store).await?;
         Ok(store)
     }
@@ -116,9 +125,36 @@ struct Shared {
     failure: Mutex<String>,
     /// The newest moment that the store of a continuous schedule has; 0 if it is unknown.
     newest_ms: AtomicU64,
+    setback: setback::Setback,
+    /// Those of the schedule, and those of single backups.
+    retries: [Retries; 2],
+    /// Another member leads, or this one stops.
+    is_retired: AtomicBool,
 }
 
 impl Shared {
+    async fn claim(&self, url: &str, kind: Kind) -> Result<Store> {
+        self.unless_retired().await;
+        let retries = &self.retries[usize::from(kind == Kind::Manual)];
+        self.product.view(true).await?.claim(url, retries).await
+    }
+
+    /// The error of a request to the store that is being repeated.
+    fn retried(&self, kind: Kind) -> Option<String> {
+        self.retries[usize::from(kind == Kind::Manual)].error.borrow().clone()
+    }
+
+    fn is_retired(&self) -> bool {
+        self.is_retired.load(Relaxed)
+    }
+
+    /// Never returns after [`Keeper::retire`].
+    async fn unless_retired(&self) {
+        if self.is_retired() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.borrow())
     }
@@ -168,6 +204,9 @@ impl Keeper {
             runs: Mutex::default(),
             failure: Mutex::default(),
             newest_ms: AtomicU64::new(0),
+            setback: Default::default(),
+            retries: Default::default(),
+            is_retired: AtomicBool::new(false),
         });
         runtime.spawn(duties::make_ordered(Arc::clone(&shared)));
         runtime.spawn(duties::follow_schedules(Arc::clone(&shared)));
@@ -181,6 +220,23 @@ impl Keeper {
         }
     }
 
+    /// Stores what a continuous backup has so far, and ends. With `has_successor`, it first goes on
+    /// until that follows the masters too.
+    pub async fn retire(self, has_successor: bool) {
+        self.shared.is_retired.store(true, Relaxed);
+        let mut runs = self.shared.runs();
+        runs.retain(|run| run.series.kind == Kind::Continuous && !run.is_new());
+        if has_successor && !runs.is_empty() {
+            sleep(takeover::OVERLAP).await;
+        }
+        let drained = async {
+            for run in runs {
+                run.drain().await;
+            }
+        };
+        let _ = timeout(DRAIN_MAX, drained).await;
+    }
+
     /// The work on the single backup if `is_ordered`, or else that for the schedule.
     #[must_use]
     pub fn work(&self, is_ordered: bool) -> BackupWork {
@@ -188,7 +244,10 @@ impl Keeper {
         runs.retain(|run| (run.series.kind == Kind::Manual) == is_ordered);
         let mut work = runs.last().map(|run| run.work()).unwrap_or_default();
         let failure = (!is_ordered).then(|| self.shared.failure.lock().clone());
-        let mut troubles = runs.iter().map(|run| run.work().trouble).chain(failure);
+        let retried = self.shared.retried(if is_ordered { Kind::Manual } else { Kind::Scheduled });
+        let retried = retried.map(|error| format!("requests to the store are repeated: {error}"));
+        let of_runs = runs.iter().map(|run| run.work().trouble);
+        let mut troubles = retried.into_iter().chain(of_runs).chain(failure);
         work.trouble = troubles.find(|trouble| !trouble.is_empty()).unwrap_or_default();
         work
     }

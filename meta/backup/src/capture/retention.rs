@@ -1,8 +1,8 @@
 //! Deletes series that are no longer needed. No series needs the files of another.
 
-use crate::names::SegmentName;
+use crate::names::{EndName, SegmentName};
 use crate::restore::verify;
-use crate::{Kind, Result, Series, SeriesName, Store, moment};
+use crate::{Kind, Result, Retries, Series, SeriesName, Store, moment};
 use codis_proto::meta::v1 as pb;
 use std::collections::VecDeque;
 
@@ -13,12 +13,12 @@ pub(super) async fn delete(store: &Store, series: &SeriesName) -> Result<()> {
         is_snapshot || name.starts_with(".tmp") || SegmentName::parse(name).is_some()
     };
     let folder = series.to_string();
-    let mut files: Vec<String> =
-        store.list(&folder).await?.files.into_iter().map(|it| it.0).collect();
+    let files = store.list(&folder).await?.files.into_iter().map(|it| it.0);
+    let (ends, mut files): (Vec<_>, Vec<_>) = files.partition(|it| EndName::parse(it).is_some());
     files.retain(is_own);
     // The log from its end, and then the snapshots: what an interruption leaves is still valid.
     files.sort_unstable_by(|a, b| b.cmp(a));
-    store.delete(&folder, files).await
+    store.delete(&folder, [ends, files].concat()).await
 }
 
 /// The series that go back as far as the retention must.
@@ -73,16 +73,11 @@ pub(super) async fn prune(
             continue;
         }
         let series = Series::read(store, name).await?;
-        let is_needless = match series.ranges().last() {
-            Some((_, last_ms)) => {
-                let is_old = series.name.kind != Kind::Manual && *last_ms < oldest_ms;
-                is_old && cover.is_intact(store).await
-            }
+        let is_manual = series.name.kind == Kind::Manual;
+        let is_needless = match series.ranges().is_empty() && series.missing.is_none() {
             // A manual backup that has lost its log may still be worth something.
-            None => {
-                series.missing.is_none()
-                    && (series.name.kind != Kind::Manual || !series.log.is_empty())
-            }
+            true => !is_manual || !series.log.is_empty(),
+            false => !is_manual && series.last_ms < oldest_ms && cover.is_intact(store).await,
         };
         if is_needless {
             tracing::info!("deleting the backup {}", store.url(&series.name.to_string()));
@@ -110,6 +105,7 @@ pub struct Shortening {
 pub async fn shortened_retention(
     old: Option<&pb::BackupSchedule>,
     new: &pb::BackupSchedule,
+    retries: &Retries,
 ) -> Result<Option<Shortening>> {
     let is_same_store =
         |old: &&pb::BackupSchedule| old.url.trim_end_matches('/') == new.url.trim_end_matches('/');
@@ -117,7 +113,7 @@ pub async fn shortened_retention(
     if old_keep_s.is_some_and(|old_keep_s| old_keep_s <= new.keep_s) {
         return Ok(None);
     }
-    let mut names = Series::names(&Store::open(&new.url)?).await?;
+    let mut names = Series::names(&Store::open(&new.url, retries)?).await?;
     names.retain(|name| name.kind != Kind::Manual);
     let oldest_ms = moment::now().saturating_sub(new.keep_s.saturating_mul(1000));
     // Names sort by time. The last backup before that time stays.
@@ -144,7 +140,12 @@ mod tests {
                 keep_s: days * DAY_S,
                 ..Default::default()
             };
-            let found = shortened_retention(old.map(plan).as_ref(), &plan((&url, days))).await;
+            let found = shortened_retention(
+                old.map(plan).as_ref(),
+                &plan((&url, days)),
+                &Retries::default(),
+            )
+            .await;
             found.expect("it can be listed").map(|it| (it.expired, it.scheduled))
         };
         assert_eq!(check(Some((&url, 30)), 1).await, None, "the store is empty");
@@ -173,7 +174,9 @@ mod tests {
                 fs::copy(file.path(), copy.join(file.file_name())).expect("there is room");
             }
         }
-        let store = Store::open(&format!("file://{}", folder.path().display())).expect("a URL");
+        let store =
+            Store::open(&format!("file://{}", folder.path().display()), &Retries::default())
+                .expect("a URL");
         let snapshot = newer.join("group-1-1798348808233.rdb.zst");
         let whole = fs::read(&snapshot).expect("a file");
         let mut altered = whole.clone();

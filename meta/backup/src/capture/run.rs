@@ -1,8 +1,10 @@
 //! Writes one series, for as long as this member is the leader and the store works.
 
 use super::log::Log;
-use super::{Shared, cut, track};
-use crate::format::{Head, Segment};
+use super::stream::Stream;
+use super::takeover::{SEAL_EVERY, Takeover};
+use super::{Shared, cut, track, uploads};
+use crate::format::Head;
 use crate::names::SegmentName;
 use crate::{BackupError, Kind, Result, Series, SeriesName, Store, moment};
 use codis_proto::admin::v1::BackupWork;
@@ -11,7 +13,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -25,22 +27,24 @@ const SEGMENT_AGE_MAX: Duration = Duration::from_millis(2500);
 
 /// How many bytes of writes may wait for the store. The masters then keep further ones, which
 /// costs them memory, so only for a while.
-const UNSTORED_BYTES_MAX: usize = 48 << 20;
+const UNSTORED_BYTES_MAX: usize = 96 << 20;
 const NO_ROOM_MAX: Duration = Duration::from_secs(5);
+
+/// For how long a probe shows that the store can be written.
+const PROBE_LASTS: Duration = Duration::from_secs(10);
 
 /// How long a trouble may last before a new series is given up.
 const TROUBLE_MAX: Duration = Duration::from_secs(30);
 
-/// How often a run checks what it is waiting for, and how often it repeats a failed write.
+/// How often a run checks what it is waiting for.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-const RETRY_EVERY: Duration = Duration::from_secs(1);
 
 /// How often the files of the series are listed. A long list costs more, so it is made less often.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 const CHECK_PAUSE_PER_SEGMENT: Duration = Duration::from_millis(20);
 
 /// The subjects of troubles, besides the numbers of groups.
-const OF_STORE: u32 = 0;
+pub(super) const OF_STORE: u32 = 0;
 const OF_CUT: u32 = u32::MAX;
 
 /// What the tasks of a series share.
@@ -49,11 +53,18 @@ pub(super) struct Run {
     pub(super) store: Store,
     pub(super) series: SeriesName,
     pub(super) log: Mutex<Log>,
-    has_segments: Notify,
+    pub(super) has_segments: Notify,
+    /// The size of the segments that have left the log, but are not stored yet.
+    pub(super) packed_bytes: AtomicUsize,
+    /// The store has all segments up to this one.
+    pub(super) stored_number: AtomicU64,
+    /// Whether a server has been asked for a snapshot.
+    pub(super) has_forked: AtomicBool,
+    probed: Mutex<Option<Instant>>,
     /// What holds the series up, and since when.
     troubles: Mutex<BTreeMap<u32, (Instant, String)>>,
     /// The last mark that the store has.
-    stored: watch::Sender<Option<pb::BackupResult>>,
+    pub(super) stored: watch::Sender<Option<pb::BackupResult>>,
 }
 
 /// A series that is being written. Dropping this ends it.
@@ -71,47 +82,43 @@ impl Running {
     ) -> Result<Self> {
         store.make_folder(&series.to_string()).await?;
         let log = Log::new(series.clone(), moment::now(), None);
-        Ok(Self::start(shared, store, series, log, None))
+        Ok(Self::start(shared, store, series, (log, None), BTreeMap::new()))
     }
 
     /// Continues a series after its last segment.
-    pub(super) async fn resume(
-        shared: &Arc<Shared>,
-        store: &Store,
-        name: SeriesName,
-    ) -> Result<Self> {
-        let series = Series::read(store, name.clone()).await?;
-        let last = series.log.last().copied().filter(|_| series.missing.is_none());
-        let last = last.ok_or_else(|| store.damaged(&name.to_string(), "lacks its log"))?;
-        let head = Segment::read(store, &name, last).await?.head;
-        series.check_snapshots(store, &head)?;
-        shared.newest_ms.fetch_max(head.marked_ms, Relaxed);
-        let stored = result(&name, last, &head);
-        let log = Log::new(name.clone(), moment::now().max(series.writer + 1), Some((last, head)));
-        Ok(Self::start(shared, store, name, log, Some(stored)))
+    pub(super) fn resume(shared: &Arc<Shared>, name: SeriesName, takeover: Takeover) -> Self {
+        let Takeover { store, writer, last, streams } = takeover;
+        shared.newest_ms.fetch_max(last.1.marked_ms, Relaxed);
+        let stored = result(&name, last.0, &last.1);
+        let log = Log::new(name.clone(), moment::now().max(writer + 1), Some(last));
+        Self::start(shared, &store, name, (log, Some(stored)), streams)
     }
 
     fn start(
         shared: &Arc<Shared>,
         store: &Store,
         series: SeriesName,
-        log: Log,
-        stored: Option<pb::BackupResult>,
+        (log, stored): (Log, Option<pb::BackupResult>),
+        streams: BTreeMap<u32, Stream>,
     ) -> Self {
         let run = Arc::new(Run {
             shared: Arc::clone(shared),
             store: store.clone(),
             series,
+            stored_number: AtomicU64::new(log.number() - 1),
             log: Mutex::new(log),
             has_segments: Notify::new(),
+            packed_bytes: AtomicUsize::new(0),
+            has_forked: AtomicBool::new(false),
+            probed: Mutex::default(),
             troubles: Mutex::default(),
             stored: watch::Sender::new(stored),
         });
         shared.runs.lock().push(Arc::downgrade(&run));
         let mut tasks = JoinSet::new();
-        tasks.spawn(Arc::clone(&run).keep_tracks());
+        tasks.spawn(Arc::clone(&run).keep_tracks(streams));
         tasks.spawn(Arc::clone(&run).make_marks());
-        tasks.spawn(Arc::clone(&run).store_segments());
+        uploads::start(&run, &mut tasks);
         tasks.spawn(Arc::clone(&run).watch_files());
         Self { run, tasks }
     }
@@ -143,7 +150,7 @@ impl Running {
 }
 
 /// The backup that ends with a segment.
-fn result(series: &SeriesName, name: SegmentName, head: &Head) -> pb::BackupResult {
+pub(super) fn result(series: &SeriesName, name: SegmentName, head: &Head) -> pb::BackupResult {
     let snapshots = || head.tracks.values().filter_map(|track| track.snapshot.as_ref());
     pb::BackupResult {
         unix_ms: head.marked_ms,
@@ -182,12 +189,14 @@ impl Run {
         trouble.1 = text;
     }
 
-    /// The trouble that has lasted longest. Those of groups without slots do no harm.
+    /// The trouble of the store, or else the oldest. Those of groups without slots do no harm.
     fn trouble(&self) -> Option<(Duration, String)> {
         let (view, troubles) = (self.shared.view(), self.troubles.lock());
         let matters = |of: u32| [OF_STORE, OF_CUT].contains(&of) || view.layout.has_slots(of);
         let troubles = troubles.iter().filter(|(subject, _)| matters(**subject));
-        troubles.map(|(_, (since, text))| (since.elapsed(), text.clone())).max()
+        let (_, (since, text)) =
+            troubles.min_by_key(|(of, (since, _))| (**of != OF_STORE, *since))?;
+        Some((since.elapsed(), text.clone()))
     }
 
     pub(super) fn work(&self) -> BackupWork {
@@ -201,15 +210,34 @@ impl Run {
         }
     }
 
-    /// Waits while too many writes are not stored.
+    /// The size of the complete segments that the store lacks.
+    pub(super) fn unstored_bytes(&self) -> usize {
+        self.log.lock().unstored_bytes() + self.packed_bytes.load(Relaxed)
+    }
+
+    /// Waits until the store has the log up to now.
+    pub(super) async fn drain(&self) {
+        let mut open = 0;
+        self.change_log(|log| {
+            log.seal();
+            open = log.number();
+        });
+        while self.stored_number.load(Relaxed) + 1 < open {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Whether the store refuses segments.
+    pub(super) fn is_refused(&self) -> bool {
+        self.troubles.lock().contains_key(&OF_STORE)
+    }
+
+    /// Waits while too many writes are not stored, but not for long.
     pub(super) async fn wait_for_room(&self) -> Result<()> {
         let mut waited = Duration::ZERO;
-        while self.log.lock().unstored_bytes() > UNSTORED_BYTES_MAX {
+        while self.unstored_bytes() > UNSTORED_BYTES_MAX {
             if waited >= NO_ROOM_MAX {
-                let trouble = self.troubles.lock().get(&OF_STORE).map(|(_, text)| text.clone());
-                let why = trouble.unwrap_or_else(|| "it is slower than the writes".to_owned());
-                let url = self.store.url("");
-                return Err(BackupError::Store { action: "keep all writes in", url, why });
+                return Err(BackupError::Behind { url: self.store.url("") });
             }
             sleep(LOOK_EVERY).await;
             waited += LOOK_EVERY;
@@ -217,9 +245,35 @@ impl Run {
         Ok(())
     }
 
+    /// Waits until there is plenty of room for writes.
+    pub(super) async fn until_caught_up(&self) {
+        while self.unstored_bytes() > UNSTORED_BYTES_MAX / 2 {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Waits until the store works. Fails if it is not likely to take a snapshot.
+    pub(super) async fn admit_snapshot(&self) -> Result<()> {
+        while self.is_refused() || self.shared.retried(self.series.kind).is_some() {
+            sleep(LOOK_EVERY).await;
+        }
+        if self.series.kind != Kind::Manual {
+            self.shared.setback.check(&self.store).await?;
+        }
+        if self.probed.lock().is_none_or(|at| at.elapsed() > PROBE_LASTS) {
+            self.store.probe().await?;
+            *self.probed.lock() = Some(Instant::now());
+        }
+        self.shared.unless_retired().await;
+        Ok(())
+    }
+
     /// Keeps a track for each group. A continuous series also has those without slots, so that it
     /// has no gap when they get some.
-    async fn keep_tracks(self: Arc<Self>) -> Result<Infallible> {
+    async fn keep_tracks(
+        self: Arc<Self>,
+        mut streams: BTreeMap<u32, Stream>,
+    ) -> Result<Infallible> {
         let (mut tracks, mut kept) = (JoinSet::new(), BTreeSet::new());
         let mut open = (0, Instant::now());
         loop {
@@ -230,23 +284,30 @@ impl Run {
             };
             for group in layout.groups.keys().copied().filter(is_wanted) {
                 if kept.insert(group) {
-                    let run = Arc::clone(&self);
-                    tracks.spawn(async move { track::keep(&run, group).await.map(|()| group) });
+                    let (run, early) = (Arc::clone(&self), streams.remove(&group));
+                    tracks.spawn(
+                        async move { track::keep(&run, group, early).await.map(|()| group) },
+                    );
                 }
             }
+            streams.clear();
             while let Some(ended) = tracks.try_join_next() {
                 kept.remove(&ended.map_err(|error| error.to_string())??);
             }
+            let age_max = if self.shared.is_retired() { SEAL_EVERY } else { SEGMENT_AGE_MAX };
             self.change_log(|log| {
-                if open.0 == log.number() && open.1.elapsed() >= SEGMENT_AGE_MAX {
+                if open.0 == log.number() && open.1.elapsed() >= age_max {
                     log.seal();
                 }
                 if open.0 != log.number() {
                     open = (log.number(), Instant::now());
                 }
             });
-            if let Some((_, text)) = self.trouble().filter(|it| it.0 > TROUBLE_MAX && self.is_new())
-            {
+            let is_hopeless = |(age, _): &(Duration, String)| {
+                let is_retried = self.shared.retried(self.series.kind).is_some();
+                *age > TROUBLE_MAX && self.is_new() && !is_retried
+            };
+            if let Some((_, text)) = self.trouble().filter(is_hopeless) {
                 return Err(text.into());
             }
             sleep(LOOK_EVERY * 5).await;
@@ -258,6 +319,7 @@ impl Run {
             while self.work().groups_left > 0 {
                 sleep(LOOK_EVERY).await;
             }
+            self.shared.unless_retired().await;
             let cut = cut::after(&self.shared, moment::now().saturating_sub(self.lead_ms())).await;
             self.troubled(OF_CUT, cut.as_ref().err());
             cut.into_iter().for_each(|cut| self.change_log(|log| log.cut(cut)));
@@ -282,36 +344,6 @@ impl Run {
             // A store that does not answer is noticed when segments are written.
             if let Err(error @ BackupError::Damaged { .. }) = checked.await {
                 return Err(error);
-            }
-        }
-    }
-
-    async fn store_segments(self: Arc<Self>) -> Result<Infallible> {
-        loop {
-            let next = self.log.lock().take();
-            let Some((name, segment)) = next else {
-                self.has_segments.notified().await;
-                continue;
-            };
-            let bytes = segment.encode().map_err(|error| error.to_string())?;
-            let head = segment.head;
-            drop(segment.writes);
-            while let Err(error) = self.store.put(&head.file, bytes.clone()).await {
-                if self.is_new() || !matches!(error, BackupError::Store { .. }) {
-                    return Err(error);
-                }
-                self.troubled(OF_STORE, Some(&error));
-                sleep(RETRY_EVERY).await;
-            }
-            self.troubled(OF_STORE, None);
-            if name.has_marks() {
-                if self.series.kind == Kind::Continuous {
-                    self.shared.newest_ms.fetch_max(name.last_ms, Relaxed);
-                    if !self.is_new() {
-                        self.shared.failure.lock().clear();
-                    }
-                }
-                self.stored.send_replace(Some(result(&self.series, name, &head)));
             }
         }
     }

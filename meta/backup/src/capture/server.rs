@@ -30,7 +30,7 @@ async fn in_time<T, E: Display>(
     ended.map_err(|error| failed(&error.to_string()))
 }
 
-pub(super) async fn log_in(product: &dyn Product, address: &str) -> Result<Socket> {
+async fn log_in(product: &dyn Product, address: &str) -> Result<Socket> {
     let login = Login::with_password(product.password());
     let connected = codis_client::connect(product.dialer(), address, &login, CALL_MAX).await;
     connected.map_err(|error| BackupError::server(address, error))
@@ -65,6 +65,12 @@ impl ServerConnection {
             }
         }
         Ok(server)
+    }
+
+    /// The connections for a follower of the same server.
+    pub(super) async fn for_follower(&self, product: &dyn Product) -> Result<[Socket; 2]> {
+        let connect = || log_in(product, &self.address);
+        Ok(tokio::try_join!(connect(), connect())?.into())
     }
 
     pub(super) fn failed(&self, why: impl Display) -> BackupError {

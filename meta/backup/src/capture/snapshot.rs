@@ -2,7 +2,7 @@
 
 use super::Product;
 use super::run::Run;
-use super::server::{ServerConnection, log_in};
+use super::server::ServerConnection;
 use crate::format::{Snapshot, compressor};
 use crate::layout::KeyRole;
 use crate::{BackupError, Layout, Result, moment, names};
@@ -12,9 +12,6 @@ use codis_replication::{Event, LinkEvent, Start, Temporary};
 use std::io::Write as _;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-
-/// A server would wait 5 s for more replicas, and compress strings, which zstd does better.
-const SETTINGS: [(&str, &str); 2] = [("repl-diskless-sync-delay", "0"), ("rdbcompression", "no")];
 
 /// How long a replica may take to catch up, and how often it is asked.
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
@@ -34,16 +31,17 @@ pub(super) struct Begun {
 
 impl Begun {
     pub(super) async fn at(product: &dyn Product, server: &mut ServerConnection) -> Result<Self> {
-        let questions = SETTINGS.map(|(name, _)| request(&["CONFIG", "GET", name]));
-        let usual = server.ask(&questions).await?.into_iter().map(|it| it.into_texts().pop());
+        let questions = Temporary::USUAL.map(|name| request(&["CONFIG", "GET", name]));
+        let usual =
+            server.ask(&questions).await?.into_iter().filter_map(|it| it.into_texts().pop());
         // A server without CONFIG keeps its settings.
-        let settings = SETTINGS
-            .into_iter()
-            .zip(usual)
-            .filter_map(|((name, during), usual)| Some(Temporary { name, during, usual: usual? }));
-        let start = Start::SnapshotAlone { settings: settings.collect() };
-        let socket = log_in(product, &server.address).await?;
-        let started = Follower::start(socket, start, Timeouts::default()).await;
+        let settings = match usual.collect::<Vec<_>>().try_into() {
+            Ok(usual) => Temporary::for_speed(usual, &server.replication().await?),
+            Err(_) => Vec::new(),
+        };
+        let (sockets, start) =
+            (server.for_follower(product).await?, Start::SnapshotAlone { settings });
+        let started = Follower::start(sockets, start, Timeouts::default()).await;
         let replica = started.map_err(|error| server.failed(error))?;
         let (id, offset) = (replica.link.id().to_owned(), replica.link.offset());
         Ok(Self { address: server.address.clone(), replica, id, offset })
@@ -115,12 +113,17 @@ impl Begun {
                 let piece = std::mem::take(zstd.get_mut());
                 crc.update(&piece);
                 snapshot.bytes += piece.len() as u64;
-                upload.write(piece).await?;
-            }
-            if is_at_end {
-                upload.finish().await?;
-                let sorted_by = by.filter(|_| has_copies);
-                return Ok(Snapshot { crc32: crc.finalize(), sorted_by, ..snapshot });
+                if !is_at_end {
+                    let written = replica.alive_during(upload.write(piece)).await;
+                    written.map_err(|error| BackupError::server(&address, error))??;
+                } else {
+                    // The server must not wait for the store.
+                    drop(replica);
+                    upload.write(piece).await?;
+                    upload.finish().await?;
+                    let sorted_by = by.filter(|_| has_copies);
+                    return Ok(Snapshot { crc32: crc.finalize(), sorted_by, ..snapshot });
+                }
             }
             // The writes of other groups must be read meanwhile.
             tokio::task::yield_now().await;

@@ -4,16 +4,15 @@
 //! one, possibly from an earlier offset. If it cannot, the track begins again with a snapshot.
 
 use super::run::Run;
-use super::server::{ServerConnection, log_in};
+use super::server::ServerConnection;
 use super::snapshot::Begun;
+use super::stream::Stream;
 use crate::format::{Flush, Track};
 use crate::{BackupError, Kind, Result, moment};
-use codis_client::{FollowError, Follower, Socket, Timeouts};
 use codis_conventions::info::Replication;
-use codis_conventions::reserved::{WAIT_KEY, is_reserved};
-use codis_replication::{Command, LinkEvent, Writes};
 use std::convert::Infallible;
 use std::pin::pin;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -24,9 +23,13 @@ const DOUBLINGS_MAX: u32 = 10;
 /// How many snapshots of a group may fail before a new series is given up.
 const SNAPSHOTS_MAX: u32 = 5;
 
-/// Runs until the store fails, or the group is gone.
-pub(super) async fn keep(run: &Run, group: u32) -> Result<()> {
-    let mut keeper = TrackKeeper { run, group, failures: 0, snapshots: 0, flushes: Vec::new() };
+/// How often a track asks whether the store can take its snapshot.
+const REST: Duration = Duration::from_secs(1);
+
+/// Runs until a new series fails, or the group is gone. `early` already follows its master.
+pub(super) async fn keep(run: &Run, group: u32, early: Option<Stream>) -> Result<()> {
+    let (failures, snapshots, flushes) = Default::default();
+    let mut keeper = TrackKeeper { run, group, early, failures, snapshots, flushes };
     loop {
         let Some(master) = run.shared.view().layout.master(group).map(str::to_owned) else {
             run.log.lock().end(group);
@@ -38,17 +41,22 @@ pub(super) async fn keep(run: &Run, group: u32) -> Result<()> {
             let is_other = process.is_some() && view.runs.get(&group) != process.as_ref();
             is_other || view.layout.master(group) != Some(&master)
         });
+        let failures = keeper.failures;
         let error = tokio::select! {
             Err(error) = keeper.follow() => error,
             _ = replaced => continue,
             () = outgrown(run, group) => continue,
         };
-        let is_hopeless = keeper.failures >= SNAPSHOTS_MAX && run.is_new();
-        if is_hopeless || matches!(error, BackupError::Store { .. }) {
+        let is_of_store = matches!(error, BackupError::Store { .. } | BackupError::Resting { .. });
+        if run.is_new() && (is_of_store || keeper.failures >= SNAPSHOTS_MAX) {
             return Err(error);
         }
         run.troubled(group, Some(&error));
-        sleep(PAUSE * (1 << keeper.failures.min(DOUBLINGS_MAX))).await;
+        if is_of_store && keeper.failures > failures {
+            run.shared.setback.note(&run.store, &error).await;
+        }
+        let doubled = PAUSE * (1 << keeper.failures.min(DOUBLINGS_MAX));
+        sleep(if is_of_store { REST } else { doubled }).await;
     }
 }
 
@@ -75,6 +83,7 @@ fn continuation(track: &Track, master: &Replication) -> Option<u64> {
 struct TrackKeeper<'a> {
     run: &'a Run,
     group: u32,
+    early: Option<Stream>,
     /// How many snapshots were begun, and how many since the last one that was stored.
     snapshots: u32,
     failures: u32,
@@ -86,15 +95,24 @@ impl TrackKeeper<'_> {
     async fn follow(&mut self) -> Result<Infallible> {
         let (run, group, product) = (self.run, self.group, &*self.run.shared.product);
         let track = run.log.lock().complete(group).cloned();
+        let continues = |early: &Stream| {
+            let is_next = |track: &Track| track.id == early.id() && track.offset >= early.offset;
+            track.as_ref().is_some_and(is_next)
+                && run.shared.view().layout.master(group) == Some(&early.address)
+        };
+        if let Some(early) = self.early.take().filter(continues) {
+            return self.go_on(early).await;
+        }
+        run.until_caught_up().await;
         if let Some(track) = track {
             let mut master = ServerConnection::master(product, &run.shared.view(), group).await?;
+            let sockets = master.for_follower(product).await?;
             let (id, _, replication) = master.stream().await?;
             if let Some(from) = continuation(&track, &replication) {
-                let (follower, id) = self.attach(&master, track.id, from).await?;
-                run.log.lock().switch(group, id, from);
-                run.troubled(group, None);
-                return follower.pump().await;
+                return self.go_on(Stream::attach(&master, sockets, track.id, from).await?).await;
             }
+            // A leader that retires leaves the gap to its successor.
+            run.shared.unless_retired().await;
             tracing::warn!(
                 "the backup of group {group} has a gap: {} no longer has the writes after offset \
                  {}. A larger repl-backlog-size helps. A new snapshot follows",
@@ -110,13 +128,22 @@ impl TrackKeeper<'_> {
         self.begin().await
     }
 
+    async fn go_on(&self, stream: Stream) -> Result<Infallible> {
+        self.run.change_log(|log| log.switch(self.group, stream.id(), stream.offset));
+        self.run.troubled(self.group, None);
+        stream.pump(self.run, self.group).await
+    }
+
     async fn begin(&mut self) -> Result<Infallible> {
         let (run, group, product) = (self.run, self.group, &*self.run.shared.product);
         let turn = run.shared.snapshots.acquire().await;
+        run.admit_snapshot().await?;
         let view = run.shared.view();
         let mut master = ServerConnection::master(product, &view, group).await?;
+        let sockets = master.for_follower(product).await?;
         let (mut id, mut offset, replication) = master.stream().await?;
         self.failures += 1;
+        run.has_forked.store(true, Relaxed);
         run.troubled(group, None);
         // A master keeps its writes for replicas only after one has asked for a snapshot.
         let mut early = None;
@@ -125,7 +152,8 @@ impl TrackKeeper<'_> {
             (id, offset) = (begun.id.clone(), begun.offset);
             early = Some(begun);
         }
-        let (follower, id) = self.attach(&master, id, offset).await?;
+        let stream = Stream::attach(&master, sockets, id, offset).await?;
+        let id = stream.id();
         run.log.lock().begin(group, id.clone(), offset);
         // A move may give the group the keys that are left out. Then this snapshot is useless.
         let leaves_copies_out = run.series.kind != Kind::Continuous && self.snapshots == 0;
@@ -140,7 +168,7 @@ impl TrackKeeper<'_> {
             let is_steady = layout.serves_like(&view.layout);
             begun.store(run, group, Some(layout).filter(|_| leaves_copies_out && is_steady)).await
         };
-        let mut pump = pin!(follower.pump());
+        let mut pump = pin!(stream.pump(run, group));
         let snapshot = tokio::select! {
             snapshot = snapshot => snapshot?,
             failed = &mut pump => return failed,
@@ -150,100 +178,11 @@ impl TrackKeeper<'_> {
             log.set_snapshot(group, snapshot);
         });
         self.failures = 0;
+        if !run.is_new() {
+            run.shared.setback.clear();
+        }
         drop(turn);
         pump.await
-    }
-
-    /// Follows a master from an offset. Also returns its replication id.
-    async fn attach<'a>(
-        &self,
-        master: &ServerConnection,
-        id: String,
-        offset: u64,
-    ) -> Result<(TrackWriter<'a>, String)>
-    where
-        Self: 'a,
-    {
-        let (run, group, address) = (self.run, self.group, master.address.clone());
-        let socket = log_in(&*run.shared.product, &address).await?;
-        let resumed = Follower::resume(socket, (id, offset), Timeouts::default()).await;
-        let replica = resumed.map_err(|error| match error {
-            FollowError::CannotResume => master.failed("its repl-backlog-size is too small"),
-            error => master.failed(error),
-        })?;
-        let id = replica.link.id().to_owned();
-        Ok((TrackWriter { run, group, address, replica, offset, database: None }, id))
-    }
-}
-
-/// Passes a master's writes to the log.
-struct TrackWriter<'a> {
-    run: &'a Run,
-    group: u32,
-    address: String,
-    replica: Follower<Socket>,
-    offset: u64,
-    /// `None` before the first SELECT.
-    database: Option<u64>,
-}
-
-/// Whether a command belongs to the product's data. Messages and the leader's marks do not.
-fn is_data(command: &Command<'_>) -> bool {
-    let (mut keys, mut reserved) = (0, 0);
-    let count = |at: usize, _| {
-        keys += 1;
-        reserved += usize::from(is_reserved(command.arg(at)));
-    };
-    match Writes::of(command.name()) {
-        Writes::Nothing => ["SELECT", "MULTI", "EXEC", "SCRIPT"].iter().any(|it| command.is(it)),
-        writes => {
-            writes.visit(command.len(), |at| command.arg(at), count);
-            keys == 0 || reserved < keys
-        }
-    }
-}
-
-/// Proxies flush each database on its own, and then leave this trace.
-fn is_flushall(command: &Command<'_>) -> bool {
-    command.is("FLUSHALL") || command.args().eq(["SET", WAIT_KEY, "FLUSHALL"].map(str::as_bytes))
-}
-
-impl TrackWriter<'_> {
-    async fn pump(mut self) -> Result<Infallible> {
-        loop {
-            self.run.wait_for_room().await?;
-            let filled = self.replica.fill(Duration::MAX).await;
-            filled.map_err(|error| BackupError::server(&self.address, error))?;
-            self.pass_on()?;
-        }
-    }
-
-    /// Commands that are no data become empty lines, so that the offsets stay the master's.
-    fn pass_on(&mut self) -> Result<()> {
-        let (mut bytes, mut flushes) = (Vec::new(), Vec::new());
-        let failed = |why: &dyn std::fmt::Display| BackupError::server(&self.address, why);
-        while let Some(event) = self.replica.link.next().map_err(|error| failed(&error))? {
-            let LinkEvent::Command(command) = event else { continue };
-            if !command.is_whole() {
-                // Only a new snapshot has its effect.
-                self.run.log.lock().end(self.group);
-                return Err(failed(&"a write has an argument of more than 512 MB"));
-            }
-            let kept = if is_data(&command) { command.as_resp() } else { &[] };
-            bytes.resize((command.offset - self.offset) as usize - kept.len(), b'\n');
-            bytes.extend_from_slice(kept);
-            let all = is_flushall(&command);
-            if all || command.is("FLUSHDB") {
-                let (unix_ms, database) = (moment::now(), self.database.filter(|_| !all));
-                flushes
-                    .push((command.offset, Flush { unix_ms, all, database, ..Flush::default() }));
-            } else if command.is("SELECT") && command.len() == 2 {
-                self.database = String::from_utf8_lossy(command.arg(1)).parse().ok();
-            }
-        }
-        self.offset += bytes.len() as u64;
-        self.run.change_log(|log| log.write(self.group, &bytes, flushes));
-        Ok(())
     }
 }
 

@@ -51,6 +51,8 @@ pub struct Exported {
     pub bytes: u64,
     /// The number of function libraries.
     pub libraries: usize,
+    /// How many function libraries the options have left out.
+    pub libraries_left_out: usize,
     /// About how many keys have expired since the moment of the backup.
     pub expired: u64,
     /// How many keys were on a group that did not serve them, and were no copies of a move.
@@ -87,7 +89,9 @@ pub async fn export(
     }
     output.file.finish().map_err(full)?;
     let bytes = file.metadata().map_err(full)?.len();
-    Ok(Exported { bytes, libraries: output.libraries.len(), ..output.exported })
+    let all = output.libraries.len();
+    let (libraries, libraries_left_out) = if options.takes_libraries { (all, 0) } else { (0, all) };
+    Ok(Exported { bytes, libraries, libraries_left_out, ..output.exported })
 }
 
 /// The file that is exported.
@@ -112,9 +116,9 @@ impl Output<'_> {
                 if self.is_taken { self.file.key(&key) } else { Ok(()) }
             }
             Event::Value { bytes, .. } if self.is_taken => self.file.value(bytes),
-            Event::Function(code) if self.options.takes_libraries => {
+            Event::Function(code) => {
                 let title = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
-                if self.libraries.insert(title.to_vec()) {
+                if self.libraries.insert(title.to_vec()) && self.options.takes_libraries {
                     self.file.function(code)
                 } else {
                     Ok(())

@@ -25,6 +25,13 @@ pub struct Verified {
 /// The first file that is missing, damaged or unreadable.
 pub async fn verify(store: &Store, series: &Series) -> Result<Verified> {
     series.check(store).await?;
+    if let Some(end) = series.end {
+        // A series that is being written may have a later one by now.
+        let content = store.get(&series.name.file(end)).await?;
+        if content.is_some_and(|content| content != end.to_string().as_bytes()) {
+            return Err(store.damaged(&series.name.file(end), "is damaged: it lacks its name"));
+        }
+    }
     let mut snapshots: BTreeMap<String, Snapshot> = BTreeMap::new();
     let (mut before, mut moments) = (BTreeMap::<u32, Track>::new(), 0);
     let mut segments = pin!(spool::segments(store, series, &series.log));

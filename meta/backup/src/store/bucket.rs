@@ -1,22 +1,25 @@
 //! A store in S3-compatible storage. The usual `AWS_` variables of the environment configure it.
 
-use super::{Backend, Listing, Pending, Sink};
+use super::parts::Parts;
+use super::requests::Requests;
+use super::{Backend, Listing, Pending, Retries, Sink};
+use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
 use object_store::{
-    ClientConfigKey, ObjectStore as _, ObjectStoreExt as _, PutMode, RetryConfig, WriteMultipart,
+    ClientConfigKey, GetOptions, GetRange, ObjectStore as _, ObjectStoreExt as _, PutMode,
+    RetryConfig,
 };
-use std::error::Error;
-use std::io::{self, ErrorKind};
-use std::time::Duration;
+use std::io;
+use std::sync::Arc;
 
-/// The parts of a large file. S3 accepts 10,000 of them.
-const PART_BYTES: usize = 16 << 20;
+/// With 4 MB each, these carry 35 MB/s even if a request takes more than a second.
+const WRITES_MAX: usize = 16;
 
-/// How often a request is repeated, and for how long.
-const RETRIES: usize = 4;
-const RETRY_TIME: Duration = Duration::from_secs(20);
+/// S3 deletes this many files with one request.
+const DELETES_MAX: usize = 1000;
 
 /// A download may take long, but not be silent for long. The environment can change both.
 const TIMEOUTS: [(ClientConfigKey, &str, &str); 2] = [
@@ -33,9 +36,10 @@ const CREDENTIALS: [Key; 5] = [
     Key::MetadataEndpoint,
 ];
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Bucket {
-    s3: AmazonS3,
+    pub(super) s3: AmazonS3,
+    pub(super) requests: Arc<Requests>,
     prefix: Path,
 }
 
@@ -50,11 +54,10 @@ fn profile<'a>(file: &'a str, name: &str) -> impl Iterator<Item = (Key, &'a str)
 }
 
 impl Bucket {
-    pub(super) fn new(name: &str, prefix: &str) -> Result<Self, String> {
+    pub(super) fn new(name: &str, prefix: &str, retries: Retries) -> Result<Self, String> {
         // It fails if there is a provider already.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let retry =
-            RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_TIME, ..Default::default() };
+        let retry = RetryConfig { max_retries: 0, ..Default::default() };
         let mut builder = AmazonS3Builder::from_env().with_bucket_name(name).with_retry(retry);
         for (key, _, value) in TIMEOUTS.into_iter().filter(|it| std::env::var_os(it.1).is_none()) {
             builder = builder.with_config(Key::Client(key), value);
@@ -79,7 +82,8 @@ impl Bucket {
             builder = builder.with_allow_http(true);
         }
         let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
-        Ok(Self { s3: builder.build().map_err(|error| error.to_string())?, prefix })
+        let s3 = builder.build().map_err(|error| error.to_string())?;
+        Ok(Self { s3, requests: Arc::new(Requests::new(retries)), prefix })
     }
 
     fn path(&self, name: &str) -> Path {
@@ -87,42 +91,31 @@ impl Bucket {
     }
 }
 
-/// An error with its root cause, such as a refused connection.
-fn failed(error: object_store::Error) -> io::Error {
-    let mut text = error.to_string();
-    let root = std::iter::successors(error.source(), |cause| (*cause).source()).last();
-    if let Some(root) = root.map(ToString::to_string).filter(|root| !text.contains(root)) {
-        text = format!("{text}: {root}");
-    }
-    let is_missing = matches!(error, object_store::Error::NotFound { .. });
-    let is_missing = is_missing && !text.contains("NoSuchBucket");
-    io::Error::new(if is_missing { ErrorKind::NotFound } else { ErrorKind::Other }, text)
+/// A file that is being read. It continues at the same byte if its connection is lost.
+struct Download {
+    bucket: Bucket,
+    path: Path,
+    pieces: BoxStream<'static, object_store::Result<Bytes>>,
+    position: u64,
+    size: u64,
 }
 
-/// `None` when it is finished.
-struct Parts(Option<WriteMultipart>);
-
-impl Sink for Parts {
-    fn write(&mut self, bytes: Vec<u8>) -> Pending<'_, ()> {
-        Box::pin(async move {
-            let parts = self.0.as_mut().ok_or(ErrorKind::BrokenPipe)?;
-            parts.wait_for_capacity(2).await.map_err(failed)?;
-            parts.put(bytes.into());
-            Ok(())
-        })
-    }
-
-    fn finish(mut self: Box<Self>) -> Pending<'static, ()> {
-        Box::pin(async move {
-            self.0.take().ok_or(ErrorKind::BrokenPipe)?.finish().await.map(drop).map_err(failed)
-        })
-    }
-}
-
-impl Drop for Parts {
-    fn drop(&mut self) {
-        if let (Some(parts), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
-            runtime.spawn(parts.abort());
+impl Download {
+    async fn next(mut self) -> io::Result<Option<(Vec<u8>, Self)>> {
+        let Bucket { s3, requests, .. } = self.bucket.clone();
+        let mut failures = requests.failures();
+        loop {
+            match self.pieces.next().await {
+                Some(Ok(piece)) => {
+                    self.position += piece.len() as u64;
+                    return Ok(Some((piece.into(), self)));
+                }
+                Some(Err(error)) if self.position < self.size => failures.add(error).await?,
+                _ => return Ok(None),
+            }
+            let rest = GetOptions::new().with_range(Some(GetRange::Offset(self.position)));
+            let path = &self.path;
+            self.pieces = requests.run(|| s3.get_opts(path, rest.clone())).await?.into_stream();
         }
     }
 }
@@ -130,13 +123,24 @@ impl Drop for Parts {
 impl Backend for Bucket {
     fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing> {
         Box::pin(async move {
-            let found = self.s3.list_with_delimiter(Some(&self.path(folder))).await;
-            let found = found.map_err(failed)?;
+            let path = self.path(folder).to_string();
+            let prefix = (!path.is_empty()).then(|| format!("{path}/"));
             let name = |path: &Path| path.filename().unwrap_or_default().to_owned();
-            Ok(Listing {
-                folders: found.common_prefixes.iter().map(name).collect(),
-                files: found.objects.iter().map(|file| (name(&file.location), file.size)).collect(),
-            })
+            let mut listing = Listing::default();
+            let mut next =
+                PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() };
+            // Each page is repeated by itself, or a long list might never succeed.
+            loop {
+                let ask = || self.s3.list_paginated(prefix.as_deref(), next.clone());
+                let page = self.requests.run(ask).await?;
+                listing.folders.extend(page.result.common_prefixes.iter().map(name));
+                let files = page.result.objects.iter();
+                listing.files.extend(files.map(|file| (name(&file.location), file.size)));
+                next.page_token = page.page_token;
+                if next.page_token.is_none() {
+                    return Ok(listing);
+                }
+            }
         })
     }
 
@@ -146,32 +150,47 @@ impl Backend for Bucket {
 
     fn read<'a>(&'a self, name: &'a str) -> Pending<'a, BoxStream<'static, io::Result<Vec<u8>>>> {
         Box::pin(async move {
-            let pieces = self.s3.get(&self.path(name)).await.map_err(failed)?.into_stream();
-            Ok(pieces.map_ok(Vec::from).map_err(failed).boxed())
+            let (bucket, path) = (self.clone(), self.path(name));
+            let file = self.requests.run(|| self.s3.get(&path)).await?;
+            let (size, pieces) = (file.meta.size, file.into_stream());
+            let download = Download { bucket, path, pieces, position: 0, size };
+            Ok(stream::try_unfold(download, Download::next).boxed())
         })
     }
 
-    fn put<'a>(&'a self, name: &'a str, bytes: Vec<u8>, is_exclusive: bool) -> Pending<'a, ()> {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes, is_exclusive: bool) -> Pending<'a, ()> {
         Box::pin(async move {
             let mode = if is_exclusive { PutMode::Create } else { PutMode::Overwrite };
-            let put = self.s3.put_opts(&self.path(name), bytes.into(), mode.into()).await;
-            put.map(drop).map_err(failed)
+            let path = self.path(name);
+            let put = || self.s3.put_opts(&path, bytes.clone().into(), mode.clone().into());
+            self.requests.run(put).await.map(drop)
         })
     }
 
     fn begin<'a>(&'a self, name: &'a str) -> Pending<'a, Box<dyn Sink>> {
-        Box::pin(async move {
-            let upload = self.s3.put_multipart(&self.path(name)).await.map_err(failed)?;
-            let parts = WriteMultipart::new_with_chunk_size(upload, PART_BYTES);
-            Ok(Box::new(Parts(Some(parts))) as Box<dyn Sink>)
-        })
+        Box::pin(async { Ok(Box::new(Parts::new(self.clone(), self.path(name))) as Box<dyn Sink>) })
     }
 
     fn delete<'a>(&'a self, folder: &'a str, files: Vec<String>) -> Pending<'a, ()> {
-        let paths: Vec<_> =
-            files.iter().map(|it| Ok(self.path(&format!("{folder}/{it}")))).collect();
-        let deleted = self.s3.delete_stream(stream::iter(paths).boxed());
-        Box::pin(deleted.map_err(failed).try_for_each(|_| async { Ok(()) }))
+        Box::pin(async move {
+            for some in files.chunks(DELETES_MAX) {
+                let delete = || {
+                    let paths: Vec<_> =
+                        some.iter().map(|it| Ok(self.path(&format!("{folder}/{it}")))).collect();
+                    self.s3.delete_stream(stream::iter(paths).boxed()).try_collect::<Vec<_>>()
+                };
+                self.requests.run(delete).await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn free_bytes(&self) -> Pending<'_, Option<u64>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn writes_max(&self) -> usize {
+        WRITES_MAX
     }
 }
 

@@ -1,6 +1,7 @@
 //! A store in a folder. `object_store` has one too, but it would be part of every build.
 
 use super::{Backend, Listing, Pending, Sink};
+use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -128,7 +129,7 @@ impl Backend for Folder {
         beside(move || Ok(stream::try_unfold(File::open(path)?, next).boxed()))
     }
 
-    fn put<'a>(&'a self, name: &'a str, bytes: Vec<u8>, is_exclusive: bool) -> Pending<'a, ()> {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes, is_exclusive: bool) -> Pending<'a, ()> {
         let path = self.0.join(name);
         beside(move || Unfinished::new(path)?.write(&bytes)?.finish(is_exclusive))
     }
@@ -149,5 +150,14 @@ impl Backend for Folder {
                 removed => unless_missing(removed).map(drop),
             }
         })
+    }
+
+    fn free_bytes(&self) -> Pending<'_, Option<u64>> {
+        let path = self.0.clone();
+        beside(move || Ok(rustix::fs::statvfs(path).ok().map(|it| it.f_bavail * it.f_frsize)))
+    }
+
+    fn writes_max(&self) -> usize {
+        1
     }
 }

@@ -4,16 +4,47 @@
 #[cfg(feature = "s3")]
 mod bucket;
 mod folder;
+#[cfg(feature = "s3")]
+mod parts;
+#[cfg(feature = "s3")]
+mod requests;
 
 use crate::{BackupError, Result};
+use bytes::Bytes;
 use codis_state::backups::Location;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _};
 use std::fmt::{Debug, Display};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
 
 type Pending<'a, T> = BoxFuture<'a, io::Result<T>>;
+
+/// The file that shows whether a store can be written, and its size.
+const PROBE_FILE: &str = ".tmp-probe";
+const PROBE_BYTES: usize = 64 << 10;
+
+/// How failed requests to a bucket are repeated.
+#[derive(Debug, Clone)]
+pub struct Retries {
+    /// For how long each of them is.
+    pub limit: Duration,
+    /// Has the error while a request is being repeated.
+    pub error: watch::Sender<Option<String>>,
+}
+
+impl Retries {
+    /// The limit for callers that must answer soon, and for a store that has never answered.
+    pub const BRIEF: Duration = Duration::from_secs(6);
+}
+
+impl Default for Retries {
+    fn default() -> Self {
+        Self { limit: Duration::from_secs(600), error: watch::Sender::default() }
+    }
+}
 
 /// What a folder has.
 #[derive(Debug, Default)]
@@ -30,10 +61,14 @@ trait Backend: Debug + Send + Sync {
     fn make_folder<'a>(&'a self, folder: &'a str) -> Pending<'a, ()>;
     fn read<'a>(&'a self, name: &'a str) -> Pending<'a, BoxStream<'static, io::Result<Vec<u8>>>>;
     /// With `is_exclusive`, it fails if the file exists.
-    fn put<'a>(&'a self, name: &'a str, bytes: Vec<u8>, is_exclusive: bool) -> Pending<'a, ()>;
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes, is_exclusive: bool) -> Pending<'a, ()>;
     fn begin<'a>(&'a self, name: &'a str) -> Pending<'a, Box<dyn Sink>>;
     /// Deletes files of a folder in this order, and then the folder if it is empty.
     fn delete<'a>(&'a self, folder: &'a str, files: Vec<String>) -> Pending<'a, ()>;
+    /// `None` if it does not tell.
+    fn free_bytes(&self) -> Pending<'_, Option<u64>>;
+    /// How many files should be written at a time.
+    fn writes_max(&self) -> usize;
 }
 
 /// A file that is being written. It is discarded unless it is finished.
@@ -64,12 +99,13 @@ impl Store {
     ///
     /// # Errors
     /// The URL is invalid, or there are no credentials for it.
-    pub fn open(url: &str) -> Result<Self> {
+    #[cfg_attr(not(feature = "s3"), expect(unused_variables, reason = "folders have no retries"))]
+    pub fn open(url: &str, retries: &Retries) -> Result<Self> {
         let backend: Arc<dyn Backend> = match Location::parse(url)? {
             Location::Folder(path) => Arc::new(folder::Folder(path.into())),
             #[cfg(feature = "s3")]
             Location::Bucket { name, prefix } => {
-                let bucket = bucket::Bucket::new(name, prefix);
+                let bucket = bucket::Bucket::new(name, prefix, retries.clone());
                 Arc::new(bucket.map_err(|why| failed("use", url.to_owned(), why))?)
             }
             #[cfg(not(feature = "s3"))]
@@ -126,7 +162,7 @@ impl Store {
     }
 
     /// Writes a file, also for the second time. Its folder must exist.
-    pub(crate) async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()> {
+    pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
         self.backend.put(name, bytes, false).await.map_err(|why| match why.kind() {
             ErrorKind::NotFound => self.damaged(name, "cannot be written: its folder is gone"),
             _ => failed("write", self.url(name), why),
@@ -136,9 +172,26 @@ impl Store {
     /// Writes a file unless it exists.
     pub(crate) async fn create(&self, name: &str, bytes: Vec<u8>) -> Result<()> {
         self.backend
-            .put(name, bytes, true)
+            .put(name, bytes.into(), true)
             .await
             .map_err(|why| failed("write", self.url(name), why))
+    }
+
+    /// Fails unless a small file can be written.
+    pub(crate) async fn probe(&self) -> Result<()> {
+        let written = self.backend.put(PROBE_FILE, vec![0; PROBE_BYTES].into(), false).await;
+        written.map_err(|why| failed("write", self.url(""), why))?;
+        // Backups need no right to delete.
+        let _ = self.delete("", vec![PROBE_FILE.to_owned()]).await;
+        Ok(())
+    }
+
+    pub(crate) async fn free_bytes(&self) -> Option<u64> {
+        self.backend.free_bytes().await.ok().flatten()
+    }
+
+    pub(crate) fn writes_max(&self) -> usize {
+        self.backend.writes_max()
     }
 
     pub(crate) async fn begin(&self, name: &str) -> Result<Upload> {

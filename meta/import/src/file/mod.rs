@@ -7,6 +7,8 @@
 //! 3. To write them. [`replay`] runs the commands in their [`Replayed`] form, and [`hold`] delays
 //!    all expiry until the end. [`scratch`] has keys that are needed only for a while.
 //! 4. To compare them with the target, unless the [`evidence`] of a sample is enough.
+//!
+//! [`surplus`] finds what only the target has, for the restore of a backup.
 
 mod emulate;
 mod evidence;
@@ -17,7 +19,11 @@ mod manifest;
 mod records;
 mod replay;
 mod scratch;
+mod surplus;
 
+pub use surplus::{Coverage, Surplus};
+
+use crate::census::Census;
 use crate::compare::{Depth, Differences, exist};
 use crate::expiry::hash;
 use crate::lane::Lane;
@@ -57,10 +63,11 @@ pub async fn import_file(path: &Path, settings: &Settings, progress: Arc<Progres
             "{path} ends {cut}. That end was never completely written, and is left out"
         ));
     }
-    import_parts(parts, outline, settings, progress).await
+    import_parts(parts, outline, settings, progress, reconcile::note_other_keys).await
 }
 
-/// The same for an RDB file that the caller has just written. It is not searched for damage first.
+/// The same for an RDB file that the caller has just written. It is not searched for damage first,
+/// and other keys are left to [`Surplus`].
 ///
 /// # Errors
 /// As for [`import_file`].
@@ -70,7 +77,7 @@ pub async fn import_own_file(
     progress: Arc<Progress>,
 ) -> Result<()> {
     progress.add_source("the backup");
-    import_parts(vec![Part::open(path)?], Outline::default(), settings, progress).await
+    import_parts(vec![Part::open(path)?], Outline::default(), settings, progress, |_| {}).await
 }
 
 async fn import_parts(
@@ -78,6 +85,7 @@ async fn import_parts(
     outline: Outline,
     settings: &Settings,
     progress: Arc<Progress>,
+    before_verdict: fn(&Shared),
 ) -> Result<()> {
     let state = State { census: settings.prepare_target().await?, ..State::default() };
     let shared = Shared::new(settings, progress, (state, Default::default(), Default::default()));
@@ -90,7 +98,11 @@ async fn import_parts(
     // Also after an error, because the target has the keys.
     written.and(replay.release().await)?;
     files.shared.progress.source(0, |source| source.phase = Phase::Ended);
-    if files.shared.progress.has_troubles() { Ok(()) } else { files.judge(sample).await }
+    if files.shared.progress.has_troubles() {
+        return Ok(());
+    }
+    before_verdict(&files.shared);
+    files.judge(sample).await
 }
 
 /// The keys and the function libraries of an RDB file that the target has with other values. `None`
@@ -99,15 +111,12 @@ async fn import_parts(
 /// # Errors
 /// The file or the target cannot be read.
 pub async fn conflicts(path: &Path, settings: &Settings) -> Result<Option<Differences>> {
-    let state = State { census: settings.prepare_target().await?, ..State::default() };
-    let shared =
-        Shared::new(settings, Arc::default(), (state, Default::default(), Default::default()));
-    let (mut lane, is_empty) = (Lane::new(shared.proxies.clone(), 0), shared.was_empty());
+    let files = Files::unwritten(path, settings, settings.prepare_target().await?)?;
+    let (mut lane, is_empty) =
+        (Lane::new(files.shared.proxies.clone(), 0), files.shared.was_empty());
     if is_empty && lane.call(0, &[b"FUNCTION", b"LIST"]).await?.into_list().is_empty() {
         return Ok(None);
     }
-    shared.progress.add_source("");
-    let files = Files { shared, parts: vec![Part::open(path)?], outline: Outline::default() };
     let (mut comparison, mut libraries) =
         (Comparison::new(&files.shared, Depth::Values), Vec::new());
     comparison.allows_missing = true;
@@ -139,6 +148,14 @@ struct Files {
 }
 
 impl Files {
+    /// An RDB file that is only read.
+    fn unwritten(path: &Path, settings: &Settings, census: Option<Census>) -> Result<Self> {
+        let state = (State { census, ..State::default() }, Default::default(), Default::default());
+        let shared = Shared::new(settings, Arc::default(), state);
+        shared.progress.add_source("");
+        Ok(Self { shared, parts: vec![Part::open(path)?], outline: Outline::default() })
+    }
+
     fn records(&self) -> Records<'_> {
         Records::new(&self.parts, &self.shared.progress, Some(&self.outline))
     }
@@ -294,7 +311,6 @@ impl Files {
     /// Gives the verdict.
     async fn judge(&self, sample: Sample) -> Result<()> {
         let shared = &self.shared;
-        reconcile::note_other_keys(shared);
         let counts = (!self.outline.has_commands).then_some(&sample.counts);
         let doubt =
             reconcile::doubt(&mut Lane::new(shared.proxies.clone(), 0), shared, counts).await?;

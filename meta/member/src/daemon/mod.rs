@@ -128,6 +128,7 @@ pub async fn run_plan(
     };
     beside.shutdown().await;
     hand_over(&node).await;
+    services.leave_backups().await;
     port.close().await;
     peers.close();
     stop(stopper).await;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use codis_backup::BackupError;
@@ -18,6 +19,7 @@ use pb::command::Change;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::admin::backup_list::Lists;
 use super::link::Links;
 
 /// The least time between two looks at the state.
@@ -43,6 +45,10 @@ pub struct ServerAccess {
 pub(super) struct Backups {
     /// With the term in which it was started.
     keeper: Mutex<Option<(u64, Keeper)>>,
+    /// Those of earlier terms, while they store their last writes.
+    retiring: Mutex<JoinSet<()>>,
+    has_left: AtomicBool,
+    pub(super) lists: Lists,
 }
 
 struct Leader {
@@ -72,12 +78,14 @@ impl Backups {
                 let standing = standing.borrow_and_update();
                 (standing.leads, standing.term)
             };
-            self.keeper.lock().take_if(|(since, _)| !leads || *since != term);
+            let former = self.keeper.lock().take_if(|(since, _)| !leads || *since != term);
+            former.into_iter().for_each(|(_, keeper)| self.retire(keeper, true));
             let view =
                 |state: &State| state.data().backups.as_ref().map(|_| View::of(state.data()));
             if leads && let Ok(Some(view)) = leader.node.read_stale(view).await {
                 match &mut *self.keeper.lock() {
                     Some((_, keeper)) => keeper.follow(view),
+                    None if self.has_left.load(Relaxed) => {}
                     none => match Keeper::start(leader.clone(), view) {
                         Ok(keeper) => *none = Some((term, keeper)),
                         Err(error) => tracing::error!("cannot start threads for backups: {error}"),
@@ -89,6 +97,21 @@ impl Backups {
                 return drop(self.keeper.lock().take());
             }
         }
+    }
+
+    fn retire(&self, keeper: Keeper, has_successor: bool) {
+        let mut retiring = self.retiring.lock();
+        while retiring.try_join_next().is_some() {}
+        retiring.spawn(keeper.retire(has_successor));
+    }
+
+    /// Ends the backups before the member stops, so that the next leader can continue them.
+    pub(super) async fn leave(&self, has_successor: bool) {
+        self.has_left.store(true, Relaxed);
+        let keeper = self.keeper.lock().take();
+        keeper.into_iter().for_each(|(_, keeper)| self.retire(keeper, has_successor));
+        let retiring = std::mem::take(&mut *self.retiring.lock());
+        retiring.join_all().await;
     }
 
     /// What the state says, and what this leader knows besides.
@@ -105,6 +128,7 @@ impl Backups {
         api::BackupStatus {
             age_ms: stored.last_good.as_ref().map(|last| age(last.unix_ms)),
             lag_ms: continuous.map(newest).map(age),
+            newest_unix_ms: continuous.and(keeper).and_then(Keeper::newest_ms),
             ordered: work(true).filter(|_| stored.ordered.is_some()),
             scheduled: work(false).filter(|_| stored.schedule.is_some()),
             stored: Some(stored),

@@ -201,6 +201,14 @@ impl Services {
         self.stage.send_replace(Stage::Begun(Arc::new(serving)));
     }
 
+    /// Lets a continuous backup store its last writes. That takes a few seconds at most.
+    pub(crate) async fn leave_backups(&self) {
+        if let Ok(serving) = self.begun() {
+            let is_alone = serving.node.members().borrow().addresses.len() == 1;
+            serving.backups.leave(!is_alone).await;
+        }
+    }
+
     /// Ends every stream, and refuses new calls.
     pub(super) fn stop(&self) {
         if let Stage::Begun(serving) = self.stage.send_replace(Stage::Stopping) {

@@ -263,13 +263,32 @@ async function takeSuggestion({ page, proxy }) {
   await eventually('the script runs', async () => await script() === ':1');
 }
 
-async function backUp({ page }) {
+async function chooseMomentBeforeFlush(page, proxy) {
+  await press(page, 'Schedule backups…');
+  await submit(page, 'Schedule backups', {
+    Store: `file://${join(folder, 'continuous')}`, 'Also store all writes between the backups': true,
+  }, 'Save');
+  const command = page.locator('#restore-command');
+  await command.getByText('/continuous').waitFor();
+  await send(proxy.clients, 'SELECT 5', 'SET gone 1', 'FLUSHDB');
+  const flushedAt = Date.now();
+  const row = page.locator('#restorable tr', { hasText: 'FLUSHDB of database 5' });
+  await press(row, 'The moment before');
+  assert.match(await row.textContent(), /\d\d:\d\d:\d\d UTC/);
+  assert.equal(await page.locator('.timeline .flush').count(), 1);
+  await eventually('the command is for the moment before', async () =>
+    Date.parse(/--at '(.*Z)'$/.exec(await command.textContent())[1]) < flushedAt);
+  await keepsNobodyOut(page, 'restorable');
+}
+
+async function backUp({ page, proxy }) {
   const store = join(folder, 'backups');
   await go(page, 'Backups');
   await press(page, 'Make a backup…');
   await submit(page, 'Make a backup', { Store: `file://${store}` }, 'Start');
   await page.locator('#last-backup dd').getByText(`file://${store}`).waitFor();
   assert.notDeepEqual(readdirSync(store), []);
+  await page.locator('#restore-command').getByText(`--from 'file://${store}' --at '20`).waitFor();
   await press(page, 'Schedule backups…');
   const values = { Store: `file://${store}-daily`, Interval: '6h', 'Keep for': '3d' };
   await submit(page, 'Schedule backups', values, 'Save');
@@ -286,6 +305,7 @@ async function backUp({ page }) {
   await submit(page, 'Schedule backups', { 'Keep for': '2d' }, 'Save');
   await submit(page, 'This deletes backups earlier', {}, 'Save anyway');
   await facts.getByText('2 days').waitFor();
+  await chooseMomentBeforeFlush(page, proxy);
   await press(page, 'End…');
   await submit(page, 'End the schedule', {}, 'End');
   await gone(facts.first());

@@ -106,9 +106,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let address = link.address().to_owned();
         for _ in 0..ATTEMPTS {
             self.have_backlog(link).await?;
+            let connect = || log_in(self.net, &address, self.password);
+            let connections = [connect().await?, connect().await?];
             let position = before_a_write(link).await?;
-            let connection = log_in(self.net, &address, self.password).await?;
-            match Follower::resume(connection, position, timeouts).await {
+            match Follower::resume(connections, position, timeouts).await {
                 Ok(mut follower) => {
                     follower.link.skip_arguments_above(ARGUMENT_BYTES_MAX);
                     return Ok(KeyFollower { follower, address, database: 0 });

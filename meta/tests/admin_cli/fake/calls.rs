@@ -456,6 +456,13 @@ impl Admin for Fake {
         Err(Status::unimplemented("it is tested with real servers"))
     }
 
+    async fn list_backups(
+        &self,
+        _: Request<pb::ListBackupsRequest>,
+    ) -> Result<Response<pb::BackupList>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
     async fn create_group(
         &self,
         _: Request<pb::CreateGroupRequest>,

@@ -1,5 +1,8 @@
 //! Backups of the data, and restores. `make fleet` has them during faults.
 
+mod buckets;
+mod restores;
+mod servers;
 mod stores;
 
 use crate::bed::{Bed, json, key_of};
@@ -74,6 +77,27 @@ fn content(client: &mut Client) -> BTreeMap<(u32, String), (Value, bool)> {
     all
 }
 
+/// How many snapshots a server has made.
+fn forks(server: &Redis) -> u64 {
+    let info = server.client().run("INFO stats").text();
+    let count = info.lines().find_map(|line| line.strip_prefix("sync_full:")?.parse().ok());
+    count.expect("INFO has it")
+}
+
+fn noise(bytes: usize) -> Vec<u8> {
+    let mut noise = vec![0; bytes];
+    fastrand::fill(&mut noise);
+    noise
+}
+
+/// Writes this many keys with 1 MB that cannot be compressed, all in one slot.
+fn fill_with_noise(client: &mut Client, megabytes: u32) {
+    for n in 0..megabytes {
+        let set = [b"SET".to_vec(), format!("{{a}}{n}").into(), noise(1 << 20)];
+        assert_eq!(client.call(&set), Value::ok());
+    }
+}
+
 fn write(client: &mut Client, lines: &[&str]) {
     for (line, reply) in lines.iter().zip(client.pipeline(lines)) {
         assert_eq!(reply.error(), None, "{line}");
@@ -145,9 +169,10 @@ fn after_a_flushall_the_list_names_the_time_that_restores_all_data() {
     assert!(bed.admin.refused(&restore).contains("--confirm"));
     assert_eq!(content(&mut client).len(), 1);
     assert!(
-        bed.admin.run(&format!("{restore} --confirm --wait")).ends_with("nothing is missing\n")
+        bed.admin
+            .run(&format!("{restore} --exact --confirm --wait"))
+            .ends_with("nothing is missing\n")
     );
-    assert_eq!(client.run("DEL after").integer(), 1);
     assert_eq!(content(&mut client), late);
 
     let refused =

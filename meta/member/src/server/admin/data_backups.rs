@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use codis_backup::Retries;
 use codis_backup::capture::{View, shortened_retention};
 use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
@@ -57,11 +58,16 @@ pub(super) async fn check_schedule(
         it.after(&change).map(|_| it.data().backups.as_ref().and_then(|it| it.schedule.clone()))
     });
     let old = found.await?.map_err(refused::by_rule)?;
-    let lost = from_store(serving, &new.url, shortened_retention(old.as_ref(), &new)).await?;
+    let lost =
+        from_store(serving, &new.url, shortened_retention(old.as_ref(), &new, &brief())).await?;
     Ok(api::Changed::default().with_notes(lost.map(|lost| {
         let (url, keep) = (&new.url, Period::from_secs(new.keep_s).in_days());
         problem!(BackupsExpire { url, keep, count: lost.expired, total: lost.scheduled })
     })))
+}
+
+pub(super) fn brief() -> Retries {
+    Retries { limit: Retries::BRIEF, ..Retries::default() }
 }
 
 /// The result of work on a store that an operator has named.
@@ -92,7 +98,7 @@ async fn with_store(
         Err(refusal) if refusal.code == pb::RefusalCode::LimitReached => {}
         Err(refusal) => return Err(refused::by_rule(refusal)),
         Ok(()) if url.is_empty() => {}
-        Ok(()) => drop(from_store(serving, url, view.claim(url)).await?),
+        Ok(()) => drop(from_store(serving, url, view.claim(url, &brief())).await?),
     }
     let mut changed = change::with(serving, metadata, call, change).await?;
     if url.starts_with("file:") && serving.node.members().borrow().addresses.len() > 1 {
@@ -129,4 +135,34 @@ pub(super) fn problems(status: &api::Status) -> Vec<Problem> {
         }
     };
     status.backups.iter().filter_map(of_schedule).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_continuous_backup_that_lags_by_more_than_30_s_is_a_problem() {
+        let found = |lag_ms| {
+            let schedule =
+                pb::BackupSchedule { every_s: 3600, continuous: true, ..Default::default() };
+            let last =
+                pb::BackupResult { unix_ms: codis_backup::moment::now(), ..Default::default() };
+            let stored = pb::Backups {
+                schedule: Some(schedule),
+                last_scheduled: Some(last),
+                ..Default::default()
+            };
+            let (stored, scheduled) = (Some(stored), Some(api::BackupWork::default()));
+            let backups = Some(api::BackupStatus {
+                stored,
+                scheduled,
+                lag_ms: Some(lag_ms),
+                ..Default::default()
+            });
+            let found = problems(&api::Status { backups, ..Default::default() });
+            found.into_iter().map(|problem| problem.code).collect::<Vec<_>>()
+        };
+        assert_eq!([found(30_000), found(30_001)], [vec![], vec!["BackupLags"]]);
+    }
 }

@@ -11,6 +11,7 @@
 
 mod address;
 mod backup;
+pub(super) mod backup_list;
 mod change;
 mod cross_slot;
 mod data_backups;
@@ -178,6 +179,7 @@ calls! {
     check_backup_schedule(api::ScheduleBackupsRequest) -> api::Changed =
         on_leader(data_backups::check_schedule);
     get_backups(api::GetBackupsRequest) -> api::BackupStatus = on_leader(data_backups::get);
+    list_backups(api::ListBackupsRequest) -> api::BackupList = on_leader(backup_list::list);
     get_settings(api::GetSettingsRequest) -> api::Settings = here(settings::list);
     set_settings(api::SetSettingsRequest) -> api::Changed = here(settings::set);
     check_settings(api::SetSettingsRequest) -> api::Changed = here(settings::check);

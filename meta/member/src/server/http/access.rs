@@ -27,7 +27,7 @@ const SESSION_HOURS: u64 = 12;
 
 /// The calls of `admin.proto` that a read-only login may make. They change nothing, and cost
 /// little.
-const READS: [&str; 17] = [
+const READS: [&str; 18] = [
     "FindProxies",
     "GetBackups",
     "GetHistory",
@@ -38,6 +38,7 @@ const READS: [&str; 17] = [
     "GetSettings",
     "GetShape",
     "GetStatus",
+    "ListBackups",
     "ListGroups",
     "ListProxies",
     "ListSentinels",

@@ -18,7 +18,7 @@ use super::super::walk::Walk;
 use super::super::{Member, Mover, Servers};
 use super::snapshot::{SILENT_MAX, Snapshot, read_clock};
 use super::{IDLE, Trouble};
-use codis_client::{Connection, FollowError, Follower, Net, Request, Timeouts, Value, request};
+use codis_client::{Connection, FollowError, Follower, Net, Timeouts, Value, request};
 
 /// With `migration_snapshot = "auto"`, at least one of this many of the source's slots must move.
 /// Reading a key from a snapshot takes about a sixth of the time of SCAN, DUMP and PTTL.
@@ -29,10 +29,6 @@ pub(super) const KEYS_MIN: u64 = 20_000;
 
 /// The most memory that a master may use to make the snapshot.
 const MEMORY_MAX: u64 = 512 << 20;
-
-/// Settings for the snapshot. Since Redis 7.0, a server waits 5 s for more replicas before it
-/// begins. And compressing strings takes longer than sending them.
-const SETTINGS: [(&str, &str); 2] = [("repl-diskless-sync-delay", "0"), ("rdbcompression", "no")];
 
 /// Why a server makes no snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -117,8 +113,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let mut connection = log_in(self.net, address, self.password).await?;
         let settings = self.check(&mut connection, (plan, address), needs).await?;
         let timeouts = Timeouts { start: CALL_MAX, silence: SILENT_MAX };
+        let connections = [connection, log_in(self.net, address, self.password).await?];
         let follower =
-            Follower::start(connection, Start::SnapshotAlone { settings }, timeouts).await?;
+            Follower::start(connections, Start::SnapshotAlone { settings }, timeouts).await?;
         match follower.link.id() == needs.id && follower.link.offset() >= needs.offset {
             true => Ok(follower),
             false => Err(NoSnapshot::OtherData),
@@ -134,7 +131,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         needs: &Needs,
     ) -> Result<Vec<Temporary>, NoSnapshot> {
         let until = self.net.now() + CALL_MAX;
-        loop {
+        let replication = loop {
             let answers = connection.ask(vec![request(&["INFO"])], CALL_MAX).await?;
             let info = Info::parse(answers.first().and_then(Value::text).unwrap_or_default());
             if address == plan.source.address {
@@ -143,28 +140,26 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 {
                     return Err(NoSnapshot::LargeMaster);
                 }
-                break;
+                break info.replication;
             }
             if let Some(missing) = needs.missing(&info) {
                 return Err(missing);
             }
             if info.replication.offset >= Some(needs.offset) {
-                break;
+                break info.replication;
             }
             if self.net.now() >= until {
                 return Err(NoSnapshot::Lags);
             }
             self.net.sleep(IDLE).await;
-        }
-        let ask: Vec<Request> =
-            SETTINGS.iter().map(|(name, _)| request(&["CONFIG", "GET", name])).collect();
-        let answers = connection.ask(ask, CALL_MAX).await?;
-        let usual = |answer: Value| answer.into_items()?.pop()?.text().map(str::to_owned);
-        let settings = SETTINGS.into_iter().zip(answers).map(|((name, during), answer)| {
-            let usual = usual(answer).ok_or(NoSnapshot::HiddenSetting(name))?;
-            Ok(Temporary { name, during, usual })
+        };
+        let ask = Temporary::USUAL.map(|name| request(&["CONFIG", "GET", name]));
+        let mut answers = connection.ask(ask.into(), CALL_MAX).await?.into_iter();
+        let [delay, diskless, compression] = Temporary::USUAL.map(|name| {
+            let usual = answers.next().and_then(|answer| answer.into_texts().pop());
+            usual.ok_or(NoSnapshot::HiddenSetting(name))
         });
-        settings.collect()
+        Ok(Temporary::for_speed([delay?, diskless?, compression?], &replication))
     }
 }
 

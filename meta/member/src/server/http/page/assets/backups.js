@@ -6,6 +6,7 @@ import { h } from './dom.js';
 import { bytes, moment, span, whole } from './format.js';
 import { polled } from './polled.js';
 import { factList } from './tables.js';
+import { timelineView } from './timeline.js';
 import { said, t } from './words.js';
 
 /** @typedef {{ url: string, every_s: number, keep_s: number, continuous: boolean }} Schedule */
@@ -129,6 +130,7 @@ export function backupsView(redraw) {
     h('section', { class: 'panel', id, 'data-key': id },
       h('div', { class: 'row' }, h('h2', {}, title), h('div', { class: 'buttons' }, buttons)),
       content);
+  const store = status?.stored?.last_scheduled && schedule ? schedule.url : good?.url;
   const none = () => h('p', { class: 'soft' }, t('None'));
   return [
     h('h1', {}, t('Backups')),
@@ -153,5 +155,6 @@ export function backupsView(redraw) {
           && [t('Lag'), t('Continuous backup: {0} behind', span((status.lag_ms ?? 0) / 1000))],
         ...workFacts(status.scheduled),
       ]) : none()),
+    store && panel('restorable', t('Times that can be restored'), [], timelineView(store, redraw)),
   ];
 }

@@ -48,10 +48,20 @@ export function span(seconds) {
   return t('{0} days', Math.round(seconds / 86_400));
 }
 
-/** A time of day, with the date if it is not today. */
+/**
+ * The browser's zone at a time, such as `UTC+08:00`. Names such as CST have several meanings.
+ * @param {number} unixMs
+ */
+export function zoneText(unixMs) {
+  const minutes = -new Date(unixMs).getTimezoneOffset();
+  const size = new Date(Math.abs(minutes) * 60_000).toISOString().slice(11, 16);
+  return minutes ? `UTC${minutes < 0 ? '-' : '+'}${size}` : 'UTC';
+}
+
+/** A time of day with its zone, and with the date if it is not today. */
 export function moment(unixMs) {
   const at = new Date(unixMs);
-  const time = at.toLocaleTimeString(locale(), { hour12: false });
+  const time = `${at.toLocaleTimeString(locale(), { hourCycle: 'h23' })} ${zoneText(unixMs)}`;
   if (at.toDateString() === new Date().toDateString()) return time;
   return `${at.toLocaleDateString(locale(), { month: 'short', day: 'numeric' })} ${time}`;
 }

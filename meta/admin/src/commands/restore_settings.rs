@@ -1,0 +1,66 @@
+//! The placement rules and settings that a backup has, and a product lacks.
+
+use codis_backup::Layout;
+use codis_conventions::shell;
+use codis_proto::admin::v1 as api;
+use codis_proto::meta::v1::PlacementRule;
+
+pub(super) struct Missing {
+    pub(super) rules: Vec<PlacementRule>,
+    /// The product's rules for the same keys.
+    pub(super) replaced: Vec<PlacementRule>,
+    /// Commands. They may not suit the product's groups, so a restore never runs them.
+    pub(super) settings: Vec<String>,
+}
+
+impl Missing {
+    /// Without the product's `settings`, all of the backup's are missing.
+    pub(super) fn of(
+        layout: &Layout,
+        present: &[PlacementRule],
+        settings: Option<&api::Settings>,
+    ) -> Self {
+        let mut rules = layout.rules();
+        rules.retain(|rule| !present.contains(rule));
+        let is_replaced = |old: &&PlacementRule| {
+            rules.iter().any(|new| (new.database, &new.keys) == (old.database, &old.keys))
+        };
+        let replaced = present.iter().filter(is_replaced).cloned().collect();
+        let own: Vec<(&String, &String)> = match settings {
+            None => layout.settings.iter().collect(),
+            Some(present) => {
+                let differing = present.settings.iter().filter_map(|setting| {
+                    let value = layout.settings.get(&setting.name).unwrap_or(&setting.default);
+                    (*value != setting.value).then_some((&setting.name, value))
+                });
+                differing.collect()
+            }
+        };
+        let servers = layout.server_settings.iter().filter(|(name, value)| {
+            settings.is_none_or(|present| present.servers.get(*name) != Some(value))
+        });
+        let line = |command: &str, (name, value): (&String, &String)| {
+            format!("codis-admin {command} {}", shell::word(&format!("{name}={value}")))
+        };
+        let own = own.into_iter().map(|it| line("config set", it));
+        let settings = own.chain(servers.map(|it| line("config servers set", it))).collect();
+        Self { rules, replaced, settings }
+    }
+
+    pub(super) fn rule_commands(&self) -> Vec<String> {
+        let keys = |rule: &PlacementRule| {
+            let database = rule.database.map(|number| format!("--db {number}"));
+            let keys = (!rule.keys.is_empty()).then(|| shell::option("--keys", &rule.keys));
+            database.into_iter().chain(keys).collect::<Vec<_>>().join(" ")
+        };
+        let remove = |rule| format!("codis-admin placement remove {}", keys(rule));
+        let add = |rule: &PlacementRule| {
+            format!(
+                "codis-admin placement add {} {}",
+                keys(rule),
+                shell::option("--tag", &rule.tag)
+            )
+        };
+        self.replaced.iter().map(remove).chain(self.rules.iter().map(add)).collect()
+    }
+}

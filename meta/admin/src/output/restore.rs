@@ -1,0 +1,165 @@
+//! The plan and the result of the restore of a backup.
+
+use super::tables::bytes;
+use crate::Failure;
+use codis_backup::restore::Exported;
+use codis_backup::{Point, moment};
+use codis_conventions::text::count;
+use codis_import::{Differences, OnConflict, printable};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// How many of the keys that the backup lacks are named.
+const NAMED_MAX: usize = 5;
+
+/// What a restore or an export has found.
+#[derive(Debug, Serialize)]
+pub(crate) struct Plan {
+    product: String,
+    backup: String,
+    time: String,
+    unix_ms: u64,
+    offline_slots: usize,
+    #[serde(flatten)]
+    exported: Exported,
+    /// The keys that the target has with other values; `None` if it is empty.
+    pub(crate) conflicts: Option<Differences>,
+    /// The keys and libraries that only the target has; `None` for an export.
+    pub(crate) surplus: Option<Differences>,
+    pub(crate) new_rules: usize,
+    /// Commands for the placement rules that are left out.
+    pub(crate) rules: Vec<String>,
+    /// Commands for the settings that differ.
+    pub(crate) settings: Vec<String>,
+    /// The last flush, if the operator has chosen no time and may want the data before it.
+    pub(crate) last_flush: Option<String>,
+    /// A later backup of the product in another store.
+    pub(crate) newer: Option<String>,
+}
+
+impl Plan {
+    pub(crate) fn new(product: &str, point: &Point<'_>, exported: Exported) -> Self {
+        Self {
+            product: product.to_owned(),
+            backup: point.series.name.to_string(),
+            time: moment::text(point.unix_ms()),
+            unix_ms: point.unix_ms(),
+            offline_slots: point.layout().offline_slots(),
+            exported,
+            conflicts: None,
+            surplus: None,
+            new_rules: 0,
+            rules: Vec::new(),
+            newer: None,
+            settings: Vec::new(),
+            last_flush: None,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.exported.keys.is_empty() && self.exported.libraries == 0
+    }
+
+    /// Counts the keys by the databases that they are restored to.
+    ///
+    /// # Errors
+    /// Two databases with keys would become one.
+    pub(crate) fn move_databases(&mut self, to: impl Fn(u64) -> u64) -> Result<(), Failure> {
+        let mut moved = BTreeMap::new();
+        for (database, keys) in &self.exported.keys {
+            if moved.insert(to(*database), *keys).is_some() {
+                return Err(Failure::Said(format!(
+                    "the keys of two databases would be restored to database {}: give each its own \
+                     with --db, or use --filter",
+                    to(*database)
+                )));
+            }
+        }
+        self.exported.keys = moved;
+        Ok(())
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let Exported { keys, bytes: size, libraries, libraries_left_out, expired, strays, modules } =
+            &self.exported;
+        let backup = &self.backup;
+        let from_snapshots =
+            format!("`codis-admin import --rdb FILE` reads them from the snapshots in {backup}");
+        let (product, all) = (printable(&self.product), count(keys.values().sum::<u64>(), "key"));
+        let mut lines =
+            vec![format!("product {product} as of {}: {all}, {}", self.time, bytes(*size))];
+        lines.extend(
+            keys.iter().map(|(to, keys)| format!("  database {to}: {}", count(keys, "key"))),
+        );
+        let offline = self.offline_slots;
+        for (applies, line) in [
+            (*libraries > 0, format!("function libraries: {libraries}")),
+            (
+                *libraries_left_out > 0,
+                format!(
+                    "left out: function libraries, {libraries_left_out}. The same command without \
+                     --filter and --only-db includes them"
+                ),
+            ),
+            (*expired > 0, format!("left out, as they have expired since: about {expired}")),
+            (offline > 0, format!("left out: the keys of {}", count(offline, "offline slot"))),
+            (
+                *strays > 0,
+                format!(
+                    "left out, as they were on a group that did not serve them: {strays}. {from_snapshots}"
+                ),
+            ),
+            (!modules.is_empty(), format!("left out: data of {modules:?} that belongs to no key")),
+        ] {
+            lines.extend(applies.then(|| format!("  {line}")));
+        }
+        lines.extend(self.last_flush.iter().chain(&self.newer).map(|it| format!("note: {it}")));
+        for (what, commands) in [("placement rules", &self.rules), ("settings", &self.settings)] {
+            if !commands.is_empty() {
+                lines.push(format!("left out: the backup's {what}. These commands restore them:"));
+                lines.extend(commands.iter().map(|line| format!("  {}", printable(line))));
+            }
+        }
+        lines.join("\n")
+    }
+
+    /// The lines before the verdict. `remaining` is what the product has besides.
+    pub(crate) fn result(&self, deleted: Option<u64>, remaining: &Differences) -> String {
+        let mut lines = vec![format!("restored the data as of {} from {}", self.time, self.backup)];
+        lines.extend(
+            deleted.map(|it| format!("deleted {} that it did not have", count(it, "item"))),
+        );
+        if remaining.count > 0 {
+            lines.push(surplus(remaining, "they remain, and --exact deletes them"));
+        }
+        lines.join("\n")
+    }
+}
+
+fn surplus(found: &Differences, fate: &str) -> String {
+    let head = format!("keys and libraries that this moment did not have: {}; {fate}", found.count);
+    found.named.iter().take(NAMED_MAX).fold(head, |text, name| format!("{text}\n  {name}"))
+}
+
+/// What a restore does to the product.
+pub(crate) fn target(plan: &Plan, on_conflict: OnConflict, is_exact: bool) -> String {
+    let mut lines = vec![match plan.conflicts.as_ref().map(|found| found.count) {
+        None => "the product is empty".to_owned(),
+        Some(0) => "the product has keys, but none of these with another value".to_owned(),
+        Some(keys) => {
+            let fate = match on_conflict {
+                OnConflict::Stop => "",
+                OnConflict::Skip => ", which are kept",
+                OnConflict::Replace => ", which are overwritten",
+            };
+            format!("keys and libraries that the product has with other values{fate}: {keys}")
+        }
+    }];
+    if plan.new_rules > 0 {
+        lines.push(format!("it gets {} of the backup", count(plan.new_rules, "placement rule")));
+    }
+    if let Some(found) = plan.surplus.as_ref().filter(|found| found.count > 0) {
+        lines.push(surplus(found, if is_exact { "they are deleted" } else { "they are kept" }));
+    }
+    lines.join("\n")
+}
