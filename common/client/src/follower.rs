@@ -157,8 +157,14 @@ impl<C: Connection> Follower<C> {
             if self.shutdown.noticed_at.is_some() && self.silent >= LAST_QUIET {
                 return Err(FollowError::ShuttingDown);
             }
-            if !bytes.is_empty() || now >= until {
+            if !bytes.is_empty() {
                 self.shutdown.hear(&bytes);
+            } else if self.shutdown.is_in_doubt() {
+                return Err(
+                    io::Error::other("it has closed the follower's second connection").into()
+                );
+            }
+            if !bytes.is_empty() || now >= until {
                 return Ok(bytes);
             }
         }
@@ -269,6 +275,18 @@ mod tests {
     async fn dial(server: &Redis) -> [Socket; 2] {
         let dial = async || Dialer::default().dial(&server.address(), Duration::MAX).await;
         [dial().await, dial().await].map(|socket| socket.expect("it is up"))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_its_second_connection_a_follower_leaves_when_the_server_may_shut_down() {
+        let behind = Start::Behind { id: "a".into(), offset: 7 };
+        let (follower, mut server) = follow(behind, "+OK\r\n+CONTINUE\r\n").await;
+        let (mut follower, time) = (follower.expect("it continues"), Duration::from_secs(2));
+        assert_eq!(follower.fill(time).await.expect("nothing is wrong yet"), 0);
+        let getack = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
+        server.write_all(getack).await.expect("it has room");
+        assert_eq!(follower.fill(time).await.expect("it is read"), getack.len());
+        assert!(matches!(follower.fill(time).await, Err(FollowError::Lost(_))));
     }
 
     #[tokio::test]

@@ -36,6 +36,7 @@ pub(crate) struct ShutdownWatch<C> {
     is_asking: bool,
     /// The end of the last replies.
     tail: Vec<u8>,
+    ends_with_getack: bool,
     /// When the shutdown was noticed.
     pub(crate) noticed_at: Option<Duration>,
 }
@@ -51,15 +52,22 @@ impl<C: Connection> ShutdownWatch<C> {
             due_at: now + ASK_EVERY,
             is_asking: false,
             tail: Vec::new(),
+            ends_with_getack: false,
             noticed_at: replies.iter().filter_map(|it| it.bytes()).any(has_sign).then_some(now),
         })
     }
 
     /// Takes note of the latest bytes of the replication stream.
     pub(crate) fn hear(&mut self, bytes: &[u8]) {
-        if bytes.ends_with(GETACK) {
+        self.ends_with_getack = bytes.ends_with(GETACK);
+        if self.ends_with_getack {
             self.due_at = self.due_at.min(self.asked_at + ASK_SOON);
         }
+    }
+
+    /// Whether the server may be shutting down, but cannot be asked any more.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.connection.is_none() && self.ends_with_getack
     }
 
     /// Does what is due. Returns the time until the next step.

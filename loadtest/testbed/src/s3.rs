@@ -53,7 +53,8 @@ impl S3 {
         converges("S3 listens", || TcpStream::connect(("127.0.0.1", s3)).is_ok());
         let mut shell = Command::new(weed);
         shell.arg("shell").arg(format!("-master=127.0.0.1:{master}.{grpc}"));
-        let mut shell = shell.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("it runs");
+        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut shell = shell.spawn().expect("it runs");
         let mut input = shell.stdin.take().expect("it is a pipe");
         input.write_all(b"s3.bucket.create -name shop\n").expect("it reads");
         drop(input);

@@ -143,9 +143,14 @@ impl Census {
             let fits = lasting(now) == lasting(expected)
                 && now.expiring.abs_diff(expected.expiring) <= slack;
             let (keys, wanted) = (now.keys, expected.keys);
-            let why = format!(
-                "database {database} of the target has {keys} keys, and {wanted} were expected"
-            );
+            let why = match of(before).keys {
+                0 => format!(
+                    "database {database} of the target has {keys} keys, and {wanted} were expected"
+                ),
+                _ => format!(
+                    "database {database} of the target had keys before, so its count proves nothing"
+                ),
+            };
             (!fits).then_some(Doubt { depth: Depth::Keys, why })
         })
     }

@@ -58,7 +58,7 @@ mod write;
 pub use compare::Differences;
 pub use discover::{check_target, discover};
 pub use error::{ImportError, Result};
-pub use file::{Coverage, Surplus, conflicts, import_file, import_own_file};
+pub use file::{Coverage, Extra, Surplus, conflicts, import_file, import_own_file};
 pub use progress::{Phase, Progress, Seen, SourceProgress, printable};
 pub use scope::{InvalidPatterns, Scope};
 pub use server::Server;

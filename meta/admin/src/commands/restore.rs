@@ -13,7 +13,7 @@ use clap::Args;
 use codis_backup::restore::Options;
 use codis_backup::{BackupError, Catalogue, Layout, moment};
 use codis_conventions::text::count;
-use codis_import::{Coverage, Differences, Progress, Settings, Surplus};
+use codis_import::{Coverage, Differences, Extra, Progress, Settings, Surplus};
 use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::BackupResult;
@@ -108,6 +108,10 @@ fn cannot_write(path: &Path, error: impl std::fmt::Display) -> Failure {
 }
 
 impl Moment {
+    fn is_chosen(&self) -> bool {
+        self.at.is_some() || self.name.is_some()
+    }
+
     fn takes_database(&self, database: u64) -> bool {
         self.only_db.is_empty() || self.only_db.contains(&database)
     }
@@ -156,7 +160,7 @@ impl Moment {
     ) -> Result<(Plan, Layout), Failure> {
         let (store, catalogue) = self.source.open().await?;
         let point = catalogue.point(&store, self.at, self.name.as_deref()).await?;
-        let is_chosen = self.at.is_some() || self.name.is_some();
+        let is_chosen = self.is_chosen();
         let newer =
             self.check_newest((&catalogue, point.unix_ms()), if is_chosen { &[] } else { known })?;
         let options = Options {
@@ -241,7 +245,7 @@ impl Session {
         let compare = async {
             // An empty product has nothing to lose, but it may have libraries.
             if conflicts.is_none() && !exact {
-                return Ok((None, Differences::default()));
+                return Ok((None, Extra::default()));
             }
             let surplus = Surplus::of(&path, &settings, coverage).await?;
             let found = surplus.find().await?;
@@ -263,12 +267,13 @@ impl Session {
         (plan.conflicts, plan.surplus) = (conflicts, Some(found));
         self.output.json_line(&plan);
         self.output.said(&plan.text());
-        self.output.said(&restore::target(&plan, on_conflict.into(), exact));
-        if plan.is_empty() {
+        // The newest moment may be the one just after a flush.
+        if plan.is_empty() && !(exact && moment.is_chosen()) {
             let text = "there is nothing to restore: choose another time or filter. `codis-admin \
                         backup list` shows the time before each flush";
             return Err(Failure::Said(text.to_owned()));
         }
+        self.output.said(&restore::target(&plan, on_conflict.into(), exact));
         if on_conflict == OnConflict::Stop {
             self.refuse_conflicts(plan.conflicts.as_ref(), "nothing was done")?;
         }
@@ -276,21 +281,21 @@ impl Session {
         if plan.new_rules > 0 {
             stops.interrupt(self.edit(missing.replaced, missing.rules, consent, false)).await?;
         }
-        let mut deleted = None;
         if let Some(surplus) = surplus.as_ref().filter(|_| exact) {
             // First, because the servers may need the room.
-            deleted = Some(stops.interrupt(async { Ok(surplus.delete().await?) }).await?.count);
+            let deleted = stops.interrupt(async { Ok(surplus.delete().await?) }).await?;
+            self.output.said(&format!("deleted {}", count(deleted.all.count, "item")));
         }
         self.write_keys(&path, &settings, on_conflict, plan.conflicts.is_some()).await?;
         let remaining = match &surplus {
             Some(surplus) => Stops::new()?.interrupt(async { Ok(surplus.find().await?) }).await?,
-            None => Differences::default(),
+            None => Extra::default(),
         };
-        self.output.said(&plan.result(deleted, &remaining));
-        if exact && remaining.count > 0 {
+        self.output.said(&plan.result(&remaining));
+        if exact && remaining.all.count > 0 {
             return Err(Failure::Said(format!(
                 "applications have written {} during the restore: stop them, and repeat it",
-                count(remaining.count, "new item")
+                count(remaining.all.count, "new item")
             )));
         }
         self.output.said("nothing is missing");

@@ -5,7 +5,7 @@ use crate::Failure;
 use codis_backup::restore::Exported;
 use codis_backup::{Point, moment};
 use codis_conventions::text::count;
-use codis_import::{Differences, OnConflict, printable};
+use codis_import::{Differences, Extra, OnConflict, printable};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub(crate) struct Plan {
     /// The keys that the target has with other values; `None` if it is empty.
     pub(crate) conflicts: Option<Differences>,
     /// The keys and libraries that only the target has; `None` for an export.
-    pub(crate) surplus: Option<Differences>,
+    pub(crate) surplus: Option<Extra>,
     pub(crate) new_rules: usize,
     /// Commands for the placement rules that are left out.
     pub(crate) rules: Vec<String>,
@@ -124,21 +124,22 @@ impl Plan {
     }
 
     /// The lines before the verdict. `remaining` is what the product has besides.
-    pub(crate) fn result(&self, deleted: Option<u64>, remaining: &Differences) -> String {
+    pub(crate) fn result(&self, remaining: &Extra) -> String {
         let mut lines = vec![format!("restored the data as of {} from {}", self.time, self.backup)];
-        lines.extend(
-            deleted.map(|it| format!("deleted {} that it did not have", count(it, "item"))),
-        );
-        if remaining.count > 0 {
-            lines.push(surplus(remaining, "they remain, and --exact deletes them"));
-        }
+        lines.extend(surplus(remaining, "they remain, and --exact deletes them"));
         lines.join("\n")
     }
 }
 
-fn surplus(found: &Differences, fate: &str) -> String {
-    let head = format!("keys and libraries that this moment did not have: {}; {fate}", found.count);
-    found.named.iter().take(NAMED_MAX).fold(head, |text, name| format!("{text}\n  {name}"))
+fn surplus(found: &Extra, fate: &str) -> Vec<String> {
+    let Differences { count: all @ 1.., named } = &found.all else { return Vec::new() };
+    let head = format!(
+        "keys and libraries that this moment did not have, or that would have expired since: {all}; {fate}"
+    );
+    let databases =
+        found.keys.iter().map(|(of, keys)| format!("  database {of}: {}", count(keys, "key")));
+    let names = named.iter().take(NAMED_MAX).map(|name| format!("  {name}"));
+    std::iter::once(head).chain(databases).chain(names).collect()
 }
 
 /// What a restore does to the product.
@@ -158,8 +159,7 @@ pub(crate) fn target(plan: &Plan, on_conflict: OnConflict, is_exact: bool) -> St
     if plan.new_rules > 0 {
         lines.push(format!("it gets {} of the backup", count(plan.new_rules, "placement rule")));
     }
-    if let Some(found) = plan.surplus.as_ref().filter(|found| found.count > 0) {
-        lines.push(surplus(found, if is_exact { "they are deleted" } else { "they are kept" }));
-    }
+    let fate = if is_exact { "they are deleted" } else { "they are kept" };
+    lines.extend(plan.surplus.iter().flat_map(|found| surplus(found, fate)));
     lines.join("\n")
 }

@@ -143,9 +143,14 @@ fn continues(new: &pb::BackupSchedule, old: &pb::BackupSchedule) -> bool {
 }
 
 pub(super) async fn follow_schedules(shared: Arc<Shared>) {
+    let mut url = String::new();
     loop {
         let view = shared.until(|view| view.backups.schedule.is_some()).await;
         let Some(plan) = &view.backups.schedule else { continue };
+        // After a schedule has ended, a restore still needs to know how far its log went.
+        if std::mem::replace(&mut url, plan.url.clone()) != plan.url {
+            shared.newest_ms.store(0, Relaxed);
+        }
         let is_same = |new: &pb::BackupSchedule| continues(new, plan);
         tokio::select! {
             biased;
@@ -155,7 +160,6 @@ pub(super) async fn follow_schedules(shared: Arc<Shared>) {
         }
         shared.failure.lock().clear();
         shared.setback.clear();
-        shared.newest_ms.store(0, Relaxed);
     }
 }
 
@@ -245,7 +249,6 @@ async fn follow(
                 }
                 record(shared, last.insert(result)).await;
                 shared.failure.lock().clear();
-                shared.setback.clear();
                 pauses.reset();
                 if !former.is_empty() {
                     sleep(OVERLAP).await;

@@ -25,10 +25,8 @@ const MARK_LEAD_MS: u64 = 100;
 /// A segment is completed after this long in any case.
 const SEGMENT_AGE_MAX: Duration = Duration::from_millis(2500);
 
-/// How many bytes of writes may wait for the store. The masters then keep further ones, which
-/// costs them memory, so only for a while.
+/// How many bytes of writes may wait for the store. The masters then keep further ones.
 const UNSTORED_BYTES_MAX: usize = 96 << 20;
-const NO_ROOM_MAX: Duration = Duration::from_secs(5);
 
 /// For how long a probe shows that the store can be written.
 const PROBE_LASTS: Duration = Duration::from_secs(10);
@@ -227,22 +225,15 @@ impl Run {
         }
     }
 
-    /// Whether the store refuses segments.
+    /// Whether the store fails, and is not only slow.
     pub(super) fn is_refused(&self) -> bool {
         self.troubles.lock().contains_key(&OF_STORE)
+            || self.shared.retried(self.series.kind).is_some()
     }
 
-    /// Waits while too many writes are not stored, but not for long.
-    pub(super) async fn wait_for_room(&self) -> Result<()> {
-        let mut waited = Duration::ZERO;
-        while self.unstored_bytes() > UNSTORED_BYTES_MAX {
-            if waited >= NO_ROOM_MAX {
-                return Err(BackupError::Behind { url: self.store.url("") });
-            }
-            sleep(LOOK_EVERY).await;
-            waited += LOOK_EVERY;
-        }
-        Ok(())
+    /// Whether more writes may wait for the store.
+    pub(super) fn has_room(&self) -> bool {
+        self.unstored_bytes() <= UNSTORED_BYTES_MAX
     }
 
     /// Waits until there is plenty of room for writes.
@@ -254,7 +245,7 @@ impl Run {
 
     /// Waits until the store works. Fails if it is not likely to take a snapshot.
     pub(super) async fn admit_snapshot(&self) -> Result<()> {
-        while self.is_refused() || self.shared.retried(self.series.kind).is_some() {
+        while self.is_refused() {
             sleep(LOOK_EVERY).await;
         }
         if self.series.kind != Kind::Manual {

@@ -10,7 +10,14 @@ use codis_replication::{Command, LinkEvent, Writes};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
+
+/// For how long a master may have to keep writes for a store that is behind. That costs it memory.
+const DELAY_MAX: Duration = Duration::from_secs(8);
+
+/// With this delay, a master that closes the connection has probably reached its buffer limit.
+const DELAY_HARMFUL: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 pub(super) struct Stream {
     pub(super) address: String,
@@ -81,14 +88,28 @@ impl Stream {
     }
 
     pub(super) async fn pump(mut self, run: &Run, group: u32) -> Result<Infallible> {
+        // The time spent waiting for room, less the time since then that had room.
+        let mut delay = Duration::ZERO;
+        let behind = || BackupError::Behind { url: run.store.url("") };
         loop {
-            let room = self.replica.alive_during(run.wait_for_room()).await;
-            room.map_err(|error| BackupError::server(&self.address, error))??;
-            let received = match self.held.pop_front() {
+            let (began, has_room) = (Instant::now(), run.has_room());
+            let received = match self.held.pop_front_if(|_| has_room) {
                 Some(bytes) => Ok(bytes),
-                None => self.replica.receive(Duration::MAX).await,
+                None if has_room => self.replica.receive(Duration::MAX).await,
+                None => self.replica.alive_during(sleep(LOOK_EVERY)).await.map(|()| Vec::new()),
             };
-            let bytes = received.map_err(|error| BackupError::server(&self.address, error))?;
+            let bytes = match received {
+                Err(FollowError::Lost(_)) if delay > DELAY_HARMFUL => return Err(behind()),
+                received => received.map_err(|error| BackupError::server(&self.address, error))?,
+            };
+            if !has_room {
+                delay += began.elapsed();
+                if delay > DELAY_MAX {
+                    return Err(behind());
+                }
+                continue;
+            }
+            delay = delay.saturating_sub(began.elapsed());
             self.replica.link.receive(&bytes);
             self.pass_on(run, group)?;
         }

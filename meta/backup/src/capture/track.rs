@@ -47,12 +47,14 @@ pub(super) async fn keep(run: &Run, group: u32, early: Option<Stream>) -> Result
             _ = replaced => continue,
             () = outgrown(run, group) => continue,
         };
-        let is_of_store = matches!(error, BackupError::Store { .. } | BackupError::Resting { .. });
+        let is_too_slow = matches!(error, BackupError::Behind { .. }) && !run.is_refused();
+        let is_of_store =
+            is_too_slow || matches!(error, BackupError::Store { .. } | BackupError::Resting { .. });
         if run.is_new() && (is_of_store || keeper.failures >= SNAPSHOTS_MAX) {
             return Err(error);
         }
         run.troubled(group, Some(&error));
-        if is_of_store && keeper.failures > failures {
+        if is_too_slow || (is_of_store && keeper.failures > failures) {
             run.shared.setback.note(&run.store, &error).await;
         }
         let doubled = PAUSE * (1 << keeper.failures.min(DOUBLINGS_MAX));
@@ -115,7 +117,7 @@ impl TrackKeeper<'_> {
             run.shared.unless_retired().await;
             tracing::warn!(
                 "the backup of group {group} has a gap: {} no longer has the writes after offset \
-                 {}. A larger repl-backlog-size helps. A new snapshot follows",
+                 {}. Unless the store was too slow, a larger repl-backlog-size helps. A new snapshot follows",
                 master.address,
                 track.offset
             );
@@ -178,9 +180,6 @@ impl TrackKeeper<'_> {
             log.set_snapshot(group, snapshot);
         });
         self.failures = 0;
-        if !run.is_new() {
-            run.shared.setback.clear();
-        }
         drop(turn);
         pump.await
     }

@@ -22,10 +22,9 @@ const WRITES_MAX: usize = 16;
 const DELETES_MAX: usize = 1000;
 
 /// A download may take long, but not be silent for long. The environment can change both.
-const TIMEOUTS: [(ClientConfigKey, &str, &str); 2] = [
-    (ClientConfigKey::Timeout, "AWS_TIMEOUT", "24h"),
-    (ClientConfigKey::ReadTimeout, "AWS_READ_TIMEOUT", "30s"),
-];
+const TIMEOUT: (ClientConfigKey, &str, &str) = (ClientConfigKey::Timeout, "AWS_TIMEOUT", "24h");
+const SILENCE: (ClientConfigKey, &str, &str) =
+    (ClientConfigKey::ReadTimeout, "AWS_READ_TIMEOUT", "30s");
 
 /// Where credentials may come from. The library would otherwise ask a cloud's metadata service.
 const CREDENTIALS: [Key; 5] = [
@@ -39,6 +38,8 @@ const CREDENTIALS: [Key; 5] = [
 #[derive(Debug, Clone)]
 pub(super) struct Bucket {
     pub(super) s3: AmazonS3,
+    /// It has no limit for silence, because the time to send a request would count as that.
+    pub(super) writer: AmazonS3,
     pub(super) requests: Arc<Requests>,
     prefix: Path,
 }
@@ -53,15 +54,23 @@ fn profile<'a>(file: &'a str, name: &str) -> impl Iterator<Item = (Key, &'a str)
     })
 }
 
+fn with_default(
+    builder: AmazonS3Builder,
+    (key, variable, value): (ClientConfigKey, &str, &str),
+) -> AmazonS3Builder {
+    match std::env::var_os(variable) {
+        Some(_) => builder,
+        None => builder.with_config(Key::Client(key), value),
+    }
+}
+
 impl Bucket {
     pub(super) fn new(name: &str, prefix: &str, retries: Retries) -> Result<Self, String> {
         // It fails if there is a provider already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let retry = RetryConfig { max_retries: 0, ..Default::default() };
         let mut builder = AmazonS3Builder::from_env().with_bucket_name(name).with_retry(retry);
-        for (key, _, value) in TIMEOUTS.into_iter().filter(|it| std::env::var_os(it.1).is_none()) {
-            builder = builder.with_config(Key::Client(key), value);
-        }
+        builder = with_default(builder, TIMEOUT);
         if let (None, Ok(path)) = (
             builder.get_config_value(&Key::AccessKeyId),
             std::env::var("AWS_SHARED_CREDENTIALS_FILE"),
@@ -82,8 +91,9 @@ impl Bucket {
             builder = builder.with_allow_http(true);
         }
         let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
-        let s3 = builder.build().map_err(|error| error.to_string())?;
-        Ok(Self { s3, requests: Arc::new(Requests::new(retries)), prefix })
+        let build = |builder: AmazonS3Builder| builder.build().map_err(|error| error.to_string());
+        let (writer, s3) = (build(builder.clone())?, build(with_default(builder, SILENCE))?);
+        Ok(Self { s3, writer, requests: Arc::new(Requests::new(retries)), prefix })
     }
 
     fn path(&self, name: &str) -> Path {
@@ -162,8 +172,8 @@ impl Backend for Bucket {
         Box::pin(async move {
             let mode = if is_exclusive { PutMode::Create } else { PutMode::Overwrite };
             let path = self.path(name);
-            let put = || self.s3.put_opts(&path, bytes.clone().into(), mode.clone().into());
-            self.requests.run(put).await.map(drop)
+            let put = || self.writer.put_opts(&path, bytes.clone().into(), mode.clone().into());
+            self.requests.write(bytes.len(), put).await.map(drop)
         })
     }
 

@@ -39,7 +39,7 @@ impl Parts {
     }
 
     async fn send(&mut self) -> io::Result<MultipartId> {
-        let (Bucket { s3, requests, .. }, path) = (self.bucket.clone(), self.path.clone());
+        let (Bucket { s3, writer, requests, .. }, path) = (self.bucket.clone(), self.path.clone());
         let id = match &self.id {
             Some(id) => id.clone(),
             None => self.id.insert(requests.run(|| s3.create_multipart(&path)).await?).clone(),
@@ -48,16 +48,18 @@ impl Parts {
         let (number, of) = (self.stored.len() + self.running.len(), id.clone());
         let part = PutPayload::from(std::mem::take(&mut self.next));
         self.running.spawn(async move {
-            Ok((number, requests.run(|| s3.put_part(&path, &of, number, part.clone())).await?))
+            let put = || writer.put_part(&path, &of, number, part.clone());
+            Ok((number, requests.write(part.content_length(), put).await?))
         });
         Ok(id)
     }
 
     async fn complete(&mut self) -> io::Result<()> {
-        let (Bucket { s3, requests, .. }, path) = (self.bucket.clone(), self.path.clone());
+        let (Bucket { s3, writer, requests, .. }, path) = (self.bucket.clone(), self.path.clone());
         if self.id.is_none() {
             let whole = PutPayload::from(std::mem::take(&mut self.next));
-            return requests.run(|| s3.put(&path, whole.clone())).await.map(drop);
+            let put = || writer.put(&path, whole.clone());
+            return requests.write(whole.content_length(), put).await.map(drop);
         }
         let id = self.send().await?;
         self.wait(0).await?;

@@ -5,17 +5,22 @@
 
 use super::Retries;
 use codis_service::backoff::{Backoff, jitter};
+use parking_lot::Mutex;
 use std::error::Error;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// How many requests are repeated at a time. Too many at once may be why they have failed.
 const REPEATS_MAX: usize = 4;
+
+/// A write may take this long, and as long as its bytes need at this rate.
+const WRITE_TIME: Duration = Duration::from_secs(30);
+const WRITE_BYTES_PER_SECOND: usize = 256 << 10;
 
 /// The codes of HTTP that ask for another attempt.
 const PASSING: [u16; 6] = [408, 429, 500, 502, 503, 504];
@@ -90,6 +95,26 @@ impl Requests {
         Failures { requests: self, since: None, pauses: PAUSES }
     }
 
+    /// [`Self::run`] for a write, whose progress cannot be seen. Its time limit doubles whenever it has
+    /// been too short.
+    pub(super) async fn write<T, F>(&self, bytes: usize, attempt: impl Fn() -> F) -> io::Result<T>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        let limit =
+            Mutex::new(WRITE_TIME + Duration::from_secs((bytes / WRITE_BYTES_PER_SECOND) as u64));
+        let limited = || async {
+            let now = *limit.lock();
+            timeout(now, attempt()).await.unwrap_or_else(|_| {
+                *limit.lock() = now * 2;
+                let source =
+                    format!("a write of {bytes} bytes has not ended within {now:?}").into();
+                Err(object_store::Error::Generic { store: "S3", source })
+            })
+        };
+        self.run(limited).await
+    }
+
     /// Makes attempts until one succeeds. They must be harmless to repeat.
     pub(super) async fn run<T, F>(&self, attempt: impl Fn() -> F) -> io::Result<T>
     where
@@ -113,6 +138,17 @@ impl Requests {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_over_a_slow_link_gets_more_time() {
+        let (requests, began) = (Requests::new(Retries::default()), Instant::now());
+        let slow = async || {
+            sleep(Duration::from_secs(150)).await;
+            Ok(())
+        };
+        requests.write(16 << 20, slow).await.expect("the second attempt succeeds");
+        assert_eq!(began.elapsed().as_secs(), 94 + 150);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn only_a_store_that_is_known_to_exist_is_waited_for_and_only_if_its_error_may_pass() {

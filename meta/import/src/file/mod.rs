@@ -21,7 +21,7 @@ mod replay;
 mod scratch;
 mod surplus;
 
-pub use surplus::{Coverage, Surplus};
+pub use surplus::{Coverage, Extra, Surplus};
 
 use crate::census::Census;
 use crate::compare::{Depth, Differences, exist};

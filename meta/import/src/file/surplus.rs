@@ -8,7 +8,7 @@ use crate::own::TargetScan;
 use crate::wire::Pipeline;
 use crate::{ImportError, Result, Settings, functions};
 use codis_replication::rdb::Event;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 
 /// What a file would have if it had existed.
@@ -17,6 +17,16 @@ pub struct Coverage<'a> {
     pub key: &'a dyn Fn(u64, &[u8]) -> bool,
     /// Function libraries.
     pub libraries: bool,
+}
+
+/// What only the target has.
+#[derive(Debug, Default, serde::Serialize)]
+pub struct Extra {
+    /// The keys and the function libraries.
+    #[serde(flatten)]
+    pub all: Differences,
+    /// The number of keys in each database.
+    pub keys: BTreeMap<u64, u64>,
 }
 
 /// The names in a file, to compare the target with.
@@ -61,7 +71,7 @@ impl<'a> Surplus<'a> {
     ///
     /// # Errors
     /// The target cannot be read.
-    pub async fn find(&self) -> Result<Differences> {
+    pub async fn find(&self) -> Result<Extra> {
         self.visit(false).await
     }
 
@@ -69,12 +79,12 @@ impl<'a> Surplus<'a> {
     ///
     /// # Errors
     /// The target refuses that, or cannot be read.
-    pub async fn delete(&self) -> Result<Differences> {
+    pub async fn delete(&self) -> Result<Extra> {
         self.visit(true).await
     }
 
-    async fn visit(&self, deletes: bool) -> Result<Differences> {
-        let (mut found, mut seen) = (Differences::default(), HashSet::new());
+    async fn visit(&self, deletes: bool) -> Result<Extra> {
+        let (mut found, mut seen) = (Extra::default(), HashSet::new());
         let mut scan = TargetScan::new(self.settings).await?;
         while let Some((database, keys)) = scan.next().await? {
             let (sources, mut requests) =
@@ -87,7 +97,8 @@ impl<'a> Surplus<'a> {
                     continue;
                 }
                 if seen.insert(hash) {
-                    found.add(database, &key, "is not in the backup");
+                    found.all.add(database, &key, "is not restored");
+                    *found.keys.entry(database).or_default() += 1;
                 }
                 if deletes {
                     requests.add(&[b"UNLINK", &key]);
@@ -105,11 +116,11 @@ impl<'a> Surplus<'a> {
         for library in lane.call(0, &[b"FUNCTION", b"LIST"]).await?.into_list() {
             let Some(name) = library.into_fields().remove("library_name") else { continue };
             if !self.libraries.contains(&name.to_lowercase()) {
-                found.count += 1;
-                found.named.insert(
-                    0,
-                    format!("the library '{}' is not in the backup", name.escape_debug()),
-                );
+                found.all.count += 1;
+                found
+                    .all
+                    .named
+                    .insert(0, format!("the library '{}' is not restored", name.escape_debug()));
                 if deletes {
                     ImportError::of_target(
                         lane.call(0, &[b"FUNCTION", b"DELETE", name.as_bytes()]).await?,

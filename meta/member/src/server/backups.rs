@@ -128,7 +128,7 @@ impl Backups {
         api::BackupStatus {
             age_ms: stored.last_good.as_ref().map(|last| age(last.unix_ms)),
             lag_ms: continuous.map(newest).map(age),
-            newest_unix_ms: continuous.and(keeper).and_then(Keeper::newest_ms),
+            newest_unix_ms: keeper.and_then(Keeper::newest_ms),
             ordered: work(true).filter(|_| stored.ordered.is_some()),
             scheduled: work(false).filter(|_| stored.schedule.is_some()),
             stored: Some(stored),

@@ -94,3 +94,26 @@ fn a_bucket_that_takes_no_files_causes_no_snapshot_and_one_that_takes_no_snapsho
     bed.admin.run(&schedule);
     caught_up(&bed.admin, URL);
 }
+
+#[test]
+fn a_master_does_not_keep_the_writes_that_a_slow_bucket_cannot_take() {
+    let Some((s3, bed)) = start(1) else { return };
+    let mut client = bed.proxies[0].client();
+    for [master, _] in &bed.servers {
+        master.client().call(&["CONFIG", "SET", "client-output-buffer-limit", "replica 0 0 0"]);
+    }
+    bed.admin.run(&format!("backup schedule --to {URL} --continuous"));
+    caught_up(&bed.admin, URL);
+    // It takes 64 MB in that time, and never fails.
+    s3.faults.lock().delay = Duration::from_secs(20);
+    let is_named = (0..300).any(|_| {
+        fill_with_noise(&mut client, 5);
+        bed.admin.run("backup status").contains("it is slower than they are")
+    });
+    assert!(is_named);
+    s3.faults.lock().delay = Duration::ZERO;
+    converges("it spares the master", || {
+        bed.admin.run("backup status").contains("No server makes")
+    });
+    assert_eq!(bed.servers.each_ref().map(|[master, _]| forks(master)), [1, 1]);
+}

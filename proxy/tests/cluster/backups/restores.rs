@@ -13,14 +13,15 @@ fn keys_that_the_moment_did_not_have_are_counted_and_deleted_only_with_exact() {
     bed.admin.run("placement add --keys l:* --tag lists");
     fill(&mut client);
     let expected = content(&mut client);
-    bed.admin.run(&format!("backup create --to {url} --wait"));
+    let made = json(&bed.admin, &format!("backup create --to {url} --wait"));
     bed.admin.run("placement remove --all --confirm");
     write(&mut client, &["FLUSHALL", "SET s:1 later", "SET new:1 v", "SET other v"]);
     write(&mut client, &["SELECT 2", "SET new:2 v", "SELECT 0"]);
     let library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
     let libraries = usize::from(client.call(&["FUNCTION", "LOAD", library]).error().is_none());
     let restore = format!("backup restore {}", from(&url));
-    let counted = |count: usize, fate: &str| format!("did not have: {}; {fate}", count + libraries);
+    let counted =
+        |count: usize, fate: &str| format!("expired since: {}; {fate}", count + libraries);
 
     let said = bed.admin.run(&format!("{restore} --on-conflict replace --confirm"));
     assert!(said.contains(&counted(3, "they remain, and --exact")), "{said}");
@@ -37,6 +38,13 @@ fn keys_that_the_moment_did_not_have_are_counted_and_deleted_only_with_exact() {
     assert!(said.contains(&format!("deleted {} items", 2 + libraries)), "{said}");
     assert_eq!(content(&mut client), expected);
     assert!(client.run("FCALL one 0").error().is_some());
+
+    // Only a moment that was chosen may be empty.
+    client.run("SET new:3 v");
+    let only_new = format!("{restore} --exact --filter new:* --confirm");
+    assert!(bed.admin.refused(&only_new).contains("nothing to restore"));
+    bed.admin.run(&format!("{only_new} --name {}", made["series"]));
+    assert_eq!(content(&mut client), expected);
 }
 
 #[test]

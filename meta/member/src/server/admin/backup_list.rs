@@ -17,8 +17,8 @@ use crate::server::serving::Serving;
 /// How long a list may take.
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A list is reused for this many times as long as it took, so that viewers cost the store little.
-const REUSE_FACTOR: u32 = 20;
+/// A list is reused for this many times as long as it took, so that viewers cost the store less.
+const REUSE_FACTOR: u32 = 2;
 
 /// The last result for each store, and until when it is reused.
 #[derive(Default)]
@@ -47,8 +47,7 @@ pub(super) async fn list(
             let began = Instant::now();
             let late = |_| Err(format!("{url} takes too long to list").into());
             let listed = timeout(LIST_TIMEOUT, read(&url)).await.unwrap_or_else(late);
-            let factor = if listed.is_ok() { REUSE_FACTOR } else { 1 };
-            lists.insert(url, (Instant::now() + began.elapsed() * factor, listed.clone()));
+            lists.insert(url, (Instant::now() + began.elapsed() * REUSE_FACTOR, listed.clone()));
             listed
         }
     };
