@@ -196,7 +196,7 @@ impl<C: Connection> Follower<C> {
 }
 
 impl Follower<Socket> {
-    /// Goes on reporting while `work` keeps the caller from reading. Fails if the server shuts down.
+    /// Goes on reporting while `work` keeps the caller from reading. Fails at a shutdown.
     pub async fn alive_during<T>(
         &mut self,
         work: impl Future<Output = T>,

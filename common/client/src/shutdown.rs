@@ -1,8 +1,8 @@
 //! Notices when a followed server begins to shut down.
 //!
-//! From Redis 7.0 on, it then refuses writes until all replicas have acknowledged its offset, for up
-//! to `shutdown-timeout`, and saves only after that. A follower acknowledges nothing, so it has to
-//! leave. Only INFO tells of the shutdown, and a replica's own connection gets no replies.
+//! From Redis 7.0 on, it then refuses writes until all replicas have acknowledged its offset, for
+//! up to `shutdown-timeout`, and saves only after that. A follower acknowledges nothing, so it has
+//! to leave. Only INFO tells of the shutdown, and a replica's own connection gets no replies.
 
 use std::io;
 use std::time::Duration;

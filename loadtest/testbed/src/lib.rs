@@ -5,8 +5,8 @@
 //! [`Cluster`] puts these together to a whole product; each of its processes is a [`Node`].
 //! [`CodisServer`] emulates the Redis of Codis 3.2. [`Relay`] sits between two programs, and cuts,
 //! delays or swallows their traffic. A [`Sandbox`] can have machines ([`Host`]) whose cables can be
-//! cut, disks ([`SmallDisk`]) that can be filled, and a [`NameServer`]. [`S3`] is a store for backups.
-//! [`Seeds`] runs simulations.
+//! cut, disks ([`SmallDisk`]) that can be filled, and a [`NameServer`]. [`S3`] is a store for
+//! backups. [`Seeds`] runs simulations.
 //!
 //! This is test equipment: it panics with a clear message if something cannot be set up. Only
 //! [`Cluster`] and [`Node`] also return errors, because `codis-loadtest cluster` reports them. It

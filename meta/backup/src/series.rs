@@ -58,7 +58,7 @@ impl Series {
             !segments.iter().any(|it| (it.writer, it.number) == (end.writer, end.number))
         });
         let (log, hole) = names::chain(segments);
-        // Segments after the end are written in parallel, so they may arrive in any order, or never.
+        // Segments after the end are written in parallel. They arrive in any order, or never.
         let is_open =
             |hole: &u64| end.is_some_and(|end| end.writer == writer && end.number < *hole);
         let missing = hole.filter(|hole| !is_open(hole));

@@ -80,9 +80,9 @@ impl Plan {
     }
 
     pub(crate) fn text(&self) -> String {
-        let Exported { keys, bytes: size, libraries, libraries_left_out, expired, strays, modules } =
+        let Exported { keys, bytes: size, libraries, expired, strays, modules, .. } =
             &self.exported;
-        let backup = &self.backup;
+        let (backup, libraries_left_out) = (&self.backup, self.exported.libraries_left_out);
         let from_snapshots =
             format!("`codis-admin import --rdb FILE` reads them from the snapshots in {backup}");
         let (product, all) = (printable(&self.product), count(keys.values().sum::<u64>(), "key"));
@@ -95,7 +95,7 @@ impl Plan {
         for (applies, line) in [
             (*libraries > 0, format!("function libraries: {libraries}")),
             (
-                *libraries_left_out > 0,
+                libraries_left_out > 0,
                 format!(
                     "left out: function libraries, {libraries_left_out}. The same command without \
                      --filter and --only-db includes them"
@@ -106,7 +106,8 @@ impl Plan {
             (
                 *strays > 0,
                 format!(
-                    "left out, as they were on a group that did not serve them: {strays}. {from_snapshots}"
+                    "left out, as they were on a group that did not serve them: {strays}. \
+                     {from_snapshots}"
                 ),
             ),
             (!modules.is_empty(), format!("left out: data of {modules:?} that belongs to no key")),

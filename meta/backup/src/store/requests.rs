@@ -95,8 +95,8 @@ impl Requests {
         Failures { requests: self, since: None, pauses: PAUSES }
     }
 
-    /// [`Self::run`] for a write, whose progress cannot be seen. Its time limit doubles whenever it has
-    /// been too short.
+    /// [`Self::run`] for a write, whose progress cannot be seen. Its time limit doubles whenever it
+    /// has been too short.
     pub(super) async fn write<T, F>(&self, bytes: usize, attempt: impl Fn() -> F) -> io::Result<T>
     where
         F: Future<Output = object_store::Result<T>>,

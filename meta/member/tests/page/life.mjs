@@ -150,11 +150,11 @@ async function scaleOut({ page, servers: [, , c, d] }) {
   await press(page.locator('#goal'), 'Stop…');
   await submit(page, 'Stop the change of shape', {}, 'Stop');
   await gone(page.locator('#goal'));
+  await callMember(page, 'CancelSlots', { beg: 0, end: 1023 });
   await setting(page, { migration_disabled: 'false' });
 }
 
 async function rebalance({ page, proxy }) {
-  await callMember(page, 'CancelSlots', { beg: 0, end: 1023 });
   await go(page, 'Slots');
   await page.getByText('No slots are moving').waitFor();
   // None of the keys is in these slots.
@@ -266,7 +266,8 @@ async function takeSuggestion({ page, proxy }) {
 async function chooseMomentBeforeFlush(page, proxy) {
   await press(page, 'Schedule backups…');
   await submit(page, 'Schedule backups', {
-    Store: `file://${join(folder, 'continuous')}`, 'Also store all writes between the backups': true,
+    Store: `file://${join(folder, 'continuous')}`,
+    'Also store all writes between the backups': true,
   }, 'Save');
   const command = page.locator('#restore-command');
   await command.getByText('/continuous').waitFor();
@@ -279,6 +280,7 @@ async function chooseMomentBeforeFlush(page, proxy) {
   await eventually('the command is for the moment before', async () =>
     Date.parse(/--at '(.*Z)'$/.exec(await command.textContent())[1]) < flushedAt);
   await keepsNobodyOut(page, 'restorable');
+  if (SHOTS) await page.screenshot({ path: join(SHOTS, 'timeline.png'), fullPage: true });
 }
 
 async function backUp({ page, proxy }) {

@@ -60,7 +60,9 @@ async fn read(url: &str) -> Listed {
     let contents = catalogue.contents(&store).await;
     let ranges = |of: &Series| {
         let series = of.name.to_string();
-        of.seconds().into_iter().map(move |(from_unix_ms, to_unix_ms)| api::BackupRange {
+        // The start is not rounded, because a flush may follow within its second.
+        let both = of.ranges().into_iter().zip(of.seconds());
+        both.map(move |((from_unix_ms, _), (_, to_unix_ms))| api::BackupRange {
             series: series.clone(),
             from_unix_ms,
             to_unix_ms,

@@ -101,7 +101,8 @@ function timelineEvents(stretches, flushes) {
   const losses =
     flushes.map((one) => ({ at: one.unix_ms, text: flushText(one), before: one.before_unix_ms }));
   // A schedule without a log has many gaps, which must not hide a flush.
-  const latest = [losses, gaps].flatMap((all) => all.sort((a, b) => b.at - a.at).slice(0, EVENTS_MAX));
+  const latest =
+    [losses, gaps].flatMap((all) => all.sort((a, b) => b.at - a.at).slice(0, EVENTS_MAX));
   return latest.sort((a, b) => b.at - a.at);
 }
 
@@ -129,7 +130,8 @@ function timelineBar(stretches, flushes, chosenMs, choose) {
         style: { left: share(one.unix_ms - first) },
       })),
       h('span', { class: 'chosen', style: { left: share(chosenMs - first) } })),
-    h('div', { class: 'row soft small' }, h('span', {}, moment(first)), h('span', {}, moment(last))),
+    h('div', { class: 'row soft small' },
+      h('span', {}, moment(first)), h('span', {}, moment(last))),
   ];
 }
 
@@ -140,7 +142,8 @@ function timelineBar(stretches, flushes, chosenMs, choose) {
 export function timelineView(url, redraw) {
   const store = listStore(url, redraw);
   const { ranges: all = [], flushes = [], damages = [] } = store.list ?? {};
-  const warnings = [store.trouble, ...damages].map((text) => text && h('p', { class: 'bad' }, text));
+  const warnings =
+    [store.trouble, ...damages].map((text) => text && h('p', { class: 'bad' }, text));
   const stretches = joinedStretches(all);
   if (!stretches.length) return [warnings, store.list && h('p', { class: 'soft' }, t('None'))];
   const chosenMs = restorableTime(stretches, store.chosenMs ?? Infinity);
@@ -150,14 +153,17 @@ export function timelineView(url, redraw) {
   /** @param {{ target: HTMLInputElement }} event */
   const type = ({ target }) => choose(new Date(target.value).getTime() || Infinity);
   const rows = timelineEvents(stretches, flushes).map(({ at, text, before }) => [moment(at), text,
-    before > 0 && h('button', { class: 'link', onclick: () => choose(before) }, t('The moment before'))]);
+    before > 0
+      && h('button', { class: 'link', onclick: () => choose(before) }, t('The moment before'))]);
   return [
     warnings,
     timelineBar(stretches, flushes, chosenMs, choose),
     h('label', { class: 'buttons' }, t('Moment ({0})', zoneText(chosenMs)),
-      h('input', { type: 'datetime-local', step: 1, value: local.toISOString().slice(0, 19), onchange: type })),
+      h('input', { type: 'datetime-local', step: 1,
+        value: local.toISOString().slice(0, 19), onchange: type })),
     store.chosenMs !== undefined && Math.abs(store.chosenMs - chosenMs) >= SEAMLESS_MS
-      && h('p', { class: 'warn' }, t('That time cannot be restored. The command is for {0}.', moment(chosenMs))),
+      && h('p', { class: 'warn' },
+        t('That time cannot be restored. The command is for {0}.', moment(chosenMs))),
     h('p', {}, h('code', { id: 'restore-command' }, restoreCommand(url, chosenMs))),
     h('p', { class: 'soft small' },
       t('It shows a plan first. Add --exact to also delete the keys that this moment did not have.')),
