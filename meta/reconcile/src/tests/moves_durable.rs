@@ -280,8 +280,10 @@ async fn a_copy_waits_for_a_replica_that_stalls_and_does_not_overflow_its_buffer
     run_all(&to, &["CONFIG SET client-output-buffer-limit \"slave 32mb 0 0\""]);
     let meta = meta_of(&[&from], &[&to, &replica]).await;
     meta.set("migration_async_numkeys", "16").await;
-    queue(&meta, 0, 1023, 2).await;
     let drive = meta.drive("");
+    // A move gives up a replica that the leader has never seen follow.
+    until("it is seen", async || meta.state().await.groups[&2].servers[1].has_followed).await;
+    queue(&meta, 0, 1023, 2).await;
     until("it moves", async || drive.moves().keys_moved > 0).await;
     replica.process().freeze();
     until("it is told", async || failure(&meta, 0).await.contains("did not catch up")).await;
