@@ -80,9 +80,12 @@ fn moved_under_load(
     from: &CodisServer,
     to: &CodisServer,
 ) -> Traffic {
+    // An emulated server refuses the lists in the snapshot of another one.
+    bed.admin.run("config set migration_snapshot never");
     let traffic = bed.traffic();
     eventually("there is load", || traffic.answered() > sized(100, 500));
     move_all(bed, 4);
+    bed.admin.run("config set migration_snapshot always");
     assert_moved(all, from.client(), to.client());
     let moved = traffic.answered();
     eventually("there is load", || traffic.answered() > moved + sized(100, 500));
