@@ -72,7 +72,7 @@ async fn a_fourth_member_joins_gets_a_vote_and_is_removed_again() {
     let place = group.founders[&4].clone();
     change_members(&group, Change::AddLearner { id: 4, address: place }).await;
     group.all_have(&[1]).await;
-    change_members(&group, Change::Promote { id: 4 }).await;
+    // The leader gives the vote by itself.
     for id in 1..=4 {
         votes(group.node(id), &[1, 2, 3, 4]).await;
     }
