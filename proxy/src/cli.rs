@@ -7,7 +7,7 @@ use crate::compat::join::Found;
 use crate::config::{Loaded, ProxyConfig, Secret};
 use clap::Parser;
 use codis_service::address::plain;
-use codis_service::flags::{CliError, STYLES, override_secret, secret};
+use codis_service::flags::{CliError, STYLES, override_secret, override_unless_empty, secret};
 use codis_service::logging::Level;
 use std::path::PathBuf;
 
@@ -68,6 +68,14 @@ pub struct Cli {
     /// 10.0.0.5:19000
     #[arg(long, value_name = "ADDR", value_parser = plain)]
     pub host_proxy: Option<String>,
+
+    /// Overrides proxy_datacenter, unless it is empty: the zone in which this process runs
+    #[arg(long, value_name = "NAME")]
+    pub zone: Option<String>,
+
+    /// Overrides proxy_machine, unless it is empty: the machine of this process's container
+    #[arg(long, value_name = "NAME")]
+    pub machine: Option<String>,
 
     /// Follow the metadata group with these members; overrides meta_addr of the configuration
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', value_parser = plain)]
@@ -149,6 +157,8 @@ impl Cli {
         if !self.meta.is_empty() {
             config.meta_addr.clone_from(&self.meta);
         }
+        override_unless_empty(&mut config.proxy_datacenter, self.zone.as_deref());
+        override_unless_empty(&mut config.proxy_machine, self.machine.as_deref());
         // The file has been checked, so any fault now comes from a flag.
         let wrong = config.faults();
         if !wrong.is_empty() {

@@ -54,6 +54,13 @@ pub fn override_secret(
     Ok(())
 }
 
+/// Replaces a setting with a flag's value. A script that has found none may pass an empty one.
+pub fn override_unless_empty(setting: &mut String, flag: Option<&str>) {
+    if let Some(given) = flag.filter(|given| !given.is_empty()) {
+        given.clone_into(setting);
+    }
+}
+
 /// Parses the [`Period`] of a flag. A number of seconds may have an exponent.
 ///
 /// # Errors

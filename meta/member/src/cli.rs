@@ -8,7 +8,7 @@ use crate::config::{self, Configuration, Loaded, MetaConfig, Secret};
 use crate::coordinator;
 use clap::Parser;
 use codis_service::address::plain;
-use codis_service::flags::{CliError, STYLES, override_secret, secret};
+use codis_service::flags::{CliError, STYLES, override_secret, override_unless_empty, secret};
 use codis_service::logging::Level;
 use std::path::PathBuf;
 
@@ -59,6 +59,14 @@ pub struct Cli {
     /// it listens on, such as 10.0.0.5:18080
     #[arg(long, value_name = "ADDR", value_parser = plain)]
     pub host_admin: Option<String>,
+
+    /// Overrides zone, unless it is empty: the zone in which this process runs
+    #[arg(long, value_name = "NAME")]
+    pub zone: Option<String>,
+
+    /// Overrides machine, unless it is empty: the machine of this process's container
+    #[arg(long, value_name = "NAME")]
+    pub machine: Option<String>,
 
     /// Write the process id to this file; it is removed at shutdown
     #[arg(long, value_name = "FILE")]
@@ -112,6 +120,8 @@ impl Cli {
         if let Some(address) = &self.host_admin {
             config.host_admin.clone_from(address);
         }
+        override_unless_empty(&mut config.zone, self.zone.as_deref());
+        override_unless_empty(&mut config.machine, self.machine.as_deref());
         // The file has been checked already, so any fault comes from a flag.
         let wrong: Vec<String> = config.check().iter().map(ToString::to_string).collect();
         if !wrong.is_empty() {

@@ -495,6 +495,9 @@ table! { (Severity, Effect, Remedy);
     ReplicaReplaced { server, group } Risk None CheckServer
         "replica {server} of group {group} is down, and a spare is taking its place"
         "组 {group} 的从节点 {server} 已宕机，备用服务器正在接替";
+    MasterAwaitsSuccessor { server, group } Note None CheckServer
+        "master {server} of group {group} is about to be stopped, and waits for a replica that is in sync. Start one"
+        "组 {group} 的主节点 {server} 即将停止，正在等待一个已同步的从节点。请启动一个从节点";
     NoSpareFits { server, group, size } Risk None ListSpares
         "replica {server} of group {group} is down, and no spare can replace it. Add one with at least {size} of \
          memory and the master's release or a newer one, on another host and in another zone than the master"

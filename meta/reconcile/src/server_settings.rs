@@ -108,6 +108,13 @@ impl ServerSettings {
         }
     }
 
+    /// The value of a setting on a server, while none is being tried.
+    pub(super) async fn read(&self, address: &str, name: &str) -> Option<String> {
+        let _changing = self.given.lock().await;
+        let call = |mut kept: Kept| async move { setting(&mut kept, name).await };
+        self.connections.call(address, "CONFIG GET", call).await.ok().flatten()
+    }
+
     /// Finds out whether the servers and `others` accept `values`. They keep their present ones.
     pub(super) async fn try_out<M: Member, S: Servers>(
         &self,

@@ -333,6 +333,7 @@ fn seen(it: &pb::ServersSeen) -> String {
         ("far behind its master", in_step(false).map(|(server, _)| server).collect()),
         ("new announced name", it.announces.keys().collect()),
         ("new name in its master's list", it.listed_as.keys().collect()),
+        ("new announced zone", it.zones.keys().collect()),
         ("back, and left unchanged", it.kept.keys().collect()),
     ];
     let said = lists.iter().filter(|(_, servers)| !servers.is_empty());

@@ -7,6 +7,7 @@ use super::{groups, placement_rules, server_settings, settings, spares, text, ve
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::goal::Phase;
+use std::collections::BTreeMap;
 
 /// The goal, unless it has been reached or cancelled.
 #[must_use]
@@ -45,6 +46,10 @@ pub(super) fn set(data: &mut pb::State, change: &pb::GoalSet) -> Result<(), Refu
         "another create, scale or apply has begun since this one was planned: plan it again".into()
     })?;
     check(data, &goal)?;
+    let originals = change.originals.clone().filter(|_| data.version >= version::V5);
+    if let Some(pb::Originals { settings, server_settings }) = &originals {
+        check_settings(data, settings, server_settings)?;
+    }
     Refusal::whole(data, |data| {
         for address in change.removed.iter().cloned() {
             spares::remove(data, &pb::SpareRemove { address, at_once: false })?;
@@ -58,21 +63,47 @@ pub(super) fn set(data: &mut pb::State, change: &pb::GoalSet) -> Result<(), Refu
                 spare.datacenter.clone_from(datacenter);
             }
         }
-        cancel_moves_to(data, &goal.drained);
+        cancel_outdated_moves(data, &goal.drained);
+        data.originals = originals.or(data.originals.take());
         data.goal = Some(pb::Goal { number, phase: Phase::Running.into(), ..goal });
         Ok(())
     })
 }
 
-/// Cancels the moves to groups that are to be drained, unless proxies know of them already.
-pub fn cancel_moves_to(data: &mut pb::State, drained: &[u32]) {
+/// The groups that the running goal drains, and that the next one keeps, which drains `drained`.
+/// Before cluster version 5, their drain continues.
+#[must_use]
+pub fn kept_after_all(data: &pb::State, drained: &[u32]) -> Vec<u32> {
+    let running = running(data).filter(|_| data.version >= version::V5);
+    let before = running.into_iter().flat_map(|goal| &goal.drained);
+    before.filter(|id| !drained.contains(id) && data.groups.contains_key(id)).copied().collect()
+}
+
+/// Cancels the moves that work against a goal which drains `drained`, unless proxies know of them
+/// already.
+pub fn cancel_outdated_moves(data: &mut pb::State, drained: &[u32]) {
     use pb::slot_action::Phase::{Copying, Pending};
-    for slot in &mut data.slots {
-        slot.action.take_if(|action| {
-            drained.contains(&action.target)
+    let kept = kept_after_all(data, drained);
+    for pb::Slot { group, action, .. } in &mut data.slots {
+        action.take_if(|action| {
+            (drained.contains(&action.target) || kept.contains(group))
                 && matches!(action.phase, Some(Pending(_) | Copying(_)))
         });
     }
+}
+
+/// Refuses names and values of settings that could not be stored.
+///
+/// # Errors
+/// The first one that is wrong.
+pub fn check_settings(
+    data: &pb::State,
+    of_product: &BTreeMap<String, String>,
+    of_servers: &BTreeMap<String, String>,
+) -> Result<(), Refusal> {
+    let mut scratch = pb::State { version: data.version, ..pb::State::default() };
+    settings::set_values(&mut scratch, of_product)?;
+    of_servers.iter().try_for_each(|(name, it)| server_settings::check(data.version, name, it))
 }
 
 /// Refuses a goal with a step that could never be taken.
@@ -95,11 +126,7 @@ fn check(data: &pb::State, goal: &pb::Goal) -> Result<(), Refusal> {
             )
         })?;
     }
-    let mut scratch = pb::State { version: data.version, ..pb::State::default() };
-    settings::set_values(&mut scratch, &goal.settings)?;
-    for (name, value) in &goal.server_settings {
-        server_settings::check(data.version, name, value)?;
-    }
+    check_settings(data, &goal.settings, &goal.server_settings)?;
     let rules = goal.placement.as_ref().map_or(&[][..], |placement| &placement.rules);
     placement_rules::check_rules(rules).map_err(|what| Refusal::new(Code::InvalidValue, what))
 }

@@ -149,6 +149,12 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
             groups::get_mut(data, group).servers[place].listed_as.clone_from(name);
         }
     }
+    for (address, zone) in &change.zones {
+        let is_valid = data.version >= V5 && text::check_text("zone", zone, NAME_BYTES_MAX).is_ok();
+        if let Some((group, place)) = groups::find(data, address).filter(|_| is_valid) {
+            groups::get_mut(data, group).servers[place].datacenter.clone_from(zone);
+        }
+    }
     for (address, in_step) in &change.in_step {
         let run = change.in_step_runs.get(address);
         let is_of_now = |server: &&mut pb::Server| run.is_none_or(|run| *run == server.run_id);

@@ -3,7 +3,7 @@
 //! The current membership is part of Raft, not of this state. A record outlives the membership,
 //! because an id that was used must not be reused with an empty data directory.
 
-use super::limits::{MEMBERS_SEEN_MAX, NAME_BYTES_MAX};
+use super::limits::{ADDRESS_BYTES_MAX, MEMBERS_SEEN_MAX, NAME_BYTES_MAX};
 use super::refusal::Refusal;
 use super::text;
 use super::version::V5;
@@ -15,8 +15,10 @@ pub(super) fn started(data: &mut pb::State, change: &pb::MemberStarted) -> Resul
         "the command names no member: report it".into()
     })?;
     text::check_text("member's version", &change.version, NAME_BYTES_MAX)?;
-    let zone = if data.version >= V5 { change.zone.clone() } else { String::new() };
+    let since_v5 = |text: &String| if data.version >= V5 { text.clone() } else { String::new() };
+    let (zone, machine) = (since_v5(&change.zone), since_v5(&change.machine));
     text::check_text("member's zone", &zone, NAME_BYTES_MAX)?;
+    text::check_text("member's machine", &machine, ADDRESS_BYTES_MAX)?;
     let seen = &mut data.members_seen;
     let room = seen.contains_key(&change.id) || seen.len() < MEMBERS_SEEN_MAX;
     Refusal::unless(room, Code::LimitReached, || {
@@ -26,6 +28,6 @@ pub(super) fn started(data: &mut pb::State, change: &pb::MemberStarted) -> Resul
         )
     })?;
     let (version, start_unix_ms) = (change.version.clone(), change.start_unix_ms);
-    seen.insert(change.id, pb::MemberRecord { version, start_unix_ms, zone });
+    seen.insert(change.id, pb::MemberRecord { version, start_unix_ms, zone, machine });
     Ok(())
 }

@@ -152,6 +152,9 @@ pub(super) fn take_back(
 pub(super) fn retire(data: &mut pb::State, change: &pb::ServerRetire) -> Result<(), Refusal> {
     check_version(data)?;
     let (group, position) = sync::place(data, &change.address)?;
+    if change.fate() == Fate::Discarded {
+        version::need(data, version::V5, "a server that leaves cannot be emptied")?;
+    }
     let server = data.groups[&group].servers[position].clone();
     let address = server.address.clone();
     refuse_full(data, &address)?;
@@ -162,6 +165,9 @@ pub(super) fn retire(data: &mut pb::State, change: &pb::ServerRetire) -> Result<
         Fate::Pool => {}
         Fate::Emptied => spare.expendable_run = server.run_id,
         Fate::Freed => (spare.leaves, spare.detaches) = (true, true),
+        Fate::Discarded => {
+            (spare.leaves, spare.detaches, spare.expendable_run) = (true, true, server.run_id);
+        }
     }
     data.spares.insert(address, spare);
     Ok(())

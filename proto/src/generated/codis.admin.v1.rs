@@ -280,6 +280,14 @@ pub struct PlanShapeRequest {
     /// counts as 4. The plan needs no later ones.
     #[prost(uint32, tag = "4")]
     pub caller_version: u32,
+    /// Leave nothing of earlier declarations behind. The settings that these have changed with
+    /// `prune`, and that this one omits, get their former values. Replicas that leave the product are
+    /// emptied. Since cluster version 5.
+    #[prost(bool, tag = "5")]
+    pub prune: bool,
+    /// Only list the steps. No key is sampled, no setting is tried, and the plan has no `change`.
+    #[prost(bool, tag = "6")]
+    pub brief: bool,
 }
 /// Nested message and enum types in `PlanShapeRequest`.
 pub mod plan_shape_request {

@@ -202,6 +202,9 @@ pub struct Stats {
     /// The servers whose replies have been late for over a second.
     #[prost(message, repeated, tag = "41")]
     pub overloads: ::prost::alloc::vec::Vec<Overload>,
+    /// Its setting `proxy_machine`.
+    #[prost(string, tag = "42")]
+    pub machine: ::prost::alloc::string::String,
 }
 /// A server that cannot keep up with its requests.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -117,6 +117,24 @@ pub struct State {
     /// The risks that operators accept. Since cluster version 5.
     #[prost(message, repeated, tag = "33")]
     pub acknowledged_risks: ::prost::alloc::vec::Vec<Risk>,
+    /// Since cluster version 5.
+    #[prost(message, optional, tag = "34")]
+    pub originals: ::core::option::Option<Originals>,
+}
+/// The values that settings had before `apply --prune` changed them. They return when its file omits
+/// these settings.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Originals {
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub settings: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub server_settings: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// A problem about the setup of a group.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -409,7 +427,8 @@ pub mod goal {
         /// Whether it becomes a spare. Otherwise it leaves the product with its data.
         #[prost(bool, tag = "2")]
         pub to_pool: bool,
-        /// Whether an operator has agreed that its keys are deleted.
+        /// Whether an operator has agreed that its keys are deleted. Without `to_pool`, that holds only
+        /// while it is a replica in step, and since cluster version 5.
         #[prost(bool, tag = "3")]
         pub wipe: bool,
     }
@@ -598,6 +617,8 @@ pub struct MemberRecord {
     /// Since cluster version 5.
     #[prost(string, tag = "3")]
     pub zone: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub machine: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Slot {
@@ -1595,6 +1616,13 @@ pub struct ServersSeen {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// The zones that servers announce, by address. They replace `Server.datacenter`. Since cluster
+    /// version 5.
+    #[prost(btree_map = "string, string", tag = "12")]
+    pub zones: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// The process of one server now answers under the address of another server, and no longer under
 /// its own. Since cluster version 5.
@@ -1680,6 +1708,9 @@ pub struct GoalSet {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// If set, it replaces `State.originals`. Ignored before cluster version 5.
+    #[prost(message, optional, tag = "5")]
+    pub originals: ::core::option::Option<Originals>,
 }
 /// Gives up what is left of the goal. Syncs and moves that have begun continue.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1778,6 +1809,8 @@ pub mod server_retire {
         Emptied = 2,
         /// It leaves the product with its data.
         Freed = 3,
+        /// Its data is deleted, and it leaves the product. Since cluster version 5.
+        Discarded = 4,
     }
     impl Fate {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1790,6 +1823,7 @@ pub mod server_retire {
                 Self::Pool => "FATE_POOL",
                 Self::Emptied => "FATE_EMPTIED",
                 Self::Freed => "FATE_FREED",
+                Self::Discarded => "FATE_DISCARDED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1799,6 +1833,7 @@ pub mod server_retire {
                 "FATE_POOL" => Some(Self::Pool),
                 "FATE_EMPTIED" => Some(Self::Emptied),
                 "FATE_FREED" => Some(Self::Freed),
+                "FATE_DISCARDED" => Some(Self::Discarded),
                 _ => None,
             }
         }
@@ -2206,6 +2241,8 @@ pub struct MemberStarted {
     /// Ignored before cluster version 5.
     #[prost(string, tag = "4")]
     pub zone: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub machine: ::prost::alloc::string::String,
 }
 /// An operator adds or removes a member of the group. This is for the history: Raft has the members.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

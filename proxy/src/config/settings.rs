@@ -130,6 +130,9 @@ settings! {
 
         /// The data center of the proxy. Reads prefer replicas in the same one.
         (Restart) proxy_datacenter: String = String::new();
+        /// The name of the proxy's machine, if it runs in a container with an address of its own.
+        /// `codis-admin status` needs it to tell what the product survives.
+        (Restart) proxy_machine: String = String::new();
         /// The most sessions (client connections) at a time, on all shards together. Any more are
         /// answered with an error and closed.
         (Live) proxy_max_clients: usize = 10_000, in 1..=1_000_000;

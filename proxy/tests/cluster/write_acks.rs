@@ -91,6 +91,7 @@ fn a_proxy_without_the_metadata_group_serves_reads_only_while_the_master_has_its
         client.call(&["GET", &key]).error().is_some_and(|error| error.starts_with("MASTERDOWN"))
     });
     eventually("the proxy is unhealthy", || health() == 503);
+    assert_eq!(bed.proxies[0].admin("/readyz").status, 200, "it serves better than none");
     assert_eq!(client.call(&["GET", &elsewhere]), Value::NullBulk, "other groups go on");
     replica.client().run(&format!("REPLICAOF 127.0.0.1 {}", master.port()));
     converges("it serves again", || client.call(&["GET", &key]) == Value::bulk("old"));

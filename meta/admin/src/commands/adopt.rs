@@ -111,7 +111,7 @@ impl Session {
             caller_version: codis_state::VERSION,
             mode: api::plan_shape_request::Mode::Apply.into(),
             declaration: Some(declared),
-            wipe: Vec::new(),
+            ..Default::default()
         };
         // Nothing else of the plan matters, not even whether there is one.
         let plan = self.client.call_for(super::shape::PLAN_TIME, request, Api::plan_shape).await;

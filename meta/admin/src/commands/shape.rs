@@ -6,6 +6,7 @@ use crate::lists::{self, List};
 use crate::{Failure, declaration, output};
 use api::plan_shape_request::Mode;
 use clap::Args;
+use codis_conventions::text::count;
 use codis_member::client::{Api, ClientError};
 use codis_problems::Code;
 use codis_proto::admin::v1 as api;
@@ -88,6 +89,13 @@ pub(crate) struct Apply {
     /// Only take out the groups and servers that the file no longer has
     #[arg(long)]
     shrink_only: bool,
+    /// Undo the settings of an earlier `apply --prune` that the file omits, and empty the replicas
+    /// that leave
+    #[arg(long)]
+    prune: bool,
+    /// Change nothing, and exit with 1 unless the product is as the file says and no slot moves
+    #[arg(long, conflicts_with_all = ["confirm", "detach", "wait", "wipe", "shrink_only"])]
+    check: bool,
     #[command(flatten)]
     order: Order,
 }
@@ -99,6 +107,15 @@ fn read(file: &Path) -> Result<api::Declaration, Failure> {
     read.map_err(|why| Failure::Said(format!("cannot use {}: {why}", file.display())))
 }
 
+fn request(mode: Mode, declared: api::Declaration) -> api::PlanShapeRequest {
+    api::PlanShapeRequest {
+        mode: mode.into(),
+        declaration: Some(declared),
+        caller_version: codis_state::VERSION,
+        ..Default::default()
+    }
+}
+
 impl Session {
     pub(super) async fn create(
         &mut self,
@@ -106,7 +123,7 @@ impl Session {
     ) -> Result<(), Failure> {
         let servers = lists::joined(servers);
         let declared = api::Declaration { servers, replicas: Some(replicas), ..Default::default() };
-        self.reshape(Mode::Create, declared, order).await
+        self.reshape(request(Mode::Create, declared), order).await
     }
 
     pub(super) async fn scale(&mut self, scale: Scale) -> Result<(), Failure> {
@@ -123,15 +140,32 @@ impl Session {
         }
         let servers = lists::joined(servers);
         let declared = api::Declaration { servers, groups, replicas, ..Default::default() };
-        self.reshape(Mode::Scale, declared, order).await
+        self.reshape(request(Mode::Scale, declared), order).await
     }
 
     pub(super) async fn apply(
         &mut self,
-        Apply { file, shrink_only, order }: Apply,
+        Apply { file, shrink_only, prune, check, order }: Apply,
     ) -> Result<(), Failure> {
-        self.reshape(if shrink_only { Mode::Shrink } else { Mode::Apply }, read(&file)?, order)
-            .await
+        let mode = if shrink_only { Mode::Shrink } else { Mode::Apply };
+        let request = api::PlanShapeRequest { prune, brief: check, ..request(mode, read(&file)?) };
+        if check { self.check_shape(request).await } else { self.reshape(request, order).await }
+    }
+
+    /// Fails unless a plan has nothing to do, and no slot moves.
+    async fn check_shape(&mut self, request: api::PlanShapeRequest) -> Result<(), Failure> {
+        let plan = self.client.call_for(PLAN_TIME, request, Api::plan_shape).await?;
+        let obstacles = plan.obstacles.iter().map(output::problem);
+        let mut left: Vec<String> = obstacles.chain(plan.steps.clone()).collect();
+        left.extend(self.shape().await?.waits.iter().map(output::problem));
+        let moving = self.client.call(api::GetMovesRequest {}, Api::get_moves).await?.moves.len();
+        left.extend((moving > 0).then(|| format!("finish the moves of {}", count(moving, "slot"))));
+        if left.is_empty() {
+            return self
+                .output
+                .line("codis.admin.v1.ShapePlan", &plan, || output::shape::plan(&plan));
+        }
+        Err(Failure::Said(format!("the product differs from the file:\n  {}", left.join("\n  "))))
     }
 
     pub(super) async fn export_shape(&mut self) -> Result<(), Failure> {
@@ -163,16 +197,10 @@ impl Session {
     /// Shows the difference, asks, and waits until the leader has done the work.
     async fn reshape(
         &mut self,
-        mode: Mode,
-        declared: api::Declaration,
+        request: api::PlanShapeRequest,
         order: Order,
     ) -> Result<(), Failure> {
-        let request = api::PlanShapeRequest {
-            mode: mode.into(),
-            declaration: Some(declared),
-            wipe: lists::joined(order.wipe),
-            caller_version: codis_state::VERSION,
-        };
+        let request = api::PlanShapeRequest { wipe: lists::joined(order.wipe), ..request };
         for attempt in 1.. {
             let plan = self.plan_shape(&request).await?;
             if !self.output.is_for_people() || !plan.steps.is_empty() || plan.obstacles.is_empty() {

@@ -6,7 +6,7 @@ use crate::auth::Token;
 use crate::daemon::Times;
 use codis_service::address::host_port;
 use codis_service::config::{Configuration, Fault, Table};
-use codis_state::limits::NAME_BYTES_MAX;
+use codis_state::limits::{ADDRESS_BYTES_MAX, NAME_BYTES_MAX};
 
 /// Ticks per heartbeat. Two, so that random election timeouts can differ by less than a heartbeat.
 const HEARTBEAT_TICKS: u32 = 2;
@@ -57,9 +57,13 @@ fn names(config: &MetaConfig, found: &mut Vec<Fault>) {
     for (key, _) in others.iter().filter(|(_, password)| Token::new(password.expose()).is_err()) {
         found.push(Fault::new(key, "has a control character; choose another password"));
     }
-    if config.zone.len() > NAME_BYTES_MAX || config.zone.contains(char::is_control) {
-        let what = format!("must have at most {NAME_BYTES_MAX} bytes, and no control character");
-        found.push(Fault::new("zone", what));
+    let places =
+        [("zone", &config.zone, NAME_BYTES_MAX), ("machine", &config.machine, ADDRESS_BYTES_MAX)];
+    for (key, name, bytes_max) in places {
+        if name.len() > bytes_max || name.contains(char::is_control) {
+            let what = format!("must have at most {bytes_max} bytes, and no control character");
+            found.push(Fault::new(key, what));
+        }
     }
     if config.data_dir.is_empty() {
         let what = "is empty; give the directory for this member's log";

@@ -69,6 +69,8 @@ settings! {
         /// The zone of this member, from which status tells whether the product survives the loss
         /// of a zone. If empty, it is the zone of the servers and proxies on its machine.
         (Restart) zone: String = String::new();
+        /// The name of this member's machine, if it runs in a container with an address of its own.
+        (Restart) machine: String = String::new();
 
         /// How long members wait for a silent leader before they elect another one. Each adds a
         /// random part, up to the same time again, so that they do not all start an election at

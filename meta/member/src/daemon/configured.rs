@@ -64,6 +64,7 @@ impl Plan {
             own: config.own_member(),
             founders: config.founding_members(),
             zone: config.zone.clone(),
+            machine: config.machine.clone(),
             settings: config.initial_settings(),
             times: config.ticks(),
             tls: tls(config)?,

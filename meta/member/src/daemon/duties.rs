@@ -58,8 +58,8 @@ async fn begin(plan: &Plan, node: &Node) -> Result<(), String> {
         async || node.read_stale(|state| state.data().version < V5).await == Ok(true);
     let was_upgrading = is_upgrading().await;
     say_started(plan, node).await;
-    // The older rules have ignored the zone.
-    if was_upgrading && !plan.zone.is_empty() {
+    // The older rules have ignored the zone and the machine.
+    if was_upgrading && !(plan.zone.is_empty() && plan.machine.is_empty()) {
         while is_upgrading().await {
             sleep(ATTEMPT).await;
         }
@@ -104,6 +104,7 @@ async fn say_started(plan: &Plan, node: &Node) {
         version: codis_service::release::VERSION.to_owned(),
         start_unix_ms: unix_ms(),
         zone: plan.zone.clone(),
+        machine: plan.machine.clone(),
     };
     loop {
         let mut standing = node.standing();

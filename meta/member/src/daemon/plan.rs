@@ -44,6 +44,8 @@ pub struct Plan {
     pub founders: BTreeMap<u64, String>,
     /// The member's zone; empty for none.
     pub zone: String,
+    /// The name of its machine; empty if its address tells.
+    pub machine: String,
     /// The settings of a new product that differ from their defaults.
     pub settings: BTreeMap<String, String>,
     /// The times of the member.

@@ -63,6 +63,7 @@ impl Group {
         let address = self.founders[&id].clone();
         Plan {
             zone: String::new(),
+            machine: String::new(),
             product: "demo".into(),
             product_auth: Secret::new("secret"),
             listen: self.listens.get(&id).unwrap_or(&address).clone(),

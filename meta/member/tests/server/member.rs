@@ -170,6 +170,10 @@ impl Operations for FakeServers {
         Err(OperationError::NoServer)
     }
 
+    async fn setting(&self, _: &str, _: &str) -> Option<String> {
+        None
+    }
+
     async fn enforce_settings(&self) -> OperationResult<()> {
         Err(OperationError::NoServer)
     }

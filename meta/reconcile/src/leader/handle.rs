@@ -111,6 +111,10 @@ impl Operations for Reconciler {
         self.settings.try_out(&self.context, values, others).await
     }
 
+    async fn setting(&self, addr: &str, name: &str) -> Option<String> {
+        self.settings.read(addr, name).await
+    }
+
     async fn enforce_settings(&self) -> Result<()> {
         self.settings.enforce(&self.context, |_| true).await
     }

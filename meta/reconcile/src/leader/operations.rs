@@ -58,6 +58,9 @@ pub trait Operations: Send + Sync + 'static {
         others: &[String],
     ) -> Result<()>;
 
+    /// The value of a setting on a server; `None` if it does not say.
+    async fn setting(&self, addr: &str, name: &str) -> Option<String>;
+
     /// Gives every server the stored settings now. After an error, the reconciler retries.
     async fn enforce_settings(&self) -> Result<()>;
 

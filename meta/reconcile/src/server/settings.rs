@@ -36,6 +36,8 @@ section! {
         /// Otherwise it evicts keys on its own as a replica.
         ignores_maxmemory: bool = "slave-ignore-maxmemory",
         min_replicas: u64 = "min-replicas-to-write",
+        /// See [`super::announced`].
+        title: String = "proc-title-template",
         replies_max: String = "client-output-buffer-limit",
         clients_max: String = "maxmemory-clients";
         /// The names and values, only for operators.
@@ -60,6 +62,7 @@ impl Settings {
             (ANNOUNCED, true),
             ("slave-announce-port", true),
             ("slave-ignore-maxmemory", memory.limit_bytes().is_some()),
+            ("proc-title-template", true),
             (REPLIES_MAX, true),
             (CLIENTS_MAX, true),
         ];

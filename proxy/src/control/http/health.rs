@@ -1,4 +1,8 @@
-//! `/healthz`: whether this proxy should get traffic.
+//! Whether this proxy should get traffic.
+//!
+//! `/healthz` fails if another proxy may serve better. That suits a load balancer which uses all
+//! proxies when none is healthy. `/readyz` fails only if the proxy serves nobody, for those that
+//! never use a proxy which fails, such as a Kubernetes Service.
 
 use super::super::replaced;
 use super::super::state::{Snapshot, State};
@@ -21,7 +25,7 @@ const SILENT_MIN: Duration = Duration::from_secs(2);
 /// How long all masters may be unreached, as in simultaneous failovers.
 const UNREACHED_MAX: Duration = Duration::from_secs(5);
 
-/// The `/healthz` page.
+/// The page of both checks.
 ///
 /// Offline slots and servers that are down are shown, but do not make the proxy unhealthy: another
 /// proxy could not serve them better. A proxy that fails every request is unhealthy, unless that is
@@ -50,12 +54,27 @@ struct Down {
     error: String,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Check {
+    Health,
+    Readiness,
+}
+
 /// `GET /healthz`: 200, or 503 with the reasons.
 pub(super) async fn healthz(extract::State(state): extract::State<Arc<State>>) -> Response {
+    page(&state, Check::Health).await
+}
+
+/// `GET /readyz`: the same, without the reasons that leave some requests working.
+pub(super) async fn readyz(extract::State(state): extract::State<Arc<State>>) -> Response {
+    page(&state, Check::Readiness).await
+}
+
+async fn page(state: &Arc<State>, check: Check) -> Response {
     let snapshot = state.snapshot().await;
-    let health = health(&state, &snapshot).await;
-    let healthy = health.reasons.is_empty();
-    json(if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, &health)
+    let health = health(state, &snapshot, check).await;
+    let passes = health.reasons.is_empty();
+    json(if passes { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, &health)
 }
 
 /// Whether clients should connect to this proxy.
@@ -65,11 +84,14 @@ pub(crate) async fn is_healthy(state: &Arc<State>) -> bool {
 
 /// [`is_healthy`] at the time of a snapshot.
 pub(crate) async fn is_healthy_in(state: &State, snapshot: &Snapshot) -> bool {
-    health(state, snapshot).await.reasons.is_empty()
+    health(state, snapshot, Check::Health).await.reasons.is_empty()
 }
 
-async fn health(state: &State, snapshot: &Snapshot) -> Health {
-    let mut reasons: Vec<String> = snapshot.missing.iter().map(ToString::to_string).collect();
+async fn health(state: &State, snapshot: &Snapshot, check: Check) -> Health {
+    let mut reasons = Vec::new();
+    if check == Check::Health || snapshot.shards.is_empty() {
+        reasons.extend(snapshot.missing.iter().map(ToString::to_string));
+    }
     if state.is_draining() {
         reasons.push("the proxy is shutting down: connect to another one".into());
     }
@@ -90,12 +112,14 @@ async fn health(state: &State, snapshot: &Snapshot) -> Health {
                 .into(),
         );
     }
-    reasons.extend(replaced::masters(state, snapshot).await.iter().map(|master| {
-        format!(
-            "{master} may have been replaced: it has lost replicas, and this proxy cannot reach \
-             the metadata group"
-        )
-    }));
+    if check == Check::Health {
+        reasons.extend(replaced::masters(state, snapshot).await.iter().map(|master| {
+            format!(
+                "{master} may have been replaced: it has lost replicas, and this proxy cannot \
+                 reach the metadata group"
+            )
+        }));
+    }
     let down = snapshot.totals.servers.iter().filter(|(_, server)| {
         server.in_state(BackendState::Down) > 0 && server.in_state(BackendState::Ready) == 0
     });

@@ -71,8 +71,9 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 
 /// The list of pages that an unknown path returns.
-const PAGES: [&str; 21] = [
+const PAGES: [&str; 22] = [
     "GET /healthz",
+    "GET /readyz",
     "GET /metrics",
     "GET /proxy",
     "GET /proxy/model",
@@ -96,8 +97,9 @@ const PAGES: [&str; 21] = [
 ];
 
 /// Pages that are generated once for all clients that request them at the same time.
-const SHARED: [&str; 7] = [
+const SHARED: [&str; 8] = [
     "/healthz",
+    "/readyz",
     "/metrics",
     "/proxy",
     "/proxy/model",
@@ -111,6 +113,7 @@ fn router(state: Arc<State>) -> Router {
     Router::new()
         .route("/", get(|| async { Redirect::temporary("/proxy") }))
         .route("/healthz", get(health::healthz))
+        .route("/readyz", get(health::readyz))
         .route("/metrics", get(metrics::metrics))
         .merge(api::routes())
         .fallback(async || hint(StatusCode::NOT_FOUND, "there is no such page"))

@@ -77,6 +77,7 @@ async fn a_proxy_all_of_whose_slots_are_offline_is_not_healthy() {
     let page = get(&running, "/healthz").await;
     assert_eq!(page.status, 503);
     assert_eq!(page.json()["reasons"][0], "every slot is offline: each request gets an error");
+    assert_eq!(get(&running, "/readyz").await.status, 503);
 }
 
 #[tokio::test]
@@ -101,6 +102,7 @@ async fn a_proxy_that_lost_a_shard_is_not_healthy_and_says_which() {
     let page = get(&running, "/healthz").await;
     assert_eq!(page.status, 503);
     assert_eq!(page.json()["reasons"][0], "shard 1 has ended; restart the proxy");
+    assert_eq!(get(&running, "/readyz").await.status, 200, "one shard serves better than none");
     let metrics = get(&running, "/metrics").await;
     assert_eq!(metrics.status, 200);
     assert!(metrics.body.contains("codis_shard_up{shard=\"1\"} 0\n"));
@@ -117,6 +119,7 @@ async fn a_draining_proxy_fails_its_health_check() {
     let page = get(&running, "/healthz").await;
     assert_eq!(page.status, 503);
     assert!(page.body.contains("shutting down"), "{}", page.body);
+    assert_eq!(get(&running, "/readyz").await.status, 503);
 }
 
 #[tokio::test]

@@ -94,6 +94,7 @@ async fn count(state: &State) -> wire::Stats {
         // A successor serves the same addresses, and may not have reported yet.
         serves: (is_healthy && !state.is_draining()) || state.successor().is_some(),
         place: state.place(),
+        machine: snapshot.config.proxy_machine.clone(),
         knows_short_cursors: true,
         reaches_no_master: http::unreached_masters(&snapshot) > 0,
         failing: false,

@@ -1,12 +1,14 @@
 //! Products that are made with `create`, and changed with `scale`, `apply` and spares.
 
 mod adopt;
+mod announcements;
 mod declared;
 mod health;
 mod losses;
 mod machines;
 mod restores;
 mod risks;
+mod rollbacks;
 mod servers;
 mod spares;
 mod starts;

@@ -5,6 +5,7 @@ use codis_problems::{Notes as _, Problem, attach, phrase, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Observation, OperationError, only_copy};
+use codis_state::server_settings::HARMLESS;
 use codis_state::{State, goal, identity, server_address};
 use futures_util::{StreamExt as _, stream};
 use pb::command::Change;
@@ -25,6 +26,9 @@ const EXAMINED_MAX: usize = 64;
 
 /// How often a plan is made if the product keeps changing.
 const PLANS_MAX: usize = 5;
+
+/// How many servers are asked for the value of a setting, until one answers.
+const ORIGINALS_ASKED_MAX: usize = 3;
 
 /// How many of a goal's waits `status` shows.
 const WAITS_MAX: usize = 5;
@@ -162,6 +166,10 @@ async fn plan_once(
     surroundings.machines = surroundings.machines.with(&looks);
     let planned = plan::plan(&data, (&wanted, &declared), (&facts, &looks), &surroundings.machines);
     let Planned { mut plan, after } = planned.map_err(|why| groups::not_fit(serving, why))?;
+    plan.change.take_if(|_| request.brief);
+    if let Some(change) = &mut plan.change {
+        add_originals(serving, &data, &declared, change).await;
+    }
     if let Some(change) = plan.change.clone() {
         let goal = change.goal.clone().unwrap_or_default();
         let change = Change::GoalSet(change);
@@ -175,6 +183,28 @@ async fn plan_once(
         plan.change.take_if(|_| !plan.obstacles.is_empty());
     }
     Ok(plan)
+}
+
+/// Adds the present values of the server settings that a declaration changes for the first time.
+async fn add_originals(
+    serving: &Serving,
+    data: &pb::State,
+    declared: &api::Declaration,
+    change: &mut pb::GoalSet,
+) {
+    let (Some(goal), Some(originals)) = (&change.goal, &mut change.originals) else { return };
+    let masters = data.groups.values().filter_map(|group| Some(&group.servers.first()?.address));
+    let servers: Vec<_> = masters.chain(goal.joins.iter().map(|join| &join.address)).collect();
+    for name in goal.server_settings.keys().filter(|it| declared.server_settings.contains_key(*it))
+    {
+        let mut value = originals.server_settings.get(name).cloned();
+        for server in servers.iter().take(ORIGINALS_ASKED_MAX) {
+            if value.is_none() && HARMLESS.contains(&name.as_str()) {
+                value = serving.servers.setting(server, name).await;
+            }
+        }
+        originals.server_settings.extend(value.map(|value| (name.clone(), value)));
+    }
 }
 
 /// Tries the server settings of a goal on the servers that are to get them.

@@ -203,6 +203,7 @@ impl Registry {
                 big_keys: stats.big_keys.clone(),
                 busy_clients: stats.busy_clients.clone(),
                 proxy_tls_addr: stats.proxy_tls_addr.clone(),
+                machine: stats.machine.clone(),
                 peer: None,
                 slot_loads: Vec::new(),
                 commands: stats.commands.clone(),

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Request;
 
 use super::world::{Condition, Looks, Step, SyncBudget, World};
-use super::{Findings, heal, steps};
+use super::{Findings, handover, heal, steps};
 use crate::server::serving::{Services, Serving};
 
 /// The name of these steps in the history.
@@ -58,8 +58,11 @@ pub(crate) async fn drive(services: Services) {
     let mut memory = Memory::default();
     while let Ok(serving) = services.begun() {
         let applied = serving.node.applied();
+        let is_stopping = serving.servers.polled().values().any(|it| it.last.is_stopping());
         let data = match leads(&serving) {
-            true => serving.node.read_stale(with_work).await.ok().flatten(),
+            true => {
+                serving.node.read_stale(move |it| with_work(it, is_stopping)).await.ok().flatten()
+            }
             false => None,
         };
         let pause = match data {
@@ -79,10 +82,11 @@ fn leads(serving: &Serving) -> bool {
 }
 
 /// The state, if the rules can have something to do.
-fn with_work(state: &State) -> Option<pb::State> {
+fn with_work(state: &State, has_stopping_server: bool) -> Option<pb::State> {
     let data = state.data();
     let mut servers = data.groups.values().flat_map(|group| &group.servers);
-    let has_work = !data.spares.is_empty()
+    let has_work = has_stopping_server
+        || !data.spares.is_empty()
         || goal::running(data).is_some()
         || servers.any(|server| server.replaced_by > 0);
     has_work.then(|| data.clone())
@@ -112,7 +116,8 @@ async fn pass(
     let world = World { data, facts, looks, machines, shunned, unix_ms: unix_ms() };
 
     let mut syncs = SyncBudget::of(&world);
-    let healing = heal::next(&world, &overdue, &mut syncs);
+    let mut healing = heal::next(&world, &overdue, &mut syncs);
+    handover::next(&world, &mut healing);
     let goal = goal::running(data);
     let mut shaping = goal.map(|goal| steps::next(&world, goal, &mut syncs)).unwrap_or_default();
     if let Some(goal) = goal.filter(|_| shaping.steps.is_empty() && shaping.problems.is_empty()) {

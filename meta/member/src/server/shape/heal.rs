@@ -59,12 +59,12 @@ fn tend(
         next.steps.extend((seen.is_master()).then(|| Step::Fence(address.clone())));
         let (address, datacenter) = (address.clone(), spare.datacenter.clone());
         next.change(Change::SpareAdd(pb::SpareAdd { address, datacenter, ..Default::default() }));
+    } else if spare.expendable_run == run_id && !run_id.is_empty() {
+        next.steps.push(reset(Reset::Empty));
     } else if spare.leaves && (spare.detaches || obstacle.is_none()) {
         next.steps.push(reset(Reset::Free));
     } else if spare.leaves {
         forget(address, next);
-    } else if spare.expendable_run == run_id && !run_id.is_empty() {
-        next.steps.push(reset(Reset::Empty));
     } else if !spare.expendable_run.is_empty() {
         // It was restarted, and the consent was for what it had before.
         let run_id = spare.expendable_run.clone();

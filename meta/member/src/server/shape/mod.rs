@@ -10,12 +10,15 @@
 //! the goal: [`steps`] and [`heal`] are pure rules over a [`world`], and [`drive`] carries out what
 //! they return. Every pass starts from the state, so the next leader continues.
 //!
+//! [`handover`] is such a rule too: it replaces a master that is about to be stopped.
+//!
 //! Every server enters and leaves a group through the pool of spares. Only an empty server is made
 //! a replica. Data is deleted only for a run of a server that an operator has named, or if it is
 //! the copy of a replica that is in step with its master.
 
 pub(super) mod capacity;
 mod drive;
+mod handover;
 mod heal;
 mod layout;
 pub(super) mod plan;

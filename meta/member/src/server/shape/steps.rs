@@ -261,7 +261,7 @@ fn leave(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next)
             (!goal.masters.contains(&it.address), !is_willing)
         };
         match staying.min_by_key(rank).filter(|_| behind.is_none()) {
-            Some(successor) => begin_promotion(group, successor, next),
+            Some(successor) => next.promote(group, successor),
             None => next.problems.push(problem!(AwaitsMaster { group: group.id })),
         }
         return;
@@ -272,7 +272,10 @@ fn leave(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next)
             world.answer(&server.address).is_some_and(|facts| facts.keys_of_clients() == 0);
         let is_transferred = destination(goal, &server.address).is_some();
         let is_copy = (is_empty || is_transferred) && world.is_in_step(group, server);
+        // A former master is a copy only when it has caught up with its successor.
+        let is_discarded = leave.wipe && !leave.to_pool && becomes_a_copy(world, group, server);
         let fate = match leave.to_pool {
+            false if is_discarded && world.is_in_step(group, server) => Fate::Discarded,
             false => Fate::Freed,
             true if leave.wipe || is_copy => Fate::Emptied,
             true => Fate::Pool,
@@ -283,7 +286,7 @@ fn leave(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next)
             reader.filter(|it| is_transferred && server.replica_reads && !it.replica_reads);
         match reader {
             _ if behind.is_some() => {}
-            _ if is_transferred && fate != Fate::Emptied => {
+            _ if is_transferred && fate != Fate::Emptied || is_discarded && fate == Fate::Freed => {
                 next.problems
                     .push(problem!(AwaitsReplica { server: server.address, group: group.id }));
             }
@@ -297,9 +300,12 @@ fn leave(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next)
     }
 }
 
-fn begin_promotion(group: &pb::Group, successor: &pb::Server, next: &mut Next) {
-    let begin = pb::GroupPromoteBegin { group: group.id, target: successor.address.clone() };
-    next.change(Change::GroupPromoteBegin(begin));
+/// Whether a replica is in step, or will be without an operator.
+fn becomes_a_copy(world: &World<'_>, group: &pb::Group, replica: &pb::Server) -> bool {
+    let is_kept = replica.deposed.as_ref().is_some_and(|deposed| deposed.kept);
+    world.answer(&replica.address).is_some_and(|seen| !seen.is_master() || seen.group == group.id)
+        && replica.sync_failure.is_empty()
+        && !is_kept
 }
 
 /// Gives a group the master that the goal prefers. That is not worth a wait, or a second attempt.
@@ -308,10 +314,12 @@ fn promote(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Nex
     let Some((at, server)) = servers.find(|(_, it)| goal.masters.contains(&it.address)) else {
         return;
     };
+    let is_fit = world.is_in_step(group, server)
+        && !world.answer(&server.address).is_some_and(Observation::is_stopping);
     if group.promotion.is_some() {
         next.problems.push(problem!(AwaitsMaster { group: group.id }));
-    } else if at > 0 && group.promotion_failure.is_empty() && world.is_in_step(group, server) {
-        begin_promotion(group, server, next);
+    } else if at > 0 && group.promotion_failure.is_empty() && is_fit {
+        next.promote(group, server);
     }
 }
 
@@ -372,13 +380,13 @@ fn place(world: &World<'_>, goal: &pb::Goal, next: &mut Next) {
 fn dissolve(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next) {
     for (position, server) in group.servers.iter().enumerate().rev() {
         let leave = goal.leaves.iter().find(|leave| leave.address == server.address);
+        // Keys that no move has taken along stay on the master.
+        let is_copy = position > 0 && world.is_in_step(group, server);
         next.retire(
             server,
             match leave {
-                // Keys that no move has taken along stay on the master.
-                Some(leave) if leave.to_pool && position > 0 && world.is_in_step(group, server) => {
-                    Fate::Emptied
-                }
+                Some(leave) if leave.to_pool && is_copy => Fate::Emptied,
+                Some(leave) if leave.wipe && is_copy => Fate::Discarded,
                 Some(leave) if leave.to_pool && leave.wipe => Fate::Emptied,
                 Some(leave) if leave.to_pool => Fate::Pool,
                 _ => Fate::Freed,

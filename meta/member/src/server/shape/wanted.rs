@@ -31,6 +31,8 @@ pub(in crate::server) struct Wanted {
     pub(super) mode: Mode,
     /// The goal may have the fields of cluster version 5: the members and the caller know them.
     pub(super) has_v5_fields: bool,
+    /// See `PlanShapeRequest.prune`.
+    pub(super) prunes: bool,
     /// `create` has found a product that has changed since it was created.
     pub(super) is_outdated: bool,
 }
@@ -156,7 +158,9 @@ impl Wanted {
         let (groups, mode) = (given.groups.map(|groups| groups as usize), request.mode());
         let wipe = request.wipe.iter().map(canonical).collect::<Result<_, _>>()?;
         let has_v5_fields = data.version.min(request.caller_version) >= V5;
-        let mut wanted = Self { servers, size, wipe, mode, has_v5_fields, ..Self::default() };
+        let prunes = request.prune && has_v5_fields;
+        let mut wanted =
+            Self { servers, size, wipe, mode, has_v5_fields, prunes, ..Self::default() };
         wanted.groups = match mode {
             Mode::Apply | Mode::Shrink => {
                 groups.ok_or("the declaration must give the number of groups")?

@@ -65,6 +65,11 @@ impl Next {
         self.steps.push(Step::Change(change));
     }
 
+    pub(super) fn promote(&mut self, group: &pb::Group, successor: &pb::Server) {
+        let begin = pb::GroupPromoteBegin { group: group.id, target: successor.address.clone() };
+        self.change(Change::GroupPromoteBegin(begin));
+    }
+
     pub(super) fn retire(&mut self, server: &pb::Server, fate: pb::server_retire::Fate) {
         let retire = pb::ServerRetire { address: server.address.clone(), fate: fate.into() };
         self.change(Change::ServerRetire(retire));

@@ -56,6 +56,21 @@ impl Surroundings {
             first.inspect(|it| machines.learn(&address, it.ip()));
         }
         let raft = serving.node.status().await?;
+        let (members, proxies) = serving
+            .node
+            .read_stale(|state| {
+                let proxies = state.data().proxies.values();
+                let proxies = proxies.map(|it| (it.token.clone(), it.proxy_addr.clone()));
+                (state.data().members_seen.clone(), Vec::from_iter(proxies))
+            })
+            .await?;
+        for (id, address) in &raft.addresses {
+            members.get(id).inspect(|member| machines.announce(address, &member.machine));
+        }
+        for (token, address) in proxies {
+            let (.., stats) = serving.links.seen_briefly(&token);
+            stats.inspect(|stats| machines.announce(&address, &stats.machine));
+        }
         let works = |id: &u64| *id == raft.id || raft.progress.get(id).is_some_and(|it| it.active);
         let address = |id: &u64| raft.addresses.get(id).cloned().unwrap_or_default();
         let voters = raft.voters.iter().map(|id| (*id, works(id).then(|| address(id)))).collect();

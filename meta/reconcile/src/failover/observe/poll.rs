@@ -187,7 +187,9 @@ async fn round<M: Member, S: Masters>(
         rounds.calm = polls.len();
     }
     let news = contents::news(&groups, &polls, &steps);
-    let change = pb::ServersSeen { run_ids, in_step, in_step_runs, announces, listed_as, ..news };
+    let zones = processes::zones(&groups, &polls);
+    let change =
+        pb::ServersSeen { run_ids, in_step, in_step_runs, announces, listed_as, zones, ..news };
     context.publish(polls);
     if change != pb::ServersSeen::default() {
         // Refused only if a run id is malformed.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use codis_proto::meta::v1 as pb;
+use codis_state::version::V5;
 
 use crate::failover::group::Group;
 use crate::server::Polled;
@@ -55,6 +56,16 @@ pub(super) fn announces(
         Some((server.address.clone(), announces))
     };
     groups.iter().filter(|group| group.has_names).flat_map(servers).filter_map(one).collect()
+}
+
+/// The announced zones that the state lacks, by address.
+pub(super) fn zones(groups: &[Group], poll: &BTreeMap<String, Polled>) -> BTreeMap<String, String> {
+    let one = |server: &pb::Server| {
+        let seen = poll.get(&server.address)?.answer().filter(|it| it.is_run(&server.run_id))?;
+        let zone = seen.announced_zone().filter(|it| *it != server.datacenter)?;
+        Some((server.address.clone(), zone.to_owned()))
+    };
+    groups.iter().filter(|group| group.version >= V5).flat_map(servers).filter_map(one).collect()
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Compares a product with the shape that an operator wants, and makes the goal that leads there.
 
 mod seating;
+mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,15 +11,15 @@ use codis_problems::{Notes as _, Phrase, Problem, english, phrase, problem};
 use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Machines, Observation, Polled, can_restore};
+use codis_state::settings::write_acks;
 use codis_state::spares::members;
-use codis_state::{goal, placement, ranges, settings};
+use codis_state::{goal, ranges};
 
 use super::capacity;
 use super::layout::{Candidate, Seats};
 use super::wanted::Wanted;
 use super::world::{Condition, Looks};
 use crate::server::admin::plan::reshape;
-use crate::server::admin::settings::protections_lost;
 use crate::server::survival;
 
 /// A plan, and the groups, slots and settings that the product has at its end. Slots that would
@@ -78,18 +79,15 @@ pub(in crate::server) fn plan(
     planner.take_in(&groups);
     planner.join(&groups);
     let mut after = planner.after(&groups);
-    if wanted.mode != Mode::Shrink {
-        planner.set(declared, &mut after)?;
-    }
+    planner.set(declared, &mut after)?;
     planner.move_slots(&mut after);
     planner.leave(&groups);
     for group in groups.keys().filter_map(|id| after.groups.get(id)) {
-        let (acks, replicas) =
-            (settings::write_acks(&after, group) as usize, group.servers.len() - 1);
+        let (acks, replicas) = (write_acks(&after, group) as usize, group.servers.len() - 1);
         let had = data
             .groups
             .get(&group.id)
-            .map(|it| (settings::write_acks(data, it) as usize, members(it).count()));
+            .map(|it| (write_acks(data, it) as usize, members(it).count()));
         if replicas < acks && had != Some((acks, replicas + 1)) {
             return Err(format!(
                 "group {} would have {}, and could confirm no write with write_acks = {acks}",
@@ -128,11 +126,13 @@ impl<'a> Planner<'a> {
         let known = known.or_else(|| Some(&self.data.spares.get(address)?.datacenter));
         let declared = self.listed.get(address).and_then(|it| it.datacenter.as_deref());
         let answers = self.facts.get(address).is_some_and(|polled| polled.error.is_none());
+        let facts = last_seen(self.facts, self.looks, address);
+        let announced = facts.and_then(Observation::announced_zone);
         Candidate {
             address,
             machine: self.machines.of(address),
-            zone: declared.or(known).unwrap_or_default(),
-            facts: last_seen(self.facts, self.looks, address),
+            zone: announced.or(declared).or(known).unwrap_or_default(),
+            facts,
             group: grouped.map_or(0, |(id, _)| *id),
             is_sound: grouped.is_none_or(|(_, it)| it.in_step && it.deposed.is_none() && answers),
             is_pinned: self.pin(address) != 0,
@@ -253,7 +253,7 @@ impl<'a> Planner<'a> {
     /// The state with the servers that the groups are to have. Other groups keep theirs.
     fn after(&self, groups: &BTreeMap<u32, Seats<'a>>) -> pb::State {
         let mut after = self.data.clone();
-        goal::cancel_moves_to(&mut after, &self.goal.drained);
+        goal::cancel_outdated_moves(&mut after, &self.goal.drained);
         for (&id, seats) in groups {
             let server = |it: &Candidate<'_>| pb::Server {
                 address: it.address.to_owned(),
@@ -269,56 +269,6 @@ impl<'a> Planner<'a> {
         after
     }
 
-    /// Plans the changes of settings and placement rules.
-    fn set(&mut self, declared: &api::Declaration, after: &mut pb::State) -> Result<(), String> {
-        let data = self.data;
-        // `create` and `scale` say nothing about what an earlier `apply` has yet to set.
-        let running = goal::running(data).filter(|_| self.wanted.mode != Mode::Apply);
-        let pb::Goal { settings: mut values, mut server_settings, placement: rules, .. } =
-            running.cloned().unwrap_or_default();
-        values.extend(declared.settings.clone());
-        server_settings.extend(declared.server_settings.clone());
-        crate::config::respell(&mut values).map_err(|refusal| refusal.message)?;
-        settings::set_values(after, &values).map_err(|refusal| refusal.message)?;
-        for spec in values.keys().filter_map(|name| settings::find(name)) {
-            let (old, new) =
-                (settings::text(data, spec.setting), settings::text(after, spec.setting));
-            if old != new {
-                self.goal.settings.insert(spec.name.to_owned(), new.to_owned());
-                self.step(phrase!(StepSetting { name: spec.name, old, new }));
-            }
-        }
-        protections_lost(data, after).into_iter().for_each(|note| self.plan.note(note));
-        for (name, value) in server_settings {
-            if data.server_settings.get(&name) != Some(&value) {
-                self.step(phrase!(StepServerSetting { name, value }));
-                self.goal.server_settings.insert(name, value);
-            }
-        }
-        let present = data
-            .placement
-            .as_ref()
-            .map_or(&[][..], |it| it.change.as_ref().map_or(&it.rules, |it| &it.rules));
-        // The rules of a new product are removed if it gets a server with keys.
-        let is_reset = !self.goal.keeper.is_empty();
-        self.goal.placement =
-            declared.placement.clone().or(rules).filter(|it| it.rules != present || is_reset);
-        let Some(wanted) = self.goal.placement.clone().filter(|it| it.rules != present) else {
-            return Ok(());
-        };
-        let only_in = |these: &[pb::PlacementRule], others: &[pb::PlacementRule]| {
-            let shown: Vec<_> =
-                these.iter().filter(|it| !others.contains(it)).map(placement::shown).collect();
-            (!shown.is_empty()).then(|| shown.join(", "))
-        };
-        let removed =
-            only_in(present, &wanted.rules).map(|rules| phrase!(StepRemoveRules { rules }));
-        let added = only_in(&wanted.rules, present).map(|rules| phrase!(StepAddRules { rules }));
-        let ordered = (removed.is_none() && added.is_none()).then(|| phrase!(StepOrderRules {}));
-        [removed, added, ordered].into_iter().flatten().for_each(|step| self.step(step));
-        Ok(())
-    }
-
     /// Plans which slots are assigned and move, and gives the moving ones an action in `after`.
     fn move_slots(&mut self, after: &mut pb::State) {
         let (data, running) = (self.data, goal::running(self.data).cloned().unwrap_or_default());
@@ -332,7 +282,9 @@ impl<'a> Planner<'a> {
         let grows = self.wanted.mode != Mode::Shrink;
         self.goal.assigns =
             grows && (running.assigns || (!data.has_served && homes == BTreeSet::from([0])));
-        self.goal.balances = grows && (running.balances || after.groups.values().any(is_idle));
+        // A group that stays after all gets back what it has given away.
+        self.goal.balances = grows && (running.balances || after.groups.values().any(is_idle))
+            || !goal::kept_after_all(data, &self.goal.drained).is_empty();
         let is_kept =
             |it: &&pb::Group| !it.servers.is_empty() && !self.goal.drained.contains(&it.id);
         let seen = |address: &str| last_seen(self.facts, self.looks, address);
@@ -404,13 +356,13 @@ impl<'a> Planner<'a> {
             return self.goal.leaves.push(pb::goal::Leave { address, to_pool: true, wipe: false });
         }
         let to_pool = is_listed && self.wanted.mode != Mode::Scale;
-        let wipe = to_pool && self.wanted.wipe.contains(server);
+        let wipe = if to_pool { self.wanted.wipe.contains(server) } else { self.wanted.prunes };
         let keys = self.facts.get(server).map_or(0, |polled| polled.last.keys_of_clients());
         self.step(match to_pool {
             true => phrase!(StepToPool { server, group }),
             false => phrase!(StepFree { server, group }),
         });
-        if wipe {
+        if wipe && (to_pool || group_stays) {
             self.step(phrase!(StepWipe { server, keys }));
         } else if to_pool && group_stays && keys > 0 {
             self.plan.obstacles.push(problem!(ServerHasKeys { server, keys }));
@@ -426,7 +378,9 @@ impl<'a> Planner<'a> {
         };
         let hosts = those(0).map(|groups| problem!(GroupsShareHost { groups }));
         let zones = those(1).map(|groups| problem!(GroupsShareZone { groups }));
-        if goal::running(self.data).is_some() {
+        // With nothing to take out, a goal that only adds is left alone.
+        let is_idle = self.wanted.mode == Mode::Shrink && self.plan.steps.is_empty();
+        if goal::running(self.data).is_some_and(|goal| !is_idle || !goal.leaves.is_empty()) {
             self.step(phrase!(StepContinue {}));
         }
         for (server, (group, _)) in &self.grouped {
