@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Tests the Helm chart, the plain manifests and the Compose file without Kubernetes or Docker:
-# test-chart.sh manifests|SCENARIO. CODIS_LOADTEST_BINARY names codis-loadtest, next to the
-# other programs.
+# Tests the Helm chart, the plain manifests and the Compose file: test-chart.sh manifests|SCENARIO.
+# CODIS_LOADTEST_BINARY names codis-loadtest, next to the other programs.
 #
+# Scenarios have a real Kubernetes control plane, but no kubelet and no container engine.
 # Each scenario of packaging/tests/scenarios.py runs in its own namespaces. So it reaches nothing
 # else, and leaves no process or mount behind.
 set -euo pipefail
@@ -13,7 +13,7 @@ if ! command -v micromamba >/dev/null; then
     echo "NOT TESTED: the Helm chart and the Compose file, because micromamba is missing" >&2
     exit 0
 fi
-scripts/install.sh ip=iproute2 python3=python3
+scripts/install.sh ip=iproute2 openssl=openssl redis-server=redis-server python3=python3
 scripts/servers.sh install valkey-9.1
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/chart")
 # Several scenarios may start at the same time.
@@ -56,19 +56,6 @@ auth.product=old auth.product=new members proxies
 auth.session=old auth.session=new proxies
 auth.existingSecret=own auth.existingSecret=own,auth.revision=1 members proxies
 END
-
-    # Without a cluster, `lookup` finds nothing. In this copy, it finds the Secret after step 1.
-    cp -r packaging/helm/codis "$scratch/chart"
-    found='dict "data" (dict "auth" (b64enc "old") "auth-also" (b64enc "new"))'
-    sed -i "s/lookup .* \$name)/$found)/" "$scratch/chart/templates/secrets.yaml"
-    while read -r to wanted; do
-        found=$(scripts/helm.sh template "$scratch/chart" --set "$to" 2>&1) || true
-        [[ $found == *"$wanted"* ]] || fail "$to does not give '$wanted'"
-    done <<END
-auth.product=new,auth.productAlso=old auth-also: "$(printf old | base64)"
-auth.product=other,auth.productAlso=old do not accept the new auth.product
-auth.product=new still use the old password
-END
 }
 
 manifests() {
@@ -100,13 +87,22 @@ manifests() {
 }
 
 scenario() {
+    if [ "$1" != compose ]; then
+        local packages=(kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd)
+        PATH=$(scripts/conda.sh kubernetes "${packages[@]}"):$PATH
+    fi
+    if [ "$1" = upgrades_from_the_last_release ]; then
+        FORMER_PROGRAMS=$(scripts/build-release.sh 0.4)
+        export FORMER_PROGRAMS FORMER_CHART=$FORMER_PROGRAMS/../../packaging/helm/codis
+    fi
     mkdir "$scratch/$1"
-    if ! env -C "$scratch/$1" timeout --signal=KILL 400 "${isolated[@]}" \
+    if ! env -C "$scratch/$1" timeout --signal=KILL 600 "${isolated[@]}" \
         "$tools/bin/python" -B "$PWD/packaging/tests/scenarios.py" "$1" \
         </dev/null >"$scratch/$1.out" 2>&1; then
         tail -v -n 15 "$scratch/$1"/*.log >&2 || true
         fail "$1:"$'\n'"$(cat "$scratch/$1.out")"
     fi
+    cat "$scratch/$1.out"
     echo "ok: $1, after $SECONDS s"
 }
 
@@ -116,7 +112,5 @@ SERVER=$(dirname "$(dirname "$(scripts/servers.sh path valkey-9.1)")")
 export REPOSITORY PROGRAMS SERVER
 isolated=(unshare --net --pid --fork --kill-child --mount-proc)
 "${isolated[@]}" true 2>/dev/null || isolated+=(--map-root-user)
-# The scenarios cannot reach the network to install it.
-scripts/helm.sh version >/dev/null
 
 if [ "${1:?name a scenario}" = manifests ]; then manifests; else scenario "$1"; fi

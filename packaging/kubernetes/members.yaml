@@ -25,6 +25,25 @@ data:
         "3@codis-meta-2.codis-meta:18080",
     ]
 ---
+# All pods read this. From Kubernetes 1.35 on, they have their zone as a label instead.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: codis-zones
+data:
+  zone.sh: |
+    #!/bin/sh
+    # Prints the zone of this pod, or nothing if it is unknown.
+    set -eu
+  
+    if [ -s /etc/codis-pod/zone ]; then
+        cat /etc/codis-pod/zone
+    else
+        awk -v node="$NODE" '$1 == node { print $2 }' /etc/codis-zones/nodes
+    fi
+  nodes: |
+    # node zone
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -41,6 +60,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: codis-meta
+  annotations: {codis/volume: "1Gi"}
 spec:
   serviceName: codis-meta
   replicas: 3
@@ -65,6 +85,11 @@ spec:
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: codis-meta}
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: codis-meta}
@@ -72,10 +97,14 @@ spec:
         - name: member
           image: codis
           command:
-            - codis-meta
-            - --config=/etc/codis/meta.toml
-            - --host-admin=$(POD_NAME).codis-meta:18080
+            - sh
+            - -c
+            - |
+              exec codis-meta --config=/etc/codis/meta.toml --host-admin="$POD_NAME.codis-meta:18080" \
+                  --machine="$NODE" --zone="`sh /etc/codis-zones/zone.sh`"
           env:
+            - name: NODE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: CODIS_PRODUCT_AUTH
@@ -112,9 +141,16 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/codis}
             - {name: config, mountPath: /etc/codis}
+            - {name: pod, mountPath: /etc/codis-pod}
+            - {name: zones, mountPath: /etc/codis-zones}
       volumes:
         - name: config
           configMap: {name: codis-meta}
+        - name: pod
+          downwardAPI:
+            items: [{path: zone, fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}]
+        - name: zones
+          configMap: {name: codis-zones}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -75,6 +75,15 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: codis-proxy}
+          # The pods that a rollout replaces do not count.
+          matchLabelKeys: [pod-template-hash]
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: codis-proxy}
+          # The pods that a rollout replaces do not count.
+          matchLabelKeys: [pod-template-hash]
       containers:
         - name: proxy
           image: codis
@@ -84,9 +93,12 @@ spec:
             - |
               case $POD_IP in *:*) host="[$POD_IP]" ;; *) host=$POD_IP ;; esac
               exec codis-proxy --config=/etc/codis/proxy.toml --ncpu=2 \
-                  --host-proxy="$host:19000" --host-admin="$host:11080"
+                  --host-proxy="$host:19000" --host-admin="$host:11080" \
+                  --machine="$NODE" --zone="`sh /etc/codis-zones/zone.sh`"
           workingDir: /var/lib/codis
           env:
+            - name: NODE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: CODIS_PRODUCT_AUTH
@@ -100,8 +112,10 @@ spec:
             - {name: admin, containerPort: 11080}
           # No liveness probe: a proxy that cannot continue exits, and a restart would cut all its clients.
           readinessProbe:
-            httpGet: {path: /healthz, port: admin}
+            # Not /healthz: that can fail at all proxies while they serve, and a Service would then have none.
+            httpGet: {path: /readyz, port: admin}
             periodSeconds: 5
+            timeoutSeconds: 5
           lifecycle:
             # New clients go to other proxies meanwhile. Then the proxy answers the requests in flight, and exits.
             preStop:
@@ -119,8 +133,15 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/codis}
             - {name: config, mountPath: /etc/codis}
+            - {name: pod, mountPath: /etc/codis-pod}
+            - {name: zones, mountPath: /etc/codis-zones}
       volumes:
         - name: config
           configMap: {name: codis-proxy}
+        - name: pod
+          downwardAPI:
+            items: [{path: zone, fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}]
+        - name: zones
+          configMap: {name: codis-zones}
         - name: data
           emptyDir: {}

@@ -15,42 +15,69 @@ kind: ConfigMap
 metadata:
   name: codis-server
 data:
+  replicas: "1"
   server.conf: |
     maxmemory 2gb
+    maxmemory-policy noeviction
+  functions.sh: |
+    # shellcheck shell=sh
+    # What the scripts ask servers.
+  
+    # The variable has the password with which the pod started. Kubernetes keeps the file up to date.
+    REDISCLI_AUTH=$(cat /etc/codis-auth/auth 2>/dev/null) || true
+    export REDISCLI_AUTH
+  
+    # ask HOST COMMAND...
+    ask() {
+        # shellcheck disable=SC2086 # several options
+        timeout 3 "$SERVER_PROGRAM-cli" ${CLI_OPTIONS:-} -h "$@" 2>&1 | tr -d '\r'
+    }
+  
+    # field HOST SECTION NAME: prints a field of INFO.
+    field() { ask "$1" info "$2" | sed -n "s/^$3://p"; }
+  
+    # setting HOST NAME
+    setting() { ask "$1" config get "$2" | sed -n "/^$2\$/ { n; p; }"; }
+  
+    # Whether the name server says that there is no such pod. If it does not answer, there may be one.
+    is_gone() {
+        domain=$(awk '$1 == "search" { print $2 }' /etc/resolv.conf)
+        ask "$1.$domain." ping | grep -qE 'not known|does not resolve'
+    }
+  
+    # Every server starts as a master. The leader creates this user on the one that it admits.
+    is_admitted_master() {
+        [ "$(field "$1" replication role)" = master ] && ask "$1" acl users | grep -qx codis-replica
+    }
+  
+    # Prints why a server is no up-to-date copy of its group's data, if it is none.
+    fault_of() {
+        if [ "$(ask "$1" ping)" != PONG ]; then
+            echo "it does not answer, or is loading its data"
+        elif [ "$(field "$1" replication role)" = master ]; then
+            is_admitted_master "$1" || echo "the leader has not given it a role yet"
+        elif [ "$(field "$1" replication master_link_status)" != up ]; then
+            echo "it has no link to its master"
+        else
+            written=$(field "$(field "$1" replication master_host)" replication master_repl_offset)
+            [ -n "$written" ] || { echo "its master does not answer" && return; }
+            for pause in 0 0.1 0.9; do
+                sleep $pause
+                [ "$(field "$1" replication slave_repl_offset)" -ge "$written" ] && return
+            done 2>/dev/null
+            echo "it lags by more than a second"
+        fi
+    }
   server-ready.sh: |
     #!/bin/sh
     # The readiness probe of a server. A rollout stops the group's next server when this succeeds.
     set -eu
+    # shellcheck source=packaging/helm/codis/files/functions.sh
+    . /etc/codis/functions.sh
   
-    # The variable has the password with which the server started. Kubernetes keeps the file up to date.
-    REDISCLI_AUTH=$(cat /etc/codis-auth/auth)
-    export REDISCLI_AUTH
-  
-    # shellcheck disable=SC2086 # several options
-    ask() { "$SERVER_PROGRAM-cli" ${CLI_OPTIONS:-} "$@" | tr -d '\r'; }
-    field() { echo "$2" | sed -n "s/^$1://p"; }
-    fail() {
-        echo "$1"
-        exit 1
-    }
-  
-    [ "$(ask ping)" = PONG ] || fail "the server does not answer, or is loading its data"
-    own=$(ask info replication)
-    if [ "$(field role "$own")" = master ]; then
-        # Every server starts as a master. The leader creates this user on the one that it admits.
-        ask acl users | grep -qx codis-replica || fail "the leader has not given this server a role yet"
-        exit 0
-    fi
-  
-    [ "$(field master_link_status "$own")" = up ] || fail "the replica has no link to its master"
-    master=$(ask -h "$(field master_host "$own")" info replication)
-    written=$(field master_repl_offset "$master")
-    [ -n "$written" ] || fail "the master does not answer"
-    for pause in 0 0.1 0.9; do
-        sleep $pause
-        [ "$(field slave_repl_offset "$(ask info replication)")" -ge "$written" ] && exit 0
-    done
-    fail "the replica lags by more than a second"
+    fault=$(fault_of 127.0.0.1)
+    echo "$fault"
+    [ -z "$fault" ]
   set-passwords.sh: |
     #!/bin/sh
     # Makes running servers accept exactly the passwords of the Secret: set-passwords.sh HOST...
@@ -93,6 +120,44 @@ data:
     # Starts a server. Its password goes through standard input, because a command line is public.
     set -eu
   
+    # configured NAME DEFAULT: prints the first word of a setting.
+    configured() {
+        awk -v name="$1" -v value="$2" 'tolower($1) == name { value = $2 } END { print value }' \
+            /etc/codis/server.conf | tr -d "\"'"
+    }
+  
+    # A server reads only one kind of file, even if the other one has its data. This bridges a change of
+    # the persistence, and prints the lines that the server needs for that.
+    prepare_files() {
+        mkdir -p "$(configured dir .)"
+        cd "$(configured dir .)"
+        snapshot=$(configured dbfilename dump.rdb)
+        log=$(configured appendfilename appendonly.aof)
+        logs=$(configured appenddirname appendonlydir)
+        now=snapshots
+        [ -n "$(configured save default)" ] || now=none
+        [ "$(configured appendonly no | tr YES yes)" != yes ] || now=appendonly
+        before=$(cat .persistence 2>/dev/null) || true
+  
+        if [ "$before $now" = "none none" ]; then
+            # The last run has loaded it already, so it would bring deleted keys back.
+            find "$snapshot" ! -newer .persistence -exec rm {} + 2>/dev/null || true
+        elif [ "$before $now" != "appendonly appendonly" ]; then
+            [ ! -e "$snapshot" ] || set -- -newer "$snapshot"
+            if [ -n "$(find "$log" "$logs" -type f "$@" 2>/dev/null)" ]; then
+                # The log has writes that no snapshot has, so it stays in use until one is saved.
+                [ $now = appendonly ] || printf 'appendonly yes\nsave 3600 1\n'
+                now=appendonly
+            else
+                rm -rf "$log" "$logs"
+                # A snapshot is a valid log.
+                [ $now != appendonly ] || [ ! -e "$snapshot" ] || mv "$snapshot" "$log"
+            fi
+        fi
+        echo $now >.persistence
+    }
+    files=$(prepare_files)
+  
     # As \xNN, any character can be in the password.
     password=$(printf %s "$REDISCLI_AUTH" | od -An -v -tx1 | tr -d '\n' | sed 's/ /\\x/g')
   
@@ -103,14 +168,67 @@ data:
         both="user default on #$(hashed "$REDISCLI_AUTH") #$(hashed "$AUTH_ALSO") ~* &* +@all"
     fi
   
+    zone=$(sh /etc/codis-zones/zone.sh 2>/dev/null) || true
+    words="codis-machine=${NODE:-} codis-zone=$zone pod-template=${POD_TEMPLATE:-}"
+  
     # By its announced name, the leader tells a restarted server from one that has got its address.
     exec "$SERVER_PROGRAM-server" - <<END
     replica-announce-ip "${SERVER_NAME:-}"
     include /etc/codis/server.conf
+    proc-title-template "{title} {listen-addr} $words"
+    $files
     requirepass "$password"
     masterauth "$password"
     $both
     END
+  stop-server.sh: |
+    #!/bin/sh
+    # Delays the stop of a server until another one serves its group: stop-server.sh SECONDS_MAX
+    set -eu
+    # shellcheck source=packaging/helm/codis/files/functions.sh
+    . /etc/codis/functions.sh
+  
+    self=127.0.0.1
+    sibling() { echo "${POD%-*}-$1.${SERVER_NAME#*.}"; }
+  
+    # Asks the leader to promote a replica in this server's place, and not to promote this server.
+    announce() {
+        word=codis-stopping=$(field $self server run_id)
+        title=$(setting $self proc-title-template)
+        case $title in "" | *"$word"*) return ;; esac
+        ask $self config set proc-title-template "$title $word"
+    }
+  
+    may_stop() {
+        # Kubernetes keeps this file up to date, but late.
+        replicas=$(cat /etc/codis/replicas)
+        [ "$replicas" = 0 ] && is_gone "$(sibling 1)" && return
+        # The release is being uninstalled, so no other server will come.
+        is_gone "$SERVER_NAME" && return
+        if [ "$(field $self replication role)" = master ]; then
+            # A slow reply must not count as a missing user.
+            users=$(ask $self acl users)
+            echo "$users" | grep -qE '^(default$|LOADING)' && ! echo "$users" | grep -qx codis-replica
+            return
+        fi
+        for ordinal in $(seq 0 "$replicas"); do
+            other=$(sibling "$ordinal")
+            # An outdated name may lead to a server of another group.
+            [ "$other" != "$SERVER_NAME" ] && is_admitted_master "$other" &&
+                [ "$(setting "$other" replica-announce-ip)" = "$other" ] && return
+        done
+        return 1
+    }
+  
+    deadline=$(($(date +%s) + $1))
+    while [ "$(date +%s)" -lt "$deadline" ]; do
+        announce
+        # Time for the leader to see that, and to end a promotion that it has begun.
+        sleep 2
+        may_stop && exit 0
+    done
+    echo "no other server has taken over the group within $1 s, so this one stops anyway"
+    exit 1
 ---
 apiVersion: v1
 kind: Service
@@ -128,6 +246,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: codis-group-1
+  annotations: {codis/volume: "10Gi"}
 spec:
   serviceName: codis-server
   replicas: 2
@@ -139,10 +258,10 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: codis-server, codis/group: "1"}
-      annotations: {checksum/config: "17943557a1f2390d"}
+      annotations: {checksum/config: "597595d2c900f7e1"}
     spec:
-      # A master waits for its replicas before it exits, and saves its data.
-      terminationGracePeriodSeconds: 120
+      # Up to an hour for another server to take over, and two minutes to save the data.
+      terminationGracePeriodSeconds: 3720
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
@@ -154,6 +273,11 @@ spec:
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: codis-server}
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: codis-server}
@@ -177,7 +301,6 @@ spec:
       containers:
         - name: server
           image: docker.io/valkey/valkey:9.1
-          # Snapshots, no append-only file: the leader recognizes a replica that starts from a snapshot.
           command: [sh, /etc/codis/start-server.sh]
           workingDir: /data
           env:
@@ -188,15 +311,21 @@ spec:
             - name: AUTH_ALSO
               valueFrom:
                 secretKeyRef: {name: codis, key: auth-also, optional: true}
+            - name: NODE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: SERVER_NAME, value: "$(POD).codis-server"}
+            - {name: POD_TEMPLATE, value: "597595d2c900f7e1"}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:
             exec: {command: [sh, /etc/codis/server-ready.sh]}
             periodSeconds: 5
             timeoutSeconds: 4
+          lifecycle:
+            preStop:
+              exec: {command: [sh, /etc/codis/stop-server.sh, "3600"]}
           resources:
             limits:
               memory: 4Gi
@@ -211,13 +340,19 @@ spec:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /etc/codis}
             - {name: auth, mountPath: /etc/codis-auth}
+            - {name: pod, mountPath: /etc/codis-pod}
+            - {name: zones, mountPath: /etc/codis-zones}
       volumes:
         - name: config
           configMap: {name: codis-server}
         - name: auth
-          secret:
-            secretName: codis
-            items: [{key: auth, path: auth}]
+          secret: {secretName: codis,
+            items: [{key: auth, path: auth}]}
+        - name: pod
+          downwardAPI:
+            items: [{path: zone, fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}]
+        - name: zones
+          configMap: {name: codis-zones}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -230,6 +365,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: codis-group-2
+  annotations: {codis/volume: "10Gi"}
 spec:
   serviceName: codis-server
   replicas: 2
@@ -241,10 +377,10 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: codis-server, codis/group: "2"}
-      annotations: {checksum/config: "17943557a1f2390d"}
+      annotations: {checksum/config: "597595d2c900f7e1"}
     spec:
-      # A master waits for its replicas before it exits, and saves its data.
-      terminationGracePeriodSeconds: 120
+      # Up to an hour for another server to take over, and two minutes to save the data.
+      terminationGracePeriodSeconds: 3720
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
@@ -256,6 +392,11 @@ spec:
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: codis-server}
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: codis-server}
@@ -279,7 +420,6 @@ spec:
       containers:
         - name: server
           image: docker.io/valkey/valkey:9.1
-          # Snapshots, no append-only file: the leader recognizes a replica that starts from a snapshot.
           command: [sh, /etc/codis/start-server.sh]
           workingDir: /data
           env:
@@ -290,15 +430,21 @@ spec:
             - name: AUTH_ALSO
               valueFrom:
                 secretKeyRef: {name: codis, key: auth-also, optional: true}
+            - name: NODE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: SERVER_NAME, value: "$(POD).codis-server"}
+            - {name: POD_TEMPLATE, value: "597595d2c900f7e1"}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:
             exec: {command: [sh, /etc/codis/server-ready.sh]}
             periodSeconds: 5
             timeoutSeconds: 4
+          lifecycle:
+            preStop:
+              exec: {command: [sh, /etc/codis/stop-server.sh, "3600"]}
           resources:
             limits:
               memory: 4Gi
@@ -313,13 +459,19 @@ spec:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /etc/codis}
             - {name: auth, mountPath: /etc/codis-auth}
+            - {name: pod, mountPath: /etc/codis-pod}
+            - {name: zones, mountPath: /etc/codis-zones}
       volumes:
         - name: config
           configMap: {name: codis-server}
         - name: auth
-          secret:
-            secretName: codis
-            items: [{key: auth, path: auth}]
+          secret: {secretName: codis,
+            items: [{key: auth, path: auth}]}
+        - name: pod
+          downwardAPI:
+            items: [{path: zone, fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}]
+        - name: zones
+          configMap: {name: codis-zones}
   volumeClaimTemplates:
     - metadata:
         name: data

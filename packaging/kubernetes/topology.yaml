@@ -1,10 +1,82 @@
 # Rendered from packaging/helm/codis by scripts/render-manifests.sh.
 ---
-# Gives the leader the groups, replicas and settings. The leader does the work, so the Job ends early.
+# Its pod is ready while the product is as the values say. It changes nothing: `helm --wait` waits for it.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: codis-ready
+spec:
+  replicas: 1
+  # The pod with the former values must not count.
+  strategy: {type: Recreate}
+  # Slots can move for hours.
+  progressDeadlineSeconds: 86400
+  selector:
+    matchLabels: {app.kubernetes.io/name: codis-ready}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: codis-ready}
+      annotations: {checksum/config: "e3b0c44298fc1c14"}
+    spec:
+      terminationGracePeriodSeconds: 1
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {"type":"RuntimeDefault"}
+      containers:
+        - name: ready
+          image: codis
+          command: [sleep, infinity]
+          readinessProbe:
+            exec:
+              command: [bash, -c, codis-admin --timeout=8 apply --file=- --prune --check <<<$PRODUCT]
+            periodSeconds: 5
+            timeoutSeconds: 10
+            failureThreshold: 1
+          env:
+            - name: CODIS_AUTH
+              valueFrom:
+                secretKeyRef: {name: codis, key: auth}
+            - name: CODIS_META
+              value: codis-meta-0.codis-meta:18080,codis-meta-1.codis-meta:18080,codis-meta-2.codis-meta:18080
+            - {name: RELEASE, value: "codis"}
+            - {name: ALLOW_EVICTION, value: "false"}
+            - name: MEMBERS
+              value: 1@codis-meta-0.codis-meta:18080 2@codis-meta-1.codis-meta:18080 3@codis-meta-2.codis-meta:18080
+            - name: PRODUCT
+              value: |
+                product = "codis-demo"
+                groups = 2
+                replicas = 1
+                servers = [
+                    { addr = "codis-group-1-0.codis-server:6379", group = 1 },
+                    { addr = "codis-group-1-1.codis-server:6379", group = 1 },
+                    { addr = "codis-group-2-0.codis-server:6379", group = 2 },
+                    { addr = "codis-group-2-1.codis-server:6379", group = 2 },
+                ]
+                [server_settings]
+                [settings]
+                "maint_notifications" = false
+          resources:
+            limits:
+              memory: 512Mi
+            requests:
+              cpu: 100m
+              memory: 128Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+---
+# Gives the leader the groups, replicas, members and settings. The leader does the work, so the Job ends early.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: codis-apply-7132f96d
+  name: codis-apply-f00228b4
 spec:
   backoffLimit: 20
   ttlSecondsAfterFinished: 3600
@@ -13,6 +85,7 @@ spec:
       labels: {app.kubernetes.io/name: codis-apply}
     spec:
       restartPolicy: Never
+      terminationGracePeriodSeconds: 1
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
@@ -24,19 +97,94 @@ spec:
       containers:
         - name: apply
           image: codis
-          command:
-            - sh
-            - -c
+          command: [bash, -c]
+          args:
             - |
-              exec codis-admin --timeout=120 apply --file=- --confirm --detach <<END
-              $PRODUCT
-              END
+              #!/bin/bash
+              # Gives the product what the values say: product.sh before|after the pods change.
+              #
+              # PRODUCT has the file for `codis-admin apply`, and MEMBERS the members as ID@HOST:PORT.
+              set -euo pipefail
+              
+              refuse() {
+                  echo "error: $$*" >&2
+                  exit 1
+              }
+              
+              # Whether the name server says that there is no such pod. If it does not answer, there may be one.
+              is_gone() {
+                  local domain reply
+                  domain=$$(awk '$$1 == "search" { print $$2 }' /etc/resolv.conf)
+                  reply=$$(LC_ALL=C timeout 10 bash -c ": </dev/tcp/$$1.$$domain./$$2" 2>&1) || true
+                  [[ $$reply == *"not known"* ]]
+              }
+              
+              # apply SECONDS OPTION...: SECONDS is for members and servers that are starting.
+              apply() {
+                  local command=(codis-admin --timeout="$$1" apply --file=- --prune "$${@:2}") plan
+                  if [ "$$ALLOW_EVICTION" != true ]; then
+                      plan=$$("$${command[@]}" --json --dry-run <<<"$$PRODUCT") || return
+                      [[ $$plan != *RoomByEviction* ]] ||
+                          refuse "the keys do not fit, so servers would evict some: raise server.maxmemory" \
+                              "first, or set server.allowEviction=true"
+                  fi
+                  "$${command[@]}" --confirm <<<"$$PRODUCT"
+              }
+              
+              members() {
+                  codis-admin --timeout=120 --json meta status | tr -d '",' |
+                      awk '$$1 == "addr:" { address = $$2 } $$1 == "id:" { print $$2 "@" address }'
+              }
+              
+              remove_members() {
+                  local present member surplus=()
+                  present=$$(members)
+                  for member in $$present; do
+                      [[ " $$MEMBERS " != *" $$member "* ]] || continue
+                      [[ " $$MEMBERS " != *"@$${member#*@} "* ]] ||
+                          refuse "the pod of member $$member would get another id: correct meta.ids, or run" \
+                              "\`codis-admin meta remove --id $${member%@*}\` first"
+                      surplus+=("$${member%@*}")
+                  done
+                  for member in "$${surplus[@]}"; do codis-admin meta remove --id "$$member" --confirm; done
+              }
+              
+              add_members() {
+                  local present member
+                  present=$$(members | xargs)
+                  for member in $$MEMBERS; do
+                      [[ " $$present " == *" $$member "* ]] ||
+                          codis-admin meta add --id "$${member%@*}" --addr "$${member#*@}" --wait 120
+                  done
+              }
+              
+              if [ "$$1" = after ]; then
+                  apply 120 --detach
+                  add_members
+              elif is_gone "$$RELEASE-meta-0.$$RELEASE-meta" 18080 &&
+                  is_gone "$$RELEASE-group-1-0.$$RELEASE-server" 6379; then
+                  # Argo CD runs the hooks of an upgrade before an installation too.
+                  echo "nothing is installed yet"
+              else
+                  # First, because this Job outlives an upgrade that times out during the drain.
+                  remove_members
+                  apply 120 --shrink-only
+                  # The rollback of such an upgrade changes no object, so it starts no other Job. Otherwise, this
+                  # may fail because pods are missing.
+                  (apply 1 --detach) || echo "the rest is left to the Job that follows"
+              fi
+            - product.sh
+            - after
           env:
             - name: CODIS_AUTH
               valueFrom:
                 secretKeyRef: {name: codis, key: auth}
             - name: CODIS_META
               value: codis-meta-0.codis-meta:18080,codis-meta-1.codis-meta:18080,codis-meta-2.codis-meta:18080
+            - {name: RELEASE, value: "codis"}
+            - {name: ALLOW_EVICTION, value: "false"}
+            - name: MEMBERS
+              value: 1@codis-meta-0.codis-meta:18080 2@codis-meta-1.codis-meta:18080 3@codis-meta-2.codis-meta:18080
             - name: PRODUCT
               value: |
                 product = "codis-demo"

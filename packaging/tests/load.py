@@ -8,13 +8,14 @@ import socket
 import ssl
 import subprocess
 import threading
-import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from node import eventually
 
 Connect = Callable[[], socket.socket]
+
+DISCONNECTED = b"disconnected"
 
 
 def call(link: socket.socket, *words: str) -> bytes:
@@ -35,7 +36,7 @@ def log_in(addresses: list[str], port: int, password: str, ca: str | None) -> so
         raise ConnectionRefusedError
     link = socket.create_connection((random.choice(addresses), port), timeout=20)
     if ca:
-        link = ssl.create_default_context(cafile=ca).wrap_socket(link, server_hostname="codis")
+        link = ssl.create_default_context(cadata=ca).wrap_socket(link, server_hostname="codis")
     assert call(link, "PING").startswith(b"-NOAUTH")
     assert call(link, "AUTH", password) == b"+OK"
     return link
@@ -67,7 +68,7 @@ def listen(connect: Connect) -> str:
 def checked_load(connect: Connect) -> Iterator[list[bytes]]:
     """Repeats short checks, and writes keys that must all exist at the end.
 
-    Yields the error replies to these writes.
+    Yields the error replies to these writes, and DISCONNECTED for each lost connection.
     """
     command = [f"{os.environ['PROGRAMS']}/codis-loadtest", "check", "--target", listen(connect)]
     command += ["--duration=3s", "--clients=4", "--rate=400"]
@@ -82,14 +83,16 @@ def checked_load(connect: Connect) -> Iterator[list[bytes]]:
 
     def write() -> None:
         while not done.wait(0.05):
-            with contextlib.suppress(OSError), connect() as link:
-                while not done.is_set():
-                    key = os.urandom(8).hex()
-                    if (reply := call(link, "SET", key, "1")) == b"+OK":
-                        written.append(key)
-                    else:
-                        errors.append(reply)
-                    time.sleep(0.005)
+            try:
+                with connect() as link:
+                    while not done.wait(0.005):
+                        key = os.urandom(8).hex()
+                        if (reply := call(link, "SET", key, "1")) == b"+OK":
+                            written.append(key)
+                        else:
+                            errors.append(reply)
+            except OSError:
+                errors.append(DISCONNECTED)
 
     with ThreadPoolExecutor() as threads:
         clients = [threads.submit(check), threads.submit(write)]

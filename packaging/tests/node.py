@@ -3,17 +3,19 @@
 The caller must be in network, mount and process namespaces of its own. Their end cleans up.
 """
 
+import contextlib
 import itertools
 import os
+import signal
 import subprocess
-import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
 
-PATIENCE_S = 90
-MOUNT_POINTS = "usr dev proc sys data var/lib/codis opt/codis opt/server"
-MOUNT_POINTS += " etc/codis etc/codis-auth etc/codis-tls"
+TIMEOUT_S = 120
+DOMAIN = "default.svc.cluster.local"
+MOUNT_POINTS = "usr dev proc sys data var/lib/codis opt/codis opt/former opt/server"
+MOUNT_POINTS += " etc/codis etc/codis-auth etc/codis-tls etc/codis-pod etc/codis-zones"
 
 
 def shell(script: str) -> None:
@@ -21,20 +23,25 @@ def shell(script: str) -> None:
 
 
 def eventually(what: str, holds: Callable[[], object]) -> None:
-    end = time.monotonic() + PATIENCE_S
+    end = time.monotonic() + TIMEOUT_S
     while not holds():
         assert time.monotonic() < end, f"waited too long until {what}"
-        time.sleep(0.2)
+        time.sleep(0.3)
 
 
-class Node:
-    """The network, the names of hosts, and the files that all containers share."""
+def folder_of(image: str) -> str:
+    """Where the programs of an image are. The machine's own Redis stands for an older server."""
+    if image == "codis:0.4":
+        return "/opt/former"
+    return {"codis": "/opt/codis", "redis": "/usr/bin"}.get(image.split(":")[0], "/opt/server/bin")
+
+
+class Network:
+    """The addresses, the names of hosts, and the files that all containers share."""
 
     def __init__(self, ipv6: bool) -> None:
         self.ipv6 = ipv6
         self.numbers = itertools.count(2)
-        self.hosts: dict[str, str] = {}
-        self.lock = threading.Lock()
         shell(f"""
             mount -t tmpfs tmpfs /run
             ip link set lo up
@@ -44,6 +51,8 @@ class Node:
             mkdir image && cd image && mkdir -p {MOUNT_POINTS}
             for folder in bin lib lib64; do ln -s usr/$folder .; done
             echo 'hosts: files' >etc/nsswitch.conf
+            echo 'search {DOMAIN}' >etc/resolv.conf
+            cp -a /etc/alternatives etc/ || true
             printf '#!/bin/sh\\nexec "$@"\\n' >opt/docker-entrypoint.sh
             chmod +x opt/docker-entrypoint.sh
             mount --rbind -o ro /usr usr
@@ -51,75 +60,67 @@ class Node:
             mount --rbind /proc proc
             mount --rbind /sys sys
             mount --bind -o ro "$PROGRAMS" opt/codis
+            mount --bind -o ro "${{FORMER_PROGRAMS:-$PROGRAMS}}" opt/former
             mount --bind -o ro "$SERVER" opt/server
         """)
-        self.publish("localhost", "127.0.0.1")
+        self.publish({})
 
     def address(self, number: int) -> str:
-        return f"fd00::{number}" if self.ipv6 else f"10.0.0.{number}"
+        return f"fd00::{number}" if self.ipv6 else f"10.0.{number // 256}.{number % 256}"
 
     def subnet(self, number: int) -> str:
-        return self.address(number) + ("/64 nodad" if self.ipv6 else "/24")
+        return self.address(number) + ("/64 nodad" if self.ipv6 else "/16")
 
-    def publish(self, host: str, address: str | None) -> None:
-        with self.lock:
-            if address:
-                self.hosts[host] = address
-            else:
-                del self.hosts[host]
-            Path("hosts").write_text("".join(f"{ip} {name}\n" for name, ip in self.hosts.items()))
-            os.replace("hosts", "image/etc/hosts")
+    def publish(self, addresses: dict[str, str]) -> None:
+        hosts = {"localhost": "127.0.0.1", **addresses}.items()
+        Path("hosts").write_text("".join(f"{ip} {name} {name}.{DOMAIN}.\n" for name, ip in hosts))
+        os.replace("hosts", "image/etc/hosts")
 
 
 class Container:
-    """Like a pod, it gets a new address at each start."""
+    """It keeps its address and its volumes when its command is started again."""
 
-    def __init__(self, node: Node, host: str) -> None:
-        self.node, self.host, self.number = node, host, next(node.numbers)
-        self.address = node.address(self.number)
-        self.log = Path(f"{host}-{self.number}.log")
-
-    def start(
-        self, command: list[str], env: dict[str, str], folder: str, volumes: dict[str, Path]
-    ) -> None:
-        name = f"pod{self.number}"
+    def __init__(self, network: Network, name: str, volumes: dict[str, Path]) -> None:
+        number = next(network.numbers)
+        self.address, self.link = network.address(number), f"pod{number}"
+        self.log = Path(f"{name}-{number}.log")
+        self.process: subprocess.Popen | None = None
         shell(f"""
-            ip netns add {name}
-            ip link add {name} master switch up type veth peer name eth0 netns {name}
-            ip -n {name} address add {self.node.subnet(self.number)} dev eth0
-            ip -n {name} link set eth0 up
-            ip -n {name} link set lo up
-            mkdir {name}
-            mount --rbind -o ro image {name}
+            ip netns add {self.link}
+            ip link add {self.link} master switch up type veth peer name eth0 netns {self.link}
+            ip -n {self.link} address add {network.subnet(number)} dev eth0
+            ip -n {self.link} link set eth0 up
+            ip -n {self.link} link set lo up
+            mkdir {self.link}
+            mount --rbind -o ro image {self.link}
         """)
         for path, volume in volumes.items():
             volume.mkdir(parents=True, exist_ok=True)
-            shell(f"mount --bind {volume} {name}{path}")
-        self.enter = ["nsenter", f"--net=/run/netns/{name}", "unshare", f"--root={name}"]
+            shell(f"mount --bind {volume} {self.link}{path}")
+
+    def start(self, image: str, command: list[str], env: dict[str, str], folder: str) -> None:
+        self.enter = ["nsenter", f"--net=/run/netns/{self.link}", "unshare", f"--root={self.link}"]
         self.enter.append(f"--wd={folder}")
-        self.env = {"PATH": "/opt/codis:/usr/bin:/opt/server/bin:/opt", **env}
-        self.node.publish(self.host, self.address)
-        with self.log.open("w") as log:
+        self.env = {"PATH": f"{folder_of(image)}:/usr/bin:/opt", **env}
+        with self.log.open("a") as log:
             self.process = subprocess.Popen(
-                self.enter + command, env=self.env, stdout=log, stderr=log
+                self.enter + command, env=self.env, stdout=log, stderr=log, start_new_session=True
             )
 
-    def run(self, *command: str, **env: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(
-            [*self.enter, *command], env=self.env | env, capture_output=True, text=True, timeout=60
-        )
+    def run(self, *command: str, timeout_s: int = 60, **env: str) -> subprocess.CompletedProcess:
+        command = ("timeout", str(timeout_s), *self.enter, *command)
+        return subprocess.run(command, env=self.env | env, capture_output=True, text=True)
 
-    def wait(self) -> None:
-        """Waits for a successful exit. Then the address stops answering."""
-        code = self.process.wait(PATIENCE_S)
-        assert code == 0, f"{self.host} has exited with {code}:\n{self.log.read_text()[-2000:]}"
-        self.node.publish(self.host, None)
-        shell(f"ip link del pod{self.number}")
+    def kill(self) -> None:
+        """Ends the command, and all that it has started."""
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self.process.pid, signal.SIGKILL)
+
+    def unplug(self) -> None:
+        shell(f"ip link set {self.link} nomaster")
 
 
 def assert_off_command_lines(password: str) -> None:
     for path in Path("/proc").glob("[0-9]*/cmdline"):
-        try:
+        with contextlib.suppress(OSError):  # The process may have exited.
             assert password.encode() not in path.read_bytes(), f"{path} shows a password"
-        except OSError:
-            pass  # The process has exited.

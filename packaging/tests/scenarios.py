@@ -1,179 +1,281 @@
 """What users do with the chart and the Compose file. scripts/test-chart.sh runs each function."""
 
+import json
 import os
 import signal
 import socket
 import sys
-from pathlib import Path
+import time
 
 import yaml
-from cluster import REPOSITORY, Cluster, Object, render
-from load import call, checked_load, log_in
-from node import Container, Node, assert_off_command_lines, eventually
+from compose import compose  # noqa: F401
+from load import DISCONNECTED, call, checked_load
+from node import assert_off_command_lines, eventually
+from release import CHART, REPOSITORY, SERVER_CONFIG, Release, run, succeed
 
 PASSWORD = 'a "hard" pass\'word $HOME \\n é'
 NEW_PASSWORD = "the #next `one` > ü"
-SESSION_PASSWORD = "of applications"
+
+KEYS = [f"stock:{number}" for number in range(2000)]
 
 
-def install(ipv6: bool, values: Object) -> Cluster:
-    values["auth"] = {"product": PASSWORD, "session": SESSION_PASSWORD}
-    values["proxy"] = {"shards": 1, "drainSeconds": 1}
-    # Redis would wait 5 s before each sync.
-    values["server"] = {"config": "repl-diskless-sync-delay 0"}
-    cluster = Cluster(Node(ipv6))
-    upgrade(cluster, values)
-    return cluster
+def fill(release: Release, size: int = 10) -> None:
+    with release.connect() as link:
+        for key in KEYS:
+            assert call(link, "SET", key, "v" * size) == b"+OK"
 
 
-def upgrade(cluster: Cluster, values: Object, **changes: object) -> None:
-    """Deploys changed values, and checks the groups that result."""
-    values.update(changes)
-    cluster.deploy(render(values))
-    pods = [pods for name, pods in cluster.pods.items() if "-group-" in name and pods]
-    wanted = [{f"{pod.host}:6379" for pod in group} for group in pods]
-
-    def has_converged() -> bool:
-        groups = cluster.admin("group", "list")["groups"]
-        slots = [group.get("slots", 0) for group in groups]
-        servers = [{server["addr"] for server in group["servers"]} for group in groups]
-        return servers == wanted and sum(slots) == 1024 and max(slots) - min(slots) <= 1
-
-    eventually("the groups have their servers and slots", has_converged)
-    for password in (PASSWORD, NEW_PASSWORD, SESSION_PASSWORD):
-        assert_off_command_lines(password)
-    print("deployed", changes or "the first release", flush=True)
+def assert_filled(release: Release) -> None:
+    with release.connect() as link:
+        # A proxy pauses between its attempts to reach a server that has restarted.
+        eventually("the proxy serves", lambda: call(link, "EXISTS", *KEYS).startswith(b":"))
+        assert call(link, "EXISTS", *KEYS) == b":%d" % len(KEYS)
 
 
-def connect(cluster: Cluster) -> socket.socket:
-    ready = [pod.address for pod in cluster.pods["codis-proxy"] if pod.in_service]
-    ca = "Secret/codis-tls/ca.crt"
-    port, tls = (19443, ca) if Path(ca).exists() else (19000, None)
-    return log_in(ready, port, SESSION_PASSWORD, tls)
+def config(line: str) -> dict[str, str]:
+    return {"config": f"{SERVER_CONFIG}\n{line}"}
 
 
-def stop_replica(cluster: Cluster) -> int:
-    """Stops the replica of group 1, and returns its index."""
-    servers = cluster.pods["codis-group-1"]
-    role = ("sh", "-c", "REDISCLI_AUTH=$(cat /etc/codis-auth/auth) valkey-cli role")
-    (index,) = (at for at, it in enumerate(servers) if "slave" in it.run(*role).stdout[:5])
-    servers[index].stop()
-    return index
+def fatal_losses(release: Release) -> set[str]:
+    survival = release.admin("status")["survival"]
+    assert "any_zone" in survival, survival
+    return {it["machine"] or it["zone"] for it in survival["fatal"]}
 
 
-def restart_replica_without_leader(cluster: Cluster) -> None:
-    members, servers = cluster.pods["codis-meta"], cluster.pods["codis-group-1"]
-    for member in members:
-        member.process.send_signal(signal.SIGSTOP)
-    index = stop_replica(cluster)
-    replica = servers[index] = cluster.start("codis-group-1", index)
-    eventually("it answers", lambda: replica.run("valkey-cli", "role").stdout.startswith("master"))
-    assert not replica.is_ready(), "a replica that calls itself a master is ready"
-    for member in members:
-        member.process.send_signal(signal.SIGCONT)
-    replica.await_ready()
-    assert "master_link_status:up" in replica.run("valkey-cli", "info").stdout
+def rolls_all_pods() -> None:
+    release = Release().install()
+    eventually("any node or zone may fail", lambda: not fatal_losses(release))
+    with checked_load(release.connect) as errors:
+        old = release.servers()
+        server = {
+            "maxmemory": "1gb",
+            "maxmemoryPolicy": "volatile-lru",
+            "persistence": "appendonly",
+        }
+        release.upgrade(server=server, serverSettings={"active-expire-effort": 3})
+        assert not set(old) & set(release.servers())
+        names = ("maxmemory", "maxmemory-policy", "appendonly", "active-expire-effort")
+        settings = [{str(1 << 30)}, {"volatile-lru"}, {"yes"}, {"3"}]
+        assert [release.server_settings(name) for name in names] == settings
+        release.roll_back()
+        settings = [{str(2 << 30)}, {"noeviction"}, {"no"}, {"1"}]
+        assert [release.server_settings(name) for name in names] == settings
+        succeed("kubectl", "delete", "pods", "--selector=codis/group", "--timeout=120s")
+        release.settle()
+        assert not errors, errors
+
+        old = release.members() + release.nodes.running("-proxy-")
+        release.upgrade(image="codis:next")
+        eventually("members and proxies are new", lambda: not set(old) & set(release.workers()))
+        assert set(errors) <= {DISCONNECTED}, errors
+    eventually("any node or zone may fail", lambda: not fatal_losses(release))
 
 
-def restart_all(cluster: Cluster, values: Object) -> None:
-    for section in ("meta", "proxy", "server"):
-        lines = values.setdefault(section, {}).get("config", "")
-        values[section]["config"] = lines + "\n# changed"
-    upgrade(cluster, values, image="codis:next")
+def refuses_harmful_values() -> None:
+    release = Release().install(groups=1)
+    fill(release, 5000)
+    for why, values in [
+        ("does not start", {"server": config("no-such-line 1")}),
+        ("would not find its files", {"server": config("dbfilename other.rdb")}),
+        ("remove replicaof", {"server": config("replicaof 127.0.0.1 1")}),
+        ("need the command hset", {"server": config("rename-command HSET other")}),
+        ("cannot read the files", {"server": {"image": "redis:7.0", "program": "redis"}}),
+        ("would refuse writes", {"server": {"maxmemory": "5mb"}}),
+        ("would evict", {"server": {"maxmemory": "5mb", "maxmemoryPolicy": "allkeys-lru"}}),
+        ("set replicas=2", {"server": config("hz 20"), "settings": {"write_acks": 1}}),
+        ("set replicas=1", {"server": config("hz 20"), "replicas": 0}),
+        ("there is no setting", {"settings": {"write_ack": 1}}),
+        ("cannot be set for all servers", {"serverSettings": {"hz": 20}}),
+        ("set server.maxmemoryPolicy", {"serverSettings": {"maxmemory-policy": "allkeys-lru"}}),
+        ("would get another id", {"meta": {"ids": [1, 2, 4]}}),
+        ("resize its claims", {"server": {"storage": "20Gi"}}),
+        ("tls.enabled cannot change", {"tls": {"enabled": True}}),
+    ]:
+        release.assert_refused(why, **values)
+
+    # A rollout begins with the last pod.
+    first, last = release.servers()
+    if release.master(1) != last:
+        release.admin(f"group promote --gid 1 --addr {last.name}.codis-server:6379")
+    first.container.process.send_signal(signal.SIGSTOP)
+    release.assert_refused("other servers of its group are not ready", server=config("hz 20"))
+    succeed("kubectl", "delete", "pod", last.name, "--wait=false")
+    eventually(
+        "the master waits", lambda: "MasterAwaitsSuccessor" in json.dumps(release.admin("status"))
+    )
+    time.sleep(5)
+    assert_filled(release)
+    first.container.process.send_signal(signal.SIGCONT)
+    eventually("it stops after its replica is back", lambda: last not in release.servers())
+    assert_filled(release)
 
 
-def restarts_and_scales() -> None:
-    values: Object = {}
-    cluster = install(False, values)
-    with checked_load(lambda: connect(cluster)):
-        restart_replica_without_leader(cluster)
-        restart_all(cluster, values)
-        upgrade(cluster, values, groups=3)
-        upgrade(cluster, values, groups=1)
-        # The servers of group 2 return with their volumes.
-        upgrade(cluster, values, groups=2)
+def keeps_the_data_of_a_single_server() -> None:
+    release = Release("a").install(groups=1, replicas=0, meta={"ids": [1]}, proxy={"count": 1})
+    fill(release)
+    release.assert_refused("server.allowDowntime=true", server={"persistence": "appendonly"})
+    without_snapshots = {"persistence": "appendonly", **config('save ""')}
+    steps = [without_snapshots, {"persistence": "snapshots"}, {"persistence": "none"}]
+    for number, server in enumerate([*steps, {"persistence": "appendonly"}]):
+        with release.connect() as link:
+            assert call(link, "INCR", "steps") == b":%d" % (number + 1)
+        release.upgrade(server=config("") | server | {"allowDowntime": True})
+        wanted = "yes" if server["persistence"] == "appendonly" else "no"
+        assert release.server_settings("appendonly") == {wanted}
+        assert_filled(release)
+    with release.connect() as link:
+        assert call(link, "INCR", "steps") == b":5"
+
+
+def scales_and_rolls_back() -> None:
+    release = Release().install()
+    fill(release)
+    with checked_load(release.connect) as errors:
+        release.admin("slots pause")
+        assert release.try_upgrade("--timeout=20s", groups=1).returncode != 0
+        assert release.admin("slots status")["moves"]
+        release.roll_back("1")
+        assert not release.admin("slots status")["moves"]
+        # Its pods become ready, but no slot reaches them.
+        assert release.try_upgrade("--timeout=40s", groups=3).returncode != 0
+        release.admin("slots resume")
+        release.upgrade(groups=3)
+        assert release.slots() == [341, 341, 342]
+        release.upgrade(groups=1, replicas=0)
+        assert release.slots() == [1024]
+        # The servers return with their volumes.
+        release.roll_back()
+        assert release.slots() == [341, 341, 342]
+        for ids in ([1, 2, 3, 4, 5], [1, 2, 3]):
+            release.upgrade(meta={"ids": ids})
+            assert [it["id"] for it in release.admin("meta status")["members"]] == ids
+        assert not errors, errors
+    assert_filled(release)
+
+
+def survives_nodes_with_cached_names() -> None:
+    release = Release("aab").install(groups=1)
+    nodes = release.nodes
+    eventually("the zone of two members is needed", lambda: fatal_losses(release) == {"a"})
+    nodes.cache_s = 30
+    with checked_load(release.connect) as errors:
+        node = release.master(1).node
+        succeed("kubectl", "drain", node, "--delete-emptydir-data", "--timeout=120s")
+        succeed("kubectl", "uncordon", node)
+        release.settle()
+        assert len({pod.node for pod in release.members()}) == 3
+        old = release.servers()
+        release.upgrade(server=config("hz 20"))
+        assert not set(old) & set(release.servers())
+        assert set(errors) <= {DISCONNECTED}, errors
+
+    fill(release)
+    release.settle()
+    node = release.master(1).node
+    lost = [pod for pod in nodes.running() if pod.node == node]
+    nodes.power_off(lost)
+    succeed("kubectl", "delete", "node", node)
+    succeed("kubectl", "delete", "pods", "--force", *(pod.name for pod in lost))
+    nodes.add("node-3", "c")
+    eventually("the pods are back", release.are_pods_ready)
+    assert_filled(release)
+
+    master = release.master(1)
+    nodes.power_off([pod for pod in release.servers() if pod != master] + release.members()[:2])
+    proxies = nodes.running("-proxy-")
+    health = {"httpGet": {"path": "/healthz", "port": "admin", "scheme": ""}, "timeoutSeconds": 5}
+    eventually("no proxy is healthy", lambda: not any(pod.passes(health) for pod in proxies))
+    # Longer than three failed probes take.
+    time.sleep(20)
+    fill(release)
 
 
 def ipv6_and_tls() -> None:
-    values: Object = {"groups": 1, "replicas": 0, "meta": {"ids": [1]}, "tls": {"enabled": True}}
-    values["placement"] = [{"program": "*"}, {"db": 1, "tag": "$(CODIS_META)"}]
-    values["settings"] = {"migration_async_numkeys": 1000000}
-    values["serverSettings"] = {"notify-keyspace-events": "Ex"}
-    cluster = install(True, values)
-    exported = cluster.pods["codis-meta"][0].run("codis-admin", "export").stdout
-    for text in ('"$(CODIS_META)"', '"1000000"', "notify-keyspace-events"):
-        assert text in exported, exported
-    with checked_load(lambda: connect(cluster)):
-        upgrade(cluster, values, replicas=1)
-        restart_all(cluster, values)
-        upgrade(cluster, values, replicas=0)
+    release = Release(ipv6=True, labels_pods=True).install(
+        groups=1,
+        replicas=0,
+        lookUpZones=False,
+        tls={"enabled": True},
+        placement=[{"program": "*"}, {"db": 1, "tag": "$(CODIS_META)"}],
+        settings={"migration_async_numkeys": 1000000},
+    )
+    exported = release.members()[0].container.run("codis-admin", "export").stdout
+    assert '"$(CODIS_META)"' in exported and '"1000000"' in exported, exported
+    with checked_load(release.connect) as errors:
+        # The new replica takes over before the only server restarts.
+        release.upgrade(replicas=1, server=config("hz 20"))
+        assert release.server_settings("hz") == {"20"}
+        assert not errors, errors
+    eventually("any node or zone may fail", lambda: not fatal_losses(release))
 
 
-def assert_accepted(cluster: Cluster, passwords: set[str]) -> None:
+def assert_accepted(release: Release, passwords: set[str]) -> None:
     """Checks that each server and member accepts exactly these of the two passwords."""
-    servers = [pod for name, pods in cluster.pods.items() if "-group-" in name for pod in pods]
     for password in (PASSWORD, NEW_PASSWORD):
-        for pod in servers:
-            with socket.create_connection((pod.address, 6379), timeout=20) as link:
+        assert_off_command_lines(password)
+        for pod in release.servers():
+            with socket.create_connection((pod.container.address, 6379), timeout=20) as link:
                 accepts = call(link, "AUTH", password) == b"+OK"
-            assert accepts == (password in passwords), f"{pod.host}, {password}: {accepts}"
-        for pod in cluster.pods["codis-meta"]:
-            env = {"CODIS_AUTH": password, "CODIS_META": f"{pod.host}:18080"}
-            accepts = pod.run("codis-admin", "group", "list", **env).returncode == 0
-            assert accepts == (password in passwords), f"{pod.host}, {password}: {accepts}"
+            assert accepts == (password in passwords), f"{pod.name}, {password}: {accepts}"
+        for pod in release.members():
+            env = {"CODIS_AUTH": password, "CODIS_META": "127.0.0.1:18080"}
+            accepts = pod.container.run("codis-admin", "group", "list", **env).returncode == 0
+            assert accepts == (password in passwords), f"{pod.name}, {password}: {accepts}"
 
 
 def changes_the_password() -> None:
-    values: Object = {}
-    cluster = install(False, values)
-    with checked_load(lambda: connect(cluster)) as errors:
+    release = Release().install(groups=1, auth={"product": PASSWORD})
+    release.assert_refused("do not accept the new auth.product", auth={"product": NEW_PASSWORD})
+    with checked_load(release.connect) as errors:
         for own, also in ((PASSWORD, NEW_PASSWORD), (NEW_PASSWORD, PASSWORD), (NEW_PASSWORD, "")):
-            upgrade(cluster, values, auth=values["auth"] | {"product": own, "productAlso": also})
-            assert_accepted(cluster, {own, also})
+            if own == NEW_PASSWORD and also:
+                release.assert_refused(
+                    "still use the old", auth={"product": own, "productAlso": ""}
+                )
+            release.upgrade(auth={"product": own, "productAlso": also})
+            assert_accepted(release, {own, also})
             # A server that starts meanwhile must accept the same passwords.
-            index = stop_replica(cluster)
-            replica = cluster.pods["codis-group-1"][index] = cluster.start("codis-group-1", index)
-            replica.await_ready()
-            assert_accepted(cluster, {own, also})
-    assert not errors, errors
-    for pod in cluster.pods["codis-group-2"]:
-        assert pod.is_ready(), f"the probe of {pod.host} fails with the new password"
-    cluster.pods["codis-meta"][0].run("codis-admin", "status", "--check").check_returncode()
+            succeed("kubectl", "delete", "pod", release.master(1).name, "--timeout=60s")
+            release.settle()
+            assert_accepted(release, {own, also})
+        assert set(errors) <= {DISCONNECTED}, errors
+    release.assert_refused(
+        "change the password back", lambda: run("helm", "rollback", "codis", "1")
+    )
 
 
-def compose() -> None:
-    password = os.urandom(16).hex()
-    services = yaml.safe_load((REPOSITORY / "packaging/docker/compose.yaml").read_text())[
-        "services"
-    ]
-    node = Node(ipv6=False)
+def upgrades_from_the_last_release() -> None:
+    release = Release().install(os.environ["FORMER_CHART"], image="codis:0.4")
+    release.settle()
+    with checked_load(release.connect) as errors:
+        release.upgrade(image="codis:next", lookUpZones=True)
+        # Its pods have no hook that hands over, so the writes in flight may fail.
+        assert len([it for it in errors if it != DISCONNECTED]) <= 4, errors
+    release.settle()
+    eventually("any node or zone may fail", lambda: not fatal_losses(release))
 
-    def start(name: str) -> Container:
-        service, container = services[name], Container(node, name)
-        env = {
-            variable: password if value.startswith("${CODIS_AUTH") else value
-            for variable, value in service["environment"].items()
-            if not value.startswith("${CODIS_SESSION_AUTH")
-        }
-        command = service["command"]
-        command = command.split() if isinstance(command, str) else command
-        folder = "/data" if name.startswith("server") else "/var/lib/codis"
-        words = [word.replace("$$", "$") for word in command]
-        container.start(words, env, folder, {folder: Path("volume", name)})
-        return container
 
-    running = {name: start(name) for name in services if name != "proxy"}
-    running["create"].wait()
-    proxy = start("proxy")
-    healthy = (REPOSITORY / "packaging/docker/healthy").read_text()
-    eventually("the proxy is healthy", lambda: proxy.run("bash", "-c", healthy).returncode == 0)
-    with socket.create_connection((proxy.address, 19000), timeout=20) as link:
-        assert call(link, "SET", "fruit", "apple") == b"+OK"
-    assert "NOAUTH" in proxy.run("valkey-cli", "-h", "server-1", "ping").stdout
-    assert_off_command_lines(password)
-    # Each `docker compose up` runs it again.
-    start("create").wait()
+def installs_and_uninstalls_without_helm() -> None:
+    release = Release()
+    # As Argo CD does: first the hooks of an upgrade, while not even the Secrets exist.
+    options = "--set=auth.existingSecret=codis,tls.enabled=true,tls.existingSecret=codis-tls"
+    objects = filter(None, yaml.safe_load_all(succeed("helm", "template", "codis", CHART, options)))
+    for it in objects:
+        if "pre-upgrade" in it["metadata"].get("annotations", {}).get("helm.sh/hook", ""):
+            succeed("kubectl", "create", "-f", "-", text=json.dumps(it))
+    succeed("kubectl", "wait", "jobs", "--all", "--for=condition=complete", "--timeout=60s")
+
+    keys = ("--from-literal=auth=made-up", "--from-literal=session-auth=invented")
+    succeed("kubectl", "create", "secret", "generic", "codis", *keys)
+    parts = ("members", "servers", "proxies", "topology")
+    files = [f"--filename={REPOSITORY}/packaging/kubernetes/{part}.yaml" for part in parts]
+    succeed("kubectl", "apply", *files)
+    release.settle()
+    fill(release)
+    succeed("kubectl", "delete", *files)
+    eventually("no master waits for a successor", lambda: not release.servers())
 
 
 if __name__ == "__main__":
+    sys.stdout.reconfigure(line_buffering=True)
     globals()[sys.argv[1]]()

@@ -65,18 +65,48 @@ fn the_helm_chart_gives_valid_manifests() {
 }
 
 #[test]
-fn the_helm_chart_restarts_and_scales() {
-    passes_in_namespaces("scripts/test-chart.sh restarts_and_scales");
+fn in_kubernetes_the_helm_chart_rolls_all_pods() {
+    passes_in_namespaces("scripts/test-chart.sh rolls_all_pods");
 }
 
 #[test]
-fn the_helm_chart_works_with_ipv6_and_tls() {
+fn in_kubernetes_the_helm_chart_refuses_harmful_values() {
+    passes_in_namespaces("scripts/test-chart.sh refuses_harmful_values");
+}
+
+#[test]
+fn in_kubernetes_the_helm_chart_keeps_the_data_of_a_single_server() {
+    passes_in_namespaces("scripts/test-chart.sh keeps_the_data_of_a_single_server");
+}
+
+#[test]
+fn in_kubernetes_the_helm_chart_scales_and_rolls_back() {
+    passes_in_namespaces("scripts/test-chart.sh scales_and_rolls_back");
+}
+
+#[test]
+fn in_kubernetes_the_helm_chart_survives_nodes_with_cached_names() {
+    passes_in_namespaces("scripts/test-chart.sh survives_nodes_with_cached_names");
+}
+
+#[test]
+fn in_kubernetes_the_helm_chart_works_with_ipv6_and_tls() {
     passes_in_namespaces("scripts/test-chart.sh ipv6_and_tls");
 }
 
 #[test]
-fn the_helm_chart_works_through_a_change_of_the_password() {
+fn in_kubernetes_the_helm_chart_changes_the_password() {
     passes_in_namespaces("scripts/test-chart.sh changes_the_password");
+}
+
+#[test]
+fn in_kubernetes_the_helm_chart_upgrades_from_the_last_release() {
+    passes_in_namespaces("scripts/test-chart.sh upgrades_from_the_last_release");
+}
+
+#[test]
+fn in_kubernetes_the_helm_chart_installs_and_uninstalls_without_helm() {
+    passes_in_namespaces("scripts/test-chart.sh installs_and_uninstalls_without_helm");
 }
 
 #[test]

@@ -9,14 +9,18 @@ product: codis-demo
 groups: 2
 # Replicas per group, besides the master.
 replicas: 1
-# Product settings: docs/reference/product-settings.md.
+# Product settings: docs/reference/product-settings.md. One that you remove here gets its former value back.
 settings:
   # A proxy that stops would send its clients to another pod, and some would never return to the Service.
   maint_notifications: false
-# Redis settings that the leader keeps on all servers, such as {maxmemory-policy: allkeys-lru}.
+# Redis settings that change without a restart, such as {notify-keyspace-events: Ex}. Only those that
+# docs/using/config-and-info.md lists under CONFIG SET can be here. The others belong in `server`.
 serverSettings: {}
 # `placement` lists all placement rules, such as [{program: "*"}, {keys: "cart:<user>:*", tag: "<user>"}].
 # Without it, the chart leaves the rules alone.
+
+# Before Kubernetes 1.35, pods do not know their zone, so Helm lists the nodes for them. That needs the permission.
+lookUpZones: true
 
 # A changed password restarts the members and proxies that use it. Their pods show its checksum, so choose long random
 # passwords. Servers keep running: the Job `codis-passwords` changes theirs.
@@ -52,6 +56,8 @@ monitoring:
 meta:
   # The id of the member in each pod. A member that has lost its volume needs a new one.
   ids: [1, 2, 3]
+  # Whether the members must be spread evenly over the nodes: required or preferred. If empty, as server.antiAffinity.
+  antiAffinity: ""
   # IPv4 and IPv6. Nodes whose kernel has no IPv6 need 0.0.0.0:18080.
   adminAddr: "[::]:18080"
   # More lines for meta.toml: docs/reference/member-settings.md.
@@ -87,8 +93,16 @@ server:
   program: valkey
   # Below the container's limit, because snapshots and buffers need memory too.
   maxmemory: 2gb
-  # More lines for the servers' configuration. Leave out `replicaof`.
+  # What a full server does, such as allkeys-lru.
+  maxmemoryPolicy: noeviction
+  # snapshots, appendonly (with snapshots), or none: docs/operating/caches-and-persistence.md.
+  persistence: snapshots
+  # More lines for the servers' configuration. They override the three values above.
   config: ""
+  # Lets an upgrade restart a server that its group cannot do without, as with `replicas: 0`. Requests fail meanwhile.
+  allowDowntime: false
+  # Lets an upgrade leave less memory than the keys need, if the servers evict.
+  allowEviction: false
   # Whether the servers of a group must be on different nodes: required or preferred.
   antiAffinity: required
   storage: 10Gi

@@ -5,13 +5,30 @@
 {{- end }}
 {{- end }}
 
-{{/* A variable with a password. Takes the root, the variable's name and the key in the Secret. */}}
+{{/* The members as ID@HOST:PORT, with spaces between them. */}}
+{{- define "codis.membersWithIds" -}}
+{{- range $at, $address := splitList "," (include "codis.members" .) }}
+{{- if $at }} {{ end }}{{ index $.Values.meta.ids $at | int }}@{{ $address }}
+{{- end }}
+{{- end }}
+
+{{/* The product's password, unless there is an existing Secret. What was generated once is read back. */}}
+{{- define "codis.productPassword" -}}
+{{- $old := (lookup "v1" "Secret" .Release.Namespace .Release.Name).data | default dict }}
+{{- $_ := set .Release "Generated" (.Release.Generated | default (randAlphaNum 32)) }}
+{{- .Values.auth.product | default (get $old "auth" | b64dec) | default .Release.Generated }}
+{{- end }}
+
+{{/*
+A variable with a password. Takes the root, the variable's name and the key in the Secret. The pods of hooks must start
+without Secrets, because Argo CD runs them before it creates any.
+*/}}
 {{- define "codis.password" -}}
 {{- $root := index . 0 }}{{ $key := index . 2 -}}
 - name: {{ index . 1 }}
   valueFrom:
     secretKeyRef: {name: {{ $root.Values.auth.existingSecret | default $root.Release.Name }}, key: {{ $key }}
-      {{- if ne $key "auth" }}, optional: true{{ end }}}
+      {{- if or $root.IsHook (ne $key "auth") }}, optional: true{{ end }}}
 {{- end }}
 
 {{/*
@@ -37,7 +54,7 @@ checksum/config: {{ index . 1 | sha256sum | trunc 16 | quote }}
 {{- end }}
 {{- end }}
 
-{{/* The variables of the scripts in files/. */}}
+{{/* The variables of the scripts that run in the servers' image. */}}
 {{- define "codis.serverEnv" -}}
 - {name: SERVER_PROGRAM, value: {{ .Values.server.program }}}
 {{ include "codis.password" (list . "REDISCLI_AUTH" "auth") }}
@@ -53,15 +70,19 @@ checksum/config: {{ index . 1 | sha256sum | trunc 16 | quote }}
 {{- end }}
 
 {{/*
-The end of a pod's only container, and its volumes. Takes the root, a ConfigMap's name and the data's path. A fourth
-argument adds the product's password as a file.
+The end of a pod's only container, and its volumes. Takes the root, a ConfigMap's name and the data's path. More
+arguments add the product's password as a file ("auth"), and what files/zone.sh needs ("zone").
 */}}
 {{- define "codis.volumes" -}}
-{{- $root := index . 0 }}    volumeMounts:
+{{- $root := index . 0 }}{{ $optional := ternary ", optional: true" "" (not (empty $root.IsHook)) }}    volumeMounts:
       - {name: data, mountPath: {{ index . 2 }}}
       - {name: config, mountPath: /etc/codis}
-      {{- if gt (len .) 3 }}
+      {{- if has "auth" (slice . 3) }}
       - {name: auth, mountPath: /etc/codis-auth}
+      {{- end }}
+      {{- if has "zone" (slice . 3) }}
+      - {name: pod, mountPath: /etc/codis-pod}
+      - {name: zones, mountPath: /etc/codis-zones}
       {{- end }}
       {{- if $root.Values.tls.enabled }}
       - {name: tls, mountPath: /etc/codis-tls}
@@ -69,15 +90,21 @@ argument adds the product's password as a file.
 volumes:
   - name: config
     configMap: {name: {{ index . 1 }}}
-  {{- if gt (len .) 3 }}
+  {{- if has "auth" (slice . 3) }}
   - name: auth
-    secret:
-      secretName: {{ $root.Values.auth.existingSecret | default $root.Release.Name }}
-      items: [{key: auth, path: auth}]
+    secret: {secretName: {{ $root.Values.auth.existingSecret | default $root.Release.Name }},
+      items: [{key: auth, path: auth}]{{ $optional }}}
+  {{- end }}
+  {{- if has "zone" (slice . 3) }}
+  - name: pod
+    downwardAPI:
+      items: [{path: zone, fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}]
+  - name: zones
+    configMap: {name: {{ $root.Release.Name }}-zones}
   {{- end }}
   {{- if $root.Values.tls.enabled }}
   - name: tls
-    secret: {secretName: {{ include "codis.tlsSecret" $root }}}
+    secret: {secretName: {{ include "codis.tlsSecret" $root }}{{ $optional }}}
   {{- end }}
 {{- end }}
 

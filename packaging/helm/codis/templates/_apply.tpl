@@ -1,5 +1,11 @@
 {{/* The file for `codis-admin apply`. */}}
 {{- define "codis.product" -}}
+{{- $own := dict "maxmemory" "maxmemory" "maxmemory-policy" "maxmemoryPolicy" }}
+{{- range $name, $value := merge $own (dict "appendonly" "persistence" "save" "persistence") }}
+  {{- if hasKey ($.Values.serverSettings | default dict) $name }}
+    {{- fail (printf "serverSettings cannot have %s: set server.%s instead" $name $value) }}
+  {{- end }}
+{{- end -}}
 product = {{ quote .Values.product }}
 groups = {{ int .Values.groups }}
 replicas = {{ int .Values.replicas }}
@@ -27,37 +33,44 @@ placement = [
 {{- end }}
 {{- end }}
 
-{{/* The pod of a Job that runs `codis-admin apply`. Takes the root and an option. */}}
-{{- define "codis.applyPod" -}}
+{{/* A pod that runs codis-admin. Takes the root, the pod's name, and its container's command and probe. */}}
+{{- define "codis.adminPod" -}}
 {{- $root := first . -}}
+terminationGracePeriodSeconds: 1
+{{ include "codis.pod" (list $root $root.Values.meta 10001) }}
+containers:
+  - name: {{ index . 1 }}
+    image: {{ $root.Values.image }}
+    {{- last . | nindent 4 }}
+    env:
+      {{- include "codis.adminEnv" $root | nindent 6 }}
+      - {name: RELEASE, value: {{ quote $root.Release.Name }}}
+      - {name: ALLOW_EVICTION, value: "{{ not (empty $root.Values.server.allowEviction) }}"}
+      - name: MEMBERS
+        value: {{ include "codis.membersWithIds" $root }}
+      {{- /* Not in a ConfigMap, because a hook runs before Helm updates those. Kubernetes reads $$ as $. */}}
+      - name: PRODUCT
+        value: | {{- include "codis.product" $root | replace "$" "$$" | nindent 10 }}
+    {{- include "codis.container" $root.Values.meta | nindent 4 }}
+{{- if $root.Values.tls.enabled }}
+    volumeMounts:
+      - {name: tls, mountPath: /etc/codis-tls}
+volumes:
+  - name: tls
+    secret:
+      secretName: {{ include "codis.tlsSecret" $root }}
+      items: [{key: ca.crt, path: ca.crt}]
+      optional: {{ not (empty $root.IsHook) }}
+{{- end }}
+{{- end }}
+
+{{/* The pod of a Job that runs files/product.sh. Takes the root and the script's argument. */}}
+{{- define "codis.applyPod" -}}
+{{- $root := first . }}{{ $script := $root.Files.Get "files/product.sh" | trim | replace "$" "$$" -}}
+{{- $command := printf "command: [bash, -c]\nargs:\n  - |%s\n  - product.sh\n  - %s" (nindent 4 $script) (last .) -}}
 metadata:
   labels: { {{- include "codis.label" (print $root.Release.Name "-apply") -}} }
 spec:
   restartPolicy: Never
-  {{- include "codis.pod" (list $root $root.Values.meta 10001) | nindent 2 }}
-  containers:
-    - name: apply
-      image: {{ $root.Values.image }}
-      command:
-        - sh
-        - -c
-        - |
-          exec codis-admin --timeout=120 apply --file=- --confirm {{ last . }} <<END
-          $PRODUCT
-          END
-      env:
-        {{- include "codis.adminEnv" $root | nindent 8 }}
-        {{- /* Not in a ConfigMap, because a hook runs before Helm updates those. Kubernetes reads $$ as $. */}}
-        - name: PRODUCT
-          value: | {{- include "codis.product" $root | replace "$" "$$" | nindent 12 }}
-      {{- include "codis.container" $root.Values.meta | nindent 6 }}
-  {{- if $root.Values.tls.enabled }}
-      volumeMounts:
-        - {name: tls, mountPath: /etc/codis-tls}
-  volumes:
-    - name: tls
-      secret:
-        secretName: {{ include "codis.tlsSecret" $root }}
-        items: [{key: ca.crt, path: ca.crt}]
-  {{- end }}
+  {{- include "codis.adminPod" (list $root "apply" $command) | nindent 2 }}
 {{- end }}

@@ -34,14 +34,36 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
-{{/* Spreads the pods of this name over the nodes. */}}
+{{/* The variable with the name of the pod's node. */}}
+{{- define "codis.nodeEnv" -}}
+- name: NODE
+  valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+{{- end }}
+
+{{/*
+Spreads the pods of a name over the nodes and zones. Takes the name, and what a pod does if that is impossible for the
+nodes. A drained node still counts, so with DoNotSchedule its pod waits for it instead of joining another one for good.
+*/}}
 {{- define "codis.spread" -}}
 topologySpreadConstraints:
+  {{- range $key, $otherwise := dict "kubernetes.io/hostname" (last .) "topology.kubernetes.io/zone" "ScheduleAnyway" }}
   - maxSkew: 1
-    topologyKey: kubernetes.io/hostname
-    whenUnsatisfiable: ScheduleAnyway
+    topologyKey: {{ $key }}
+    whenUnsatisfiable: {{ $otherwise }}
     labelSelector:
-      matchLabels: { {{- include "codis.label" . -}} }
+      matchLabels: { {{- include "codis.label" (first $) -}} }
+    {{- if hasSuffix "-proxy" (first $) }}
+    # The pods that a rollout replaces do not count.
+    matchLabelKeys: [pod-template-hash]
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{/* The annotations of a hook that runs before an upgrade and a rollback. Takes its weight. */}}
+{{- define "codis.before" -}}
+helm.sh/hook: pre-upgrade,pre-rollback
+helm.sh/hook-weight: {{ quote . }}
+helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}
 
 {{/* Allows one eviction at a time among the pods of this name. */}}
@@ -83,4 +105,30 @@ volumeClaimTemplates:
       {{- end }}
       resources:
         requests: {storage: {{ .storage }}}
+{{- end }}
+
+{{/*
+The annotations of a StatefulSet. Takes the root, its name and the name of a section of the values. Kubernetes refuses
+another volume only after Helm has changed other objects, so this does it first.
+*/}}
+{{- define "codis.claimed" -}}
+{{- $root := first . }}{{ $values := get $root.Values (last .) }}
+{{- $claim := trim (print $values.storage " " $values.storageClass) }}
+{{- $old := lookup "apps/v1" "StatefulSet" $root.Release.Namespace (index . 1) }}
+{{- $had := dig "metadata" "annotations" "codis/volume" $claim $old }}
+{{- if ne $had $claim }}
+  {{- $advice := "keep it, or resize its claims and run `kubectl delete statefulset --cascade=orphan` first" }}
+  {{- fail (printf "%s.storage and storageClass of %s are %q: %s" (last .) (index . 1) $had $advice) }}
+{{- end -}}
+codis/volume: {{ quote $claim }}
+{{- end }}
+
+{{/* The nodes and their zones. Helm shows this name if the lookup fails. */}}
+{{- define "set lookUpZones=false if you may not list nodes" -}}
+# node zone
+{{- if and .Values.lookUpZones (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) }}
+{{- range (lookup "v1" "Node" "" "").items }}
+{{ trim (print .metadata.name " " (dig "labels" "topology.kubernetes.io/zone" "" .metadata)) }}
+{{- end }}
+{{- end }}
 {{- end }}

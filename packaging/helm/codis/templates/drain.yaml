@@ -1,12 +1,12 @@
-# Moves the slots off the servers that an upgrade or a rollback removes, before Helm deletes their pods.
+{{- $root := dict "Values" .Values "Release" .Release "Files" .Files "IsHook" true -}}
+# Takes the servers and members that an upgrade or a rollback removes out of the product, before Helm deletes their pods.
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ .Release.Name }}-drain
-  annotations:
-    helm.sh/hook: pre-upgrade,pre-rollback
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  annotations: {{- include "codis.before" 2 | nindent 4 }}
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
   # A late retry could undo a later upgrade. If this fails, Helm changes nothing.
   backoffLimit: 0
-  template: {{- include "codis.applyPod" (list . "--shrink-only") | nindent 4 }}
+  template: {{- include "codis.applyPod" (list $root "before") | nindent 4 }}

@@ -1,4 +1,8 @@
 {{- $name := print .Release.Name "-meta" }}{{ $label := include "codis.label" $name -}}
+{{- $old := dig "data" "meta.toml" "" (lookup "v1" "ConfigMap" .Release.Namespace $name) }}
+{{- if and $old (ne (contains "/etc/codis-tls/" $old) (not (empty .Values.tls.enabled))) }}
+  {{- fail "tls.enabled cannot change after the installation: keep it, or import the data into a new release" }}
+{{- end -}}
 # The metadata group. Each member has its own volume.
 apiVersion: v1
 kind: ConfigMap
@@ -10,8 +14,8 @@ data:
     admin_addr = {{ quote .Values.meta.adminAddr }}
     data_dir = "/var/lib/codis/meta"
     members = [
-    {{- range $at, $address := splitList "," (include "codis.members" .) }}
-        "{{ index $.Values.meta.ids $at | int }}@{{ $address }}",
+    {{- range splitList " " (include "codis.membersWithIds" .) }}
+        {{ quote . }},
     {{- end }}
     ]
     {{- if .Values.tls.enabled }}
@@ -22,6 +26,15 @@ data:
     {{- end }}
     {{- with .Values.meta.config }}{{ nindent 4 . }}{{ end }}
 ---
+# All pods read this. From Kubernetes 1.35 on, they have their zone as a label instead.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}-zones
+data:
+  {{- (.Files.Glob "files/zone.sh").AsConfig | nindent 2 }}
+  nodes: | {{- include "set lookUpZones=false if you may not list nodes" . | nindent 4 }}
+---
 {{ include "codis.headless" (list $name "meta" 18080) }}
 ---
 {{ include "codis.budget" $name }}
@@ -30,6 +43,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  annotations: { {{- include "codis.claimed" (list . $name "meta") -}} }
 spec:
   serviceName: {{ $name }}
   replicas: {{ len .Values.meta.ids }}
@@ -44,15 +58,19 @@ spec:
     spec:
       terminationGracePeriodSeconds: 30
       {{- include "codis.pod" (list . .Values.meta 10001) | nindent 6 }}
-      {{- include "codis.spread" $name | nindent 6 }}
+      {{- $isApart := eq (.Values.meta.antiAffinity | default .Values.server.antiAffinity) "required" }}
+      {{- include "codis.spread" (list $name (ternary "DoNotSchedule" "ScheduleAnyway" $isApart)) | nindent 6 }}
       containers:
         - name: member
           image: {{ .Values.image }}
           command:
-            - codis-meta
-            - --config=/etc/codis/meta.toml
-            - --host-admin=$(POD_NAME).{{ $name }}:18080
+            - sh
+            - -c
+            - |
+              exec codis-meta --config=/etc/codis/meta.toml --host-admin="$POD_NAME.{{ $name }}:18080" \
+                  --machine="$NODE" --zone="`sh /etc/codis-zones/zone.sh`"
           env:
+            {{- include "codis.nodeEnv" . | nindent 12 }}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             {{- include "codis.password" (list . "CODIS_PRODUCT_AUTH" "auth") | nindent 12 }}
@@ -67,5 +85,5 @@ spec:
             httpGet: {path: /healthz, port: meta, scheme: {{ ternary "HTTPS" "HTTP" .Values.tls.enabled }}}
             periodSeconds: 5
           {{- include "codis.container" .Values.meta | nindent 10 }}
-          {{- include "codis.volumes" (list . $name "/var/lib/codis") | nindent 6 }}
+          {{- include "codis.volumes" (list . $name "/var/lib/codis" "zone") | nindent 6 }}
   {{- include "codis.claim" .Values.meta | nindent 2 }}

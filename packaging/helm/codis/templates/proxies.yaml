@@ -55,7 +55,7 @@ spec:
       # The pause before the stop, and shutdown_timeout.
       terminationGracePeriodSeconds: {{ add .Values.proxy.drainSeconds 20 }}
       {{- include "codis.pod" (list . .Values.proxy 10001) | nindent 6 }}
-      {{- include "codis.spread" $name | nindent 6 }}
+      {{- include "codis.spread" (list $name "ScheduleAnyway") | nindent 6 }}
       containers:
         - name: proxy
           image: {{ .Values.image }}
@@ -65,9 +65,11 @@ spec:
             - |
               case $POD_IP in *:*) host="[$POD_IP]" ;; *) host=$POD_IP ;; esac
               exec codis-proxy --config=/etc/codis/proxy.toml --ncpu={{ int .Values.proxy.shards }} \
-                  --host-proxy="$host:19000" --host-admin="$host:11080"
+                  --host-proxy="$host:19000" --host-admin="$host:11080" \
+                  --machine="$NODE" --zone="`sh /etc/codis-zones/zone.sh`"
           workingDir: /var/lib/codis
           env:
+            {{- include "codis.nodeEnv" . | nindent 12 }}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             {{- include "codis.password" (list . "CODIS_PRODUCT_AUTH" "auth") | nindent 12 }}
@@ -77,13 +79,15 @@ spec:
             - {name: admin, containerPort: 11080}
           # No liveness probe: a proxy that cannot continue exits, and a restart would cut all its clients.
           readinessProbe:
-            httpGet: {path: /healthz, port: admin}
+            # Not /healthz: that can fail at all proxies while they serve, and a Service would then have none.
+            httpGet: {path: /readyz, port: admin}
             periodSeconds: 5
+            timeoutSeconds: 5
           lifecycle:
             # New clients go to other proxies meanwhile. Then the proxy answers the requests in flight, and exits.
             preStop:
               exec: {command: [sleep, "{{ int .Values.proxy.drainSeconds }}"]}
           {{- include "codis.container" .Values.proxy | nindent 10 }}
-          {{- include "codis.volumes" (list . $name "/var/lib/codis") | nindent 6 }}
+          {{- include "codis.volumes" (list . $name "/var/lib/codis" "zone") | nindent 6 }}
         - name: data
           emptyDir: {}

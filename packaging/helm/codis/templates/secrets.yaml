@@ -17,9 +17,9 @@ kind: Secret
 metadata:
   name: {{ $name }}
 data:
-  {{- range $key, $given := dict "auth" .Values.auth.product "session-auth" .Values.auth.session }}
-  {{ $key }}: {{ b64enc $given | default (get $old $key) | default (randAlphaNum 32 | b64enc) | quote }}
-  {{- end }}
+  auth: {{ include "codis.productPassword" . | b64enc | quote }}
+  {{- $session := b64enc .Values.auth.session | default (get $old "session-auth") }}
+  session-auth: {{ $session | default (randAlphaNum 32 | b64enc) | quote }}
   {{- with $also }}
   auth-also: {{ quote . }}
   {{- end }}

@@ -1,0 +1,169 @@
+#!/bin/sh
+# Refuses an upgrade or a rollback that would lose data, before it restarts a pod.
+#
+# It starts a server with the new image and configuration, and compares that with the running ones.
+set -eu
+# shellcheck source=packaging/helm/codis/files/functions.sh
+. /etc/codis/functions.sh
+
+trial=127.0.0.1
+# Besides those that write.
+needed_commands='acl auth bgsave client dump eval exec exists get info multi ping psync pttl'
+needed_commands="$needed_commands replconf replicaof role scan select type wait watch"
+
+server() { echo "$RELEASE-group-$1-$2.$RELEASE-server"; }
+refuse() {
+    echo "error: $*" >&2
+    echo "Nothing was changed." >&2
+    exit 1
+}
+
+start_trial() {
+    sh /etc/codis/start-server.sh >trial.log 2>&1 &
+    for _ in $(seq 100); do
+        [ "$(ask $trial ping)" != PONG ] || return 0
+        kill -0 $! 2>/dev/null || break
+        sleep 0.2
+    done
+    cat trial.log >&2
+    refuse "with these values, a server does not start, or does not answer at port 6379." \
+        "Correct server.config, server.image or server.program"
+}
+
+check_trial() {
+    [ -n "$(setting $trial dir)" ] || refuse "the chart needs CONFIG: do not rename or forbid it"
+    [ "$(field $trial replication role)" = master ] || refuse "remove replicaof from server.config"
+    [ "$(field $trial cluster cluster_enabled)" = 0 ] ||
+        refuse "remove cluster-enabled from server.config"
+    [ "$(setting $trial replica-priority)" != 0 ] ||
+        refuse "no replica could take over with replica-priority 0: remove it from server.config"
+}
+
+# The servers must keep the data of this one, and find it after a restart.
+check_data() {
+    for name in dir dbfilename appenddirname appendfilename; do
+        old=$(setting "$1" $name)
+        # Redis 6.2 lacks some.
+        [ -z "$old" ] || [ "$old" = "$(setting $trial $name)" ] ||
+            refuse "$1 would not find its files with another $name: keep '$old'"
+    done
+    for number in $(ask "$1" info keyspace | sed -n 's/^db\([0-9]*\):.*/\1/p'); do
+        [ "$number" -lt "$(setting $trial databases)" ] ||
+            refuse "$1 has keys in database $number: raise databases in server.config"
+    done
+    # Valkey lists its scripting engine too.
+    for module in $(field "$1" modules module | cut -d , -f 1 | grep -vx name=lua); do
+        field $trial modules module | grep -q "^$module," ||
+            refuse "$1 may have data of the module ${module#*=}: keep it in server.config"
+    done
+    # A dumped value has the format of the snapshots of its release.
+    dump='return (string.gsub(redis.call("DUMP", KEYS[1]) or "", ".", function(byte)
+        return string.format("\\x%02x", string.byte(byte)) end))'
+    value=$(ask "$1" eval "$dump" 1 __codis_fence__)
+    case $value in '\x'*)
+        [ "$(echo "restore probe 0 \"$value\" replace" | ask $trial)" = OK ] ||
+            refuse "server.image cannot read the files of $1: choose the same release or a newer one"
+        ;;
+    esac
+}
+
+# A replica that lacks a command skips the writes of its master.
+check_commands() {
+    renamed=$(awk 'tolower($1) == "rename-command" { print tolower($2) }' /etc/codis/server.conf)
+    for name in $(echo "$renamed" | tr -d "\"'"); do
+        case $name in flushall | flushdb) continue ;; esac
+        if ask "$1" command info "$name" | grep -qx write ||
+            echo "$needed_commands" | grep -qw -- "$name"; then
+            refuse "replicas or the leader need the command $name: do not rename it"
+        fi
+    done
+}
+
+check_memory() {
+    old=$(setting "$1" maxmemory) new=$(setting $trial maxmemory)
+    [ "$new" != 0 ] && { [ "$old" = 0 ] || [ "$new" -lt "$old" ]; } || return 0
+    is_gone "$(server $((GROUP_COUNT + 1)) 0)" ||
+        refuse "lower groups and server.maxmemory in separate upgrades"
+    used=$(($(field "$1" memory used_memory) - $(field "$1" memory mem_not_counted_for_evict)))
+    [ "$used" -gt "$new" ] || return 0
+    [ "$(setting $trial maxmemory-policy)" != noeviction ] ||
+        refuse "$1 uses $used bytes, and would refuse writes: raise server.maxmemory or groups"
+    [ "$ALLOW_EVICTION" = true ] ||
+        refuse "$1 uses $used bytes, and would evict keys: raise server.maxmemory or groups, or" \
+            "set server.allowEviction=true"
+}
+
+# A rollback restores the Secret without the steps of a change.
+check_password() {
+    [ -z "$PASSWORD_CHECKSUM" ] || ask "$1" acl getuser default | grep -q "^$PASSWORD_CHECKSUM" ||
+        refuse "$1 does not accept the password of that revision: change the password back first"
+}
+
+is_outdated() { ! setting "$1" proc-title-template | grep -qw "pod-template=$POD_TEMPLATE"; }
+
+# Prints the server that a rollout would stop now, if its group cannot do without it. A rollout
+# begins with the last pod, and waits for each one that is not ready.
+indispensable() {
+    first='' healthy=0
+    for ordinal in $(seq "$REPLICAS" -1 0); do
+        host=$(server "$1" "$ordinal")
+        if [ -n "$(fault_of "$host")" ]; then
+            [ -n "$first" ] || return 0
+        else
+            healthy=$((healthy + 1))
+            [ -n "$first" ] || ! is_outdated "$host" || first=$host
+        fi
+    done
+    [ $healthy -gt "$copies_min" ] || echo "$first"
+}
+
+check_copies() {
+    # A server may be restarting.
+    deadline=$(($(date +%s) + 30))
+    while needed=$(indispensable "$1") && [ -n "$needed" ] && [ "$ALLOW_DOWNTIME" != true ]; do
+        [ "$REPLICAS" -ge "$copies_min" ] ||
+            refuse "a restart of $needed would fail requests: set replicas=$copies_min, or" \
+                "server.allowDowntime=true"
+        [ "$(date +%s)" -lt "$deadline" ] ||
+            refuse "$needed would restart while other servers of its group are not ready: mend" \
+                "these first, or set server.allowDowntime=true"
+        sleep 1
+    done
+    [ -z "$needed" ] || must_save="$must_save $needed"
+}
+
+if is_gone "$(server 1 0)" && is_gone "$RELEASE-meta-0.$RELEASE-meta"; then
+    echo "nothing is installed yet"
+    exit 0
+fi
+start_trial
+check_trial
+acks=$(setting $trial min-replicas-to-write)
+copies_min=$((1 + (acks > WRITE_ACKS ? acks : WRITE_ACKS)))
+must_save=
+for group in $(seq "$GROUP_COUNT"); do
+    for place in $(seq 0 "$REPLICAS"); do
+        running=$(server "$group" "$place")
+        case $(ask "$running" ping) in
+        PONG) ;;
+        *WRONGPASS*) refuse "$running refuses the password: change it in the documented steps" ;;
+        *) continue ;;
+        esac
+        check_password "$running"
+        is_outdated "$running" || continue
+        [ -n "$(setting "$running" dir)" ] || refuse "$running does not show its configuration"
+        check_data "$running"
+        check_commands "$running"
+        check_memory "$running"
+        [ "$(setting "$running" appendonly)" = "$(setting $trial appendonly)" ] ||
+            must_save="$must_save $running"
+    done
+    check_copies "$group"
+done
+for running in $must_save; do
+    # The second is for Redis 6.2.
+    [ "$(ask "$running" config set shutdown-on-sigterm save)" = OK ] ||
+        [ "$(ask "$running" config set save '3600 1')" = OK ] ||
+        refuse "$running cannot be told to save its data when it stops"
+done
+echo "the servers can take these values"

@@ -1,0 +1,73 @@
+#!/bin/bash
+# Gives the product what the values say: product.sh before|after the pods change.
+#
+# PRODUCT has the file for `codis-admin apply`, and MEMBERS the members as ID@HOST:PORT.
+set -euo pipefail
+
+refuse() {
+    echo "error: $*" >&2
+    exit 1
+}
+
+# Whether the name server says that there is no such pod. If it does not answer, there may be one.
+is_gone() {
+    local domain reply
+    domain=$(awk '$1 == "search" { print $2 }' /etc/resolv.conf)
+    reply=$(LC_ALL=C timeout 10 bash -c ": </dev/tcp/$1.$domain./$2" 2>&1) || true
+    [[ $reply == *"not known"* ]]
+}
+
+# apply SECONDS OPTION...: SECONDS is for members and servers that are starting.
+apply() {
+    local command=(codis-admin --timeout="$1" apply --file=- --prune "${@:2}") plan
+    if [ "$ALLOW_EVICTION" != true ]; then
+        plan=$("${command[@]}" --json --dry-run <<<"$PRODUCT") || return
+        [[ $plan != *RoomByEviction* ]] ||
+            refuse "the keys do not fit, so servers would evict some: raise server.maxmemory" \
+                "first, or set server.allowEviction=true"
+    fi
+    "${command[@]}" --confirm <<<"$PRODUCT"
+}
+
+members() {
+    codis-admin --timeout=120 --json meta status | tr -d '",' |
+        awk '$1 == "addr:" { address = $2 } $1 == "id:" { print $2 "@" address }'
+}
+
+remove_members() {
+    local present member surplus=()
+    present=$(members)
+    for member in $present; do
+        [[ " $MEMBERS " != *" $member "* ]] || continue
+        [[ " $MEMBERS " != *"@${member#*@} "* ]] ||
+            refuse "the pod of member $member would get another id: correct meta.ids, or run" \
+                "\`codis-admin meta remove --id ${member%@*}\` first"
+        surplus+=("${member%@*}")
+    done
+    for member in "${surplus[@]}"; do codis-admin meta remove --id "$member" --confirm; done
+}
+
+add_members() {
+    local present member
+    present=$(members | xargs)
+    for member in $MEMBERS; do
+        [[ " $present " == *" $member "* ]] ||
+            codis-admin meta add --id "${member%@*}" --addr "${member#*@}" --wait 120
+    done
+}
+
+if [ "$1" = after ]; then
+    apply 120 --detach
+    add_members
+elif is_gone "$RELEASE-meta-0.$RELEASE-meta" 18080 &&
+    is_gone "$RELEASE-group-1-0.$RELEASE-server" 6379; then
+    # Argo CD runs the hooks of an upgrade before an installation too.
+    echo "nothing is installed yet"
+else
+    # First, because this Job outlives an upgrade that times out during the drain.
+    remove_members
+    apply 120 --shrink-only
+    # The rollback of such an upgrade changes no object, so it starts no other Job. Otherwise, this
+    # may fail because pods are missing.
+    (apply 1 --detach) || echo "the rest is left to the Job that follows"
+fi

@@ -1,0 +1,9 @@
+#!/bin/sh
+# Prints the zone of this pod, or nothing if it is unknown.
+set -eu
+
+if [ -s /etc/codis-pod/zone ]; then
+    cat /etc/codis-pod/zone
+else
+    awk -v node="$NODE" '$1 == node { print $2 }' /etc/codis-zones/nodes
+fi
