@@ -39,7 +39,7 @@ data:
     if [ -s /etc/codis-pod/zone ]; then
         cat /etc/codis-pod/zone
     else
-        awk -v node="$NODE" '$1 == node { print $2 }' /etc/codis-zones/nodes
+        sed -n "s/^$NODE //p" /etc/codis-zones/nodes
     fi
   nodes: |
     # node zone

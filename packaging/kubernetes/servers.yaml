@@ -41,7 +41,7 @@ data:
   
     # Whether the name server says that there is no such pod. If it does not answer, there may be one.
     is_gone() {
-        domain=$(awk '$1 == "search" { print $2 }' /etc/resolv.conf)
+        domain=$(sed -n 's/^search \([^ ]*\).*/\1/p' /etc/resolv.conf)
         ask "$1.$domain." ping | grep -qE 'not known|does not resolve'
     }
   
@@ -122,8 +122,13 @@ data:
   
     # configured NAME DEFAULT: prints the first word of a setting.
     configured() {
-        awk -v name="$1" -v value="$2" 'tolower($1) == name { value = $2 } END { print value }' \
-            /etc/codis/server.conf | tr -d "\"'"
+        value=$2
+        while read -r name first _; do
+            [ "$(echo "$name" | tr '[:upper:]' '[:lower:]')" != "$1" ] || value=$first
+        done <<END
+    $(grep -iw -- "$1" /etc/codis/server.conf | tr -d "\r\"'")
+    END
+        echo "$value"
     }
   
     # A server reads only one kind of file, even if the other one has its data. This bridges a change of
@@ -258,7 +263,7 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: codis-server, codis/group: "1"}
-      annotations: {checksum/config: "597595d2c900f7e1"}
+      annotations: {checksum/config: "c1c8ce034beead25"}
     spec:
       # Up to an hour for another server to take over, and two minutes to save the data.
       terminationGracePeriodSeconds: 3720
@@ -316,7 +321,7 @@ spec:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: SERVER_NAME, value: "$(POD).codis-server"}
-            - {name: POD_TEMPLATE, value: "597595d2c900f7e1"}
+            - {name: POD_TEMPLATE, value: "c1c8ce034beead25"}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:
@@ -377,7 +382,7 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: codis-server, codis/group: "2"}
-      annotations: {checksum/config: "597595d2c900f7e1"}
+      annotations: {checksum/config: "c1c8ce034beead25"}
     spec:
       # Up to an hour for another server to take over, and two minutes to save the data.
       terminationGracePeriodSeconds: 3720
@@ -435,7 +440,7 @@ spec:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: SERVER_NAME, value: "$(POD).codis-server"}
-            - {name: POD_TEMPLATE, value: "597595d2c900f7e1"}
+            - {name: POD_TEMPLATE, value: "c1c8ce034beead25"}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:

@@ -76,7 +76,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: codis-apply-f00228b4
+  name: codis-apply-3d602854
 spec:
   backoffLimit: 20
   ttlSecondsAfterFinished: 3600
@@ -114,7 +114,7 @@ spec:
               # Whether the name server says that there is no such pod. If it does not answer, there may be one.
               is_gone() {
                   local domain reply
-                  domain=$$(awk '$$1 == "search" { print $$2 }' /etc/resolv.conf)
+                  domain=$$(sed -n 's/^search \([^ ]*\).*/\1/p' /etc/resolv.conf)
                   reply=$$(LC_ALL=C timeout 10 bash -c ": </dev/tcp/$$1.$$domain./$$2" 2>&1) || true
                   [[ $$reply == *"not known"* ]]
               }
@@ -132,8 +132,8 @@ spec:
               }
               
               members() {
-                  codis-admin --timeout=120 --json meta status | tr -d '",' |
-                      awk '$$1 == "addr:" { address = $$2 } $$1 == "id:" { print $$2 "@" address }'
+                  codis-admin --timeout=120 --json meta status | tr -d '", ' |
+                      sed -n '/^addr:/ h; /^id:/ { G; s/^id:\(.*\)\naddr:/\1@/p; }'
               }
               
               remove_members() {

@@ -52,7 +52,6 @@ class Network:
             for folder in bin lib lib64; do ln -s usr/$folder .; done
             echo 'hosts: files' >etc/nsswitch.conf
             echo 'search {DOMAIN}' >etc/resolv.conf
-            cp -a /etc/alternatives etc/ || true
             printf '#!/bin/sh\\nexec "$@"\\n' >opt/docker-entrypoint.sh
             chmod +x opt/docker-entrypoint.sh
             mount --rbind -o ro /usr usr

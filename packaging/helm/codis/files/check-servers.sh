@@ -69,8 +69,9 @@ check_data() {
 
 # A replica that lacks a command skips the writes of its master.
 check_commands() {
-    renamed=$(awk 'tolower($1) == "rename-command" { print tolower($2) }' /etc/codis/server.conf)
-    for name in $(echo "$renamed" | tr -d "\"'"); do
+    renamed=$(tr -d "\"'" </etc/codis/server.conf | tr '[:upper:]' '[:lower:]' |
+        sed -n 's/^[[:space:]]*rename-command[[:space:]]*\([^[:space:]]*\).*/\1/p')
+    for name in $renamed; do
         case $name in flushall | flushdb) continue ;; esac
         if ask "$1" command info "$name" | grep -qx write ||
             echo "$needed_commands" | grep -qw -- "$name"; then

@@ -19,7 +19,7 @@ setting() { ask "$1" config get "$2" | sed -n "/^$2\$/ { n; p; }"; }
 
 # Whether the name server says that there is no such pod. If it does not answer, there may be one.
 is_gone() {
-    domain=$(awk '$1 == "search" { print $2 }' /etc/resolv.conf)
+    domain=$(sed -n 's/^search \([^ ]*\).*/\1/p' /etc/resolv.conf)
     ask "$1.$domain." ping | grep -qE 'not known|does not resolve'
 }
 

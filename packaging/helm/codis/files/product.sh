@@ -12,7 +12,7 @@ refuse() {
 # Whether the name server says that there is no such pod. If it does not answer, there may be one.
 is_gone() {
     local domain reply
-    domain=$(awk '$1 == "search" { print $2 }' /etc/resolv.conf)
+    domain=$(sed -n 's/^search \([^ ]*\).*/\1/p' /etc/resolv.conf)
     reply=$(LC_ALL=C timeout 10 bash -c ": </dev/tcp/$1.$domain./$2" 2>&1) || true
     [[ $reply == *"not known"* ]]
 }
@@ -30,8 +30,8 @@ apply() {
 }
 
 members() {
-    codis-admin --timeout=120 --json meta status | tr -d '",' |
-        awk '$1 == "addr:" { address = $2 } $1 == "id:" { print $2 "@" address }'
+    codis-admin --timeout=120 --json meta status | tr -d '", ' |
+        sed -n '/^addr:/ h; /^id:/ { G; s/^id:\(.*\)\naddr:/\1@/p; }'
 }
 
 remove_members() {

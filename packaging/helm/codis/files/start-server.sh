@@ -4,8 +4,13 @@ set -eu
 
 # configured NAME DEFAULT: prints the first word of a setting.
 configured() {
-    awk -v name="$1" -v value="$2" 'tolower($1) == name { value = $2 } END { print value }' \
-        /etc/codis/server.conf | tr -d "\"'"
+    value=$2
+    while read -r name first _; do
+        [ "$(echo "$name" | tr '[:upper:]' '[:lower:]')" != "$1" ] || value=$first
+    done <<END
+$(grep -iw -- "$1" /etc/codis/server.conf | tr -d "\r\"'")
+END
+    echo "$value"
 }
 
 # A server reads only one kind of file, even if the other one has its data. This bridges a change of
