@@ -52,9 +52,9 @@ passwords() {
         [ "$found" = "$wanted" ] || fail "$to restarts '$found' instead of '$wanted'"
     done <<END
 auth.product= auth.productAlso=new members
-auth.product=old auth.product=new members proxies
+auth.product=old auth.product=new members proxies topology
 auth.session=old auth.session=new proxies
-auth.existingSecret=own auth.existingSecret=own,auth.revision=1 members proxies
+auth.existingSecret=own auth.existingSecret=own,auth.revision=1 members proxies topology
 END
 }
 
