@@ -16,17 +16,17 @@ impl Observation {
     fn word_of_title(&self, name: &str, bytes_max: usize) -> Option<&str> {
         let mut words = self.settings.title.as_deref()?.split_whitespace().rev();
         let value = words.find_map(|word| word.strip_prefix(name)?.strip_prefix('='))?;
-        let is_valid = (1..=bytes_max).contains(&value.len()) && !value.contains(char::is_control);
+        let is_valid = value.len() <= bytes_max && !value.contains(char::is_control);
         is_valid.then_some(value)
     }
 
     /// The machine that it says it runs on.
     #[must_use]
     pub fn announced_machine(&self) -> Option<&str> {
-        self.word_of_title("codis-machine", ADDRESS_BYTES_MAX)
+        self.word_of_title("codis-machine", ADDRESS_BYTES_MAX).filter(|name| !name.is_empty())
     }
 
-    /// The zone that it says it runs in.
+    /// The zone that it says it runs in. It is empty if the server says that its zone is unknown.
     #[must_use]
     pub fn announced_zone(&self) -> Option<&str> {
         self.word_of_title("codis-zone", NAME_BYTES_MAX)
@@ -50,14 +50,16 @@ mod tests {
     }
 
     #[test]
-    fn only_whole_words_with_a_value_are_announcements() {
+    fn only_whole_words_are_announcements() {
         let seen = titled("{title} codis-zone=west codis-machine=node-7 codis-zone=east");
         assert_eq!(
             (seen.announced_machine(), seen.announced_zone()),
             (Some("node-7"), Some("east"))
         );
+        let unknown = titled("codis-machine= codis-zone=");
+        assert_eq!((unknown.announced_machine(), unknown.announced_zone()), (None, Some("")));
         let long = format!("codis-zone={}", "z".repeat(NAME_BYTES_MAX + 1));
-        for title in ["{title}", "codis-zone=", "codis-zones=a", "my-codis-zone=a", &long] {
+        for title in ["{title}", "codis-zones=a", "my-codis-zone=a", &long] {
             assert_eq!(titled(title).announced_zone(), None, "{title}");
         }
     }

@@ -43,4 +43,6 @@ fn servers_with_addresses_of_their_own_announce_their_machine_and_zone() {
         };
         is_fatal("machine", "node-7") && is_fatal("zone", "east")
     });
+    servers.iter().for_each(|server| announce(server, "codis-machine=node-8 codis-zone="));
+    eventually("the zone is unknown", || !cluster.admin.run("export").contains("east"));
 }

@@ -73,3 +73,13 @@ fn a_pruned_server_can_return_even_if_it_was_the_master() {
     succeeds(&apply(&cluster.admin, (&servers, 2), "", "--confirm --prune"));
     assert_filled(&cluster);
 }
+
+#[test]
+fn a_pruned_server_that_forbids_a_flush_leaves_with_its_keys() {
+    let (cluster, mut servers) = created_with(1, servers_on(&[0, 0]));
+    servers.sort_by_key(|server| info(server, "role"));
+    fill(&cluster);
+    assert_eq!(servers[1].client().run("ACL SETUSER default -flushall -flushdb"), Value::ok());
+    succeeds(&apply(&cluster.admin, (&servers[..1], 1), "", "--confirm --prune"));
+    assert_ne!(servers[1].client().run("DBSIZE"), Value::Integer(0));
+}

@@ -210,7 +210,9 @@ async fn take(services: &Services, serving: &Serving, step: &Step) -> Result<(),
         Step::Join(join) => return self::join(serving, join).await,
         Step::Fence(address) => return Ok(serving.servers.prepare_master(&address).await?),
         Step::Reset { address, run_id, how } => {
-            serving.servers.reset(&address, &run_id, how).await?;
+            if let Err(why) = serving.servers.reset(&address, &run_id, how).await {
+                return after_failed_reset(serving, address, how, why.to_string()).await;
+            }
             let done = match how {
                 Reset::Clean => return Ok(()),
                 Reset::Empty => Change::SpareEmptied(pb::SpareEmptied { address, run_id }),
@@ -231,6 +233,22 @@ async fn take(services: &Services, serving: &Serving, step: &Step) -> Result<(),
         }
     };
     called.map(drop).map_err(|status| status.message().to_owned())
+}
+
+/// A leaving server that cannot be emptied, for example without FLUSHALL, leaves with its keys.
+async fn after_failed_reset(
+    serving: &Serving,
+    address: String,
+    how: Reset,
+    why: String,
+) -> Result<(), String> {
+    let own = address.clone();
+    let leaves = move |state: &State| state.data().spares.get(&own).is_some_and(|it| it.leaves);
+    if how != Reset::Empty || serving.node.read_stale(leaves).await != Ok(true) {
+        return Err(why);
+    }
+    tracing::warn!("{address} leaves the product with its keys: {why}");
+    record(serving, Change::SpareRemove(pb::SpareRemove { address, at_once: false })).await
 }
 
 async fn record(serving: &Serving, change: Change) -> Result<(), String> {
