@@ -33,7 +33,7 @@ spec:
           command: [sleep, infinity]
           readinessProbe:
             exec:
-              command: [bash, -c, codis-admin --timeout=8 apply --file=- --prune --check <<<$PRODUCT]
+              command: [bash, -c, 'eval "$SCRIPT"', product.sh, check]
             periodSeconds: 5
             timeoutSeconds: 10
             failureThreshold: 1
@@ -45,6 +45,9 @@ spec:
               value: codis-meta-0.codis-meta:18080,codis-meta-1.codis-meta:18080,codis-meta-2.codis-meta:18080
             - {name: RELEASE, value: "codis"}
             - {name: ALLOW_EVICTION, value: "false"}
+            - {name: ALLOW_DOWNTIME, value: "false"}
+            - {name: REPLICAS, value: "1"}
+            - {name: POD_TEMPLATE, value: "c1c8ce034beead25"}
             - name: MEMBERS
               value: 1@codis-meta-0.codis-meta:18080 2@codis-meta-1.codis-meta:18080 3@codis-meta-2.codis-meta:18080
             - name: PRODUCT
@@ -61,6 +64,111 @@ spec:
                 [server_settings]
                 [settings]
                 "maint_notifications" = false
+            - name: SCRIPT
+              value: |
+                #!/bin/bash
+                # Gives the product what the values say: product.sh before|after the pods change, or only `check`.
+                #
+                # PRODUCT has the file for `codis-admin apply`, and MEMBERS the members as ID@HOST:PORT.
+                set -euo pipefail
+                
+                refuse() {
+                    echo "error: $$*" >&2
+                    exit 1
+                }
+                
+                # Whether the name server says that there is no such pod. If it does not answer, there may be one.
+                is_gone() {
+                    local domain reply
+                    domain=$$(sed -n 's/^search \([^ ]*\).*/\1/p' /etc/resolv.conf)
+                    reply=$$(LC_ALL=C timeout 10 bash -c ": </dev/tcp/$$1.$$domain./$$2" 2>&1) || true
+                    [[ $$reply == *"not known"* ]]
+                }
+                
+                # apply SECONDS OPTION...: SECONDS is for members and servers that are starting.
+                apply() {
+                    local command=(codis-admin --timeout="$$1" apply --file=- --prune "$${@:2}") plan
+                    if [ "$$ALLOW_EVICTION" != true ]; then
+                        plan=$$("$${command[@]}" --json --dry-run <<<"$$PRODUCT") || return
+                        [[ $$plan != *RoomByEviction* ]] ||
+                            refuse "the keys do not fit, so servers would evict some: raise server.maxmemory" \
+                                "first, or set server.allowEviction=true"
+                    fi
+                    "$${command[@]}" --confirm <<<"$$PRODUCT"
+                }
+                
+                # members SECONDS
+                members() {
+                    codis-admin --timeout="$$1" --json meta status | tr -d '", ' |
+                        sed -n '/^addr:/ h; /^id:/ { G; s/^id:\(.*\)\naddr:/\1@/p; }' | xargs
+                }
+                
+                # Prints the words of the first list that the second one lacks.
+                only_in() {
+                    local word
+                    for word in $$1; do [[ " $$2 " == *" $$word "* ]] || echo "$$word"; done
+                }
+                
+                add_members() {
+                    local present member
+                    present=$$(members 120) || return
+                    for member in $$(only_in "$$MEMBERS" "$$present"); do
+                        [ "$$1" = all ] || ! is_gone "$$(cut -d @ -f 2 <<<"$${member%:*}")" 18080 || continue
+                        codis-admin meta add --id "$${member%@*}" --addr "$${member#*@}" --wait "$$2" || return
+                    done
+                }
+                
+                # The Job `check` knows only the write_acks of the values.
+                check_write_acks() {
+                    local groups acks
+                    [ "$$ALLOW_DOWNTIME" != true ] && [[ $$PRODUCT != *'"write_acks"'* ]] || return 0
+                    groups=$$(codis-admin --json group list)
+                    [[ $$groups != *"pod-template=$$POD_TEMPLATE"* ]] || return 0
+                    acks=$$(sed -n 's/^ *"write_acks": \([0-9]*\).*/\1/p' <<<"$$groups" | sort -n | tail -n 1)
+                    [ "$${acks:-0}" = 0 ] || [ "$$acks" -lt "$$REPLICAS" ] ||
+                        refuse "with write_acks=$$acks, a restart of a server would fail requests: set" \
+                            "replicas=$$((acks + 1)), or server.allowDowntime=true"
+                }
+                
+                before() {
+                    local present member
+                    present=$$(members 120)
+                    for member in $$(only_in "$$present" "$$MEMBERS"); do
+                        [[ " $$MEMBERS " != *"@$${member#*@} "* ]] ||
+                            refuse "the pod of member $$member would get another id: correct meta.ids, or run" \
+                                "\`codis-admin meta remove --id $${member%@*}\` first"
+                    done
+                    check_write_acks
+                    apply 120 --shrink-only
+                    for member in $$(only_in "$$present" "$$MEMBERS"); do
+                        codis-admin meta remove --id "$${member%@*}" --confirm
+                    done
+                    # The rollback of an upgrade that has failed here changes no object, so it starts no other Job.
+                    # Otherwise, this may fail because pods are missing.
+                    (apply 1 --detach && add_members running 5) || echo "the rest is left to the Job that follows"
+                }
+                
+                case $$1 in
+                before)
+                    if is_gone "$$RELEASE-meta-0.$$RELEASE-meta" 18080 &&
+                        is_gone "$$RELEASE-group-1-0.$$RELEASE-server" 6379; then
+                        # Argo CD runs the hooks of an upgrade before an installation too.
+                        echo "nothing is installed yet"
+                    else
+                        before
+                    fi
+                    ;;
+                after)
+                    apply 120 --detach
+                    add_members all 120
+                    ;;
+                check)
+                    codis-admin --timeout=8 apply --file=- --prune --check <<<"$$PRODUCT"
+                    present=$$(members 1)
+                    [ -z "$$(only_in "$$MEMBERS" "$$present")$$(only_in "$$present" "$$MEMBERS")" ] ||
+                        refuse "the members are $$present instead of $$MEMBERS"
+                    ;;
+                esac
           resources:
             limits:
               memory: 512Mi
@@ -76,10 +184,9 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: codis-apply-3d602854
+  name: codis-apply-157c2192
 spec:
   backoffLimit: 20
-  ttlSecondsAfterFinished: 3600
   template:
     metadata:
       labels: {app.kubernetes.io/name: codis-apply}
@@ -97,84 +204,7 @@ spec:
       containers:
         - name: apply
           image: codis
-          command: [bash, -c]
-          args:
-            - |
-              #!/bin/bash
-              # Gives the product what the values say: product.sh before|after the pods change.
-              #
-              # PRODUCT has the file for `codis-admin apply`, and MEMBERS the members as ID@HOST:PORT.
-              set -euo pipefail
-              
-              refuse() {
-                  echo "error: $$*" >&2
-                  exit 1
-              }
-              
-              # Whether the name server says that there is no such pod. If it does not answer, there may be one.
-              is_gone() {
-                  local domain reply
-                  domain=$$(sed -n 's/^search \([^ ]*\).*/\1/p' /etc/resolv.conf)
-                  reply=$$(LC_ALL=C timeout 10 bash -c ": </dev/tcp/$$1.$$domain./$$2" 2>&1) || true
-                  [[ $$reply == *"not known"* ]]
-              }
-              
-              # apply SECONDS OPTION...: SECONDS is for members and servers that are starting.
-              apply() {
-                  local command=(codis-admin --timeout="$$1" apply --file=- --prune "$${@:2}") plan
-                  if [ "$$ALLOW_EVICTION" != true ]; then
-                      plan=$$("$${command[@]}" --json --dry-run <<<"$$PRODUCT") || return
-                      [[ $$plan != *RoomByEviction* ]] ||
-                          refuse "the keys do not fit, so servers would evict some: raise server.maxmemory" \
-                              "first, or set server.allowEviction=true"
-                  fi
-                  "$${command[@]}" --confirm <<<"$$PRODUCT"
-              }
-              
-              members() {
-                  codis-admin --timeout=120 --json meta status | tr -d '", ' |
-                      sed -n '/^addr:/ h; /^id:/ { G; s/^id:\(.*\)\naddr:/\1@/p; }'
-              }
-              
-              remove_members() {
-                  local present member surplus=()
-                  present=$$(members)
-                  for member in $$present; do
-                      [[ " $$MEMBERS " != *" $$member "* ]] || continue
-                      [[ " $$MEMBERS " != *"@$${member#*@} "* ]] ||
-                          refuse "the pod of member $$member would get another id: correct meta.ids, or run" \
-                              "\`codis-admin meta remove --id $${member%@*}\` first"
-                      surplus+=("$${member%@*}")
-                  done
-                  for member in "$${surplus[@]}"; do codis-admin meta remove --id "$$member" --confirm; done
-              }
-              
-              add_members() {
-                  local present member
-                  present=$$(members | xargs)
-                  for member in $$MEMBERS; do
-                      [[ " $$present " == *" $$member "* ]] ||
-                          codis-admin meta add --id "$${member%@*}" --addr "$${member#*@}" --wait 120
-                  done
-              }
-              
-              if [ "$$1" = after ]; then
-                  apply 120 --detach
-                  add_members
-              elif is_gone "$$RELEASE-meta-0.$$RELEASE-meta" 18080 &&
-                  is_gone "$$RELEASE-group-1-0.$$RELEASE-server" 6379; then
-                  # Argo CD runs the hooks of an upgrade before an installation too.
-                  echo "nothing is installed yet"
-              else
-                  # First, because this Job outlives an upgrade that times out during the drain.
-                  remove_members
-                  apply 120 --shrink-only
-                  # The rollback of such an upgrade changes no object, so it starts no other Job. Otherwise, this
-                  # may fail because pods are missing.
-                  (apply 1 --detach) || echo "the rest is left to the Job that follows"
-              fi
-            - product.sh
-            - after
+          command: [bash, -c, 'eval "$SCRIPT"', product.sh, after]
           env:
             - name: CODIS_AUTH
               valueFrom:
@@ -183,6 +213,9 @@ spec:
               value: codis-meta-0.codis-meta:18080,codis-meta-1.codis-meta:18080,codis-meta-2.codis-meta:18080
             - {name: RELEASE, value: "codis"}
             - {name: ALLOW_EVICTION, value: "false"}
+            - {name: ALLOW_DOWNTIME, value: "false"}
+            - {name: REPLICAS, value: "1"}
+            - {name: POD_TEMPLATE, value: "c1c8ce034beead25"}
             - name: MEMBERS
               value: 1@codis-meta-0.codis-meta:18080 2@codis-meta-1.codis-meta:18080 3@codis-meta-2.codis-meta:18080
             - name: PRODUCT
@@ -199,6 +232,111 @@ spec:
                 [server_settings]
                 [settings]
                 "maint_notifications" = false
+            - name: SCRIPT
+              value: |
+                #!/bin/bash
+                # Gives the product what the values say: product.sh before|after the pods change, or only `check`.
+                #
+                # PRODUCT has the file for `codis-admin apply`, and MEMBERS the members as ID@HOST:PORT.
+                set -euo pipefail
+                
+                refuse() {
+                    echo "error: $$*" >&2
+                    exit 1
+                }
+                
+                # Whether the name server says that there is no such pod. If it does not answer, there may be one.
+                is_gone() {
+                    local domain reply
+                    domain=$$(sed -n 's/^search \([^ ]*\).*/\1/p' /etc/resolv.conf)
+                    reply=$$(LC_ALL=C timeout 10 bash -c ": </dev/tcp/$$1.$$domain./$$2" 2>&1) || true
+                    [[ $$reply == *"not known"* ]]
+                }
+                
+                # apply SECONDS OPTION...: SECONDS is for members and servers that are starting.
+                apply() {
+                    local command=(codis-admin --timeout="$$1" apply --file=- --prune "$${@:2}") plan
+                    if [ "$$ALLOW_EVICTION" != true ]; then
+                        plan=$$("$${command[@]}" --json --dry-run <<<"$$PRODUCT") || return
+                        [[ $$plan != *RoomByEviction* ]] ||
+                            refuse "the keys do not fit, so servers would evict some: raise server.maxmemory" \
+                                "first, or set server.allowEviction=true"
+                    fi
+                    "$${command[@]}" --confirm <<<"$$PRODUCT"
+                }
+                
+                # members SECONDS
+                members() {
+                    codis-admin --timeout="$$1" --json meta status | tr -d '", ' |
+                        sed -n '/^addr:/ h; /^id:/ { G; s/^id:\(.*\)\naddr:/\1@/p; }' | xargs
+                }
+                
+                # Prints the words of the first list that the second one lacks.
+                only_in() {
+                    local word
+                    for word in $$1; do [[ " $$2 " == *" $$word "* ]] || echo "$$word"; done
+                }
+                
+                add_members() {
+                    local present member
+                    present=$$(members 120) || return
+                    for member in $$(only_in "$$MEMBERS" "$$present"); do
+                        [ "$$1" = all ] || ! is_gone "$$(cut -d @ -f 2 <<<"$${member%:*}")" 18080 || continue
+                        codis-admin meta add --id "$${member%@*}" --addr "$${member#*@}" --wait "$$2" || return
+                    done
+                }
+                
+                # The Job `check` knows only the write_acks of the values.
+                check_write_acks() {
+                    local groups acks
+                    [ "$$ALLOW_DOWNTIME" != true ] && [[ $$PRODUCT != *'"write_acks"'* ]] || return 0
+                    groups=$$(codis-admin --json group list)
+                    [[ $$groups != *"pod-template=$$POD_TEMPLATE"* ]] || return 0
+                    acks=$$(sed -n 's/^ *"write_acks": \([0-9]*\).*/\1/p' <<<"$$groups" | sort -n | tail -n 1)
+                    [ "$${acks:-0}" = 0 ] || [ "$$acks" -lt "$$REPLICAS" ] ||
+                        refuse "with write_acks=$$acks, a restart of a server would fail requests: set" \
+                            "replicas=$$((acks + 1)), or server.allowDowntime=true"
+                }
+                
+                before() {
+                    local present member
+                    present=$$(members 120)
+                    for member in $$(only_in "$$present" "$$MEMBERS"); do
+                        [[ " $$MEMBERS " != *"@$${member#*@} "* ]] ||
+                            refuse "the pod of member $$member would get another id: correct meta.ids, or run" \
+                                "\`codis-admin meta remove --id $${member%@*}\` first"
+                    done
+                    check_write_acks
+                    apply 120 --shrink-only
+                    for member in $$(only_in "$$present" "$$MEMBERS"); do
+                        codis-admin meta remove --id "$${member%@*}" --confirm
+                    done
+                    # The rollback of an upgrade that has failed here changes no object, so it starts no other Job.
+                    # Otherwise, this may fail because pods are missing.
+                    (apply 1 --detach && add_members running 5) || echo "the rest is left to the Job that follows"
+                }
+                
+                case $$1 in
+                before)
+                    if is_gone "$$RELEASE-meta-0.$$RELEASE-meta" 18080 &&
+                        is_gone "$$RELEASE-group-1-0.$$RELEASE-server" 6379; then
+                        # Argo CD runs the hooks of an upgrade before an installation too.
+                        echo "nothing is installed yet"
+                    else
+                        before
+                    fi
+                    ;;
+                after)
+                    apply 120 --detach
+                    add_members all 120
+                    ;;
+                check)
+                    codis-admin --timeout=8 apply --file=- --prune --check <<<"$$PRODUCT"
+                    present=$$(members 1)
+                    [ -z "$$(only_in "$$MEMBERS" "$$present")$$(only_in "$$present" "$$MEMBERS")" ] ||
+                        refuse "the members are $$present instead of $$MEMBERS"
+                    ;;
+                esac
           resources:
             limits:
               memory: 512Mi

@@ -77,6 +77,9 @@ def refuses_harmful_values() -> None:
     for why, values in [
         ("does not start", {"server": config("no-such-line 1")}),
         ("would not find its files", {"server": config("dbfilename other.rdb")}),
+        ("fewer databases", {"server": config("databases 4")}),
+        ("limits.memory", {"server": {"resources": {"limits": {"memory": "7.5Mi"}}}}),
+        ("would delete the Secret", {"auth": {"existingSecret": "codis"}}),
         ("remove replicaof", {"server": config("replicaof 127.0.0.1 1")}),
         ("need the command hset", {"server": config("rename-command HSET other")}),
         ("cannot read the files", {"server": {"image": "redis:7.0", "program": "redis"}}),
@@ -84,7 +87,7 @@ def refuses_harmful_values() -> None:
         ("would evict", {"server": {"maxmemory": "5mb", "maxmemoryPolicy": "allkeys-lru"}}),
         ("set replicas=2", {"server": config("hz 20"), "settings": {"write_acks": 1}}),
         ("set replicas=1", {"server": config("hz 20"), "replicas": 0}),
-        ("there is no setting", {"settings": {"write_ack": 1}}),
+        ("there is no setting", {"settings": {"write_ack": 1}, "meta": {"ids": [1]}}),
         ("cannot be set for all servers", {"serverSettings": {"hz": 20}}),
         ("set server.maxmemoryPolicy", {"serverSettings": {"maxmemory-policy": "allkeys-lru"}}),
         ("would get another id", {"meta": {"ids": [1, 2, 4]}}),
@@ -92,6 +95,10 @@ def refuses_harmful_values() -> None:
         ("tls.enabled cannot change", {"tls": {"enabled": True}}),
     ]:
         release.assert_refused(why, **values)
+    assert len(release.admin("meta status")["members"]) == 3
+    release.admin("config set write_acks=1")
+    release.assert_refused("with write_acks=1", server=config("hz 20"))
+    release.admin("config set write_acks=0")
 
     # A rollout begins with the last pod.
     first, last = release.servers()
@@ -149,6 +156,8 @@ def scales_and_rolls_back() -> None:
         for ids in ([1, 2, 3, 4, 5], [1, 2, 3]):
             release.upgrade(meta={"ids": ids})
             assert [it["id"] for it in release.admin("meta status")["members"]] == ids
+        release.roll_back()
+        assert len(release.admin("meta status")["members"]) == 5
         assert not errors, errors
     assert_filled(release)
 
@@ -274,6 +283,13 @@ def installs_and_uninstalls_without_helm() -> None:
     fill(release)
     succeed("kubectl", "delete", *files)
     eventually("no master waits for a successor", lambda: not release.servers())
+
+    succeed("kubectl", "apply", *files)
+    release.settle()
+    assert_filled(release)
+    # The deletion of a namespace leaves the Services until the pods are gone.
+    succeed("kubectl", "delete", "statefulsets", "--all")
+    eventually("no master waits for a leader", lambda: not release.servers())
 
 
 if __name__ == "__main__":

@@ -14,7 +14,8 @@ needed_commands="$needed_commands replconf replicaof role scan select type wait 
 server() { echo "$RELEASE-group-$1-$2.$RELEASE-server"; }
 refuse() {
     echo "error: $*" >&2
-    echo "Nothing was changed." >&2
+    echo "Nothing was changed. If this was a rollback, first roll back to the revision that" \
+        "\`helm history\` shows as deployed, and then upgrade with the values that you want." >&2
     exit 1
 }
 
@@ -47,10 +48,9 @@ check_data() {
         [ -z "$old" ] || [ "$old" = "$(setting $trial $name)" ] ||
             refuse "$1 would not find its files with another $name: keep '$old'"
     done
-    for number in $(ask "$1" info keyspace | sed -n 's/^db\([0-9]*\):.*/\1/p'); do
-        [ "$number" -lt "$(setting $trial databases)" ] ||
-            refuse "$1 has keys in database $number: raise databases in server.config"
-    done
+    # A log may name a database that is empty now. Its commands would then run in another one.
+    [ "$(setting $trial databases)" -ge "$(setting "$1" databases)" ] ||
+        refuse "$1 could lose keys with fewer databases: keep $(setting "$1" databases)"
     # Valkey lists its scripting engine too.
     for module in $(field "$1" modules module | cut -d , -f 1 | grep -vx name=lua); do
         field $trial modules module | grep -q "^$module," ||
@@ -72,7 +72,8 @@ check_commands() {
     renamed=$(tr -d "\"'" </etc/codis/server.conf | tr '[:upper:]' '[:lower:]' |
         sed -n 's/^[[:space:]]*rename-command[[:space:]]*\([^[:space:]]*\).*/\1/p')
     for name in $renamed; do
-        case $name in flushall | flushdb) continue ;; esac
+        # Only a log can have these from before.
+        case $name:$(setting "$1" appendonly) in flushall:no | flushdb:no) continue ;; esac
         if ask "$1" command info "$name" | grep -qx write ||
             echo "$needed_commands" | grep -qw -- "$name"; then
             refuse "replicas or the leader need the command $name: do not rename it"
@@ -80,18 +81,37 @@ check_commands() {
     done
 }
 
+used_by() {
+    used=$(field "$1" memory used_memory) spared=$(field "$1" memory mem_not_counted_for_evict)
+    echo $((${used:-0} - ${spared:-0}))
+}
+
+# Prints the memory that each group needs if groups go away, and else 0.
+share_after_drain() {
+    number=1 total=0
+    if ! is_gone "$(server $((GROUP_COUNT + 1)) 0)"; then
+        while [ $number -le "$GROUP_COUNT" ] || ! is_gone "$(server $number 0)"; do
+            used=$(used_by "$(server $number 0)")
+            [ "$used" != 0 ] || used=$(used_by "$(server $number 1)")
+            total=$((total + used)) number=$((number + 1))
+        done
+    fi
+    echo $((total / GROUP_COUNT))
+}
+
 check_memory() {
-    old=$(setting "$1" maxmemory) new=$(setting $trial maxmemory)
+    old=$(setting "$1" maxmemory) new=$(setting $trial maxmemory) needed=$(used_by "$1")
+    [ "$needed" -ge "$share" ] || needed=$share
+    [ "$MEMORY_LIMIT" = 0 ] || [ "$needed" -lt "$MEMORY_LIMIT" ] ||
+        refuse "$1 needs $needed bytes: raise server.resources.limits.memory, or add groups first"
     [ "$new" != 0 ] && { [ "$old" = 0 ] || [ "$new" -lt "$old" ]; } || return 0
-    is_gone "$(server $((GROUP_COUNT + 1)) 0)" ||
-        refuse "lower groups and server.maxmemory in separate upgrades"
-    used=$(($(field "$1" memory used_memory) - $(field "$1" memory mem_not_counted_for_evict)))
-    [ "$used" -gt "$new" ] || return 0
+    [ "$needed" -gt "$new" ] || return 0
+    advice="raise server.maxmemory, or add groups first"
     [ "$(setting $trial maxmemory-policy)" != noeviction ] ||
-        refuse "$1 uses $used bytes, and would refuse writes: raise server.maxmemory or groups"
+        refuse "$1 needs $needed bytes, and would refuse writes: $advice"
     [ "$ALLOW_EVICTION" = true ] ||
-        refuse "$1 uses $used bytes, and would evict keys: raise server.maxmemory or groups, or" \
-            "set server.allowEviction=true"
+        refuse "$1 needs $needed bytes, and would evict keys: $advice, or set" \
+            "server.allowEviction=true"
 }
 
 # A rollback restores the Secret without the steps of a change.
@@ -141,7 +161,7 @@ start_trial
 check_trial
 acks=$(setting $trial min-replicas-to-write)
 copies_min=$((1 + (acks > WRITE_ACKS ? acks : WRITE_ACKS)))
-must_save=
+must_save='' share=$(share_after_drain)
 for group in $(seq "$GROUP_COUNT"); do
     for place in $(seq 0 "$REPLICAS"); do
         running=$(server "$group" "$place")

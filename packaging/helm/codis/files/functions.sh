@@ -5,10 +5,12 @@
 REDISCLI_AUTH=$(cat /etc/codis-auth/auth 2>/dev/null) || true
 export REDISCLI_AUTH
 
+time_limit="timeout 3"
+
 # ask HOST COMMAND...
 ask() {
     # shellcheck disable=SC2086 # several options
-    timeout 3 "$SERVER_PROGRAM-cli" ${CLI_OPTIONS:-} -h "$@" 2>&1 | tr -d '\r'
+    $time_limit "$SERVER_PROGRAM-cli" ${CLI_OPTIONS:-} -h "$@" 2>&1 | tr -d '\r'
 }
 
 # field HOST SECTION NAME: prints a field of INFO.

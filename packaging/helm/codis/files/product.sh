@@ -1,5 +1,5 @@
 #!/bin/bash
-# Gives the product what the values say: product.sh before|after the pods change.
+# Gives the product what the values say: product.sh before|after the pods change, or only `check`.
 #
 # PRODUCT has the file for `codis-admin apply`, and MEMBERS the members as ID@HOST:PORT.
 set -euo pipefail
@@ -29,45 +29,75 @@ apply() {
     "${command[@]}" --confirm <<<"$PRODUCT"
 }
 
+# members SECONDS
 members() {
-    codis-admin --timeout=120 --json meta status | tr -d '", ' |
-        sed -n '/^addr:/ h; /^id:/ { G; s/^id:\(.*\)\naddr:/\1@/p; }'
+    codis-admin --timeout="$1" --json meta status | tr -d '", ' |
+        sed -n '/^addr:/ h; /^id:/ { G; s/^id:\(.*\)\naddr:/\1@/p; }' | xargs
 }
 
-remove_members() {
-    local present member surplus=()
-    present=$(members)
-    for member in $present; do
-        [[ " $MEMBERS " != *" $member "* ]] || continue
-        [[ " $MEMBERS " != *"@${member#*@} "* ]] ||
-            refuse "the pod of member $member would get another id: correct meta.ids, or run" \
-                "\`codis-admin meta remove --id ${member%@*}\` first"
-        surplus+=("${member%@*}")
-    done
-    for member in "${surplus[@]}"; do codis-admin meta remove --id "$member" --confirm; done
+# Prints the words of the first list that the second one lacks.
+only_in() {
+    local word
+    for word in $1; do [[ " $2 " == *" $word "* ]] || echo "$word"; done
 }
 
 add_members() {
     local present member
-    present=$(members | xargs)
-    for member in $MEMBERS; do
-        [[ " $present " == *" $member "* ]] ||
-            codis-admin meta add --id "${member%@*}" --addr "${member#*@}" --wait 120
+    present=$(members 120) || return
+    for member in $(only_in "$MEMBERS" "$present"); do
+        [ "$1" = all ] || ! is_gone "$(cut -d @ -f 2 <<<"${member%:*}")" 18080 || continue
+        codis-admin meta add --id "${member%@*}" --addr "${member#*@}" --wait "$2" || return
     done
 }
 
-if [ "$1" = after ]; then
-    apply 120 --detach
-    add_members
-elif is_gone "$RELEASE-meta-0.$RELEASE-meta" 18080 &&
-    is_gone "$RELEASE-group-1-0.$RELEASE-server" 6379; then
-    # Argo CD runs the hooks of an upgrade before an installation too.
-    echo "nothing is installed yet"
-else
-    # First, because this Job outlives an upgrade that times out during the drain.
-    remove_members
+# The Job `check` knows only the write_acks of the values.
+check_write_acks() {
+    local groups acks
+    [ "$ALLOW_DOWNTIME" != true ] && [[ $PRODUCT != *'"write_acks"'* ]] || return 0
+    groups=$(codis-admin --json group list)
+    [[ $groups != *"pod-template=$POD_TEMPLATE"* ]] || return 0
+    acks=$(sed -n 's/^ *"write_acks": \([0-9]*\).*/\1/p' <<<"$groups" | sort -n | tail -n 1)
+    [ "${acks:-0}" = 0 ] || [ "$acks" -lt "$REPLICAS" ] ||
+        refuse "with write_acks=$acks, a restart of a server would fail requests: set" \
+            "replicas=$((acks + 1)), or server.allowDowntime=true"
+}
+
+before() {
+    local present member
+    present=$(members 120)
+    for member in $(only_in "$present" "$MEMBERS"); do
+        [[ " $MEMBERS " != *"@${member#*@} "* ]] ||
+            refuse "the pod of member $member would get another id: correct meta.ids, or run" \
+                "\`codis-admin meta remove --id ${member%@*}\` first"
+    done
+    check_write_acks
     apply 120 --shrink-only
-    # The rollback of such an upgrade changes no object, so it starts no other Job. Otherwise, this
-    # may fail because pods are missing.
-    (apply 1 --detach) || echo "the rest is left to the Job that follows"
-fi
+    for member in $(only_in "$present" "$MEMBERS"); do
+        codis-admin meta remove --id "${member%@*}" --confirm
+    done
+    # The rollback of an upgrade that has failed here changes no object, so it starts no other Job.
+    # Otherwise, this may fail because pods are missing.
+    (apply 1 --detach && add_members running 5) || echo "the rest is left to the Job that follows"
+}
+
+case $1 in
+before)
+    if is_gone "$RELEASE-meta-0.$RELEASE-meta" 18080 &&
+        is_gone "$RELEASE-group-1-0.$RELEASE-server" 6379; then
+        # Argo CD runs the hooks of an upgrade before an installation too.
+        echo "nothing is installed yet"
+    else
+        before
+    fi
+    ;;
+after)
+    apply 120 --detach
+    add_members all 120
+    ;;
+check)
+    codis-admin --timeout=8 apply --file=- --prune --check <<<"$PRODUCT"
+    present=$(members 1)
+    [ -z "$(only_in "$MEMBERS" "$present")$(only_in "$present" "$MEMBERS")" ] ||
+        refuse "the members are $present instead of $MEMBERS"
+    ;;
+esac

@@ -4,6 +4,8 @@ set -eu
 # shellcheck source=packaging/helm/codis/files/functions.sh
 . /etc/codis/functions.sh
 
+# The probe has its own limit. BusyBox's `timeout` would leave a zombie for the server at each call.
+time_limit=
 fault=$(fault_of 127.0.0.1)
 echo "$fault"
 [ -z "$fault" ]

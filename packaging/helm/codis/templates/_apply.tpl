@@ -46,11 +46,16 @@ containers:
       {{- include "codis.adminEnv" $root | nindent 6 }}
       - {name: RELEASE, value: {{ quote $root.Release.Name }}}
       - {name: ALLOW_EVICTION, value: "{{ not (empty $root.Values.server.allowEviction) }}"}
+      - {name: ALLOW_DOWNTIME, value: "{{ not (empty $root.Values.server.allowDowntime) }}"}
+      - {name: REPLICAS, value: "{{ int $root.Values.replicas }}"}
+      - {name: POD_TEMPLATE, value: {{ include "codis.serverChecksum" (omit $root "IsHook") | quote }}}
       - name: MEMBERS
         value: {{ include "codis.membersWithIds" $root }}
       {{- /* Not in a ConfigMap, because a hook runs before Helm updates those. Kubernetes reads $$ as $. */}}
       - name: PRODUCT
         value: | {{- include "codis.product" $root | replace "$" "$$" | nindent 10 }}
+      - name: SCRIPT
+        value: | {{- $root.Files.Get "files/product.sh" | trim | replace "$" "$$" | nindent 10 }}
     {{- include "codis.container" $root.Values.meta | nindent 4 }}
 {{- if $root.Values.tls.enabled }}
     volumeMounts:
@@ -66,8 +71,7 @@ volumes:
 
 {{/* The pod of a Job that runs files/product.sh. Takes the root and the script's argument. */}}
 {{- define "codis.applyPod" -}}
-{{- $root := first . }}{{ $script := $root.Files.Get "files/product.sh" | trim | replace "$" "$$" -}}
-{{- $command := printf "command: [bash, -c]\nargs:\n  - |%s\n  - product.sh\n  - %s" (nindent 4 $script) (last .) -}}
+{{- $root := first . }}{{ $command := printf "command: [bash, -c, 'eval \"$SCRIPT\"', product.sh, %s]" (last .) -}}
 metadata:
   labels: { {{- include "codis.label" (print $root.Release.Name "-apply") -}} }
 spec:

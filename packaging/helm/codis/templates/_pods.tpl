@@ -132,3 +132,10 @@ codis/volume: {{ quote $claim }}
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{/* A quantity of Kubernetes, such as 1.5Gi, in bytes; 0 for an unusual unit. */}}
+{{- define "codis.bytes" -}}
+{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- $unit := regexFind "[A-Za-z]*$" (toString .) }}
+{{- mulf (trimSuffix $unit (toString .)) (get $units $unit | default 0) | int64 }}
+{{- end }}

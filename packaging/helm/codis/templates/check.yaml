@@ -1,5 +1,6 @@
 {{- $root := dict "Values" .Values "Release" .Release "Files" .Files "IsHook" true }}
 {{- $name := print .Release.Name "-check" }}{{ $checksum := "" }}
+{{- $resources := .Values.server.resources | default dict }}
 {{- if not .Values.auth.existingSecret }}
   {{- $checksum = include "codis.productPassword" . | sha256sum | trunc 6 }}
 {{- end -}}
@@ -38,6 +39,7 @@ spec:
             - {name: GROUP_COUNT, value: "{{ int .Values.groups }}"}
             - {name: REPLICAS, value: "{{ int .Values.replicas }}"}
             - {name: WRITE_ACKS, value: "{{ get (.Values.settings | default dict) "write_acks" | int }}"}
+            - {name: MEMORY_LIMIT, value: "{{ include "codis.bytes" (dig "limits" "memory" 0 $resources) }}"}
             - {name: POD_TEMPLATE, value: {{ include "codis.serverChecksum" . | quote }}}
             - {name: PASSWORD_CHECKSUM, value: {{ quote $checksum }}}
             - {name: ALLOW_DOWNTIME, value: "{{ not (empty .Values.server.allowDowntime) }}"}

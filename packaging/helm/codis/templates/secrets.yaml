@@ -1,5 +1,13 @@
 {{- /* What was generated once is read back from the cluster, so that an upgrade keeps it. */ -}}
 {{- $name := .Release.Name }}
+{{- range compact (list .Values.auth.existingSecret .Values.tls.existingSecret) }}
+  {{- $notes := dig "metadata" "annotations" dict (lookup "v1" "Secret" $.Release.Namespace .) }}
+  {{- $isGenerated := and (has . (list $name (print $name "-tls"))) (eq (get $notes "meta.helm.sh/release-name") $name) }}
+  {{- if and $isGenerated (not (hasKey $notes "helm.sh/resource-policy")) }}
+    {{- $advice := printf "run `kubectl annotate secret %s helm.sh/resource-policy=keep` first" . }}
+    {{- fail (printf "Helm would delete the Secret %s, which it has created: %s" . $advice) }}
+  {{- end }}
+{{- end }}
 {{- if not .Values.auth.existingSecret }}
 {{- $old := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
 {{- $new := b64enc .Values.auth.product }}{{ $also := .Values.auth.productAlso | default "" | b64enc }}

@@ -10,13 +10,12 @@ metadata:
   name: {{ .Release.Name }}-apply-{{ print .Release.Revision $pod | sha256sum | trunc 8 }}
 spec:
   backoffLimit: 20
-  ttlSecondsAfterFinished: 3600
   template: {{- $pod | nindent 4 }}
 {{- define "codis.readyCommand" -}}
 command: [sleep, infinity]
 readinessProbe:
   exec:
-    command: [bash, -c, codis-admin --timeout=8 apply --file=- --prune --check <<<$PRODUCT]
+    command: [bash, -c, 'eval "$SCRIPT"', product.sh, check]
   periodSeconds: 5
   timeoutSeconds: 10
   failureThreshold: 1
