@@ -121,7 +121,8 @@ fn a_move_copies_the_effect_of_every_write() {
         let slots = slots["slots"].as_array().cloned().unwrap_or_default();
         let failure = slots.iter().find_map(|slot| slot["action"]["failure"].as_str());
         // The throttle causes this note if the writes have taken long. The copy continues then.
-        assert_eq!(failure.filter(|it| !it.contains("writes faster than its keys")), None);
+        let failure = failure.filter(|it| !it.contains("writes faster than its keys"));
+        assert_eq!(failure.unwrap_or_default(), "");
         slots.iter().all(|slot| slot["group"] == 2)
     });
     assert_equal(&view(&mut target), &expected);
