@@ -41,6 +41,13 @@ data:
     # setting HOST NAME
     setting() { ask "$1" config get "$2" | sed -n "/^$2\$/ { n; p; }"; }
   
+    # Makes a server save a snapshot when it gets SIGTERM, whatever its persistence.
+    save_at_stop() {
+        # The second is for Redis 6.2.
+        [ "$(ask "$1" config set shutdown-on-sigterm save)" = OK ] ||
+            [ "$(ask "$1" config set save '3600 1')" = OK ]
+    }
+  
     # Whether the name server says that there is no such pod. If it does not answer, there may be one.
     is_gone() {
         domain=$(sed -n 's/^search \([^ ]*\).*/\1/p' /etc/resolv.conf)
@@ -81,7 +88,9 @@ data:
     time_limit=
     fault=$(fault_of 127.0.0.1)
     echo "$fault"
-    [ -z "$fault" ]
+    [ -z "$fault" ] || exit 1
+    # Clients change the data from now on, which start-server.sh must know.
+    rm -f .loading || true
   set-passwords.sh: |
     #!/bin/sh
     # Makes running servers accept exactly the passwords of the Secret: set-passwords.sh HOST...
@@ -138,6 +147,8 @@ data:
     # A server reads only one kind of file, even if the other one has its data. This bridges a change of
     # the persistence, and prints the lines that the server needs for that.
     prepare_files() {
+        # The readiness probe removes this file.
+        loading=$PWD/.loading
         mkdir -p "$(configured dir .)"
         cd "$(configured dir .)"
         snapshot=$(configured dbfilename dump.rdb)
@@ -149,8 +160,9 @@ data:
         before=$(cat .persistence 2>/dev/null) || true
   
         if [ "$before $now" = "none none" ]; then
-            # The last run has loaded it already, so it would bring deleted keys back.
-            find "$snapshot" ! -newer .persistence -exec rm {} + 2>/dev/null || true
+            # If the last run has served its data already, it would bring deleted keys back.
+            [ -e "$loading" ] ||
+                find "$snapshot" ! -newer .persistence -exec rm {} + 2>/dev/null || true
         elif [ "$before $now" != "appendonly appendonly" ]; then
             [ ! -e "$snapshot" ] || set -- -newer "$snapshot"
             if [ -n "$(find "$log" "$logs" -type f "$@" 2>/dev/null)" ]; then
@@ -158,11 +170,16 @@ data:
                 [ $now = appendonly ] || printf 'appendonly yes\nsave 3600 1\n'
                 now=appendonly
             else
-                rm -rf "$log" "$logs"
+                for older in "$log" "$logs"; do
+                    [ -e "$older" ] || continue
+                    rm -rf "$older.old"
+                    mv "$older" "$older.old"
+                done
                 # A snapshot is a valid log.
                 [ $now != appendonly ] || [ ! -e "$snapshot" ] || mv "$snapshot" "$log"
             fi
         fi
+        touch "$loading"
         echo $now >.persistence
     }
     files=$(prepare_files)
@@ -260,6 +277,7 @@ data:
         may_stop && exit 0
     done
     echo "no other server has taken over the group within $1 s, so this one stops anyway"
+    save_at_stop $self || echo "it cannot be told to save its data"
     exit 1
 ---
 apiVersion: v1
@@ -290,7 +308,7 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: codis-server, codis/group: "1"}
-      annotations: {checksum/config: "c1c8ce034beead25"}
+      annotations: {checksum/config: "cdaec4dd332c930d"}
     spec:
       # Up to an hour for another server to take over, and two minutes to save the data.
       terminationGracePeriodSeconds: 3720
@@ -348,7 +366,7 @@ spec:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: SERVER_NAME, value: "$(POD).codis-server"}
-            - {name: POD_TEMPLATE, value: "c1c8ce034beead25"}
+            - {name: POD_TEMPLATE, value: "cdaec4dd332c930d"}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:
@@ -409,7 +427,7 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: codis-server, codis/group: "2"}
-      annotations: {checksum/config: "c1c8ce034beead25"}
+      annotations: {checksum/config: "cdaec4dd332c930d"}
     spec:
       # Up to an hour for another server to take over, and two minutes to save the data.
       terminationGracePeriodSeconds: 3720
@@ -467,7 +485,7 @@ spec:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: SERVER_NAME, value: "$(POD).codis-server"}
-            - {name: POD_TEMPLATE, value: "c1c8ce034beead25"}
+            - {name: POD_TEMPLATE, value: "cdaec4dd332c930d"}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:

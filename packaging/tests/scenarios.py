@@ -96,9 +96,11 @@ def refuses_harmful_values() -> None:
     ]:
         release.assert_refused(why, **values)
     assert len(release.admin("meta status")["members"]) == 3
-    release.admin("config set write_acks=1")
-    release.assert_refused("with write_acks=1", server=config("hz 20"))
-    release.admin("config set write_acks=0")
+    release.admin("group write-acks --gid 1 --replicas 1")
+    release.assert_refused("with write_acks=1", server=config("hz 20"), settings={"write_acks": 0})
+    # This restarts no server.
+    release.upgrade(settings={"write_acks": 0})
+    release.admin("group write-acks --gid 1 --replicas 0")
 
     # A rollout begins with the last pod.
     first, last = release.servers()
@@ -132,6 +134,37 @@ def keeps_the_data_of_a_single_server() -> None:
         assert_filled(release)
     with release.connect() as link:
         assert call(link, "INCR", "steps") == b":5"
+
+    # Loading the keys takes 4 s.
+    release.upgrade(server={"persistence": "none", **config("key-load-delay 2000")})
+    server = release.servers()[0].container
+    assert server.run("test", "-d", "appendonlydir.old").returncode == 0
+    with release.connect() as link:
+        assert call(link, "INCR", "steps") == b":6"
+    # Its wait for a successor ends in vain, and its next start crashes.
+    server.run("sh", "/etc/codis/stop-server.sh", "0")
+    server.process.terminate()
+    eventually("it starts again", lambda: server.log.read_text().count("Server initialized") == 2)
+    server.kill()
+    assert_filled(release)
+    with release.connect() as link:
+        assert call(link, "INCR", "steps") == b":7"
+    eventually("it is ready", lambda: server.run("test", "-e", ".loading").returncode)
+    server.kill()
+    eventually(
+        "the outdated snapshot goes", lambda: server.run("test", "-e", "dump.rdb").returncode
+    )
+
+    # Nothing can be checked while the group is down, but it can be mended.
+    release.try_upgrade("--no-hooks", "--wait=hookOnly", server=config("no-such-line 1"))
+    eventually("it has stopped", lambda: not release.servers())
+    assert release.try_upgrade(server=config("dbfilename other.rdb")).returncode != 0
+    check = [pod for pod in release.nodes.pods.values() if "-check-" in pod.name][-1]
+    assert "no server of group 1 answers" in check.container.log.read_text()
+    assert release.try_upgrade("--no-hooks", server=config("")).returncode == 0
+    succeed("kubectl", "scale", "statefulset", "codis-group-1", "--replicas=0")
+    succeed("kubectl", "wait", "pod", "codis-group-1-0", "--for=delete")
+    release.assert_refused("no pod of codis-group-1 runs", server=config("dbfilename other.rdb"))
 
 
 def scales_and_rolls_back() -> None:

@@ -40,11 +40,36 @@ check_trial() {
         refuse "no replica could take over with replica-priority 0: remove it from server.config"
 }
 
+# Prints the servers of a group that answer, or nothing if it has no pods. One stands for the
+# others, so that an upgrade can mend those.
+answering() {
+    # A server may be restarting.
+    deadline=$(($(date +%s) + 30))
+    while true; do
+        found='' silent=''
+        for place in $(seq 0 "$REPLICAS"); do
+            host=$(server "$1" "$place")
+            case $(ask "$host" ping) in
+            PONG) found="$found$host " ;;
+            *WRONGPASS*) refuse "$host refuses the password: change it in the documented steps" ;;
+            *) is_gone "$host" || silent=$host ;;
+            esac
+        done
+        if [ -n "$found" ] || [ -z "$silent" ]; then break; fi
+        [ "$(date +%s)" -lt "$deadline" ] ||
+            refuse "no server of group $1 answers, so the values cannot be checked: wait for" \
+                "$silent. If only other values can mend it, change just those, with --no-hooks"
+        sleep 1
+    done
+    echo "$found"
+}
+
 # The servers must keep the data of this one, and find it after a restart.
 check_data() {
     for name in dir dbfilename appenddirname appendfilename; do
         old=$(setting "$1" $name)
-        # Redis 6.2 lacks some.
+        # Redis 6.2 lacks that one.
+        [ -n "$old" ] || [ $name = appenddirname ] || refuse "$1 does not show its configuration"
         [ -z "$old" ] || [ "$old" = "$(setting $trial $name)" ] ||
             refuse "$1 would not find its files with another $name: keep '$old'"
     done
@@ -62,7 +87,7 @@ check_data() {
     value=$(ask "$1" eval "$dump" 1 __codis_fence__)
     case $value in '\x'*)
         [ "$(echo "restore probe 0 \"$value\" replace" | ask $trial)" = OK ] ||
-            refuse "server.image cannot read the files of $1: choose the same release or a newer one"
+            refuse "server.image cannot read the files of $1: choose the same or a newer release"
         ;;
     esac
 }
@@ -83,19 +108,22 @@ check_commands() {
 
 used_by() {
     used=$(field "$1" memory used_memory) spared=$(field "$1" memory mem_not_counted_for_evict)
-    echo $((${used:-0} - ${spared:-0}))
+    if [ -z "$used" ] || [ -z "$spared" ]; then
+        refuse "$1 does not say how much memory it uses: try again when it answers"
+    fi
+    echo $((used - spared))
 }
 
 # Prints the memory that each group needs if groups go away, and else 0.
 share_after_drain() {
-    number=1 total=0
-    if ! is_gone "$(server $((GROUP_COUNT + 1)) 0)"; then
-        while [ $number -le "$GROUP_COUNT" ] || ! is_gone "$(server $number 0)"; do
-            used=$(used_by "$(server $number 0)")
-            [ "$used" != 0 ] || used=$(used_by "$(server $number 1)")
-            total=$((total + used)) number=$((number + 1))
-        done
-    fi
+    count=0 total=0
+    while true; do
+        hosts=$(answering $((count + 1))) || exit
+        [ -n "$hosts" ] || break
+        used=$(used_by "${hosts%% *}") || exit
+        total=$((total + used)) count=$((count + 1))
+    done
+    [ $count -gt "$GROUP_COUNT" ] || total=0
     echo $((total / GROUP_COUNT))
 }
 
@@ -104,7 +132,7 @@ check_memory() {
     [ "$needed" -ge "$share" ] || needed=$share
     [ "$MEMORY_LIMIT" = 0 ] || [ "$needed" -lt "$MEMORY_LIMIT" ] ||
         refuse "$1 needs $needed bytes: raise server.resources.limits.memory, or add groups first"
-    [ "$new" != 0 ] && { [ "$old" = 0 ] || [ "$new" -lt "$old" ]; } || return 0
+    [ "$new" != 0 ] && { [ "${old:-0}" = 0 ] || [ "$new" -lt "$old" ]; } || return 0
     [ "$needed" -gt "$new" ] || return 0
     advice="raise server.maxmemory, or add groups first"
     [ "$(setting $trial maxmemory-policy)" != noeviction ] ||
@@ -163,16 +191,10 @@ acks=$(setting $trial min-replicas-to-write)
 copies_min=$((1 + (acks > WRITE_ACKS ? acks : WRITE_ACKS)))
 must_save='' share=$(share_after_drain)
 for group in $(seq "$GROUP_COUNT"); do
-    for place in $(seq 0 "$REPLICAS"); do
-        running=$(server "$group" "$place")
-        case $(ask "$running" ping) in
-        PONG) ;;
-        *WRONGPASS*) refuse "$running refuses the password: change it in the documented steps" ;;
-        *) continue ;;
-        esac
+    hosts=$(answering "$group")
+    for running in $hosts; do
         check_password "$running"
         is_outdated "$running" || continue
-        [ -n "$(setting "$running" dir)" ] || refuse "$running does not show its configuration"
         check_data "$running"
         check_commands "$running"
         check_memory "$running"
@@ -182,9 +204,6 @@ for group in $(seq "$GROUP_COUNT"); do
     check_copies "$group"
 done
 for running in $must_save; do
-    # The second is for Redis 6.2.
-    [ "$(ask "$running" config set shutdown-on-sigterm save)" = OK ] ||
-        [ "$(ask "$running" config set save '3600 1')" = OK ] ||
-        refuse "$running cannot be told to save its data when it stops"
+    save_at_stop "$running" || refuse "$running cannot be told to save its data when it stops"
 done
 echo "the servers can take these values"

@@ -19,6 +19,13 @@ field() { ask "$1" info "$2" | sed -n "s/^$3://p"; }
 # setting HOST NAME
 setting() { ask "$1" config get "$2" | sed -n "/^$2\$/ { n; p; }"; }
 
+# Makes a server save a snapshot when it gets SIGTERM, whatever its persistence.
+save_at_stop() {
+    # The second is for Redis 6.2.
+    [ "$(ask "$1" config set shutdown-on-sigterm save)" = OK ] ||
+        [ "$(ask "$1" config set save '3600 1')" = OK ]
+}
+
 # Whether the name server says that there is no such pod. If it does not answer, there may be one.
 is_gone() {
     domain=$(sed -n 's/^search \([^ ]*\).*/\1/p' /etc/resolv.conf)

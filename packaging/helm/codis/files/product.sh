@@ -50,27 +50,40 @@ add_members() {
     done
 }
 
-# The Job `check` knows only the write_acks of the values.
+# The Job `check` takes a group whose pods have no address for a new one. Takes the list of groups.
+check_pods() {
+    local host all='' placed='' missing
+    while read -r host; do
+        all+=" ${host%-*.*}"
+        is_gone "$host" 6379 || placed+=" ${host%-*.*}"
+    done < <(grep -o "$RELEASE-group-[0-9]*-[0-9]*\.$RELEASE-server" <<<"$1" | sort -u)
+    missing=$(only_in "$all" "$placed" | uniq | xargs)
+    [ -z "$missing" ] ||
+        refuse "no pod of $missing runs, so the values cannot be checked: wait for one. If only" \
+            "other values can mend it, change just those, with --no-hooks"
+}
+
+# The Job `check` knows only the write_acks of the values. Takes the list of groups.
 check_write_acks() {
-    local groups acks
-    [ "$ALLOW_DOWNTIME" != true ] && [[ $PRODUCT != *'"write_acks"'* ]] || return 0
-    groups=$(codis-admin --json group list)
-    [[ $groups != *"pod-template=$POD_TEMPLATE"* ]] || return 0
-    acks=$(sed -n 's/^ *"write_acks": \([0-9]*\).*/\1/p' <<<"$groups" | sort -n | tail -n 1)
+    local acks
+    [[ $ALLOW_DOWNTIME != true && $1 != *"pod-template=$POD_TEMPLATE"* ]] || return 0
+    acks=$(sed -n 's/^ *"write_acks": \([0-9]*\).*/\1/p' <<<"$1" | sort -n | tail -n 1)
     [ "${acks:-0}" = 0 ] || [ "$acks" -lt "$REPLICAS" ] ||
-        refuse "with write_acks=$acks, a restart of a server would fail requests: set" \
-            "replicas=$((acks + 1)), or server.allowDowntime=true"
+        refuse "with write_acks=$acks, a restart of a server would fail requests: lower it" \
+            "first, or set replicas=$((acks + 1)), or server.allowDowntime=true"
 }
 
 before() {
-    local present member
+    local present member groups
     present=$(members 120)
     for member in $(only_in "$present" "$MEMBERS"); do
         [[ " $MEMBERS " != *"@${member#*@} "* ]] ||
             refuse "the pod of member $member would get another id: correct meta.ids, or run" \
                 "\`codis-admin meta remove --id ${member%@*}\` first"
     done
-    check_write_acks
+    groups=$(codis-admin --json group list)
+    check_pods "$groups"
+    check_write_acks "$groups"
     apply 120 --shrink-only
     for member in $(only_in "$present" "$MEMBERS"); do
         codis-admin meta remove --id "${member%@*}" --confirm

@@ -8,4 +8,6 @@ set -eu
 time_limit=
 fault=$(fault_of 127.0.0.1)
 echo "$fault"
-[ -z "$fault" ]
+[ -z "$fault" ] || exit 1
+# Clients change the data from now on, which start-server.sh must know.
+rm -f .loading || true

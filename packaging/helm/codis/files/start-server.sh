@@ -16,6 +16,8 @@ END
 # A server reads only one kind of file, even if the other one has its data. This bridges a change of
 # the persistence, and prints the lines that the server needs for that.
 prepare_files() {
+    # The readiness probe removes this file.
+    loading=$PWD/.loading
     mkdir -p "$(configured dir .)"
     cd "$(configured dir .)"
     snapshot=$(configured dbfilename dump.rdb)
@@ -27,8 +29,9 @@ prepare_files() {
     before=$(cat .persistence 2>/dev/null) || true
 
     if [ "$before $now" = "none none" ]; then
-        # The last run has loaded it already, so it would bring deleted keys back.
-        find "$snapshot" ! -newer .persistence -exec rm {} + 2>/dev/null || true
+        # If the last run has served its data already, it would bring deleted keys back.
+        [ -e "$loading" ] ||
+            find "$snapshot" ! -newer .persistence -exec rm {} + 2>/dev/null || true
     elif [ "$before $now" != "appendonly appendonly" ]; then
         [ ! -e "$snapshot" ] || set -- -newer "$snapshot"
         if [ -n "$(find "$log" "$logs" -type f "$@" 2>/dev/null)" ]; then
@@ -36,11 +39,16 @@ prepare_files() {
             [ $now = appendonly ] || printf 'appendonly yes\nsave 3600 1\n'
             now=appendonly
         else
-            rm -rf "$log" "$logs"
+            for older in "$log" "$logs"; do
+                [ -e "$older" ] || continue
+                rm -rf "$older.old"
+                mv "$older" "$older.old"
+            done
             # A snapshot is a valid log.
             [ $now != appendonly ] || [ ! -e "$snapshot" ] || mv "$snapshot" "$log"
         fi
     fi
+    touch "$loading"
     echo $now >.persistence
 }
 files=$(prepare_files)

@@ -67,4 +67,5 @@ while [ "$(date +%s)" -lt "$deadline" ]; do
     may_stop && exit 0
 done
 echo "no other server has taken over the group within $1 s, so this one stops anyway"
+save_at_stop $self || echo "it cannot be told to save its data"
 exit 1
